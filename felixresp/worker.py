@@ -132,6 +132,7 @@ class Worker:
             encoding_errors="surrogateescape",
             retry=_Patience(ConstantBackoff(1), _TRIES),
             socket_timeout=10,
+            max_connections=2 * len(slots),  # One is for a job, one for its claim.
         )
         try:
             async with client:

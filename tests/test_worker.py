@@ -164,6 +164,23 @@ def test_so_many_run_at_once(
     assert left(client) == (0, 0)
 
 
+def test_more_wait_at_once_than_redis_py_has_connections_by_itself(
+    server: ServerProcess, client: redis.Redis
+) -> None:
+    worker, count = Worker(server.url), 150
+    worker.on("jobs", at_once=count)(print)
+
+    async def run() -> int:
+        running, waiting = asyncio.create_task(worker.run_async()), 0
+        while waiting < count and not running.done():
+            waiting = (await asyncio.to_thread(client.info))["blocked_clients"]
+        worker.stop()
+        await running
+        return waiting
+
+    assert asyncio.run(asyncio.wait_for(run(), LIMIT_S)) >= count
+
+
 def test_a_claim_is_renewed_while_the_function_runs(
     server: ServerProcess, client: redis.Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
