@@ -49,6 +49,7 @@ class Server:
             protocol=2,
             retry=Retry(NoBackoff(), 0),  # What changed something is not done twice.
             socket_connect_timeout=_CONNECT_S,
+            socket_timeout=None,  # Each question says how long it may take.
         )
         self._client: Any = Redis(connection_pool=self._pool)
         self._client.response_callbacks.clear()  # Replies stay as they were sent.

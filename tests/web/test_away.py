@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 from redis import Redis
 
+from felixresp.web.asking import Server
 from tests.server_process import HOST, ServerProcess
 from tests.web.reader import Reader
 
@@ -27,6 +29,22 @@ def test_the_last_figures_stay_and_say_how_old_they_are(tmp_path: Path) -> None:
         assert "does not answer" in reader.sign_in("ops", "x").text
         with ServerProcess.start(tmp_path, port=server.port):
             assert reader.get("/").status == 200
+
+
+def test_an_answer_may_take_longer_than_redis_py_waits_by_itself(
+    tmp_path: Path,
+) -> None:
+    """As that to a redrive of a million dead letters."""
+
+    async def ask(server: Server) -> object:
+        try:
+            words = "XREAD", "BLOCK", 5500, "STREAMS", "mail", "$"
+            return await server.ask(*words, patience_s=60)
+        finally:
+            await server.close()
+
+    with ServerProcess.start(tmp_path) as running:
+        assert asyncio.run(ask(Server(running.url))) is None
 
 
 def visible(html: str) -> str:
