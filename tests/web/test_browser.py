@@ -107,6 +107,19 @@ def test_one_box_chooses_all_of_the_page(
     until(browser, "Discard 20 dead letters?")
 
 
+def test_that_box_is_there_when_a_page_was_renewed(
+    browser: Chrome,
+    address: str,
+    ids: list[str],  # noqa: ARG001
+) -> None:
+    """As at the end of a long search."""
+    browser.get(f"{address}/dead?key=webhook&group=deliver")
+    browser.execute_script("return renew()")
+    browser.find_element(By.ID, "all").click()
+
+    assert len(browser.find_elements(By.CSS_SELECTOR, "td.pick :checked")) == 20
+
+
 def test_an_open_page_takes_fresh_figures(
     browser: Chrome,
     address: str,
