@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
 from felixresp.tools.client import Client
-from felixresp.tools.details import Letter
+from felixresp.tools.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.endpoint import Stopped
 from felixresp.tools.figures import counted, number
 from felixresp.tools.invocation import Subparsers, describe
@@ -112,8 +112,7 @@ def _letters(terminal: Terminal, wanted: Search, count: int) -> Iterator[str]:
         yield terminal.paint(f"Dead letters of {place} with this text", BOLD)
     else:
         reasons = wanted.reasons()
-        total = counted(sum(one.count for one in reasons), "dead letter")
-        yield terminal.paint(f"{total} of {place}", BOLD)
+        yield terminal.paint(f"{_total(wanted, reasons)} of {place}", BOLD)
         if not reasons:
             return
         yield ""
@@ -121,6 +120,13 @@ def _letters(terminal: Terminal, wanted: Search, count: int) -> Iterator[str]:
     for letters in _together(terminal, wanted, count):
         yield ""
         yield from letter_lines(terminal, letters, now)
+
+
+def _total(wanted: Search, reasons: Sequence[Reason]) -> str:
+    if not wanted.filters:
+        return counted(wanted.ask("LEN"), "dead letter")
+    total = counted(sum(one.count for one in reasons), "dead letter")
+    return f"At least {total}" if len(reasons) == REASONS_MAX else total
 
 
 def _together(

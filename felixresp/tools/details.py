@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+REASONS_MAX = 1000  # A server tells no more, so with that many some may be missing.
+
 
 @dataclass(frozen=True, slots=True)
 class Oldest:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from felixresp.tools.details import Letter, Reason
+from felixresp.tools.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.figures import age, number
 from felixresp.tools.plain_text import shown, shown_value, whole_characters
 from felixresp.tools.table import Column
 from felixresp.tools.terminal import Terminal
 
-_REASONS_MAX = 10
+_SHOWN = 10
 _CAUSES = {"attempts": "all attempts spent", "consumer": "a worker gave up"}
 _GONE = "(no longer in the stream)"
 
@@ -32,11 +32,12 @@ def reason_lines(
             _CAUSES.get(one.cause, one.cause),
             shown(one.reason) or "(none given)",
         )
-        for one in reasons[:_REASONS_MAX]
+        for one in reasons[:_SHOWN]
     ]
     yield from terminal.table(columns, rows)
-    if len(reasons) > _REASONS_MAX:
-        yield f"and {number(len(reasons) - _REASONS_MAX)} more reasons"
+    if len(reasons) > _SHOWN:
+        at_least = "at least " if len(reasons) == REASONS_MAX else ""
+        yield f"and {at_least}{number(len(reasons) - _SHOWN)} more reasons"
 
 
 def letter_lines(

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from felixresp.tools.client import Client
-from felixresp.tools.details import Letter, Reason
+from felixresp.tools.details import REASONS_MAX, Letter, Reason
 from felixresp.tools.endpoint import Request, Word
 from felixresp.tools.overview import NOW, read_overview
 from felixresp.tools.reply_maps import read_map
@@ -81,7 +81,8 @@ class Search:
 
     def reasons(self) -> Sequence[Reason]:
         """Most frequent first."""
-        return [read_map(Reason, row) for row in self.ask("REASONS", "COUNT", _PAGE)]
+        rows = self.ask("REASONS", "COUNT", REASONS_MAX)
+        return [read_map(Reason, row) for row in rows]
 
     def letters(
         self, count: int, tell: Callable[[int], object] = lambda _: None

@@ -75,6 +75,20 @@ def test_a_list_has_reasons_and_then_letters(queue: Queue, call: Calls) -> None:
     assert rest[5].endswith("to=ann")
 
 
+def test_numbers_are_true_with_more_reasons_than_the_server_tells(
+    queue: Queue, call: Calls
+) -> None:
+    for number in range(1005):
+        queue.kill(f"no order {number}")
+
+    lines = call.lines("dead", "list", "mail")
+    chosen = call.lines("dead", "list", "mail", "--reason", "no")
+
+    assert lines[0] == "1,005 dead letters of mail senders"
+    assert "and at least 990 more reasons" in lines
+    assert chosen[0] == "At least 1,000 dead letters of mail senders"
+
+
 @pytest.mark.parametrize(
     ("filters", "found"),
     [

@@ -7,13 +7,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from felixresp.clock import seconds
-from felixresp.tools.details import Description, Reason
+from felixresp.tools.details import REASONS_MAX, Description, Reason
 from felixresp.tools.reply_maps import read_map
 from felixresp.web.letter_filter import AGES, CAUSES, LetterFilter
 from felixresp.web.search import ROWS, Search
 from felixresp.web.visit import Page, Visit
 
-_REASONS_MAX = 1000  # The server tells no more.
 _SHOWN = 20
 
 
@@ -112,13 +111,13 @@ async def _reasons(
     if isinstance(known, Reasons) and not wanted.age:
         return known
     others = LetterFilter(cause=wanted.cause, since=wanted.since, until=wanted.until)
-    words = *place, *others.words(), "COUNT", _REASONS_MAX
+    words = *place, *others.words(), "COUNT", REASONS_MAX
     rows = await visit.ask("XDLQ", "REASONS", *words)
     counts: Counter[bytes] = Counter()
     for row in rows:
         one = read_map(Reason, row)
         counts[one.reason] += one.count
-    reasons = Reasons(counts.most_common(), len(rows) < _REASONS_MAX)
+    reasons = Reasons(counts.most_common(), len(rows) < REASONS_MAX)
     if not wanted.age:
         visit.session.memory.keep(name, reasons)
     return reasons
