@@ -78,57 +78,53 @@ make_id(uint64_t ms, uint64_t seq)
     return PyLong_FromUnsignedNativeBytes(bytes, ID_BYTES, Py_ASNATIVEBYTES_LITTLE_ENDIAN);
 }
 #else
-/* These versions have no public functions for large ints. How they keep the digits does
- * not change any more. */
-#if PY_VERSION_HEX >= 0x030C0000
-#define DIGITS(id) (((PyLongObject *)(id))->long_value.ob_digit)
-#define DIGIT_COUNT(id) ((Py_ssize_t)(((PyLongObject *)(id))->long_value.lv_tag >> 3))
-#define IS_NEGATIVE(id) ((((PyLongObject *)(id))->long_value.lv_tag & 3) == 2)
-#else
-#define DIGITS(id) (((PyLongObject *)(id))->ob_digit)
-#define DIGIT_COUNT(id) Py_SIZE(id)
-#define IS_NEGATIVE(id) (Py_SIZE(id) < 0)
-#endif
-#define DIGITS_OF_ID (ID_BYTES * 8 / PyLong_SHIFT + 1)
-#define CARRIED (64 - PyLong_SHIFT) /* A digit goes over from one half to the other. */
+/* These versions have no public functions for large ints, so arithmetic parts an ID and
+ * joins it. Most IDs have the ms of the one before, whose first ID is kept at hand. */
+static uint64_t known_ms;
+static PyObject *known_first;
+
+static int
+know(uint64_t ms)
+{
+    PyObject *high = PyLong_FromUnsignedLongLong(ms), *bits = PyLong_FromLong(64);
+    PyObject *first = high && bits ? PyNumber_Lshift(high, bits) : NULL;
+    Py_XDECREF(high);
+    Py_XDECREF(bits);
+    if (first == NULL)
+        return -1;
+    Py_XDECREF(known_first);
+    known_first = first, known_ms = ms;
+    return 0;
+}
 
 static int
 read_id(PyObject *id, uint64_t *ms, uint64_t *seq)
 {
-    *ms = *seq = 0;
     if (!PyLong_Check(id)) {
         PyErr_SetString(PyExc_TypeError, "an entry ID is an int");
         return -1;
     }
-    if (IS_NEGATIVE(id))
-        goto none;
-    for (Py_ssize_t at = DIGIT_COUNT(id); at-- > 0;) {
-        if (*ms >> CARRIED)
-            goto none;
-        *ms = *ms << PyLong_SHIFT | *seq >> CARRIED;
-        *seq = *seq << PyLong_SHIFT | DIGITS(id)[at];
-    }
-    return 0;
-none:
-    PyErr_SetString(PyExc_OverflowError, "no entry ID is so large, or negative");
-    return -1;
+    PyObject *bits = PyLong_FromLong(64);
+    PyObject *high = bits ? PyLong_Type.tp_as_number->nb_rshift(id, bits) : NULL;
+    Py_XDECREF(bits);
+    if (high == NULL)
+        return -1;
+    /* The function for a long is much the quicker one. */
+    *ms = sizeof(long) == 8 ? PyLong_AsUnsignedLong(high) : PyLong_AsUnsignedLongLong(high);
+    *seq = PyLong_AsUnsignedLongLongMask(id);
+    Py_DECREF(high);
+    return *ms == UINT64_MAX && PyErr_Occurred() ? -1 : 0;
 }
 
 static PyObject *
 make_id(uint64_t ms, uint64_t seq)
 {
-    if (!ms)
-        return PyLong_FromUnsignedLongLong(seq);
-    digit digits[DIGITS_OF_ID];
-    Py_ssize_t count = 0;
-    for (; ms | seq; ms >>= PyLong_SHIFT) {
-        digits[count++] = (digit)(seq & PyLong_MASK);
-        seq = seq >> PyLong_SHIFT | ms << CARRIED;
-    }
-    PyLongObject *id = _PyLong_New(count);
-    for (Py_ssize_t at = 0; id != NULL && at < count; at++)
-        DIGITS(id)[at] = digits[at];
-    return (PyObject *)id;
+    if ((known_first == NULL || ms != known_ms) && know(ms) < 0)
+        return NULL;
+    PyObject *low = PyLong_FromUnsignedLongLong(seq);
+    PyObject *id = low ? PyNumber_Or(known_first, low) : NULL;
+    Py_XDECREF(low);
+    return id;
 }
 #endif
 
@@ -301,26 +297,6 @@ parse_ids(PyObject *module, PyObject *words)
 unusual:
     Py_DECREF(ids);
     Py_RETURN_NONE;
-}
-
-/* engine.ids.are_same: some, others */
-static PyObject *
-are_same(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
-{
-    if (nargs != 2 || !PyList_Check(args[0]) || !PyList_Check(args[1])) {
-        PyErr_SetString(PyExc_TypeError, "are_same takes two lists");
-        return NULL;
-    }
-    Py_ssize_t count = PyList_GET_SIZE(args[0]);
-    int same = count == PyList_GET_SIZE(args[1]);
-    for (Py_ssize_t i = 0; same && i < count; i++) {
-        uint64_t ms, seq, other_ms, other_seq;
-        if (read_id(PyList_GET_ITEM(args[0], i), &ms, &seq) < 0 ||
-            read_id(PyList_GET_ITEM(args[1], i), &other_ms, &other_seq) < 0)
-            return NULL;
-        same = seq == other_seq && ms == other_ms;
-    }
-    return PyBool_FromLong(same);
 }
 
 /* engine.ids.set_each: of, ids, value */
@@ -707,7 +683,6 @@ static PyMethodDef functions[] = {
     {"encode_index", (PyCFunction)(void (*)(void))encode_index, METH_FASTCALL, NULL},
     {"decode_index", (PyCFunction)(void (*)(void))decode_index, METH_FASTCALL, NULL},
     {"parse_ids", parse_ids, METH_O, NULL},
-    {"are_same", (PyCFunction)(void (*)(void))are_same, METH_FASTCALL, NULL},
     {"set_each", (PyCFunction)(void (*)(void))set_each, METH_FASTCALL, NULL},
     {"delete_each", (PyCFunction)(void (*)(void))delete_each, METH_FASTCALL, NULL},
     {"encode_entry", (PyCFunction)(void (*)(void))encode_entry, METH_FASTCALL, NULL},

@@ -98,12 +98,6 @@ def test_ids_are_read_or_left_to_python(words: list[bytes]) -> None:
         assert found == [parse_id(word) for word in words]
 
 
-@given(st.lists(IDS, max_size=3), st.lists(IDS, max_size=3))
-def test_lists_of_ids_are_compared(some: list[int], others: list[int]) -> None:
-    assert native().are_same(some, others) == (some == others)
-    assert native().are_same(some, [id_ + 0 for id_ in some])
-
-
 @given(st.lists(IDS, max_size=9, unique=True), st.sets(IDS, max_size=9))
 def test_ids_come_into_a_dict_and_leave_it(ids: list[int], others: set[int]) -> None:
     written = dict.fromkeys(others - {*ids}, 1)
@@ -269,8 +263,6 @@ def test_sockets_are_read_and_written() -> None:
         lambda n: n.pack_delivered(1, 2, 3, -4, 5, 6, 7, 8, 9, [10], b""),
         lambda n: n.pack_delivered(1, 2, 3, 4, -5, 6, 7, 8, 9, [10], b""),
         lambda n: n.pack_delivered(1, 2, 3, 4, 5, 6, 7, 8, 9, (10,), b""),
-        lambda n: n.are_same([1], [-1]),
-        lambda n: n.are_same([1], (1,)),
         lambda n: n.set_each([], [1], 2),
         lambda n: n.delete_each({1: 2}, (1,)),
         lambda n: n.encode_entry("1-1", [b"field", b"value"]),

@@ -129,9 +129,6 @@ def _delete_each(of: dict[EntryID, Any], ids: list[EntryID]) -> None:
 
 
 # Compiled code would look at each ID, whether it is a small number.
-are_same: Final[Callable[[list[EntryID], list[EntryID]], bool]] = (
-    native.are_same if COMPILED else eq
-)
 set_each: Final[Callable[[dict[EntryID, Any], list[EntryID], object], None]] = (
     native.set_each if COMPILED else _set_each
 )

@@ -22,7 +22,7 @@ from felixresp.engine.groups.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.lapses import backoff_until, expire, is_over
-from felixresp.engine.ids import EntryID, are_same
+from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import may_be_gone
 
@@ -58,7 +58,7 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
     pending = group.pending
     late: list[EntryID] = []
     handout = pending.get(ids[0]) if ids else None
-    if handout is not None and handout.live == len(ids) and are_same(handout.ids, ids):
+    if handout is not None and handout.live == len(ids) and handout.ids == ids:
         # As most are, this is all of one hand-out: each entry is pending, once.
         done = handout.ids
     else:
