@@ -1,5 +1,5 @@
 """``python -m tests.bench goals | wake | scaling | drain | idle | memory | recovery |
-large | gaps | shared | engine | instructions | training``: numbers.
+large | gaps | pages | shared | engine | instructions | training``: numbers.
 
 Only ``instructions`` judges them: exit status 1 where a command became dearer.
 """
@@ -21,6 +21,7 @@ from tests.bench import (
     instructions,
     large,
     memory,
+    pages,
     recovery,
     scaling,
     shared,
@@ -60,6 +61,7 @@ def main() -> int:
         "recovery": ["gcc"],
         "large": ["redis-server"],
         "gaps": ["redis-server"],
+        "pages": ["chromium", "chromedriver"],
         "shared": ["gcc", "redis-server"],
         "engine": [],
         "instructions": ["valgrind"],
@@ -115,6 +117,9 @@ def _add_growing(runs: Subparsers) -> None:
         "--scale", type=float, default=1.0, help="less than 1: smaller"
     )
     longest.add_argument("words", nargs="*", help="words in the names of the rows")
+    browsed = runs.add_parser("pages", help="what felixresp web costs the server")
+    browsed.add_argument("--streams", type=int, default=10_000)
+    browsed.add_argument("--letters", type=int, default=1_000_000)
     apart = runs.add_parser("shared", help="data in PostgreSQL, beside the own journal")
     apart.add_argument("--rounds", type=int, default=5)
     crashed = runs.add_parser("recovery", help="a start after kill -9")
@@ -129,6 +134,7 @@ GROWING: Mapping[str, Callable[[argparse.Namespace], Iterator[str]]] = {
     "large": lambda o: large.compare([n * MiB for n in o.mib], o.total_mib * MiB),
     "shared": lambda o: shared.measure(o.rounds),
     "gaps": lambda o: gaps.measure(o.words, o.scale),
+    "pages": lambda o: pages.measure(o.streams, o.letters),
     "recovery": lambda o: recovery.measure([n * MiB for n in o.mib]),
 }
 # fmt: on

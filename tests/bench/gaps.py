@@ -215,12 +215,16 @@ def _longest_ms(server: ServerProcess, case: Case) -> float:
             wire.call_many(case.filled[at : at + _AT_ONCE])
     if _NO_LAPSE in case.flags:
         wait_until_quiet(server)
+    return longest_wait_ms(server.port, lambda: case.disturb(server.port))
+
+
+def longest_wait_ms(port: int, disturb: Callable[[], object]) -> float:
     own, other = multiprocessing.Pipe()
     spawn = multiprocessing.get_context("spawn")
-    pinging = spawn.Process(target=_ping, args=(server.port, other))
+    pinging = spawn.Process(target=_ping, args=(port, other), daemon=True)
     pinging.start()
     own.recv()  # It says that it has begun.
-    case.disturb(server.port)
+    disturb()
     own.send(None)
     longest: float = own.recv()
     pinging.join()
