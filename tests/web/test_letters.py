@@ -228,3 +228,8 @@ def test_reasons_are_counted_again_when_letters_came_or_went(
     redis.execute_command("XDLQ", "DISCARD", "webhook", "deliver", ids[20])
 
     assert "410 Gone 8" in reader.get(PAGE).text
+
+    redis.execute_command("XDLQ", "DISCARD", "webhook", "deliver", ids[21])
+    bury(redis, "webhook", "deliver", [TIMEOUT])
+
+    assert "410 Gone 7" in reader.get(PAGE).text

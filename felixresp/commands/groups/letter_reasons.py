@@ -2,73 +2,69 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Sequence, Set
-from heapq import nlargest
+from collections.abc import Iterable, Sequence
 from operator import attrgetter
+from typing import Final
 
 from felixresp.engine.groups.dead_letters import DeadLetter
 from felixresp.protocol.reply import Map, Reply
 
 _KNOWN_MAX = 10_000  # Users write reasons, and each may be another one.
-_Why = tuple[bytes, bytes]  # A reason and a cause.
-_why = attrgetter("reason", "cause")
+SAMPLE: Final = 2000  # So many letters show which reasons are frequent.
+
+
+class _Alike:
+    """The letters of one reason and cause."""
+
+    __slots__ = ("cause", "count", "first_ms", "last_ms", "reason")
+
+    def __init__(self, letter: DeadLetter) -> None:
+        self.reason, self.cause = letter.reason, letter.cause
+        self.count = self.first_ms = self.last_ms = 0
 
 
 class Reasons:
-    """Letters come newest death first. Where there are too many reasons, the rarest are
-    dropped on the way; a second round counts those that are left as a whole."""
+    """Letters come newest death first. A reason is counted wholly or not at all: those
+    that come first are, and those of ``sample``, which is taken from all of the list so
+    that it has the frequent ones."""
 
-    def __init__(self, most: int) -> None:
-        self._most = most
-        self._counts: Counter[_Why] = Counter()
-        self._last: dict[_Why, DeadLetter] = {}
-        self._first: dict[_Why, DeadLetter] = {}
-        self._wanted: Set[_Why] | None = None  # In the second round, only these count.
-        self._dropped = False
+    def __init__(self, sample: Iterable[DeadLetter]) -> None:
+        self._by_attempts: dict[bytes, _Alike] = {}
+        self._by_consumer: dict[bytes, _Alike] = {}
+        self._met: list[_Alike] = []
+        self._room = _KNOWN_MAX
+        for letter in sample:
+            self._of_cause(letter)[letter.reason] = _Alike(letter)
+
+    def _of_cause(self, letter: DeadLetter) -> dict[bytes, _Alike]:
+        return self._by_attempts if letter.cause == b"attempts" else self._by_consumer
 
     def add(self, letters: Sequence[DeadLetter]) -> None:
-        """There may be a million of them: nothing here looks at each for itself."""
-        whys = list(map(_why, letters))
-        self._counts.update(whys)
-        self._first.update(zip(whys, letters, strict=True))
-        for why in self._first.keys() - self._last.keys():
-            self._last[why] = letters[whys.index(why)]
-        if self._wanted is not None:
-            self._keep(self._wanted)
-        elif len(self._counts) > _KNOWN_MAX:
-            self._dropped = True
-            self._keep(self._frequent(_KNOWN_MAX // 2))
+        for letter in letters:
+            known = self._of_cause(letter)
+            alike = known.get(letter.reason)
+            if alike is None:
+                if not self._room:
+                    continue
+                self._room -= 1
+                alike = known[letter.reason] = _Alike(letter)
+            if not alike.count:
+                alike.last_ms = letter.dead_ms
+                self._met.append(alike)
+            alike.count += 1
+            alike.first_ms = letter.dead_ms
 
-    def must_count_again(self) -> bool:
-        """All letters have come. Where it is True they have to come once more."""
-        if not self._dropped or self._wanted is not None:
-            return False
-        self._wanted = set(self._frequent(self._most))
-        self._keep(())
-        return True
-
-    def rows(self) -> Sequence[Reply]:
+    def rows(self, most: int) -> Sequence[Reply]:
+        """Those with most letters first; among equals the latest."""
         return [
             Map(
                 (
-                    (b"reason", why[0]),
-                    (b"cause", why[1]),
-                    (b"count", self._counts[why]),
-                    (b"first", self._first[why].dead_ms),
-                    (b"last", self._last[why].dead_ms),
+                    (b"reason", alike.reason),
+                    (b"cause", alike.cause),
+                    (b"count", alike.count),
+                    (b"first", alike.first_ms),
+                    (b"last", alike.last_ms),
                 )
             )
-            for why in self._frequent(self._most)
+            for alike in sorted(self._met, key=attrgetter("count"), reverse=True)[:most]
         ]
-
-    def _frequent(self, most: int) -> Sequence[_Why]:
-        """Those with most letters first; among equals the latest."""
-        counts, last = self._counts, self._last
-        return nlargest(most, counts, key=lambda why: (counts[why], last[why].dead_ms))
-
-    def _keep(self, whys: Collection[_Why]) -> None:
-        for known in (self._counts, self._last, self._first):
-            if len(known) > len(whys):
-                for why in known.keys() - whys:
-                    del known[why]

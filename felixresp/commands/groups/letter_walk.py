@@ -18,11 +18,16 @@ from typing import Any
 
 from felixresp.commands.context import Context
 from felixresp.commands.groups.letter_filters import Filters
-from felixresp.engine.groups.dead_letters import TOO_LATE_MS, DeadLetter, DeadLetters
+from felixresp.engine.groups.dead_letters import (
+    TOO_LATE_MS,
+    DeadLetter,
+    DeadLetters,
+    ids_of,
+)
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
 from felixresp.engine.streams.cache import need
-from felixresp.engine.streams.gaps import fitting
+from felixresp.engine.streams.gaps import fitting, fitting_to_ask
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 
@@ -37,7 +42,7 @@ class Look(Enum):
     """What is asked of the entry of a letter."""
 
     NONE = auto()
-    PRESENCE = auto()  # Whether the stream still has it.
+    PRESENCE = auto()  # Whether the stream still has it; for a walk by IDs.
     ENTRY = auto()  # Its fields: it is in memory then.
 
 
@@ -70,16 +75,17 @@ class Walk:
             found = found[:most]
         else:
             look = Look.ENTRY
-        if look is not Look.NONE:
-            ids, whole = [letter.id for letter in found], look is Look.ENTRY
-            fits, nodes = fitting(stream, ids, _STEP_BYTES, whole=whole)
-            if fits < len(found):
-                found = found[:fits]
-                some = _up_to(found[-1], some)
-            if whole:
-                ctx.at_once(partial(need, stream, [node.first for node in nodes]))
-            if filters.text is not None:
-                found = list(islice(_with_text(found, filters, stream, nodes), most))
+        fits = len(found)
+        if look is Look.PRESENCE:
+            fits = fitting_to_ask(stream, ids_of(found), _STEP_BYTES)
+        elif look is Look.ENTRY:
+            fits, nodes = fitting(stream, ids_of(found), _STEP_BYTES)
+            ctx.at_once(partial(need, stream, [node.first for node in nodes]))
+        if fits < len(found):
+            found = found[:fits]
+            some = _up_to(found[-1], some)
+        if filters.text is not None:
+            found = list(islice(_with_text(found, filters, stream, nodes), most))
         if len(found) == most:
             some = _up_to(found[-1], some)
         if some:

@@ -14,7 +14,7 @@ from felixresp.commands.error_texts import (
     CommandError,
 )
 from felixresp.commands.groups.letter_filters import OPTIONS, Filters
-from felixresp.commands.groups.letter_reasons import Reasons
+from felixresp.commands.groups.letter_reasons import SAMPLE, Reasons
 from felixresp.commands.groups.letter_walk import (
     MOST,
     STEP,
@@ -24,7 +24,7 @@ from felixresp.commands.groups.letter_walk import (
     named,
 )
 from felixresp.commands.lookup import existing_group
-from felixresp.engine.groups.dead_letters import TOO_LATE_MS, DeadLetter
+from felixresp.engine.groups.dead_letters import TOO_LATE_MS, DeadLetter, ids_of
 from felixresp.engine.groups.dead_letters import discard as discard_letters
 from felixresp.engine.groups.dead_letters import redrive as redrive_letters
 from felixresp.engine.groups.group import Group
@@ -83,7 +83,7 @@ def list_(ctx: Context, args: Args) -> Answer | Unfinished:
         group = existing_group(ctx, key, name)
         left = min(count - shown.count, MOST) if count else MOST
         letters = walk.step(ctx, group, left, Look.PRESENCE)
-        gone = _gone(ctx, group, letters)
+        gone = _gone(ctx, group, ids_of(letters))
         rows = [Map(_row(each, present=each.id not in gone)) for each in letters]
         parts.append(b"".join([encode(row, ctx.client.resp) for row in rows]))
         shown.count += len(rows)
@@ -125,18 +125,14 @@ def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
         return ctx.unfinished.go_on(ctx)
     key, name = args.bytes(), args.bytes()
     filters, count = _narrowed(args)
-    found = Reasons(min(count or _REASONS_ROWS, _ROWS_MAX))
-    walk = by_death(filters)
+    sample = existing_group(ctx, key, name).dead_letters.by_death.sample(SAMPLE)
+    found, walk = Reasons(sample), by_death(filters)
 
     def go_on(ctx: Context) -> Answer | Unfinished:
-        nonlocal walk
         found.add(walk.step(ctx, existing_group(ctx, key, name), STEP))
         if not walk.ended:
             return Unfinished(go_on)
-        if found.must_count_again():
-            walk = by_death(filters)
-            return Unfinished(go_on)
-        return found.rows()
+        return found.rows(min(count or _REASONS_ROWS, _ROWS_MAX))
 
     return go_on(ctx)
 
@@ -191,11 +187,8 @@ def _read_cursor(word: bytes) -> tuple[int, tuple[int, EntryID]]:
     return integer(looked, INVALID_CURSOR), place
 
 
-def _gone(
-    ctx: Context, group: Group, letters: Sequence[DeadLetter]
-) -> Collection[EntryID]:
+def _gone(ctx: Context, group: Group, ids: Sequence[EntryID]) -> Collection[EntryID]:
     """Those whose entries the stream does not have any more."""
-    ids = [letter.id for letter in letters]
     return ctx.at_once(partial(gone_among, group.stream, ids))
 
 
@@ -251,8 +244,8 @@ def _for_letters(
                 for letter in letters
                 if letter.dead_ms < began_ms or letter.id in latest
             ]
-        ids = [letter.id for letter in letters]
-        if look is Look.PRESENCE and (gone := _gone(ctx, group, letters)):
+        ids = ids_of(letters)
+        if look is Look.PRESENCE and (gone := _gone(ctx, group, ids)):
             ids = [id_ for id_ in ids if id_ not in gone]
         if limit:
             ids = ids[: limit - done]

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 TOO_LATE_MS: Final = 2**64  # No letter died then.
 _HOUR_MS: Final = MINUTES * MINUTE_MS
+_TEXTS_MAX: Final = 1000
+_texts: Final[dict[bytes, bytes]] = {}
 _id = attrgetter("id")
 _death = attrgetter("dead_ms", "id")
 _dead_ms = attrgetter("dead_ms")
@@ -46,6 +48,18 @@ class DeadLetter:
     redriven: int  # It was put back so often before.
 
 
+def ids_of(letters: Sequence[DeadLetter]) -> list[EntryID]:
+    return [letter.id for letter in letters]
+
+
+def shared(text: bytes) -> bytes:
+    """An equal one that other letters have, if there was one lately. Most have the same
+    few reasons: so they take less memory, and are counted sooner."""
+    if len(_texts) >= _TEXTS_MAX:
+        _texts.clear()
+    return _texts.setdefault(text, text)
+
+
 class DeadLetters:
     """The letters of one group: listed ones, and redriven ones."""
 
@@ -64,7 +78,7 @@ class DeadLetters:
         self.told_max = 0
 
     def add(self, *letters: DeadLetter) -> None:
-        self._take([letter.id for letter in letters])
+        self._take(ids_of(letters))
         self._begin()
         for letter in sorted(letters, key=_id):  # So most come behind all others.
             self.redriven.pop(letter.id, None)
@@ -194,7 +208,7 @@ def letters_for(
                 id=id_,
                 attempts=attempts,
                 cause=cause,
-                reason=group.reason(id_) if reason is None else reason,
+                reason=shared(group.reason(id_) if reason is None else reason),
                 consumer=group.last_consumer(id_),
                 first_delivered_ms=first_ms,
                 dead_ms=now_ms,

@@ -87,6 +87,15 @@ class LetterOrder:
                 return found[::-1]
         return ()
 
+    def sample(self, count: int) -> Sequence[DeadLetter]:
+        """About so many, from all parts. They begin at another place in each run, so
+        that what comes in a fixed rhythm is among them."""
+        step = sum(map(len, self._runs)) // count + 1
+        found: list[DeadLetter] = []
+        for at, run in enumerate(self._runs):
+            found += run[at % step :: step]
+        return found
+
     def count_above(self, place: _Place) -> int:
         runs = self._runs[self._run_of(place) :]
         if not runs:

@@ -49,7 +49,7 @@ def gone_among(stream: Stream, ids: Iterable[EntryID]) -> Mapping[EntryID, None]
     for node, some in _by_node(stream, sorted(ids)):
         if node is None:
             gone += some
-        elif node.dead or some[0] <= stream.max_deleted_id:  # As in may_be_gone().
+        elif _must_be_read(stream, node, some[0]):
             unsure.append((node, some))
     missing = absent([node for node, _ in unsure], _ALL, _ALL)
     if missing:
@@ -64,11 +64,10 @@ def gone_among(stream: Stream, ids: Iterable[EntryID]) -> Mapping[EntryID, None]
 
 
 def fitting(
-    stream: Stream, ids: Sequence[EntryID], bytes_max: int, *, whole: bool
+    stream: Stream, ids: Sequence[EntryID], bytes_max: int
 ) -> tuple[int, list[Node]]:
     """How many of the first of ``ids`` one step may look at, so that it reads about
-    ``bytes_max`` of nodes, and which nodes. ``whole`` is to see the entries; without it
-    a step only asks whether they are there, as gone_among() does."""
+    ``bytes_max`` of nodes, and which nodes."""
     nodes = stream.nodes
     read: list[Node] = []
     first, last = MAX_ID, MIN_ID  # Those of the node before.
@@ -77,12 +76,28 @@ def fitting(
             continue
         node = nodes[stream.node_index(id_)]
         first, last = node.first, node.last
-        if whole or may_be_gone(stream, id_):
-            if bytes_max <= 0:
-                return count, read
-            bytes_max -= node.listpack_bytes + _NODE_BYTES
-            read.append(node)
+        if bytes_max <= 0:
+            return count, read
+        bytes_max -= node.listpack_bytes + _NODE_BYTES
+        read.append(node)
     return len(ids), read
+
+
+def fitting_to_ask(stream: Stream, ids: list[EntryID], bytes_max: int) -> int:
+    """The same for a step that only asks gone_among(); these ``ids`` ascend."""
+    count = 0
+    for node, some in _by_node(stream, ids):
+        if node is not None and _must_be_read(stream, node, some[0]):
+            if bytes_max <= 0:
+                break
+            bytes_max -= node.listpack_bytes + _NODE_BYTES
+        count += len(some)
+    return count
+
+
+def _must_be_read(stream: Stream, node: Node, lowest: EntryID) -> bool:
+    """To know which of its entries from ``lowest`` on are there."""
+    return node.dead != 0 or lowest <= stream.max_deleted_id
 
 
 def _by_node(

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from felixresp.clock import seconds
-from felixresp.tools.details import REASONS_MAX, Description, Reason
+from felixresp.tools.details import REASONS_MAX, Description, Letter, Reason
 from felixresp.tools.reply_maps import read_map
 from felixresp.web.letter_filter import AGES, CAUSES, LetterFilter
 from felixresp.web.search import ROWS, Search
@@ -106,7 +106,10 @@ async def _reasons(
 ) -> Reasons:
     """Of all letters that match but for their reason and their text. To count a million
     takes a while: who looks at one reason after the other has it done once."""
-    name = f"reasons {place} {wanted.cause} {there}"
+    _, _, latest = await visit.ask("XDLQ", "SCAN", *place, 0, "COUNT", 1)
+    # As many may have come as went.
+    last_death = [read_map(Letter, row).dead_at for row in latest]
+    name = f"reasons {place} {wanted.cause} {there} {last_death}"
     known = visit.session.memory.use(name)
     if isinstance(known, Reasons) and not wanted.age:
         return known

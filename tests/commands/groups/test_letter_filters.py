@@ -213,6 +213,22 @@ def test_frequent_reasons_are_counted_whole_where_there_are_too_many(
     ]
 
 
+def test_a_frequent_reason_is_found_behind_too_many_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(letter_reasons, "_KNOWN_MAX", 4)
+    monkeypatch.setattr(xdlq, "SAMPLE", 3)
+    dead = [
+        Dead(n, f"job {n}" if n > 15 else "often", "attempts", n, ("f", "v"))
+        for n in range(1, ENTRIES + 1)
+    ]
+
+    rows = [tuple(row[1::2]) for row in Group(dead).ask("REASONS")]
+
+    rare = [(f"job {n}", "attempts", 1, n, n) for n in (30, 29, 28, 27, 23)]
+    assert rows == [("often", "attempts", 15, 1, 15), *rare]
+
+
 def test_a_scan_goes_on_behind_any_id(driver: Driver) -> None:
     """Users choose IDs, and their numbers have 64 bits."""
     most = 2**64 - 1
