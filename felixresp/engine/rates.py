@@ -95,8 +95,11 @@ class Rates:
         counts = self._counts.get(number)
         if counts is None:
             return [0] * minutes
-        each = [*counts.each, *[0] * min(self.minute - counts.end, minutes)][-minutes:]
-        return [0] * (minutes - len(each)) + each
+        found, end = [0] * minutes, minutes - (self.minute - counts.end)
+        if end > 0:
+            each = counts.each[-end:]
+            found[end - len(each) : end] = each.tolist()
+        return found
 
     def ended_ms(self, number: int) -> int:
         """When the last minute ended in which something happened; 0 if that is not

@@ -93,10 +93,10 @@ def finding(stream: Stream, group: Group, now: int, reason: str = "") -> Finding
 
 
 def findings(overview: Overview) -> Sequence[Finding]:
-    """Of the rows that are there, in their order."""
+    """The worst first, as many as were asked for."""
     return [
         finding(stream, stream.groups[0], overview.now)
-        for stream in overview.rows
+        for stream in overview.worst
         if stream.groups and needs_look(stream.groups[0])
     ]
 

@@ -74,6 +74,7 @@ class Overview:
     added_hour: Sequence[int] = ()
     finished_hour: Sequence[int] = ()
     rows: Sequence[Stream] = ()
+    worst: Sequence[Stream] = ()  # These need a look.
 
     @property
     def to_look_at(self) -> int:

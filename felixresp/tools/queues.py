@@ -118,18 +118,14 @@ class _View:
 
     def lines(self) -> Sequence[str]:
         given = self._given
-        overview = self._ask(given.state, given.sort, given.count)
+        overview = self._ask()
         self._last_ms = overview.now
         self.status = _NEEDS_A_LOOK if overview.to_look_at else 0
         if given.json:
             return [json_line(overview)]
         if given.match and not overview.streams:
             return [f"No queue matches {shown(os.fsencode(given.match))}"]
-        troubled = overview
-        if overview.to_look_at and (given.state or given.sort != "state"):
-            troubled = self._ask("look", "state", _FINDINGS_MAX)
-        found = findings(troubled)[: self._findings_max]
-        found = [self._with_reason(one, overview.now) for one in found]
+        found = [self._with_reason(one, overview.now) for one in findings(overview)]
         lines = queue_lines.lines(self.terminal, overview, found, is_all=given.all)
         return list(lines)
 
@@ -140,15 +136,16 @@ class _View:
             return _FINDINGS_MAX
         return min(_FINDINGS_MAX, max(1, self.terminal.lines // _LINES_A_FINDING))
 
-    def _ask(self, state: str | None, sort: str, count: int) -> Overview:
-        """With so many rows, or all of them if that is wanted."""
-        words: list[Word] = ["XOVERVIEW", "SORT", _SORTS[sort]]
-        if self._given.match:
-            words += ["MATCH", os.fsencode(self._given.match)]
-        if state:
-            words += ["STATE", state]
-        if not self._given.all:
-            return read_overview(self._server.ask(*words, "COUNT", count))
+    def _ask(self) -> Overview:
+        given = self._given
+        words: list[Word] = ["XOVERVIEW", "SORT", _SORTS[given.sort]]
+        words += ["WORST", self._findings_max]
+        if given.match:
+            words += ["MATCH", os.fsencode(given.match)]
+        if given.state:
+            words += ["STATE", given.state]
+        if not given.all:
+            return read_overview(self._server.ask(*words, "COUNT", given.count))
         # A row may move to another page meanwhile; each stream is shown once.
         rows: dict[bytes, Stream] = {}
         for skip in range(0, _SKIP_MAX + 1, _PAGE):

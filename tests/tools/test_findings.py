@@ -81,7 +81,7 @@ def test_a_reason_is_told_with_new_dead_letters() -> None:
 def test_a_state_of_a_later_server_needs_a_look() -> None:
     group = Group(state="upside-down", waiting=1)
 
-    (found,) = findings(Overview(rows=[Stream(groups=[group])]))
+    (found,) = findings(Overview(worst=[Stream(groups=[group])]))
 
     assert found.look == look("upside-down")
     assert found.look.word == "Upside-down"
@@ -94,7 +94,7 @@ def test_a_pause_needs_a_look_if_entries_wait() -> None:
     ]
 
     found = findings(
-        Overview(rows=[*rows, Stream(), Stream(groups=[Group(state="runs")])])
+        Overview(worst=[*rows, Stream(), Stream(groups=[Group(state="runs")])])
     )
 
     assert [one.stream for one in found] == rows[:1]

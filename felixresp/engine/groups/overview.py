@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.ids import EntryID
-from felixresp.engine.rates import MINUTE_MS
+from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
 
 if TYPE_CHECKING:
@@ -176,7 +176,7 @@ class Figures:
         group = self.group
         if self.waiting <= group.ledger.rates.last(group.number):
             return False
-        return _minutes_behind(group) >= _BEHIND_MINUTES
+        return _minutes_behind(group, _BEHIND_MINUTES) == _BEHIND_MINUTES
 
 
 def blocked_since(group: Group, reason: bytes) -> int:
@@ -248,10 +248,10 @@ def _first_new(group: Group) -> EntryID:
     return stream.nodes[stream.node_index(max(head, stream.nodes[0].first))].last
 
 
-def _minutes_behind(group: Group) -> int:
+def _minutes_behind(group: Group, most: int = MINUTES) -> int:
     """For so many minutes up to the last whole one more came in than got done."""
     rates = group.ledger.rates
-    added, done = rates.hour(group.stream.number), rates.hour(group.number)
+    added, done = rates.hour(group.stream.number, most), rates.hour(group.number, most)
     count = 0
     for came, went in zip(reversed(added), reversed(done), strict=True):
         if came <= went:

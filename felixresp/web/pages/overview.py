@@ -6,14 +6,7 @@ from dataclasses import replace
 
 from felixresp.tools.details import Description, Reason
 from felixresp.tools.endpoint import Refused, Word
-from felixresp.tools.findings import (
-    LOOKS,
-    Finding,
-    Step,
-    findings,
-    headline,
-    sentence,
-)
+from felixresp.tools.findings import Finding, Step, findings, headline, sentence
 from felixresp.tools.overview import Overview, exactly, read_overview
 from felixresp.tools.plain_text import shown
 from felixresp.tools.reply_maps import read_map
@@ -34,7 +27,6 @@ _SORTS = (
     "dead-letters",
 )
 _NOTHING_MOVES = ("full", "stuck", "unread")  # The page's icon is red then.
-_RANKS = {state: rank for rank, state in enumerate(LOOKS)}  # The worst is the first.
 _HOUR_MS = 3_600_000
 # The most frequent reason is only looked for where that is quick.
 _LETTERS_MAX = 10_000
@@ -48,15 +40,15 @@ async def overview(visit: Visit) -> Page:
     words: list[Word] = ["SORT", sort, "SKIP", skip, "COUNT", ROWS, "HOUR"]
     words += ["MATCH", containing(search)] if search else []
     words += ["STATE", part] if part else []
+    words += [] if search or part or skip else ["WORST", _FINDINGS]
     found = read_overview(await visit.ask("XOVERVIEW", *words))
-    is_first = not (search or part or skip)
     return Page(
         "overview.html",
         {
             "found": found,
             "alarm": any(found.states.get(state) for state in _NOTHING_MOVES),
             "headline": _headline(found, search),
-            "findings": await _findings(visit, found) if is_first else (),
+            "findings": await _findings(visit, found),
             "search": search,
             "part": part,
             "sort": sort,
@@ -82,13 +74,9 @@ def containing(text: str) -> bytes:
 
 async def _findings(visit: Visit, found: Overview) -> list[tuple[Finding, str]]:
     """With their sentences."""
-    worst = sorted(findings(found), key=_rank)
-    if len(worst) < found.to_look_at:  # The others are on later pages.
-        reply = await visit.ask("XOVERVIEW", "STATE", "look", "COUNT", _FINDINGS)
-        worst = list(findings(read_overview(reply)))
     return [
         (await _allowed(visit, one), await _sentence(visit, one, found.now))
-        for one in worst[:_FINDINGS]
+        for one in findings(found)
     ]
 
 
@@ -104,11 +92,6 @@ async def _allowed(visit: Visit, one: Finding) -> Finding:
     if "pause" in group.allowed:
         return one
     return replace(one, look=replace(one.look, step=Step.WHY))
-
-
-def _rank(one: Finding) -> int:
-    """As the server orders them."""
-    return _RANKS.get(one.group.state, 0)
 
 
 async def _sentence(visit: Visit, one: Finding, now: int) -> str:

@@ -10,6 +10,7 @@ import pytest
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.groups import xoverview
+from felixresp.commands.groups.overview_sums import Hours
 from felixresp.engine.groups import overview as overview_module
 from felixresp.engine.groups.overview import Figures
 from felixresp.engine.rates import MINUTE_MS
@@ -58,6 +59,28 @@ def finish(driver: Driver, count: int, key: str = "s") -> None:
     read: Any = driver.show(f"XREADGROUP GROUP g a COUNT {count} STREAMS {key} >")
     ids = [id_ for id_, _ in read[0][1]]
     assert driver.show(f"XACK {key} g {' '.join(ids)}") == count == len(ids)
+
+
+@pytest.mark.parametrize("page", ["", "SORT key COUNT 1", "STATE idle SKIP 5"])
+def test_the_worst_are_told_beside_any_page(driver: Driver, page: str) -> None:
+    for key, waiting in {"a": 0, "b": 1, "c": 3, "d": 2}.items():
+        driver.script(f"XGROUP CREATE {key} g 0 MKSTREAM")
+        driver.script(f"XGROUP PAUSE {key} g")
+        add(driver, waiting, key)
+
+    for count, worst in ((2, ["c", "d"]), (9, ["c", "d", "b"])):
+        found = overview(driver, f"{page} WORST {count}")
+        assert [pairs(row)["key"] for row in found.pop("worst")] == worst
+        assert found == overview(driver, page)
+
+
+def test_the_hours_of_many_streams_are_added() -> None:
+    hours = Hours()
+    for _ in range(250):
+        hours.take(range(60))
+        hours.take(())
+
+    assert hours.total() == [250 * minute for minute in range(60)]
 
 
 # --- states, one by one
