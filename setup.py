@@ -24,28 +24,24 @@ from setuptools.command.build_ext import build_ext
 
 WISH = os.environ.get("FELIX_CORE", "")
 # A call jumps to its function, and not to a table of jumps. What a debugger reads would
-# take a quarter of the time.
-OPTIONS = ["-fvisibility=hidden", "-fno-plt", "-g0"]
+# take a quarter of the time, and nobody mends warnings in generated code.
+OPTIONS = ["-fvisibility=hidden", "-fno-plt", "-g0", "-w"]
 PROFILE = os.environ.get("FELIX_PROFILE", "")
 # The compiler arranges the code by what ran how often, across all files. tox -m wheels
 # does both steps, which have to agree on the level.
 PROFILE_OPTIONS = {
     "": [],
     "make": ["-O2", "-fprofile-generate", "-fprofile-update=atomic"],
-    "use": [
-        "-O2",
-        "-flto=auto",
-        "-fprofile-use",
-        "-fprofile-correction",
-        "-Wno-missing-profile",
-    ],
+    "use": ["-O2", "-flto=auto", "-fprofile-use", "-fprofile-correction"],
 }[PROFILE]
+PARTS = 8  # So many processors can compile the core.
 # pip asks for the package's name and needs first, which takes no compilation.
 FACTS_ONLY = {"dist_info", "egg_info"}
 HOT = {
     ".": ["clock", "config", "core"],
     "commands": ["args", "context", "dispatch", "lookup", "short_ways"],
     "commands/clients": ["queued"],
+    "commands/groups": ["letter_filters", "letter_reasons", "overview_sums"],
     "commands/operations": ["statistics"],
     "commands/streams": ["handing_out"],
     "commands/users": ["user"],
@@ -82,10 +78,12 @@ class BuildCore(build_ext):
         def compile_all(sources: list[str], **settings: object) -> list[str]:
             with ThreadPool(os.cpu_count()) as pool:
                 one_file = partial(compile_some, **settings)
-                found = pool.map(one_file, [[name] for name in sources], chunksize=1)
+                files = [[name] for name in joined(sources)]
+                found = pool.map(one_file, files, chunksize=1)
             return [name for names in found for name in names]
 
         self.compiler.compile = compile_all
+        self.parallel = True  # Each module has a small library that loads the core.
         super().build_extensions()
 
     def run(self) -> None:
@@ -100,6 +98,19 @@ class BuildCore(build_ext):
             for name in self.get_outputs():
                 Path(name).unlink(missing_ok=True)
             self.extensions = []
+
+
+def joined(sources: list[str]) -> list[str]:
+    """The modules' C files as a few, for each file takes long over the same headers."""
+    modules = [name for name in sources if "__native_felixresp___" in name]
+    modules.sort(key=os.path.getsize)  # So the parts are of much the same size.
+    parts = []
+    for number, first in enumerate(modules[:PARTS]):
+        part = Path(first).with_name(f"part_{number}.c")
+        names = [Path(name).name for name in modules[number::PARTS]]
+        part.write_text("".join(f'#include "{name}"\n' for name in names))
+        parts.append(str(part))
+    return parts + [name for name in sources if name not in modules]
 
 
 def go_without(error: BaseException) -> None:
@@ -143,8 +154,9 @@ def extensions() -> list[Extension]:
     }
     try:
         found = [native, *mypycify([*options, *paths], **settings)]
-        for extension in found:
-            extension.extra_compile_args += OPTIONS + PROFILE_OPTIONS
+        for extension in found:  # They share the list of their options.
+            given = extension.extra_compile_args
+            extension.extra_compile_args = given + OPTIONS + PROFILE_OPTIONS
             extension.extra_link_args += PROFILE_OPTIONS
         return found
     except (Exception, SystemExit) as error:  # It exits where it cannot compile.
