@@ -216,7 +216,7 @@ class Connection(Client):
         try:
             server.execute(self, request)
             if output.may_leave:
-                output.flush()
+                self._send_soon()
         except Exception:  # This is as in take_turn().
             say_traceback()
             self.kill()
@@ -228,6 +228,15 @@ class Connection(Client):
                 self._bound_input()
         if output.full or self.waiter is not None or self.closing:
             self._at_rest = False
+
+    def _send_soon(self) -> None:
+        """Commands run faster where no send comes between them. What is large goes at
+        once, for the limits count what the client did not take."""
+        turn, output = self._server.turn, self.output
+        if turn.alone or not turn.running or output.queued_bytes > FREE_BYTES:
+            output.flush()
+        else:
+            turn.unsent.append(output)
 
     def _rest(self) -> None:
         """Nothing is left to do: the next bytes may be taken at once."""
@@ -302,7 +311,7 @@ class Connection(Client):
         """The parked request was answered: send it, and go on behind it."""
         self.waiter = None
         self.blocked = False
-        self.output.flush()
+        self._send_soon()
         if self.busy:
             self._server.ready(self)
         self._rest()

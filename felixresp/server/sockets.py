@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 AVAILABLE = hasattr(select, "epoll")
 
 _READ_BYTES: Final = 64 * 1024
-_EVENTS_MAX: Final = 128  # A turn reads the clock once, so it must be short.
+_EVENTS_MAX: Final = 256  # A turn reads the clock once, so it must be short.
 # Python has up to 512 bytes at hand, but has to ask for more. They hold 479 bytes that
 # are read: as long as these are enough, no more is taken.
 _READ_BYTES_FEW: Final = 479

@@ -1,4 +1,4 @@
-"""What is put off to the end of a turn: the commit first, the timer after it.
+"""What is put off to the end of a turn: replies first, then the commit and the timer.
 
 A turn reads every socket that has something. Whoever has work for its end says
 so, once or often; outside a turn the end comes when the loop is free.
@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from felixresp.server.output import Output
+
 
 class Turn:
     """Collects callbacks and runs each once, in the order they came."""
@@ -16,6 +18,7 @@ class Turn:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._at_end: dict[Callable[[], None], None] = {}
+        self.unsent: list[Output] = []  # They have replies that may need no commit.
         self.running = False
         self.count = 0  # So many turns began, since INFO's counters were set back.
         self.alone = False  # It is for one command, which has changed nothing yet.
@@ -27,6 +30,10 @@ class Turn:
 
     def end(self) -> None:
         self.running = self.alone = False
+        if self.unsent:
+            unsent, self.unsent = self.unsent, []
+            for output in unsent:
+                output.flush()
         at_end = self._at_end
         while at_end:
             for callback in at_end:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+from felixresp.config import Settings
 from felixresp.server.schedule import Timer
 from felixresp.server.turn import Turn
+from tests.memory_store import MemoryStore
+from tests.server.running import RunningServer
 
 
 def test_each_callback_runs_once_at_the_end_in_order() -> None:
@@ -23,6 +26,19 @@ def test_each_callback_runs_once_at_the_end_in_order() -> None:
         return ran
 
     assert asyncio.run(scenario()) == ["first", "second"]
+
+
+def test_short_replies_of_one_turn_leave_together() -> None:
+    with RunningServer(MemoryStore(Settings())) as running:
+        alice, bob = running.connect(), running.connect()
+        ids = [client.call("CLIENT", "ID") for client in (alice, bob)]
+
+        with running.stopped():
+            alice.send("CLIENT", "LIST", "ID", ids[1])
+            bob.send("CLIENT", "LIST", "ID", ids[0])
+
+        # Whoever came second saw that the other's reply had not left.
+        assert {b" omem=0 " in each.read() for each in (alice, bob)} == {True, False}
 
 
 def test_nothing_is_alone_in_a_turn_that_is_over() -> None:
