@@ -23,7 +23,7 @@
 #define WORDS_AT_ONCE 64   /* A longer request has to show its words first. */
 #define ID_TEXT_MAX 20     /* No part of a shorter ID is out of range. */
 #define ID_BYTES 16
-#define EVENTS_MAX 128     /* More are told of by the next wait. */
+#define EVENTS_MAX 256     /* More are told of by the next wait. */
 #define END_BYTES 4
 
 /* Words of most requests. Whoever looks one up finds its hash worked out. */
@@ -79,41 +79,67 @@ make_id(uint64_t ms, uint64_t seq)
 }
 #else
 /* These versions have no public functions for large ints, so arithmetic parts an ID and
- * joins it. Most IDs have the ms of the one before, whose first ID is kept at hand. */
+ * joins it. Most IDs have the ms of the one before: its first and last ID are at hand. */
 static uint64_t known_ms;
-static PyObject *known_first;
+static PyObject *known_first, *known_last;
+
+/* `number` may be NULL, after an exception. */
+static PyObject *
+work_out(binaryfunc operation, PyObject *number, uint64_t other)
+{
+    PyObject *operand = number ? PyLong_FromUnsignedLongLong(other) : NULL;
+    PyObject *result = operand ? operation(number, operand) : NULL;
+    Py_XDECREF(operand);
+    return result;
+}
 
 static int
 know(uint64_t ms)
 {
-    PyObject *high = PyLong_FromUnsignedLongLong(ms), *bits = PyLong_FromLong(64);
-    PyObject *first = high && bits ? PyNumber_Lshift(high, bits) : NULL;
+    PyObject *high = PyLong_FromUnsignedLongLong(ms);
+    PyObject *first = work_out(PyNumber_Lshift, high, 64);
+    PyObject *last = work_out(PyNumber_Add, first, UINT64_MAX);
     Py_XDECREF(high);
-    Py_XDECREF(bits);
-    if (first == NULL)
+    if (last == NULL) {
+        Py_XDECREF(first);
         return -1;
+    }
     Py_XDECREF(known_first);
-    known_first = first, known_ms = ms;
+    Py_XDECREF(known_last);
+    known_ms = ms, known_first = first, known_last = last;
     return 0;
+}
+
+/* Both are ints, so it cannot fail. */
+static int
+ascend(PyObject *low, PyObject *high)
+{
+    PyObject *answer = PyLong_Type.tp_richcompare(low, high, Py_LE);
+    int is_so = answer == Py_True;
+    Py_DECREF(answer);
+    return is_so;
 }
 
 static int
 read_id(PyObject *id, uint64_t *ms, uint64_t *seq)
 {
-    if (!PyLong_Check(id)) {
+    if (!PyLong_CheckExact(id)) {
         PyErr_SetString(PyExc_TypeError, "an entry ID is an int");
         return -1;
     }
-    PyObject *bits = PyLong_FromLong(64);
-    PyObject *high = bits ? PyLong_Type.tp_as_number->nb_rshift(id, bits) : NULL;
-    Py_XDECREF(bits);
+    *ms = known_ms;
+    *seq = PyLong_AsUnsignedLongLongMask(id);
+    if (known_first != NULL && ascend(id, known_last) && ascend(known_first, id))
+        return 0;
+    PyObject *high = work_out(PyNumber_Rshift, id, 64);
     if (high == NULL)
         return -1;
     /* The function for a long is much the quicker one. */
     *ms = sizeof(long) == 8 ? PyLong_AsUnsignedLong(high) : PyLong_AsUnsignedLongLong(high);
-    *seq = PyLong_AsUnsignedLongLongMask(id);
     Py_DECREF(high);
-    return *ms == UINT64_MAX && PyErr_Occurred() ? -1 : 0;
+    if (*ms == UINT64_MAX && PyErr_Occurred())
+        return -1;
+    return *seq ? know(*ms) : 0; /* The first ID of a ms is often its only one. */
 }
 
 static PyObject *
@@ -121,10 +147,7 @@ make_id(uint64_t ms, uint64_t seq)
 {
     if ((known_first == NULL || ms != known_ms) && know(ms) < 0)
         return NULL;
-    PyObject *low = PyLong_FromUnsignedLongLong(seq);
-    PyObject *id = low ? PyNumber_Or(known_first, low) : NULL;
-    Py_XDECREF(low);
-    return id;
+    return work_out(PyNumber_Add, known_first, seq);
 }
 #endif
 

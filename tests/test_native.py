@@ -69,6 +69,15 @@ def test_ids_are_packed(ids: list[int]) -> None:
     assert native().pack_ids(ids) == b"".join(map(pack_id, ids))
 
 
+@given(st.integers(1, 2**64 - 2), st.permutations([-1, 0, 1, 2, 2**64 - 1, 2**64]))
+def test_ids_at_both_ends_of_a_millisecond(ms: int, steps: list[int]) -> None:
+    ids = [(ms << 64) + step for step in steps]
+    index = native().encode_index(ids, [0] * len(ids))
+
+    assert native().pack_ids(ids) == b"".join(map(pack_id, ids))
+    assert native().decode_index(index, len(ids))[0] == ids
+
+
 @given(st.lists(IDS, max_size=9), st.lists(st.integers(0, 2**32 - 1), max_size=9))
 def test_an_index_is_encoded(ids: list[int], ends: list[int]) -> None:
     written = b"".join([id_.to_bytes(16, "little") for id_ in ids])
