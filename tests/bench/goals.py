@@ -77,6 +77,7 @@ _COLUMNS = (  # and how wide they are
     ("Redis", 13),
     ("CPU us", 6),
     ("Redis", 5),
+    ("of bound", 8),
 )
 
 
@@ -98,7 +99,8 @@ def measure(
         for side, runs in zip(goal.ours, ours, strict=True):
             targets = OTHERS.get(side, (f"{goal.plain}", f"{goal.compiled}"))
             durable = [side.durable, goal.redis.durable]
-            yield _row([name, *durable, *targets, most, *_compared(runs, redis)])
+            part = f"{median(ratios(runs, bound)):.2f}"
+            yield _row([name, *durable, *targets, most, *_compared(runs, redis), part])
 
 
 def circumstances() -> str:
