@@ -44,6 +44,8 @@ READY_MIN = 2
 _RETRY_MS = 1000
 _SALT_BYTES = 16
 _DONTNEED: Final = os.POSIX_FADV_DONTNEED
+_PAGE_BYTES: Final = 4096
+_ZEROS: Final = bytes(_PAGE_BYTES)
 
 
 @dataclass(slots=True)
@@ -250,6 +252,7 @@ def _make(
                 zeros = bytes(min(MiB, left))
             disk.write(file, zeros, start)
             disk.sync(file)  # It syncs in steps: a commit never waits behind much.
+            disk.fadvise(file, 0, 0, _DONTNEED)  # Nobody reads the zeros.
         disk.sync(file)
         disk.rename(path, segment_path(directory, number))
         disk.sync_directory(directory)
@@ -314,6 +317,10 @@ class Writer:
         if end > segment.size_bytes and offset > BLOCK_BYTES and self._switch():
             self.append(head, data)
             return
+        # To write a part of a page, the kernel would first read it from the disk.
+        # That takes less time than another copy of a large frame.
+        if len(frame) < MiB and end < segment.size_bytes:
+            frame += _ZEROS[: min(-end % _PAGE_BYTES, segment.size_bytes - end)]
         try:
             if self._disk.pwrite(segment.file, frame, offset) < len(frame):
                 self._disk.write(segment.file, frame, offset)
@@ -323,7 +330,7 @@ class Writer:
             raise
         if self._synced:
             # The kernel may forget the pages then: only recovery reads them.
-            self._disk.fadvise(segment.file, offset, len(frame), _DONTNEED)
+            self._disk.fadvise(segment.file, offset, end - offset, _DONTNEED)
             self._under_way = True
         taken = align(end) - offset
         self._offset += taken

@@ -93,6 +93,29 @@ def test_a_change_of_a_long_string_writes_what_changed(house: JournalHouse) -> N
     assert kept.data == bytes(500_000) + b"a line" * 10
 
 
+def test_a_write_ends_with_a_page_or_with_its_segment(tmp_path: Path) -> None:
+    size_bytes, ends = 17 * 4096 - BLOCK_BYTES, set()
+
+    class Watched(Disk):
+        def pwrite(self, file: int, data: bytes, offset: int) -> int:
+            if data[:4] == b"\xf5fxJ" and os.fstat(file).st_size == size_bytes:
+                ends.add(offset + len(data))
+            return super().pwrite(file, data, offset)
+
+    settings = small(journal_segment_bytes=size_bytes, checkpoint_bytes=2**20)
+    house = JournalHouse(tmp_path, settings, Watched())
+    house.open()
+    for _ in range(200):
+        commit(house, 1)
+        while not house.store._filler.ready:
+            house.tick()
+    house.crash()
+
+    assert ends == {*range(4096, size_bytes, 4096), size_bytes}
+    assert house.stream().length == 200
+    house.store.close()
+
+
 # --- a torn end
 
 
