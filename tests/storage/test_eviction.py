@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups import recovery
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.poll import has_nothing
 from tests.state import describe_group, without_numbers
@@ -54,6 +55,20 @@ def test_an_idle_group_is_dropped_from_memory_and_rebuilt(house: JournalHouse) -
     assert house.group() is group
     assert describe_group(group) == before
     assert house.poll(2, b"bob") == owed[:2]
+
+
+@pytest.mark.parametrize("mode", [b"FATAL", b"SILENT"])
+def test_a_group_stays_that_would_take_long_to_read(
+    house: JournalHouse, monkeypatch: pytest.MonkeyPatch, mode: bytes
+) -> None:
+    house.append(5)
+    house.nack(*house.poll(5), mode=mode)
+    group = house.group()
+
+    for most, stays in ((5, True), (6, False)):  # Its consumer counts too.
+        monkeypatch.setattr(recovery, "_RECORDS_MAX", most)
+        look_twice(house)
+        assert group.resident == stays
 
 
 def test_an_entry_whose_delay_was_over_is_owed_when_its_group_comes_back(

@@ -22,6 +22,7 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.stream import Stream
 
 _IDLE_MS_MIN = 600_000
+_RECORDS_MAX = 2000  # Everybody would wait while a larger group is read again.
 
 
 def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
@@ -102,9 +103,11 @@ def is_idle(group: Group) -> bool:
 
 def _may_go(group: Group, now_ms: int) -> bool:
     idle_ms = max(_IDLE_MS_MIN, 2 * group.visibility_ms)
+    records = len(group.pending) + len(group.dead_letters.listed) + len(group.consumers)
     return (
         group.resident
         and not group.changed
         and now_ms >= group.idle_since_ms + idle_ms
         and is_idle(group)
+        and records <= _RECORDS_MAX
     )
