@@ -8,6 +8,7 @@ import pytest
 from redis import Redis
 
 from felixresp.web import search
+from felixresp.web.pages import letters
 from tests.web.jobs import bury
 from tests.web.reader import Answer, Reader
 
@@ -233,3 +234,13 @@ def test_reasons_are_counted_again_when_letters_came_or_went(
     bury(redis, "webhook", "deliver", [TIMEOUT])
 
     assert "410 Gone 7" in reader.get(PAGE).text
+
+
+@pytest.mark.usefixtures("ids")
+def test_numbers_are_true_with_more_reasons_than_the_server_tells(
+    reader: Reader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(letters, "REASONS_MAX", 2)
+
+    assert "All reasons 30 " in reader.get(PAGE).text
+    assert "All reasons 29+ " in reader.get(f"{PAGE}&cause=consumer").text
