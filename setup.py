@@ -157,7 +157,7 @@ def extensions() -> list[Extension]:
         for extension in found:  # They share the list of their options.
             given = extension.extra_compile_args
             extension.extra_compile_args = given + OPTIONS + PROFILE_OPTIONS
-            extension.extra_link_args += PROFILE_OPTIONS
+            extension.extra_link_args += ["-g0", *PROFILE_OPTIONS]
         return found
     except (Exception, SystemExit) as error:  # It exits where it cannot compile.
         go_without(error)
