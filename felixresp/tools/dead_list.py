@@ -123,10 +123,12 @@ def _letters(terminal: Terminal, wanted: Search, count: int) -> Iterator[str]:
 
 
 def _total(wanted: Search, reasons: Sequence[Reason]) -> str:
-    if not wanted.filters:
-        return counted(wanted.ask("LEN"), "dead letter")
     total = counted(sum(one.count for one in reasons), "dead letter")
-    return f"At least {total}" if len(reasons) == REASONS_MAX else total
+    if len(reasons) < REASONS_MAX:
+        return total
+    if wanted.filters:
+        return f"At least {total}"
+    return counted(wanted.ask("LEN"), "dead letter")
 
 
 def _together(
