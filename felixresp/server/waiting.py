@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.commands.context import Block, Outcome, Retry, Unfinished
 from felixresp.engine.changes import (
+    Appended,
     Change,
     Claimed,
     Delivered,
@@ -30,7 +31,9 @@ from felixresp.engine.changes import (
 from felixresp.engine.due import NEVER, Due
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.poll import has_nothing
+from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
 from felixresp.protocol.reply import Error
 
 if TYPE_CHECKING:
@@ -39,8 +42,6 @@ if TYPE_CHECKING:
 
 
 Key = tuple[int, bytes]  # The fields are the database and the key.
-# A line has a group, whether NOACK, and CLAIM's idle time; that of XREAD is None.
-Line = tuple[bytes, bool, int | None] | None
 
 _NOWHERE: Final[list[Place]] = []
 
@@ -52,7 +53,6 @@ class Waiter:
         "connection",
         "deadline_ms",
         "frozen_ids",
-        "line",
         "must_wait",
         "order",
         "parked",
@@ -67,84 +67,86 @@ class Waiter:
         self.order = order
         self.connection = connection
         self.request = request
-        keys = block.keys if len(block.keys) == 1 else dict.fromkeys(block.keys)
-        self.places = [Place(self, (connection.db, key)) for key in keys]
+        self.places: list[Place] = []
         self.deadline_ms = block.deadline_ms
         self.frozen_ids = block.frozen_ids
-        self.line: Line = None
-        if block.group is not None:
-            self.line = block.group, block.no_ack, block.min_idle_ms
-            for place in self.places:
-                place.group = self._group(place.key, block.group)
         # Its answer makes a change that it has to wait for.
-        self.must_wait = block.no_ack or any(
-            place.group is not None and place.group.durable_claims
-            for place in self.places
-        )
+        self.must_wait = block.no_ack
         self.timeout = block.timeout
         self.parked = True
-
-    def _group(self, key: Key, name: bytes) -> Group | None:
-        value = self.connection.context.keyspace.get(*key)
-        return value.groups.get(name) if isinstance(value, Stream) else None
-
-    def is_new_to(self, group: Group, key: Key) -> bool:
-        """Whether another group is there than the one that had nothing for it."""
-        for place in self.places:
-            if place.key == key and place.group is not group:
-                place.group = group
-                return True
-        return False
 
 
 class Waiters:
     """Every parked request: by key and group, and by deadline."""
 
     def __init__(self) -> None:
-        self._queues: dict[Key, dict[Line, Queue]] = {}
+        self.awaited: dict[Key, Awaited] = {}
         # A connection stands here once, at its ``ends_ms``, however often it waits: by
         # then it may wait for something else, and longer.
         self.deadlines: Due[Connection] = Due(_is_next_end)
-        # A line with CLAIM is tried again at this time.
-        self._claims: dict[tuple[Key, Line], int] = {}
-        self.claims_due = Due[tuple[Key, Line]](
-            lambda due_ms, place: self._claims.get(place) == due_ms
-        )
+        self.claims_due: Due[Line] = Due(_is_next_claim)
         self._order = 0
         self.count = 0
         self.must_wait = 0  # This many of them have Waiter.must_wait.
-        self._claiming = 0  # This many of them use CLAIM.
-
-    def keys(self) -> Iterable[Key]:
-        return self._queues.keys()
+        self._claiming = 0  # This many lines use CLAIM.
 
     @property
     def key_count(self) -> int:
-        return len(self._queues)
+        return len(self.awaited)
 
     @property
     def group_key_count(self) -> int:
         """Keys that also wake someone when they go away."""
-        return sum(queues.keys() != {None} for queues in self._queues.values())
+        return sum(key.lines.keys() != {None} for key in self.awaited.values())
 
     def park(
         self, connection: Connection, request: Sequence[bytes], block: Block
     ) -> Waiter:
         self._order += 1
         waiter = Waiter(self._order, connection, request, block)
-        for place in waiter.places:
-            queues = self._queues.setdefault(place.key, {})
-            queue = queues.get(waiter.line)
-            if queue is None:
-                queue = queues[waiter.line] = Queue(waiter.line)
-            queue.append(place)
-            waiter.line = queue.line  # Thousands wait in one line: it is kept once.
+        for key in block.keys:
+            line = self._line(connection.db, key, block)
+            if line.last is not None and line.last.waiter is waiter:
+                continue  # It has named the key twice.
+            group = line.group_in(connection.context.keyspace.get(connection.db, key))
+            if group is not None and group.durable_claims:
+                waiter.must_wait = True
+            place = Place(waiter, line, group)
+            line.append(place)
+            waiter.places.append(place)
         self._end_in_time(waiter)
         self.count += 1
         self.must_wait += waiter.must_wait
-        self._claiming += block.min_idle_ms is not None
         self.stay(waiter, block)
         return waiter
+
+    def _line(self, db: int, key: bytes, block: Block) -> Line:
+        """It is opened if nobody waits in that way yet."""
+        awaited = self.awaited.get((db, key))
+        if awaited is None:
+            awaited = self.awaited[db, key] = Awaited(db, key)
+        lines = awaited.lines.get(block.group)
+        if lines is None:
+            lines = awaited.lines[block.group] = []
+        for line in lines:
+            if line.no_ack == block.no_ack and line.min_idle_ms == block.min_idle_ms:
+                return line
+        lines.append(Line(awaited, block))
+        self._claiming += block.min_idle_ms is not None
+        return lines[-1]
+
+    def _close(self, line: Line) -> None:
+        """Nobody stands in it any more."""
+        line.claim_ms = NEVER
+        self._claiming -= line.min_idle_ms is not None
+        awaited = line.awaited
+        lines = awaited.lines[line.group_name]
+        if len(lines) > 1:
+            lines.remove(line)
+            return
+        del awaited.lines[line.group_name]
+        if not awaited.lines:
+            del self.awaited[awaited.db, awaited.key]
 
     def _end_in_time(self, waiter: Waiter) -> None:
         deadline_ms, connection = waiter.deadline_ms, waiter.connection
@@ -157,105 +159,75 @@ class Waiters:
         if block.min_idle_ms is None:
             return
         for place in waiter.places:
-            key = place.key
-            self._claims.pop((key, waiter.line), None)
+            place.line.claim_ms = NEVER
             if block.idle_since_ms is not None:
-                self._try_at(key, waiter.line, block.idle_since_ms + block.min_idle_ms)
+                self._try_by(place.line, block.idle_since_ms + block.min_idle_ms)
 
-    def note(self, changes: list[Change], touched: dict[Key, None]) -> None:
+    def note(self, changes: list[Change], touched: dict[Awaited, None]) -> None:
         """The keys whose waiters are to be tried now are added to ``touched``."""
         for change in changes:
-            if change.WAKES:
+            if type(change) is Appended:  # The most common is known by its name.
+                self._touch(change.target.db, change.target.key, touched)
+            elif change.WAKES:
                 self._wake(change, touched)
             elif self._claiming and isinstance(change, Delivered):
                 self._note_claim(change.target, change.now_ms)
             elif self._claiming and isinstance(change, Claimed):
                 self._note_claim(change.target, change.handed_ms)
 
-    def _wake(self, change: Change, touched: dict[Key, None]) -> None:
+    def _wake(self, change: Change, touched: dict[Awaited, None]) -> None:
         """The keys it touched on which someone waits."""
         if isinstance(change, Swapped):
-            swapped = change.first, change.second
-            touched.update({key: None for key in self._queues if key[0] in swapped})
-            return
-        if isinstance(change, Flushed):
-            for key in self._queues:
-                if key[0] == change.db and key[1] in change.gone:
-                    touched[key] = None
-            return
-        target = change.target
-        value = target.stream if isinstance(target, Group) else target
-        key = value.db, value.key
-        if key in self._queues:
-            touched[key] = None
-        if isinstance(change, Renamed):
-            old = change.old_db, change.old_key
-            if old in self._queues:
-                touched[old] = None
+            for awaited in self.awaited.values():
+                if awaited.db in (change.first, change.second):
+                    touched[awaited] = None
+        elif isinstance(change, Flushed):
+            for awaited in self.awaited.values():
+                if awaited.db == change.db and awaited.key in change.gone:
+                    touched[awaited] = None
+        else:
+            target = change.target
+            value = target.stream if isinstance(target, Group) else target
+            self._touch(value.db, value.key, touched)
+            if isinstance(change, Renamed):
+                self._touch(change.old_db, change.old_key, touched)
+
+    def _touch(self, db: int, key: bytes, touched: dict[Awaited, None]) -> None:
+        awaited = self.awaited.get((db, key))
+        if awaited is not None:
+            touched[awaited] = None
 
     def _note_claim(self, group: Group, since_ms: int) -> None:
         """A claim is idle since then: one day it may go to who waits with CLAIM."""
-        key = group.stream.db, group.stream.key
-        for line in self._queues.get(key, ()):
-            if line is not None and line[0] == group.name and line[2] is not None:
-                due_ms = since_ms + line[2]
-                if due_ms < self._claims.get((key, line), NEVER):
-                    self._try_at(key, line, due_ms)
+        awaited = self.awaited.get((group.stream.db, group.stream.key))
+        if awaited is not None:
+            for line in awaited.lines.get(group.name, ()):
+                if line.min_idle_ms is not None:
+                    self._try_by(line, since_ms + line.min_idle_ms)
 
-    def _try_at(self, key: Key, line: Line, due_ms: int) -> None:
-        self._claims[key, line] = due_ms
-        self.claims_due.push(due_ms, (key, line))
+    def _try_by(self, line: Line, due_ms: int) -> None:
+        if due_ms < line.claim_ms:
+            line.claim_ms = due_ms
+            self.claims_due.push(due_ms, line)
 
     def remove(self, waiter: Waiter) -> None:
         waiter.parked = False
         self.count -= 1
         self.must_wait -= waiter.must_wait
-        claiming = waiter.line is not None and waiter.line[2] is not None
-        self._claiming -= claiming
         for place in waiter.places:
-            key = place.key
-            queues = self._queues[key]
-            queue = queues[waiter.line]
-            queue.remove(place)
-            if not queue.length:
-                del queues[waiter.line]
-                if claiming:
-                    self._claims.pop((key, waiter.line), None)
-            if not queues:
-                del self._queues[key]
+            place.line.remove(place)
+            if not place.line.length:
+                self._close(place.line)
         # Its places refer to it.
         waiter.places, waiter.request = _NOWHERE, ()
 
-    def in_turn(self, key: Key) -> Iterable[Waiter]:
-        """Those to try now, if they are parked still. A waiter that stays ends its
-        group's turn."""
-        queues = self._queues.get(key)
-        if not queues:
-            return ()
-        turns: list[Iterable[Waiter]] = []
-        for line, queue in queues.items():
-            if line is None or queue.length == 1:
-                turns.append(queue.waiters())
-            else:
-                turns.append(_while_served(queue))
-        return turns[0] if len(turns) == 1 else merge(*turns, key=attrgetter("order"))
-
-    def ahead(self, key: Key, waiter: Waiter) -> int:
-        """How many wait on this key and group, this one too."""
-        queues = self._queues[key]
-        if len(queues) == 1:
-            return queues[waiter.line].length
-        group = waiter.line and waiter.line[0]
-        lines = queues.items()
-        return sum(q.length for line, q in lines if (line and line[0]) == group)
-
-    def pop_claim(self, now_ms: int) -> Key | None:
-        """A key where that is so."""
-        place = self.claims_due.pop(now_ms)
-        if place is None:
+    def pop_claim(self, now_ms: int) -> Awaited | None:
+        """A key where a claim is idle for as long as a line with CLAIM wants."""
+        line = self.claims_due.pop(now_ms)
+        if line is None:
             return None
-        del self._claims[place]
-        return place[0]
+        line.claim_ms = NEVER
+        return line.awaited
 
     def pop_due(self, now_ms: int) -> Waiter | None:
         """A waiter whose deadline has come; it is removed."""
@@ -279,35 +251,63 @@ def _is_next_end(due_ms: int, connection: Connection) -> bool:
     return connection.ends_ms == due_ms
 
 
-def _while_served(queue: Queue) -> Iterator[Waiter]:
-    while queue.first is not None:
-        waiter = queue.first.waiter
-        yield waiter
-        if waiter.parked:
-            return
+def _is_next_claim(due_ms: int, line: Line) -> bool:
+    return line.claim_ms == due_ms
+
+
+class Awaited:
+    """A key that somebody waits for."""
+
+    __slots__ = ("db", "key", "lines")
+
+    def __init__(self, db: int, key: bytes) -> None:
+        self.db = db
+        self.key = key
+        # They are kept by the group's name, which is None for XREAD.
+        self.lines: dict[bytes | None, list[Line]] = {}
+
+    def in_turn(self) -> Iterable[Place]:
+        """Those to try now, if they are parked still."""
+        turns = [line.in_turn() for lines in self.lines.values() for line in lines]
+        if len(turns) == 1:
+            return turns[0]
+        return merge(*turns, key=attrgetter("waiter.order"))
+
+    def count(self, group_name: bytes | None) -> int:
+        """How many wait for this group."""
+        return sum(line.length for line in self.lines[group_name])
 
 
 class Place:
     """Where someone stands who waits for a key."""
 
-    __slots__ = ("after", "before", "group", "key", "waiter")
+    __slots__ = ("after", "before", "group", "line", "waiter")
 
-    def __init__(self, waiter: Waiter, key: Key) -> None:
+    def __init__(self, waiter: Waiter, line: Line, group: Group | None) -> None:
         self.waiter = waiter
-        self.key = key
-        self.group: Group | None = None  # It asked this one last.
+        self.line = line
+        self.group = group  # It asked this one last.
         self.before: Place | None = None
         self.after: Place | None = None
 
 
-class Queue:
-    __slots__ = ("first", "last", "length", "line")
+class Line:
+    """Those who wait for one key in the same way."""
 
-    def __init__(self, line: Line) -> None:
-        self.line = line
+    def __init__(self, awaited: Awaited, block: Block) -> None:
+        self.awaited = awaited
+        self.group_name = block.group
+        self.no_ack = block.no_ack
+        self.min_idle_ms = block.min_idle_ms
+        self.claim_ms = NEVER  # With CLAIM it is tried again at this time.
         self.first: Place | None = None
         self.last: Place | None = None
         self.length = 0
+
+    def group_in(self, value: Value | None) -> Group | None:
+        if self.group_name is None or not isinstance(value, Stream):
+            return None
+        return value.groups.get(self.group_name)
 
     def append(self, place: Place) -> None:
         last = self.last
@@ -331,13 +331,22 @@ class Queue:
         place.before = place.after = None
         self.length -= 1
 
-    def waiters(self) -> list[Waiter]:
+    def in_turn(self) -> Iterable[Place]:
+        """A waiter that stays ends the turn of a group's line."""
+        if self.group_name is not None and self.length > 1:
+            return self._while_served()
         found = []
         place = self.first
         while place is not None:
-            found.append(place.waiter)
+            found.append(place)
             place = place.after
         return found
+
+    def _while_served(self) -> Iterator[Place]:
+        while (place := self.first) is not None:
+            yield place
+            if place.waiter.parked:
+                return
 
 
 class Serving:
@@ -347,11 +356,11 @@ class Serving:
         self._server = server
         self._waiters = server.waiters
         self._busy = False
-        self.touched: dict[Key, None] = {}
+        self.touched: dict[Awaited, None] = {}
 
     def note_all(self) -> None:
         """Everyone looks again."""
-        self.touched.update(dict.fromkeys(self._waiters.keys()))
+        self.touched.update(dict.fromkeys(self._waiters.awaited.values()))
 
     def serve_claims(self, now_ms: int) -> None:
         """Claims are idle for as long as someone who waits with CLAIM wants."""
@@ -369,13 +378,14 @@ class Serving:
             while self.touched:
                 for key in list(self.touched):
                     self.touched.pop(key, None)
-                    for waiter in self._waiters.in_turn(key):
-                        self._try(key, waiter)
+                    for place in key.in_turn():
+                        self._try(place)
                         self._server.pushes.deliver()
         finally:
             self._busy = False
 
-    def _try(self, key: Key, waiter: Waiter) -> None:
+    def _try(self, place: Place) -> None:
+        waiter = place.waiter
         server, connection, request = self._server, waiter.connection, waiter.request
         partition = server.partition
         ctx = connection.context
@@ -387,18 +397,9 @@ class Serving:
             return
         if server.pause and server.pause.holds(connection, request):
             return  # It looks again at the end of the pause.
-        value = partition.keyspace.get(*key)
-        if waiter.line is None:
-            if not isinstance(value, Stream):
-                return  # An XREAD waits on, whatever the key holds now.
-        elif isinstance(value, Stream) and waiter.line[0] in value.groups:
-            name, _, min_idle_ms = waiter.line
-            group = value.groups[name]
-            # One that is new to a group asks in any case: that makes its consumer.
-            asked = not waiter.is_new_to(group, key)
-            if asked and min_idle_ms is None and has_nothing(group, ctx.now_ms):
-                return  # Those before it took everything.
-        waiters = self._waiters.ahead(key, waiter)
+        if not _may_get(place, partition.keyspace, ctx.now_ms):
+            return
+        waiters = place.line.awaited.count(place.line.group_name)
         ctx.retry = Retry(waiter.deadline_ms, waiter.frozen_ids, waiters)
         began_ns = server.clock.ns()
         answer = server.dispatch(ctx, request)
@@ -421,3 +422,16 @@ class Serving:
         connection.last_calls.failed += type(reply) is Error  # The call was counted.
         server.answer(connection, reply, claims)
         connection.resume()
+
+
+def _may_get(place: Place, keyspace: Keyspace, now_ms: int) -> bool:
+    """Whether to run its request again."""
+    line = place.line
+    value = keyspace.get(line.awaited.db, line.awaited.key)
+    if line.group_name is None:
+        return isinstance(value, Stream)  # An XREAD waits on, whatever else is there.
+    group = line.group_in(value)
+    if group is None or group is not place.group:
+        place.group = group
+        return True  # It gets an error, or its consumer is made in the new group.
+    return line.min_idle_ms is not None or not has_nothing(group, now_ms)

@@ -85,7 +85,7 @@ def left_behind(server: Server) -> dict[str, int]:
     values = [value for database in keyspace.databases for value in database.values()]
     nodes = [node for v in values if isinstance(v, Stream) for node in v.nodes]
     return {
-        "waiters": waiters.count + waiters.key_count + len(waiters._claims),
+        "waiters": waiters.count + waiters.key_count + waiters._claiming,
         "watches": len(keyspace.watches.versions) + len(keyspace.watches._watchers),
         "patterns": len(channels._matchers),
         "listeners": sum(map(len, channels._listeners.values())),
