@@ -80,8 +80,8 @@ class Ledger:
         return changes
 
     def seal(self) -> None:
-        """Close nodes that are full. It takes as long as ten appends, and nobody waits
-        for it: the server does it when its replies have left."""
+        """Close nodes that are full. It takes as long as ten appends, so the server
+        does it while it waits for the disk."""
         while self.full:
             stream = self.full.pop()
             if self.holds(stream):

@@ -146,7 +146,7 @@ class Committer:
         self._newest.append(output)
 
     def begin(self) -> None:
-        """The disk starts on what was gathered, while those whom it woke are served."""
+        """The disk starts on what was gathered, while the server does other work."""
         if self.watermark == self.open_seq and self._gather.enough:
             batches, began_s = self._batches(self._changes), self._loop.time()
             try:

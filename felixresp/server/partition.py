@@ -155,10 +155,11 @@ class Partition:
 
     def end_turn(self) -> None:
         """One commit for all that the turn changed."""
+        if self.keyspace.ledger.full:  # Nodes are closed while the disk writes.
+            self.committer.begin()
+            self.keyspace.ledger.seal()
         if self.committer.due:
             self.committer.end_turn()
-        if self.keyspace.ledger.full:
-            self.keyspace.ledger.seal()
         if self.store.saving:  # A commit may have begun it.
             self.tick_soon()
 
