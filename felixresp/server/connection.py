@@ -214,7 +214,7 @@ class Connection(Client):
             server.give_time(self.context)
         self.active_ms = server.now_ms
         try:
-            server.execute(self, request)
+            server.execute(self, request, 0)
             if output.may_leave:
                 self._send_soon()
         except Exception:  # This is as in take_turn().
@@ -257,7 +257,7 @@ class Connection(Client):
     def _run(self) -> None:
         server, output = self._server, self.output
         requests = self._requests
-        left = _TURN_COMMANDS_MAX
+        left, began_ns = _TURN_COMMANDS_MAX, 0
         started_ms = server.read_clock(self.context)
         self.active_ms = started_ms
         self.blocked = False
@@ -265,6 +265,7 @@ class Connection(Client):
         while not self.closing and (requests or self.busy):
             if not requests or left % _CLOCK_COMMANDS == 0:
                 server.read_clock(self.context)
+                began_ns = 0  # What expires or is parsed now is no command's time.
             elif self.context.now_ms != server.now_ms:  # The clock was read since.
                 server.give_time(self.context)
             if not left or self.context.now_ms - started_ms > _TURN_MS_MAX:
@@ -279,7 +280,7 @@ class Connection(Client):
                 self.last_calls = server.statistics.find(requests[-1])
                 break
             left -= 1
-            server.execute(self, requests.pop())
+            began_ns = server.execute(self, requests.pop(), began_ns)
             if self.waiter is not None or self.scheduled:
                 break
             if output.size_bytes() > output_bytes_max:

@@ -338,20 +338,25 @@ class Server:
             )
             self.serving.serve()
 
-    def execute(self, connection: Connection, request: list[bytes]) -> None:
-        """Run one request of a connection whose turn it is."""
+    def execute(
+        self, connection: Connection, request: list[bytes], began_ns: int
+    ) -> int:
+        """Run one request of a connection whose turn it is; with ``began_ns`` 0 the
+        clock is read first. Returns the time at which the next of a pipeline begins, or
+        0 where more than a short reply has followed this one's end."""
         calls = self._calls.get(request[0]) or self.statistics.find(request)
         connection.last_calls = calls
         ctx = connection.context
         lines = pushes.feed(self.monitors, ctx, request) if self.monitors else ()
-        began_ns = self._clock_ns()
+        began_ns = began_ns if began_ns and not lines else self._clock_ns()
         try:
             answer = dispatch(ctx, request)
         except NotResident as missing:
             answer = self.dispatch(ctx, request, missing)
         except Exception:
             answer = self._report(request)
-        took_ns = self._clock_ns() - began_ns
+        ended_ns = self._clock_ns()
+        took_ns = ended_ns - began_ns
         if ctx.unfinished is not None:  # This was its next turn.
             took_ns += ctx.unfinished.took_ns
             ctx.unfinished = None
@@ -366,12 +371,14 @@ class Server:
         claims = ledger.handed
         if claims:
             ledger.handed = []
-        changed = ledger.changes or ledger.notices
+        changed, seq = ledger.changes or ledger.notices, partition.committer.open_seq
         if changed and not partition.take_changes(ctx.now_ms):
             connection.kill()
-            return
+            return 0
+        next_ns = 0
         if type(answer) is bytes or type(answer) is int:  # XADD and XACK answer so.
             connection.reply(answer)
+            next_ns = ended_ns if seq == partition.committer.open_seq else 0
         elif (
             type(answer) is Error
             or type(answer) is Outcome
@@ -386,8 +393,11 @@ class Server:
             pushes.show(connection, lines)
         if self._touched or self._outbox:
             self.serving.serve()
+            next_ns = 0
         if took_ns >= _LONG_NS:  # A time that others ask for starts now.
             self.read_clocks()
+            next_ns = 0
+        return next_ns
 
     def _conclude(
         self,

@@ -11,6 +11,7 @@ import pytest
 from felixresp.clock import SystemClock
 from felixresp.config import Settings
 from felixresp.storage.journal import JournalStore
+from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 from tests.wire import entry_ids
 
@@ -178,3 +179,22 @@ def test_what_happened_is_counted_when_a_minute_is_over(running: RunningServer) 
     running.until(lambda server: not server.partition.keyspace.ledger.rates.moved)
     overview = client.call("XOVERVIEW", "HOUR")
     assert sum(overview[overview.index(b"added-hour") + 1]) == 1
+
+
+def test_a_commit_amid_a_pipeline_is_no_time_of_the_next_command() -> None:
+    class Slow(MemoryStore):
+        took_ns = 0
+
+        def submit(self, batches):
+            self.took_ns += HOUR_MS * 10**6
+            return super().submit(batches)
+
+    store = Slow(Settings())
+    clock = SystemClock(lambda: store.took_ns)
+    with RunningServer(store, clock) as running:
+        client = running.connect()
+        client.call("SET", "large", b"v" * 2**20)  # So much fills a batch.
+
+        assert client.call_many([("COPY", "large", "copy"), ("INCR", "n")]) == [1, 1]
+
+        assert client.call("SLOWLOG", "LEN") == 0
