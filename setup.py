@@ -9,10 +9,12 @@ for the long description: that is the README without its links to files.
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 import sysconfig
 from functools import partial
@@ -26,11 +28,14 @@ WISH = os.environ.get("FELIX_CORE", "")
 # A call jumps to its function, and not to a table of jumps. What a debugger reads would
 # take a quarter of the time, and nobody mends warnings in generated code.
 OPTIONS = ["-fvisibility=hidden", "-fno-plt", "-g0", "-w"]
+COMPILER = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "gcc")
+# These passes take a fifth of gcc's time, and find next to nothing in generated code.
+SPARED = ["-fno-tree-pta", "-fno-tree-dse", "-fno-dse", "-fno-tree-dominator-opts"]
 PROFILE = os.environ.get("FELIX_PROFILE", "")
 # The compiler arranges the code by what ran how often, across all files. tox -m wheels
 # does both steps, which have to agree on the level.
 PROFILE_OPTIONS = {
-    "": [],
+    "": SPARED if "gcc" in COMPILER[0] else [],
     "make": ["-O2", "-fprofile-generate", "-fprofile-update=atomic"],
     "use": ["-O2", "-flto=auto", "-fprofile-use", "-fprofile-correction"],
 }[PROFILE]
@@ -82,9 +87,23 @@ class BuildCore(build_ext):
                 found = pool.map(one_file, files, chunksize=1)
             return [name for names in found for name in names]
 
+        self.precompile_header()
         self.compiler.compile = compile_all
         self.parallel = True  # Each module has a small library that loads the core.
         super().build_extensions()
+
+    def precompile_header(self) -> None:
+        """The small libraries take longest over Python.h. gcc takes this file in its
+        place, if it is there; other compilers do not look for it."""
+        folder = Path(self.build_temp, "header")
+        folder.mkdir(parents=True, exist_ok=True)
+        header = Path(sysconfig.get_path("include"), "Python.h")
+        options = self.extensions[-1].extra_compile_args
+        command = [*self.compiler.compiler_so, *options, str(header)]
+        subprocess.run([*command, "-o", folder / "Python.h.gch"], check=False)
+        for extension in self.extensions:
+            if extension.name not in {"felixresp.native", "felixresp__mypyc"}:
+                extension.include_dirs = [str(folder), *extension.include_dirs]
 
     def run(self) -> None:
         try:
@@ -121,8 +140,7 @@ def go_without(error: BaseException) -> None:
 
 def missing_tools() -> str:
     """What a compilation needs and this machine has not."""
-    compiler = os.environ.get("CC") or sysconfig.get_config_var("CC") or "gcc"
-    if not shutil.which(shlex.split(compiler)[0]):
+    if not shutil.which(COMPILER[0]):
         return "there is no C compiler"
     if not Path(sysconfig.get_path("include"), "Python.h").exists():
         return "Python's headers are not there"
@@ -154,6 +172,7 @@ def extensions() -> list[Extension]:
     }
     try:
         found = [native, *mypycify([*options, *paths], **settings)]
+        gc.freeze()  # At its end Python would search mypy's objects for seconds.
         for extension in found:  # They share the list of their options.
             given = extension.extra_compile_args
             extension.extra_compile_args = given + OPTIONS + PROFILE_OPTIONS
