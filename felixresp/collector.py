@@ -15,8 +15,9 @@ from typing import Final
 
 # The youngest are looked at after so many new objects, the next older ones after so
 # many such searches, and all that are new since the last whole one after so many of
-# these. That is a hundredth of a second's work.
-_THRESHOLDS: Final = (700, 10, 10)
+# these. That is a hundredth of a second's work. A turn makes fewer objects than the
+# first number and frees them again, so a steady load starts no search.
+_THRESHOLDS: Final = (5000, 1, 1)
 _OLDEST: Final = 2
 _LITTER_MAX: Final = 300_000
 
