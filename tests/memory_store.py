@@ -114,7 +114,7 @@ class MemoryStore:
     def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
         """Nodes never leave memory here."""
 
-    def evict_groups(self, now_ms: int) -> None:
+    def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
         """Nothing ever leaves memory here."""
 
     def read_groups(self, groups: Iterable[Group]) -> None:

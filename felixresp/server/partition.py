@@ -48,6 +48,7 @@ from felixresp.storage.shared import SharedStore
 
 TICK_MS: Final = 10  # The store ticks this soon once it has something to do.
 _UNSETTLED_MS: Final = 100  # It ticks this often while changes are on their way.
+_EVICTION_SLICE: Final = 400  # So many streams and groups are looked at together.
 
 
 class Partition:
@@ -76,6 +77,7 @@ class Partition:
         self.committer = Committer(store, settings, loop, turn, fatal)
         self.tick_due_ms = clock.now_ms()  # The store's next tick is due then.
         self.entries_lost = 0
+        self._unseen: list[Stream] = []  # evict_groups() has these before it.
         self.backups = Backups(self)
         self.save_asked = False  # A client asked for a save that is not done yet.
         # This is the time of the last checkpoint, or of the start.
@@ -203,6 +205,18 @@ class Partition:
         self.tick_due_ms = NEVER if delay_ms is None else now_ms + delay_ms
 
     # --- what is not in memory
+
+    def evict_groups(self, now_ms: int) -> bool:
+        """Go on looking for groups that nobody uses; True once all were looked at."""
+        unseen = self._unseen = self._unseen or self.keyspace.streams()
+        some, left = [], _EVICTION_SLICE
+        while unseen and left > 0:
+            stream = unseen.pop()
+            left -= 1 + len(stream.groups)
+            if self.keyspace.ledger.holds(stream):
+                some.append(stream)
+        self.store.evict_groups(some, now_ms)
+        return not unseen
 
     def load(self, missing: NotResident) -> None:
         """Bring the nodes in; one that is damaged is not missed any more."""

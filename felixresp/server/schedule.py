@@ -87,9 +87,8 @@ class Schedule:
         partition.backups.look(now_ms)
         if server.pause and server.pause.until_ms <= now_ms:
             end_pause(server)
-        if self._eviction_ms <= now_ms:
+        if self._eviction_ms <= now_ms and partition.evict_groups(now_ms):
             self._eviction_ms = now_ms + _EVICTION_MS
-            partition.store.evict_groups(now_ms)
         if self._minute_ms <= now_ms:
             ledger = partition.keyspace.ledger
             self._minute_ms = self._minutes.look(ledger, now_ms)

@@ -145,7 +145,7 @@ class Store(Protocol):
         """
         ...
 
-    def evict_groups(self, now_ms: int) -> None:
+    def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
         """Let groups that nobody uses leave memory, where they can come back."""
         ...
 

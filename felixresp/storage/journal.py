@@ -297,10 +297,10 @@ class JournalStore:
     def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
         self._database.read(stream.number, nodes, self._keyspace.ledger.cache)
 
-    def evict_groups(self, now_ms: int) -> None:
+    def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
         # With no checkpoint running, what did not change since the last is stored.
         if not self._saving.running:
-            for stream in self._keyspace.streams():
+            for stream in streams:
                 evict_idle_groups(stream, now_ms)
 
     def read_groups(self, groups: Iterable[Group]) -> None:

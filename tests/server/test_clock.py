@@ -198,3 +198,21 @@ def test_a_commit_amid_a_pipeline_is_no_time_of_the_next_command() -> None:
         assert client.call_many([("COPY", "large", "copy"), ("INCR", "n")]) == [1, 1]
 
         assert client.call("SLOWLOG", "LEN") == 0
+
+
+def test_many_idle_groups_leave_memory_some_at_a_time(tmp_path: Path) -> None:
+    def look(server, now_ms):
+        """How many have left after each step."""
+        partition, left, done = server.partition, [], False
+        while not done:
+            done = partition.evict_groups(now_ms)
+            left.append(partition.keyspace.ledger.counts["groups_evicted"])
+        return left
+
+    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+        client = running.connect()
+        made = [("XGROUP", "CREATE", key, "g", "0", "MKSTREAM") for key in range(500)]
+        client.call_many([*made, ("SAVE",)])
+
+        assert running.look(lambda s: look(s, s.now_ms)) == [0, 0, 0]
+        assert running.look(lambda s: look(s, s.now_ms + HOUR_MS)) == [200, 400, 500]

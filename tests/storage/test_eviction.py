@@ -17,7 +17,7 @@ IDLE_MS = 10 * MINUTE_MS
 
 def look(house: JournalHouse, passed_ms: int) -> None:
     house.now_ms += passed_ms
-    house.store.evict_groups(house.now_ms)
+    house.store.evict_groups(house.keyspace.streams(), house.now_ms)
 
 
 def look_twice(house: JournalHouse) -> None:

@@ -71,6 +71,7 @@ if TYPE_CHECKING:
 
 Place = tuple[int, bytes]  # This is a database and a key.
 _EXPIRIES_MAX = 1000
+_LOOKS_MAX = 200  # So many groups that are due are looked at together.
 # The ledger counts these as they happen, under the names that INFO has for them.
 KEY_COUNTS = ("expired_keys", "expired_keys_active", "expired_time_cap_reached_count")
 _PICKS_MAX = 100
@@ -404,14 +405,18 @@ class Keyspace:
 
     def expire_claims(self, now_ms: int) -> None:
         """End the claims and delays that are due, of one group a call; when none is
-        left, drop consumers that were not used for long, and producers' IDs."""
-        while (group := self.ledger.deadlines.first(now_ms)) is not None:
+        left, drop consumers that were not used for long, and producers' IDs. Where
+        very many groups are due, the rest is for the next call."""
+        left = _LOOKS_MAX
+        while left and (group := self.ledger.deadlines.first(now_ms)) is not None:
+            left -= 1
             before = len(self.ledger.changes)
             expire(group, now_ms)
             group.rearm()
             if len(self.ledger.changes) > before:
                 return  # The server serves this group's waiters first.
-        while (swept := self.ledger.sweeps.pop(now_ms)) is not None:
+        while left and (swept := self.ledger.sweeps.pop(now_ms)) is not None:
+            left -= 1
             if isinstance(swept, Producers):
                 swept.sweep(now_ms)
                 continue

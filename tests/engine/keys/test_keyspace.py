@@ -475,3 +475,22 @@ def test_due_claims_end_one_group_a_call() -> None:
     assert {change.target for change in keyspace.take()} == {groups[1]}
 
     assert keyspace.ledger.next_deadline() == 86_400_000  # when unused consumers go
+
+
+def test_very_many_groups_that_are_due_at_once_take_several_calls() -> None:
+    keyspace = new_keyspace()
+    stream = keyspace.create_stream(0, b"s")
+    stream.append(1, [b"f", b"v"])
+    groups = [keyspace.create_group(stream, b"%d" % n, 0, None) for n in range(1000)]
+    for group in groups:
+        poll.poll(group, members.member_named(group, b"a", 0), 0, count=1)
+        settle.ack(group, [1])
+
+    for due_ms in (30_000, 86_400_000):  # The claims' time comes, then the consumers'.
+        calls = 0
+        while keyspace.ledger.next_deadline() == due_ms:
+            keyspace.expire_claims(due_ms)
+            calls += 1
+        assert calls == 5
+
+    assert not any(group.consumers for group in groups)
