@@ -1,5 +1,5 @@
 """``python -m tests.bench goals | wake | scaling | drain | idle | memory | recovery |
-large | gaps | pages | shared | engine | instructions | training``: numbers.
+large | gaps | pages | backup | shared | engine | instructions | training``: numbers.
 
 Only ``instructions`` judges them: exit status 1 where a command became dearer.
 """
@@ -13,6 +13,7 @@ from typing import TypeAlias
 
 from felixresp.config import MiB
 from tests.bench import (
+    backup,
     drain,
     engine,
     gaps,
@@ -62,6 +63,7 @@ def main() -> int:
         "large": ["redis-server"],
         "gaps": ["redis-server"],
         "pages": ["chromium", "chromedriver"],
+        "backup": ["gcc"],
         "shared": ["gcc", "redis-server"],
         "engine": [],
         "instructions": ["valgrind"],
@@ -120,6 +122,9 @@ def _add_growing(runs: Subparsers) -> None:
     browsed = runs.add_parser("pages", help="what felixresp web costs the server")
     browsed.add_argument("--streams", type=int, default=10_000)
     browsed.add_argument("--letters", type=int, default=1_000_000)
+    saved = runs.add_parser("backup", help="how long others wait during a backup")
+    saved.add_argument("--entries", type=int, default=2_000_000)
+    saved.add_argument("--rounds", type=int, default=16)
     apart = runs.add_parser("shared", help="data in PostgreSQL, beside the own journal")
     apart.add_argument("--rounds", type=int, default=5)
     crashed = runs.add_parser("recovery", help="a start after kill -9")
@@ -135,6 +140,7 @@ GROWING: Mapping[str, Callable[[argparse.Namespace], Iterator[str]]] = {
     "shared": lambda o: shared.measure(o.rounds),
     "gaps": lambda o: gaps.measure(o.words, o.scale),
     "pages": lambda o: pages.measure(o.streams, o.letters),
+    "backup": lambda o: backup.measure(o.entries, o.rounds),
     "recovery": lambda o: recovery.measure([n * MiB for n in o.mib]),
 }
 # fmt: on
