@@ -26,13 +26,18 @@
 #define EVENTS_MAX 256     /* More are told of by the next wait. */
 #define END_BYTES 4
 
-/* Words of most requests. Whoever looks one up finds its hash worked out. */
-static const char *const COMMON[] = {
-    "XADD",  "XACK",    "XREADGROUP", "GROUP", "COUNT",
-    "BLOCK", "STREAMS", "SET",        "GET",   "PING",
-};
+/* Commands of most requests. Whoever looks one up finds its hash worked out. */
+static const char *const COMMON[] = {"XADD", "XACK", "XREADGROUP", "SET", "GET", "PING"};
 #define COMMON_COUNT (sizeof COMMON / sizeof *COMMON)
 static PyObject *common[COMMON_COUNT];
+
+/* Of the first three, so many words name a key, a group or an option. Most are those of
+ * the last such request, so these are kept too, with their hashes. */
+#define NAMES_MAX 10
+#define NAME_BYTES_MAX 64
+static const Py_ssize_t NAMES[] = {1, 2, NAMES_MAX};
+#define NAMING_COUNT (sizeof NAMES / sizeof *NAMES)
+static PyObject *last_names[NAMING_COUNT][NAMES_MAX];
 
 static void
 put_little(unsigned char *to, uint64_t value, int bytes)
@@ -527,14 +532,33 @@ read_number(const char **at, const char *end)
     return number;
 }
 
-static PyObject *
-make_word(const char *from, Py_ssize_t size)
+static int
+is_word(PyObject *word, const char *from, Py_ssize_t size)
 {
-    int may_be = size >= 3 && size <= 10 && *from <= 'Z';
-    for (size_t i = 0; may_be && i < COMMON_COUNT; i++)
-        if (PyBytes_GET_SIZE(common[i]) == size &&
-            memcmp(PyBytes_AS_STRING(common[i]), from, (size_t)size) == 0)
+    return PyBytes_GET_SIZE(word) == size &&
+           memcmp(PyBytes_AS_STRING(word), from, (size_t)size) == 0;
+}
+
+static PyObject *
+make_command(const char *from, Py_ssize_t size)
+{
+    for (size_t i = 0; i < COMMON_COUNT; i++)
+        if (is_word(common[i], from, size))
             return Py_NewRef(common[i]);
+    return PyBytes_FromStringAndSize(from, size);
+}
+
+/* `place` counts from 0, behind the command. */
+static PyObject *
+make_argument(PyObject *command, Py_ssize_t place, const char *from, Py_ssize_t size)
+{
+    for (size_t i = 0; i < NAMING_COUNT; i++)
+        if (command == common[i] && place < NAMES[i] && size <= NAME_BYTES_MAX) {
+            PyObject **last = &last_names[i][place];
+            if (*last == NULL || !is_word(*last, from, size))
+                Py_XSETREF(*last, PyBytes_FromStringAndSize(from, size));
+            return Py_XNewRef(*last);
+        }
     return PyBytes_FromStringAndSize(from, size);
 }
 
@@ -555,7 +579,8 @@ read_request(const char **at, const char *end)
         if (size < 0 || end - *at < size + 2 || (*at)[size] != '\r' ||
             (*at)[size + 1] != '\n')
             goto not_whole;
-        PyObject *word = make_word(*at, size);
+        PyObject *word = i ? make_argument(PyList_GET_ITEM(request, 0), i - 1, *at, size)
+                           : make_command(*at, size);
         *at += size + 2;
         if (word == NULL)
             Py_CLEAR(request);

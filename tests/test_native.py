@@ -185,6 +185,20 @@ def test_requests_are_taken(data: bytes, lost_at: int, lost: int) -> None:
     assert found == read()
 
 
+NAMES = st.sampled_from([b"jobs", b"job", b"jobz", b"", b"n" * 64, b"n" * 65])
+NAMING = st.sampled_from([b"XADD", b"XACK", b"XREADGROUP", b"GET"])
+
+
+@given(st.lists(st.tuples(NAMING, st.lists(NAMES, max_size=13))))
+def test_a_name_is_not_taken_for_the_one_before(commands) -> None:
+    sent = [[command, *names] for command, names in commands]
+    requests = []
+
+    assert native().take_whole(b"".join(map(_request, sent)), requests) == 0
+
+    assert requests == sent
+
+
 @epoll_only
 @given(st.lists(st.booleans(), max_size=9), st.sampled_from([0, 0.0004, 1e12, None]))
 def test_events_are_waited_for(ready: list[bool], timeout_s: float | None) -> None:

@@ -87,7 +87,7 @@ take_whole: Final[Callable[[bytes, list[list[bytes]]], int]] = (
 
 
 def as_taken(word: bytes) -> bytes:
-    """The word as requests have it. A common one is always the same object there: a
+    """A command as requests have it. A common one is always the same object there: a
     dict that has that as its key finds it without a look at the bytes."""
     requests: list[list[bytes]] = []
     take_whole(b"*1\r\n$%d\r\n%b\r\n" % (len(word), word), requests)
