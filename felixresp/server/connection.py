@@ -171,7 +171,7 @@ class Connection(Client):
         """There is input to go on with."""
         parser = self._parser
         return not self.closing and bool(
-            self._requests or self._backlog or parser.more or parser.error
+            self._requests or self._backlog_bytes or parser.more or parser.error
         )
 
     def has_served(self, received_bytes: int) -> bool:
@@ -242,7 +242,7 @@ class Connection(Client):
         """Nothing is left to do: the next bytes may be taken at once."""
         self._at_rest = not (
             self._requests
-            or self._backlog
+            or self._backlog_bytes
             or self.closing
             or self.scheduled
             or self.output.full
