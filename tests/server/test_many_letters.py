@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import pytest
 
 from felixresp.clock import SystemClock
+from felixresp.collector import no_search
 from felixresp.commands.groups import letter_walk
 from felixresp.config import Settings
 from felixresp.server.server import Server
@@ -189,3 +191,21 @@ def test_who_rests_on_lost_changes_hears_nothing(running: RunningServer) -> None
 
     with pytest.raises(Lost):
         client.read()
+
+
+@pytest.mark.parametrize(
+    "words", ["LIST s g", "SCAN s g 0", "REASONS s g", "DISCARD s g ALL"]
+)
+def test_what_its_turns_needed_is_freed_without_a_search(
+    running: RunningServer, words: str
+) -> None:
+    def count_walks(_: Server) -> int:
+        return sum(type(each) is letter_walk.Walk for each in gc.get_objects())
+
+    client = running.connect()
+    with no_search():
+        before = running.look(count_walks)
+
+        assert client.call("XDLQ", *words.split())
+
+        assert running.look(count_walks) == before

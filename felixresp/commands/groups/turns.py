@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
+from functools import partial
 from typing import Final
 
-from felixresp.commands.context import Unfinished
+from felixresp.commands.context import Context, Unfinished
 from felixresp.protocol.reply import Reply
 
 # Steps say what they cost: one is a group that is looked at. After so many, which take
@@ -25,3 +26,12 @@ def in_turns(steps: Steps) -> Reply | Unfinished:
             reply: Reply = end.value
             return reply
     return Unfinished(lambda _: in_turns(steps))
+
+
+def step_by_step(
+    step: Callable[[Context], Reply | None], ctx: Context
+) -> Reply | Unfinished:
+    """One step a turn, until it returns something. A step that named itself as the next
+    one would hold itself, and all that it has gathered would stay in memory."""
+    reply = step(ctx)
+    return Unfinished(partial(step_by_step, step)) if reply is None else reply

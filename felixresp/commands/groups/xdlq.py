@@ -23,6 +23,7 @@ from felixresp.commands.groups.letter_walk import (
     by_id,
     named,
 )
+from felixresp.commands.groups.turns import step_by_step
 from felixresp.commands.lookup import existing_group
 from felixresp.engine.groups.dead_letters import TOO_LATE_MS, DeadLetter, ids_of
 from felixresp.engine.groups.dead_letters import discard as discard_letters
@@ -78,7 +79,7 @@ def list_(ctx: Context, args: Args) -> Answer | Unfinished:
     filters, count = _narrowed(args)
     walk, shown = by_id(filters, start, end), Entries(0, parts := list[bytes]())
 
-    def go_on(ctx: Context) -> Answer | Unfinished:
+    def step(ctx: Context) -> Reply | None:
         """What was found is encoded at once, as that of a long list takes long."""
         group = existing_group(ctx, key, name)
         left = min(count - shown.count, MOST) if count else MOST
@@ -87,9 +88,9 @@ def list_(ctx: Context, args: Args) -> Answer | Unfinished:
         rows = [Map(_row(each, present=each.id not in gone)) for each in letters]
         parts.append(b"".join([encode(row, ctx.client.resp) for row in rows]))
         shown.count += len(rows)
-        return shown if walk.ended or 0 < count == shown.count else Unfinished(go_on)
+        return shown if walk.ended or 0 < count == shown.count else None
 
-    return go_on(ctx)
+    return step_by_step(step, ctx)
 
 
 def scan(ctx: Context, args: Args) -> Answer | Unfinished:
@@ -104,7 +105,7 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
         walk.looked, place = _read_cursor(cursor)
         walk.place = min(place, walk.place)
 
-    def go_on(ctx: Context) -> Answer | Unfinished:
+    def step(ctx: Context) -> Reply | None:
         nonlocal steps
         steps += 1
         group = existing_group(ctx, key, name)
@@ -113,10 +114,10 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
         if walk.ended:
             return [b"0", walk.looked, shown]
         if len(shown) < count and steps < _SCAN_STEPS:
-            return Unfinished(go_on)
+            return None
         return [_cursor(walk.looked, walk.place), walk.looked, shown]
 
-    return go_on(ctx)
+    return step_by_step(step, ctx)
 
 
 def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
@@ -128,13 +129,13 @@ def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
     sample = existing_group(ctx, key, name).dead_letters.by_death.sample(SAMPLE)
     found, walk = Reasons(sample), by_death(filters)
 
-    def go_on(ctx: Context) -> Answer | Unfinished:
+    def step(ctx: Context) -> Reply | None:
         found.add(walk.step(ctx, existing_group(ctx, key, name), STEP))
         if not walk.ended:
-            return Unfinished(go_on)
+            return None
         return found.rows(min(count or _REASONS_ROWS, _ROWS_MAX))
 
-    return go_on(ctx)
+    return step_by_step(step, ctx)
 
 
 def len_(ctx: Context, args: Args) -> Reply:
@@ -233,7 +234,7 @@ def _for_letters(
     began_ms, done = ctx.now_ms, 0
     latest = {letter.id for letter in listed.died_since(began_ms)}
 
-    def go_on(ctx: Context) -> Answer | Unfinished:
+    def step(ctx: Context) -> Reply | None:
         """Only with letters that were listed when the command came."""
         nonlocal done
         group = existing_group(ctx, key, name)
@@ -250,9 +251,9 @@ def _for_letters(
         if limit:
             ids = ids[: limit - done]
         done += len(ids) if dry_run else ctx.at_once(partial(verb, group, ids))
-        return done if walk.ended or 0 < limit <= done else Unfinished(go_on)
+        return done if walk.ended or 0 < limit <= done else None
 
-    return go_on(ctx)
+    return step_by_step(step, ctx)
 
 
 def _chosen(args: Args) -> tuple[Filters, int, bool]:
