@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
-# The youngest are looked at after so many new objects, the next older ones after so
-# many such searches, and all that are new since the last whole one after so many of
-# these. That is a hundredth of a second's work. A turn makes fewer objects than the
-# first number and frees them again, so a steady load starts no search.
-_THRESHOLDS: Final = (5000, 1, 1)
-_OLDEST: Final = 2
+# The youngest are looked at after so many new objects, and what these searches left
+# after a few of them. That is a hundredth of a second's work. A turn makes fewer
+# objects and frees them again, so a steady load starts no search.
+_THRESHOLDS: Final = (5000, 3, 0)
+_YOUNGEST: Final = 0
+_ALL: Final = 2
 _LITTER_MAX: Final = 300_000
 
 
@@ -53,12 +53,13 @@ class Collector:
         gc.unfreeze()
 
     def _on_search(self, phase: str, info: Mapping[str, int]) -> None:
-        if info["generation"] < _OLDEST:
-            return
-        if phase == "stop":
-            gc.freeze()
+        if info["generation"] == _YOUNGEST:
             return
         litter = self._litter()
-        if not self._cleared <= litter < self._cleared + _LITTER_MAX:
-            self._cleared = litter
+        if self._cleared <= litter < self._cleared + _LITTER_MAX:
+            if phase == "stop":
+                gc.freeze()  # Python counts anew then, so no search of all comes.
+        elif phase == "start":
             gc.unfreeze()
+            if info["generation"] == _ALL:
+                self._cleared = litter

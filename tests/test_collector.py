@@ -19,14 +19,14 @@ class Ring:
 
 
 class Searches:
-    """What each search of all ages would have looked at."""
+    """What each search beyond the youngest would have looked at."""
 
     def __init__(self) -> None:
         self.litter = 0
         self.looked_at: list[int] = []
 
     def note(self, phase: str, info: Mapping[str, int]) -> None:
-        if phase == "start" and info["generation"] == 2:
+        if phase == "start" and info["generation"]:
             ages = range(3)
             self.looked_at.append(sum(len(gc.get_objects(age)) for age in ages))
 
@@ -64,6 +64,7 @@ def test_what_was_kept_for_long_is_found_once_enough_was_let_go(
     assert lost() is not None
 
     searches.litter += 1_000_000
-    gc.collect()
+    kept = [[number] for number in range(1_000_000)]
 
     assert lost() is None
+    assert searches.looked_at[-1] < len(kept) // 5
