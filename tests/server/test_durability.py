@@ -16,7 +16,7 @@ from felixresp.server.server import Server
 from felixresp.storage.disk import Disk
 from felixresp.storage.journal import JournalStore
 from tests.memory_store import Deferred, MemoryStore
-from tests.server.running import RunningServer
+from tests.server.running import RunningServer, until
 from tests.wire import entry_ids
 
 ALL = 1000  # batches: every one that waits
@@ -208,6 +208,9 @@ def test_the_disk_writes_the_entry_that_woke_a_reader(
         disk.serving = running.look(lambda _: get_ident())
 
         writer.send("XADD", "s", "1-1", "f", "v")
+        until(lambda: disk.seen)
+        # A connection is for one thread at a time, so the disk looks no more.
+        running.look(lambda _: setattr(disk, "serving", 0))
 
         assert entry_ids(reader.read()) == [b"1-1"]
         assert writer.read() == b"1-1"
