@@ -35,7 +35,7 @@ from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import choose_store
 
 _ENDING = (signal.SIGTERM, signal.SIGINT)
-_CONNECTION_OBJECTS = 13  # They hold each other when it is closed.
+_CONNECTION_OBJECTS = 2  # Most leave none, but a transport of asyncio may hold itself.
 
 
 class StartError(Exception):

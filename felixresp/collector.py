@@ -2,8 +2,8 @@
 
 It stops everyone: to look at all objects takes a tenth of a second where a group has
 200,000 claims. Nearly all of them stay, so what one search has left is not looked at by
-the next ones. Streams, groups and connections hold each other. When enough of them
-are gone, one search looks at everything again.
+the next ones. Streams and groups hold each other. When enough of them are gone, one
+search looks at everything again.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 /* What a compiled Python leaves slow: bytes to requests, entries and changes to bytes,
- * entry IDs by the dozen, and the two calls that read and write sockets.
+ * entry IDs by the dozen, the calls that read and write sockets, and a hint to the caches.
  *
  * Each function does what the Python function does that its comment names, which runs
  * where this is not compiled; tests/test_native.py gives both the same input. An entry
@@ -624,6 +624,31 @@ take_whole(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return PyLong_FromSsize_t(end - taken);
 }
 
+/* --- the processor's caches */
+
+#define LINE_BYTES 64
+#define LINES_FETCHED 3 /* An object cannot be asked for its size before it has come. */
+
+/* A prefetch cannot fail, whatever is at the address. */
+static int
+fetch(PyObject *object, void *unused)
+{
+    for (uintptr_t line = 0; line < LINES_FETCHED; line++)
+        __builtin_prefetch((void *)((uintptr_t)object + line * LINE_BYTES));
+    return 0;
+}
+
+/* What the arguments refer to comes into the caches, while the caller goes on. It has no
+ * other effect, so no Python function stands in its place. */
+static PyObject *
+prefetch(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    for (Py_ssize_t i = 0; i < nargs; i++)
+        if (PyObject_IS_GC(args[i]))
+            Py_TYPE(args[i])->tp_traverse(args[i], fetch, NULL);
+    Py_RETURN_NONE;
+}
+
 /* --- sockets, which never block. The kernel takes less time for recv() and send() than
  * for read() and write(). */
 
@@ -738,6 +763,7 @@ static PyMethodDef functions[] = {
     {"pack_listed", (PyCFunction)(void (*)(void))pack_listed, METH_FASTCALL, NULL},
     {"pack_delivered", (PyCFunction)(void (*)(void))pack_delivered, METH_FASTCALL, NULL},
     {"take_whole", (PyCFunction)(void (*)(void))take_whole, METH_FASTCALL, NULL},
+    {"prefetch", (PyCFunction)(void (*)(void))prefetch, METH_FASTCALL, NULL},
 #ifdef __linux__
     {"wait", (PyCFunction)(void (*)(void))wait_events, METH_FASTCALL, NULL},
 #endif

@@ -265,6 +265,17 @@ def test_sockets_are_read_and_written() -> None:
         native().transmit(out.fileno(), b"x")
 
 
+def test_anything_can_be_prefetched_and_stays_as_it_is() -> None:
+    held = object()
+    holders = [held], {1: held}, (held,), b"", None, int, Settings, Settings(), held
+    before = sys.getrefcount(held)
+
+    native().prefetch(*holders)
+
+    assert sys.getrefcount(held) == before
+    assert holders[:3] == ([held], {1: held}, (held,))
+
+
 @pytest.mark.parametrize(
     "call",
     [

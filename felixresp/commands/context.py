@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from felixresp.commands.tracking import Tracker, Tracking
     from felixresp.commands.users.user import User
     from felixresp.commands.users.users import Users
+    from felixresp.engine.groups.handouts import Attachment
 
 
 _T = TypeVar("_T")
@@ -57,6 +58,7 @@ class Client:
         self.subscriptions: Subscriptions | None = None  # It is never an empty one.
         self.tracking: Tracking | None = None  # It is set while it keeps a cache.
         self.long_way = False  # What it does with keys is noted, or must not be.
+        self.attachment: Attachment | None = None  # It was this member last.
 
     def choose_way(self) -> None:
         """Called when one of the two has changed: short ways know of neither."""
@@ -207,7 +209,6 @@ class Retry:
         self.waiters = waiters  # So many wait on this key and group, this one too.
 
 
-@dataclass(slots=True)
 class Context:
     """One command's surroundings. Both clocks stand still while it runs.
 
@@ -215,19 +216,31 @@ class Context:
     is the system clock: entry IDs, key expiry, TIME. Both are unix ms.
     """
 
-    keyspace: Keyspace
-    settings: Settings
-    server: Server
-    client: Client
-    room: Room
-    now_ms: int = 0
-    wall_ms: int = 0
-    wall_us: int = 0
-    in_multi: bool = False  # Inside EXEC nothing may block.
-    not_run: bool = False  # It is set when the request is refused or queued.
-    in_script: bool = False  # It is set while a script's rights are checked.
-    retry: Retry | None = None  # It is set when a request that waited runs again.
-    unfinished: Unfinished | None = None  # It is set when one with much to do goes on.
+    __slots__ = (
+        "client", "in_multi", "in_script", "keyspace", "not_run", "now_ms", "retry",
+        "room", "server", "settings", "unfinished", "wall_ms", "wall_us",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        settings: Settings,
+        server: Server,
+        client: Client,
+        room: Room,
+    ) -> None:
+        self.keyspace = keyspace
+        self.settings = settings
+        self.server = server
+        self.client = client
+        self.room = room
+        self.now_ms = self.wall_ms = self.wall_us = 0
+        self.in_multi = False  # Inside EXEC nothing may block.
+        self.not_run = False  # It is set when the request is refused or queued.
+        self.in_script = False  # It is set while a script's rights are checked.
+        # These are set when a request runs again that waited, or that has much to do.
+        self.retry: Retry | None = None
+        self.unfinished: Unfinished | None = None
 
     @property
     def user(self) -> bytes:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from enum import Enum
+from functools import lru_cache
 from ipaddress import ip_address
 
 from felixresp.config import Settings
@@ -49,7 +50,11 @@ def is_path(address: bytes) -> bool:
 
 def is_local(address: bytes) -> bool:
     """The client is on this machine."""
-    host = address.rpartition(b":")[0].strip(b"[]").decode("latin-1")
+    return is_path(address) or _is_loopback(address.rpartition(b":")[0])
+
+
+@lru_cache  # Most clients come from few machines, and to read an address takes long.
+def _is_loopback(host: bytes) -> bool:
     with suppress(ValueError):
-        return is_path(address) or ip_address(host).is_loopback
+        return ip_address(host.strip(b"[]").decode("latin-1")).is_loopback
     return False

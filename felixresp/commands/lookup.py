@@ -80,7 +80,14 @@ def managed_group(ctx: Context, key: bytes, name: bytes) -> Group:
 def member_of(ctx: Context, group: Group, name: bytes) -> Member:
     """The consumer with the client's user; the connection counts for it."""
     client = ctx.client
-    return member_named(group, name, ctx.now_ms, client.id, client.user.name)
+    last, user = client.attachment, client.user.name
+    if last is not None and (member := last.member_for(group, name, user)):
+        member.consumer.seen_ms = ctx.now_ms
+        group.ask(ctx.now_ms)
+        return member
+    member = member_named(group, name, ctx.now_ms, client.id, user)
+    client.attachment = member.connections.get(client.id)
+    return member
 
 
 def receipt(id_: EntryID, nonce: int) -> bytes:

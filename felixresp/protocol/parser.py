@@ -126,7 +126,7 @@ class Parser:
         try:
             self._parse(requests, whole=whole)
         except ProtocolError as error:
-            self.error = error
+            self.error = error.with_traceback(None)  # It would hold all callers.
             self.more = False
             self._data, self._args, self._pieces = b"", None, []
             return requests

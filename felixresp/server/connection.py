@@ -74,7 +74,8 @@ class Connection(Client):
         self.closing = False
         self.scheduled = False  # It stands in the server's ready queue.
         self.monitoring = False
-        self.waiter: Waiter | None = None
+        self.waiter: Waiter | None = None  # It is set while a request is parked.
+        self.last_waiter: Waiter | None = None
         self.ends_ms = NEVER  # Then it is looked whether its wait is over.
         self.swollen_ms = 0  # Since then more waits for it than the soft limit allows.
         self.last_calls = server.statistics.find((b"",))
@@ -95,12 +96,14 @@ class Connection(Client):
         port = int(self.local_address.rpartition(b":")[2])
         self.door = door_at(server.settings, port)
         sock = transport.get_extra_info("socket")
-        _keep_alive(sock, server.settings.tcp_keepalive)
+        if port and server.settings.tcp_keepalive:  # A Unix socket has no port.
+            _keep_alive(sock, server.settings.tcp_keepalive)
         if not server.accept(self, sock.fileno()):
             self.output.put(NO_ROOM)
             self.end()
         else:
             self.mind_protection()
+            self._rest()
 
     def mind_protection(self) -> None:
         """With protected-mode nobody comes from another machine without a password."""
@@ -150,7 +153,13 @@ class Connection(Client):
         return True
 
     def connection_lost(self, _exc: Exception | None) -> None:
+        """None of its parts holds it afterwards, so it is freed without a search."""
         self._server.forget(self)
+        self.context.client = Client(self.id, self.user, self.created_ms)
+        self.output.on_room = _do_nothing
+        if self.last_waiter is not None:
+            self.last_waiter.clear()
+            self.last_waiter = None
 
     def pause_writing(self) -> None:
         self.output.pause()
@@ -305,7 +314,7 @@ class Connection(Client):
         self._server.ready(self)
 
     def park(self, waiter: Waiter) -> None:
-        self.waiter = waiter
+        self.waiter = self.last_waiter = waiter
         self.blocked = True
 
     def resume(self) -> None:
@@ -560,6 +569,10 @@ class Connection(Client):
         ).encode("latin-1")
 
 
+def _do_nothing() -> None:
+    pass
+
+
 def ends_of(info: Callable[[str], object]) -> tuple[bytes, bytes]:
     """The client's address, and the one that it came to. As in Redis both are the path
     of a Unix socket, whose clients have no names."""
@@ -577,8 +590,6 @@ def address_of(name: object) -> bytes:
 
 
 def _keep_alive(sock: socket.socket, seconds: int) -> None:
-    if not seconds or sock.family == socket.AF_UNIX:
-        return
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (
         ("TCP_KEEPIDLE", seconds),

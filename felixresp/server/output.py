@@ -88,7 +88,8 @@ class Output:
 
     Its newest replies, where they are all bytes, are ``_parts`` and ``_last``, which
     is often the only one, and wait for ``_seq``; what has to stay apart from them is
-    in ``_queue`` before them.
+    in ``_queue`` before them. None stands for what is empty: with thousands of clients,
+    each object that is looked at has to come into the processor's caches first.
     """
 
     __slots__ = (
@@ -96,7 +97,6 @@ class Output:
         "_close",
         "_committer",
         "_last",
-        "_on_room",
         "_parts",
         "_paused",
         "_queue",
@@ -106,6 +106,7 @@ class Output:
         "_yielded",
         "draining",
         "full",
+        "on_room",
         "queued_bytes",
     )
 
@@ -119,13 +120,13 @@ class Output:
         self._transport = transport
         self._committer = committer
         self._read_slice = read_slice
-        self._on_room = on_room
+        self.on_room = on_room
         self.full = False  # The connection stands still until there is room.
         self._seq = committer.watermark
-        self._parts: list[bytes] = []
+        self._parts: list[bytes] | None = None
         self._last = b""
-        self._claims: list[HandOut] = []  # These are handed out in the newest replies.
-        self._queue: deque[Held] = deque()
+        self._claims: list[HandOut] | None = None  # The newest replies hand these out.
+        self._queue: deque[Held] | None = None
         self._paused = False
         self.draining = False  # What leaves now was there before.
         self._yielded = False  # The others have their turn first.
@@ -150,7 +151,7 @@ class Output:
     @property
     def holds_claims(self) -> bool:
         """Some reply that has not left hands entries out."""
-        return bool(self._claims) or any(held.claims for held in self._queue)
+        return bool(self._claims) or any(held.claims for held in self._queue or ())
 
     def size_bytes(self) -> int:
         return self.queued_bytes + self.unread_bytes
@@ -165,6 +166,8 @@ class Output:
         if not self._last or self._seq != self._committer.watermark:
             self._begin()
         if self._last:
+            if self._parts is None:
+                self._parts = []
             self._parts.append(self._last)
         self._last = data
         self.queued_bytes += len(data)
@@ -178,11 +181,14 @@ class Output:
             self._set_apart()
             whole = cast(Sequence[Part], list(map(part_data, parts)))
             held = Held(self._seq, whole, claims)
-            self._queue.append(held)
+            self._enqueue(held)
             self.queued_bytes += sum(map(_bytes_of, held.parts))
         else:
             self.put(data)
-            self._claims += claims
+            if self._claims is not None:
+                self._claims += claims
+            elif claims:
+                self._claims = list(claims)
 
     def close(self) -> None:
         """Close the transport once everything queued has left."""
@@ -213,12 +219,12 @@ class Output:
         """Forget everything; the claims whose bytes never left."""
         self._set_apart()
         claims: list[HandOut] = []
-        for held in self._queue:
+        for held in self._queue or ():
             claims += held.claims
             for part in held.parts:
                 if isinstance(part, Slice):
                     part.release()
-        self._queue.clear()
+        self._queue = None
         self.queued_bytes = 0
         return claims
 
@@ -235,38 +241,41 @@ class Output:
 
     def _set_apart(self) -> None:
         if self._last:
-            parts = [*self._parts, self._last]
-            self._queue.append(Held(self._seq, parts, self._claims))
-            self._parts, self._last, self._claims = [], b"", []
+            parts = [*(self._parts or ()), self._last]
+            self._enqueue(Held(self._seq, parts, self._claims or ()))
+            self._parts, self._last, self._claims = None, b"", None
+
+    def _enqueue(self, held: Held) -> None:
+        if self._queue is None:
+            self._queue = deque()
+        self._queue.append(held)
 
     def _flush(self) -> None:
         durable = self._committer.durable
         if self.queued_bytes > _FLUSH_BYTES:  # It goes by and by.
             self._set_apart()
-        if self._queue and not self._yielded:
+        if self._queue is not None and not self._yielded:
             self._flush_queue(durable)
         if (
             self._last
             and self._seq <= durable
-            and not (self._queue or self._paused or self._transport.is_closing())
+            and self._queue is None
+            and not (self._paused or self._transport.is_closing())
         ):
             data, self._last = self._last, b""
-            if self._parts:
+            if self._parts is not None:
                 data = b"".join([*self._parts, data])
-                self._parts.clear()
-            if self._claims:
-                self._claims.clear()
+            self._parts = self._claims = None
             self.queued_bytes -= len(data)
             self._transport.write(data)
             if self.full:
-                self._on_room()
+                self.on_room()
         if self._close and self.empty and not self._transport.is_closing():
             self._transport.close()
 
     def _flush_queue(self, durable: int) -> None:
-        queue = self._queue
         sent = 0
-        while queue and queue[0].seq <= durable:
+        while (queue := self._queue) and queue[0].seq <= durable:
             if self._paused or self._transport.is_closing():
                 return
             if sent >= _FLUSH_BYTES:
@@ -287,10 +296,12 @@ class Output:
                 size += len(piece)
             if not held.parts:
                 queue.popleft()
+                if not queue:
+                    self._queue = None
             self._transport.write(b"".join(chunks))
             sent += size
             if self.full:
-                self._on_room()
+                self.on_room()
 
     def _next_piece(self, held: Held) -> bytes:
         """The next part, or what may go at once of a long one: whoever does not read

@@ -484,6 +484,7 @@ class Server:
         self.tracker.begin_anew()
         for connection in self.connections():
             connection.context.keyspace = self.partition.keyspace
+            connection.attachment = None
         if not lost:
             self.serving.note_all()
             return

@@ -77,7 +77,7 @@ class Sockets:
         # What these had sent by then is served before anything ends by its time.
         self._owed: dict[Connection, int] = {}
         self._owed_ms = self._heard_ms = 0
-        self.transports: dict[int, SocketTransport] = {}
+        self.transports: list[SocketTransport | None] = []  # Descriptors are the index.
         self._listeners: dict[int, socket.socket] = {}
         self._newcomers: Newcomers | None = None  # There are some where TLS is on.
         if server.certificates is not None:
@@ -154,11 +154,12 @@ class Sockets:
             for listener in list(self._listeners.values()):
                 self._accept(listener, _BACKLOG_MAX)
             events = self._poll_all()
-        events = [event for event in events if event[0] in self.transports]
+        events = [event for event in events if self._transport_of(event[0])]
         owed = {c: c.received_bytes for c in self._server.in_line}
         for fd, _ in events:
-            connection = self.transports[fd].connection
-            owed[connection] = connection.received_bytes + _unread_bytes(fd)
+            if transport := self._transport_of(fd):
+                connection = transport.connection
+                owed[connection] = connection.received_bytes + _unread_bytes(fd)
         self._owed = owed
         for start in range(0, len(events), _EVENTS_MAX):
             part = events[start : start + _EVENTS_MAX]
@@ -167,6 +168,9 @@ class Sockets:
         if self._server.in_line:
             self._server.take_turns()
 
+    def _transport_of(self, fd: int) -> SocketTransport | None:
+        return self.transports[fd] if fd < len(self.transports) else None
+
     def _poll_all(self) -> list[tuple[int, int]]:
         return self.epoll.poll(0, len(self.transports) + len(self._listeners) + 1)
 
@@ -174,10 +178,10 @@ class Sockets:
         """The turn has begun. Whether one of them is asyncio's. ``all_read``: no socket
         has more than they tell of, unless they are many."""
         asyncio_has = False
-        server, transports = self._server, self.transports
+        server = self._server
         polled_ms = server.now_ms
         for fd, event in events:
-            transport = transports.get(fd)
+            transport = self._transport_of(fd)
             try:
                 if transport is None:
                     if fd == self._asyncio_fd:
@@ -200,7 +204,8 @@ class Sockets:
 
     def _accept(self, listener: socket.socket, at_most: int = _ACCEPTS_MAX) -> None:
         settings, newcomers = self._server.settings, self._newcomers
-        if not speaks_tls(settings, port_in(listener.getsockname())):
+        port = port_in(listener.getsockname())
+        if not speaks_tls(settings, port):
             newcomers = None
         for _ in range(at_most):
             try:
@@ -212,7 +217,7 @@ class Sockets:
                 return
             try:
                 sock.setblocking(False)
-                if sock.family in (socket.AF_INET, socket.AF_INET6):
+                if port:  # A Unix socket has none.
                     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             except OSError:  # The client is gone already.
                 sock.close()
@@ -224,11 +229,12 @@ class Sockets:
 
     def _admit(self, sock: socket.socket, tunnel: Tunnel | None = None) -> bool:
         """Make a connection of it; whether that is closed already."""
+        self.transports += [None] * (sock.fileno() + 1 - len(self.transports))
         try:
             connection = self._server.make_connection()
             return SocketTransport(self, sock, connection, tunnel).is_closing()
         except OSError:  # The client is gone already.
-            self.transports.pop(sock.fileno(), None)
+            self.transports[sock.fileno()] = None
             sock.close()
             return False
 
@@ -244,6 +250,8 @@ class Sockets:
 
 class SocketTransport(Transport):
     """One socket; calls its connection as asyncio's transports do."""
+
+    __deletable__ = ("connection",)  # This allows it in the compiled core.
 
     def __init__(
         self,
@@ -261,7 +269,7 @@ class SocketTransport(Transport):
         self._unsent = bytearray()
         self._sent_bytes = 0
         self._events = _IN
-        self._closing = False
+        self._closing = self._lost = False
         self._paused = False
         sockets.transports[self._fd] = self
         sockets.epoll.register(self._fd, _IN)
@@ -292,8 +300,9 @@ class SocketTransport(Transport):
             self._end_input()
 
     def _end_input(self) -> None:
-        self._watch(self._events & ~_IN)
-        if not self.connection.eof_received():
+        if self.connection.eof_received():
+            self.pause_reading()
+        else:
             self.close()
 
     def _open(self, sealed: bytes) -> None:
@@ -327,7 +336,7 @@ class SocketTransport(Transport):
         """Anything but plain readability."""
         if event & _OUT:
             self._send_rest()
-        if event & ~_OUT and self._fd in self._sockets.transports:
+        if event & ~_OUT and not self._lost:
             if self._events & _IN:
                 self.read()
             elif event & (select.EPOLLHUP | select.EPOLLERR):
@@ -364,8 +373,9 @@ class SocketTransport(Transport):
                 self._tunnel.end()
                 self.write(b"")
             self._closing = True
-            self._watch(self._events & ~_IN)
-            if not self._unsent:
+            if self._unsent:
+                self.pause_reading()
+            else:
                 self._part()
 
     def abort(self) -> None:
@@ -434,21 +444,23 @@ class SocketTransport(Transport):
         self._lose(None)
 
     def _watch(self, events: int) -> None:
-        if events != self._events and self._fd in self._sockets.transports:
+        if events != self._events and not self._lost:
             self._events = events
             self._sockets.epoll.modify(self._fd, events)
 
     def _lose(self, error: Exception | None) -> None:
         """Forget the socket; the protocol is told when its caller is done."""
-        self._closing = True
-        if self._sockets.transports.pop(self._fd, None) is None:
+        if self._lost:
             return
+        self._closing = self._lost = True
+        self._sockets.transports[self._fd] = None
         self._unsent = bytearray()  # It may be large, and cycles are collected late.
         self._sockets.epoll.unregister(self._fd)
         self._sockets.loop.call_soon(self._finish, error)
 
     def _finish(self, error: Exception | None) -> None:
         self.connection.connection_lost(error)
+        del self.connection  # They would hold each other.
         self._socket.close()
         self._fd = -1  # The number may soon be another client's.
 

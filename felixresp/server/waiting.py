@@ -19,6 +19,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from felixresp.commands.context import Block, Outcome, Retry, Unfinished
+from felixresp.core import COMPILED
 from felixresp.engine.changes import (
     Appended,
     Change,
@@ -30,11 +31,16 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.due import NEVER, Due
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.poll import has_nothing
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.streams.nodes import total_bytes
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.value import Value
-from felixresp.protocol.reply import Error
+from felixresp.protocol.reply import Error, Reply
+
+if COMPILED:
+    from felixresp import native
 
 if TYPE_CHECKING:
     from felixresp.server.connection import Connection
@@ -43,37 +49,63 @@ if TYPE_CHECKING:
 
 Key = tuple[int, bytes]  # The fields are the database and the key.
 
-_NOWHERE: Final[list[Place]] = []
+_KEPT_BYTES_MAX: Final = 1024
+_LONG_LINE: Final = 256  # Fewer waiters stay in the processor's caches.
 
 
 class Waiter:
-    """One parked request."""
+    """A connection's parked request. Workers wait for the same again and again, so it
+    is kept for the next time, with a short request and its place: what is made now and
+    freed after thousands of others would scatter Python's memory."""
 
     __slots__ = (
         "connection",
         "deadline_ms",
         "frozen_ids",
+        "kept",
         "must_wait",
         "order",
         "parked",
-        "places",
+        "place",
         "request",
         "timeout",
     )
 
-    def __init__(
-        self, order: int, connection: Connection, request: Sequence[bytes], block: Block
-    ) -> None:
-        self.order = order
+    def __init__(self, connection: Connection) -> None:
         self.connection = connection
-        self.request = request
-        self.places: list[Place] = []
-        self.deadline_ms = block.deadline_ms
+        self.request: Sequence[bytes] = ()
+        self.place: Place | None = None  # It leads to those of its other keys.
+        self.order = 0
+        self.deadline_ms = NEVER
+        self.frozen_ids: Sequence[int] | None = None
+        self.must_wait = False  # Its answer makes a change that it has to wait for.
+        self.timeout: Reply = None
+        self.parked = self.kept = False
+
+    def begin(self, order: int, request: list[bytes], block: Block) -> None:
+        if request != self.request:
+            self.clear()
+            self.request = request
+            self.kept = len(block.keys) == 1 and total_bytes(request) <= _KEPT_BYTES_MAX
+        self.order = order
+        self.deadline_ms = NEVER if block.deadline_ms is None else block.deadline_ms
         self.frozen_ids = block.frozen_ids
-        # Its answer makes a change that it has to wait for.
         self.must_wait = block.no_ack
         self.timeout = block.timeout
         self.parked = True
+
+    def stand_in(self, line: Line, group: Group | None) -> None:
+        place = self.place
+        if place is None or not self.kept:
+            place = self.place = Place(self, line)
+        place.line, place.group = line, group
+        line.append(place)
+
+    def clear(self) -> None:
+        """It holds nothing any more, and no place holds it."""
+        while (place := self.place) is not None:
+            self.place, place.other = place.other, None
+        self.request, self.frozen_ids = (), None
 
 
 class Waiters:
@@ -100,10 +132,11 @@ class Waiters:
         return sum(key.lines.keys() != {None} for key in self.awaited.values())
 
     def park(
-        self, connection: Connection, request: Sequence[bytes], block: Block
+        self, connection: Connection, request: list[bytes], block: Block
     ) -> Waiter:
         self._order += 1
-        waiter = Waiter(self._order, connection, request, block)
+        waiter = connection.last_waiter or Waiter(connection)
+        waiter.begin(self._order, request, block)
         for key in block.keys:
             line = self._line(connection.db, key, block)
             if line.last is not None and line.last.waiter is waiter:
@@ -111,9 +144,7 @@ class Waiters:
             group = line.group_in(connection.context.keyspace.get(connection.db, key))
             if group is not None and group.durable_claims:
                 waiter.must_wait = True
-            place = Place(waiter, line, group)
-            line.append(place)
-            waiter.places.append(place)
+            waiter.stand_in(line, group)
         self._end_in_time(waiter)
         self.count += 1
         self.must_wait += waiter.must_wait
@@ -150,7 +181,7 @@ class Waiters:
 
     def _end_in_time(self, waiter: Waiter) -> None:
         deadline_ms, connection = waiter.deadline_ms, waiter.connection
-        if deadline_ms is not None and deadline_ms < connection.ends_ms:
+        if deadline_ms < connection.ends_ms:
             connection.ends_ms = deadline_ms
             self.deadlines.push(deadline_ms, connection)
 
@@ -158,10 +189,12 @@ class Waiters:
         """It found nothing, and has told which claim it waits for."""
         if block.min_idle_ms is None:
             return
-        for place in waiter.places:
+        place = waiter.place
+        while place is not None:
             place.line.claim_ms = NEVER
             if block.idle_since_ms is not None:
                 self._try_by(place.line, block.idle_since_ms + block.min_idle_ms)
+            place = place.other
 
     def note(self, changes: list[Change], touched: dict[Awaited, None]) -> None:
         """The keys whose waiters are to be tried now are added to ``touched``."""
@@ -214,12 +247,14 @@ class Waiters:
         waiter.parked = False
         self.count -= 1
         self.must_wait -= waiter.must_wait
-        for place in waiter.places:
+        place = waiter.place
+        while place is not None:
             place.line.remove(place)
             if not place.line.length:
                 self._close(place.line)
-        # Its places refer to it.
-        waiter.places, waiter.request = _NOWHERE, ()
+            place = place.other
+        if not waiter.kept:
+            waiter.clear()
 
     def pop_claim(self, now_ms: int) -> Awaited | None:
         """A key where a claim is idle for as long as a line with CLAIM wants."""
@@ -281,18 +316,24 @@ class Awaited:
 class Place:
     """Where someone stands who waits for a key."""
 
-    __slots__ = ("after", "before", "group", "line", "waiter")
+    __slots__ = ("after", "before", "group", "line", "other", "waiter")
 
-    def __init__(self, waiter: Waiter, line: Line, group: Group | None) -> None:
+    def __init__(self, waiter: Waiter, line: Line) -> None:
         self.waiter = waiter
         self.line = line
-        self.group = group  # It asked this one last.
+        self.group: Group | None = None  # It asked this one last.
+        self.other = waiter.place  # The same waiter stands there for another key.
         self.before: Place | None = None
         self.after: Place | None = None
 
 
 class Line:
     """Those who wait for one key in the same way."""
+
+    __slots__ = (
+        "awaited", "claim_ms", "first", "group_name", "last", "length", "min_idle_ms",
+        "no_ack",
+    )  # fmt: skip
 
     def __init__(self, awaited: Awaited, block: Block) -> None:
         self.awaited = awaited
@@ -328,7 +369,7 @@ class Line:
             self.last = before
         else:
             after.before = before
-        place.before = place.after = None
+        place.before = place.after = place.group = None
         self.length -= 1
 
     def in_turn(self) -> Iterable[Place]:
@@ -347,6 +388,32 @@ class Line:
             yield place
             if place.waiter.parked:
                 return
+            if COMPILED and self.length > _LONG_LINE and self.first is not None:
+                _prefetch(self.first)
+
+
+def _prefetch(first: Place) -> None:
+    """Who waits in a long line has left the processor's caches. With each of the last
+    steps to the front more of it is called back: what that refers to which has come."""
+    second = first.after or first
+    third = second.after or first
+    fourth = third.after or first
+    fifth = fourth.after or first
+    member = _member_at(first)
+    native.prefetch(
+        fifth.after,
+        fifth.waiter,
+        fourth.waiter.connection,
+        third.waiter.connection.attachment,
+        third.waiter.request,
+        _member_at(second),
+        member.consumer if member is not None else None,
+    )
+
+
+def _member_at(place: Place) -> Member | None:
+    attachment = place.waiter.connection.attachment
+    return attachment.member if attachment is not None else None
 
 
 class Serving:

@@ -155,16 +155,16 @@ class Driver:
         self.client.user = self.server.users.newcomer()
 
     def context(self, client: Client | None = None) -> Context:
-        return Context(
+        context = Context(
             self.keyspace,
             self.settings,
             self.server,
             client or self.client,
             self.server.room,
-            self.now_ms,
-            self.wall_ms,
-            self.wall_ms * 1000,
         )
+        context.now_ms = self.now_ms
+        context.wall_ms, context.wall_us = self.wall_ms, self.wall_ms * 1000
+        return context
 
     def again(self, line: str, block: object, waiters: int = 1) -> Any:
         """The request that waited runs once more."""

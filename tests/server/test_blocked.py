@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
+from felixresp.config import Settings
 from felixresp.server.server import Server
-from felixresp.server.waiting import Waiter
+from felixresp.server.waiting import Place, Waiter
+from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 from tests.wire import Refused, entry_ids
 
@@ -44,24 +46,59 @@ def test_waiters_of_a_group_are_served_in_the_order_of_blocking(
     assert not waiters[2].has_reply()
 
 
+def test_a_long_line_is_served_in_turn_again_and_again() -> None:
+    with RunningServer(MemoryStore(Settings())) as running:
+        client = running.connect()
+        client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+        workers = {f"c{number}": running.connect() for number in range(300)}
+        for names in (list(workers), list(reversed(workers))):
+            for count, name in enumerate(names, 1):
+                poll = f"XREADGROUP GROUP g {name} BLOCK 0 STREAMS s >"
+                workers[name].send(*poll.split())
+                running.until_blocked(count)
+
+            added = [[client.call("XADD", "s", "*", "f", "v")] for _ in names]
+
+            assert [ids(workers[name].read()) for name in names] == added
+
+
+def test_the_same_request_waits_for_what_it_means_now(running: RunningServer) -> None:
+    client, reader = running.connect(), running.connect()
+    for db, id_ in ((0, b"5-1"), (0, b"6-1"), (1, b"1-1")):
+        client.call("SELECT", db)
+        reader.call("SELECT", db)
+        reader.send("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
+        running.until_blocked(1)
+
+        client.call("XADD", "s", id_, "f", "v")
+
+        assert ids(reader.read()) == [id_]
+
+
 @pytest.mark.parametrize("timeout_ms", [0, 100_000])
-def test_who_was_served_leaves_memory_at_once(
-    running: RunningServer, timeout_ms: int
+@pytest.mark.parametrize(
+    ("keys", "kept"), [(["s"], 1), (["s", "t"], 0), (["s" * 2000], 0)]
+)
+def test_who_was_served_keeps_one_short_request_at_most(
+    running: RunningServer, timeout_ms: int, keys: list[str], kept: int
 ) -> None:
     """Python's collector looks at what thousands of workers leave, and at cycles."""
     client, reader = running.connect(), running.connect()
     for number in range(1, 4):
-        after = f"{number - 1}-1", "$"
-        reader.send("XREAD", "BLOCK", timeout_ms, "STREAMS", "s", "t", *after)
+        after = [f"{number - 1}-1"] * len(keys)
+        reader.send("XREAD", "BLOCK", timeout_ms, "STREAMS", *keys, *after)
         running.until_blocked(1)
-        client.call("XADD", "s", f"{number}-1", "f", "v")
+        client.call("XADD", keys[0], f"{number}-1", "f", "v")
         reader.read()
 
-    def left(server: Server) -> list[Waiter]:
-        waiters = [thing for thing in gc.get_objects() if isinstance(thing, Waiter)]
-        return [w for w in waiters if w.connection.context.server is server]
+    def left(server: Server) -> tuple[int, int]:
+        things = gc.get_objects()
+        waiters = [thing for thing in things if isinstance(thing, Waiter)]
+        (waiter,) = [w for w in waiters if w.connection.context.server is server]
+        places = [p for p in things if isinstance(p, Place) and p.waiter is waiter]
+        return len(places), bool(waiter.request)
 
-    assert running.look(left) == []
+    assert running.look(left) == (kept, kept)
 
 
 @pytest.mark.parametrize("first_ms", [100, 100_000])

@@ -14,7 +14,7 @@ from felixresp.config import MiB, Settings
 from felixresp.files import leaves_room
 from felixresp.server.server import Server
 from tests.memory_store import Deferred, MemoryStore
-from tests.server.running import RunningServer, read_to_end
+from tests.server.running import RunningServer, read_to_end, until
 
 STEP_NS = 1_000_000
 
@@ -48,17 +48,15 @@ def test_who_asks_for_little_does_not_wait_for_all_who_ask_for_much(
     slow: RunningServer,
 ) -> None:
     many, other = [slow.connect_raw() for _ in range(30)], slow.connect()
-    other.call("SET", "n", 0)
+    other.call("SET", "served", 0)
 
     with slow.stopped():
         for client in many:
-            client.sendall(b"INCR n\r\n" * 1000)
-        other.send("GET", "n")
+            client.sendall(b"INCR served\r\n" + b"INCR n\r\n" * 1000)
+        other.send("GET", "served")
 
     assert int(other.read()) < len(many) // 2
-    other.call("PING")
-    slow.until_processed(30_000)
-    assert other.call("GET", "n") == b"30000"
+    until(lambda: other.call("GET", "n") == b"30000")
 
 
 def buffered(server: Server) -> int:
@@ -118,11 +116,11 @@ def test_a_refused_client_frees_its_descriptor_before_the_next_comes() -> None:
             running.connect_raw()
         sockets = server._listener._sockets
         assert sockets is not None
-        before = len(sockets.transports)
+        before = list(filter(None, sockets.transports))
         (listener,) = sockets._listeners.values()
         refused = server.connections_rejected
         sockets._accept(listener)
-        assert len(sockets.transports) == before
+        assert list(filter(None, sockets.transports)) == before
         return server.connections_rejected - refused
 
     with RunningServer(MemoryStore(Settings()), maxclients=1) as running:

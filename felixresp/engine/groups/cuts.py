@@ -47,7 +47,7 @@ class Cut:
         self._limit = _SPARE_MAX
         self.gone: set[EntryID] = set()
         self.dead: set[EntryID] = set()
-        self.consumers: dict[int, Consumer] = {}
+        self.consumers: set[Consumer] = set()
         self.deleted: list[int] = []  # These consumers are gone.
         self.reading: Reading | None = None  # The cut before this one is not all read.
 
@@ -68,7 +68,7 @@ class Cut:
             self.gone |= gone
 
     def delete(self, consumer: Consumer) -> None:
-        self.consumers.pop(consumer.number, None)
+        self.consumers.discard(consumer)
         self.deleted.append(consumer.number)
 
     def take_back(self, unstored: GroupSnapshot) -> None:
@@ -80,7 +80,7 @@ class Cut:
         self.dead.update(unstored.dead, unstored.redriven, unstored.dropped_dead)
         changed = {consumer[0] for consumer in unstored.consumers}
         self.consumers.update(
-            {c.number: c for c in group.consumers.values() if c.number in changed}
+            c for c in group.consumers.values() if c.number in changed
         )
         self.deleted += unstored.dropped_consumers
 
@@ -103,10 +103,9 @@ class Cut:
             new_from=group.new_from,
             paused_ms=group.paused_ms,
             consumers=tuple(
-                [
-                    (number, c.name, c.seen_ms, c.active_ms)
-                    for number, c in self.consumers.items()
-                ]
+                sorted(
+                    [(c.number, c.name, c.seen_ms, c.active_ms) for c in self.consumers]
+                )
             ),
             dropped_consumers=tuple(self.deleted),
             dropped_pending=tuple(self.gone),
@@ -219,7 +218,7 @@ def cut_of_all(group: Group) -> Cut:
     cut = Cut(set())
     cut.pending.update(group.pending)
     cut.dead.update(group.dead_letters.listed, group.dead_letters.redriven)
-    cut.consumers.update({c.number: c for c in group.consumers.values()})
+    cut.consumers.update(group.consumers.values())
     return cut
 
 

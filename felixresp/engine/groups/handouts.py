@@ -52,13 +52,27 @@ class Consumer:
 
 
 class Attachment:
-    """What one connection did as one member."""
+    """What one connection did as one member. The connection may keep it, to find the
+    member again; once that is over, it has neither group nor member."""
 
-    __slots__ = ("reclaimed", "reserved")
+    __slots__ = ("group", "member", "reclaimed", "reserved")
 
-    def __init__(self) -> None:
+    def __init__(self, group: Group, member: Member) -> None:
+        self.group: Group | None = group
+        self.member: Member | None = member
         self.reclaimed = False  # Its one RECLAIM is used up.
         self.reserved: list[EntryID] = []  # They descend; some may be settled.
+
+    def member_for(self, group: Group, name: bytes, user: bytes) -> Member | None:
+        """Its member, if that is the one meant."""
+        member = self.member
+        if member is None or self.group is not group:
+            return None
+        return member if member.consumer.name == name and member.user == user else None
+
+    def end(self) -> None:
+        self.group = self.member = None
+        self.reserved.clear()
 
 
 class Member:
@@ -184,7 +198,7 @@ class Connections:
         return sum(map(len, self._members.values()))
 
     def add(self, client_id: int, group: Group, member: Member) -> None:
-        member.connections[client_id] = Attachment()
+        member.connections[client_id] = Attachment(group, member)
         self._members.setdefault(client_id, {})[member] = group
 
     def close(self, client_id: int) -> Iterable[tuple[Member, Group]]:
@@ -194,7 +208,8 @@ class Connections:
     def forget(self, consumer: Consumer) -> None:
         """The consumer is gone."""
         for member in consumer.members.values():
-            for client_id in member.connections:
+            for client_id, attachment in member.connections.items():
+                attachment.end()
                 members = self._members[client_id]
                 del members[member]
                 if not members:

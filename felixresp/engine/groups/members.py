@@ -101,6 +101,7 @@ def detach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
     for id_ in attachment.reserved:
         if group.reserved.get(id_) == client_id:
             group.unreserve([id_])
+    attachment.end()
     if member.connections or not group.mode.leases:
         return
     grace_ms = group.settings.group_disconnect_grace_ms
