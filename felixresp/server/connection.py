@@ -116,7 +116,8 @@ class Connection(Client):
             self.output.put(PROTECTED)
             self.end()
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes, began_ns: int = 0) -> None:
+        """``began_ns`` is the time now, where the clock was read just before."""
         size_bytes = len(data)
         self.received_bytes += size_bytes
         if self._at_rest and size_bytes <= _PARSED_BYTES:
@@ -125,7 +126,7 @@ class Connection(Client):
             self._fed_bytes = size_bytes
             if len(requests) == 1 and self._parser.error is None:
                 self._requests_begun += 1
-                self._take_one(requests[0])
+                self._take_one(requests[0], began_ns)
             else:
                 self._put_requests(requests)
                 self._server.give_turn(self)
@@ -214,7 +215,7 @@ class Connection(Client):
             self.end()
         self._rest()
 
-    def _take_one(self, request: list[bytes]) -> None:
+    def _take_one(self, request: list[bytes], began_ns: int) -> None:
         """A turn of one command, with nothing before or behind it."""
         server, output = self._server, self.output
         if not server.turn.running:
@@ -223,7 +224,9 @@ class Connection(Client):
             server.give_time(self.context)
         self.active_ms = server.now_ms
         try:
-            server.execute(self, request, 0)
+            ended_ns = server.execute(self, request, began_ns)
+            if output.queued_bytes <= FREE_BYTES:  # Otherwise it may be sent first.
+                server.turn.ended_ns = ended_ns
             if output.may_leave:
                 self._send_soon()
         except Exception:  # This is as in take_turn().

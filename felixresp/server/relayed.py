@@ -40,7 +40,7 @@ class RelayedConnection(Connection):
         self._mark = _mark(secret)
         self._first: bytes | None = b""  # What came, until it is known who it is.
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes, began_ns: int = 0) -> None:
         if self._first is not None:
             data = self._first + data
             if data[: len(self._mark)] == self._mark[: len(data)]:
@@ -52,11 +52,11 @@ class RelayedConnection(Connection):
                 self.output.put(GREETING)
                 self.output.flush()
                 data = rest
-            self._first = None
+            self._first, began_ns = None, 0
             self.mind_protection()
             if not data:
                 return
-        super().data_received(data)
+        super().data_received(data, began_ns)
 
     def mind_protection(self) -> None:
         """It is not known at first who it is."""

@@ -342,7 +342,7 @@ class Server:
         self, connection: Connection, request: list[bytes], began_ns: int
     ) -> int:
         """Run one request of a connection whose turn it is; with ``began_ns`` 0 the
-        clock is read first. Returns the time at which the next of a pipeline begins, or
+        clock is read first. Returns the time at which the next command begins, or
         0 where more than a short reply has followed this one's end."""
         calls = self._calls.get(request[0]) or self.statistics.find(request)
         connection.last_calls = calls

@@ -179,9 +179,14 @@ class Sockets:
         has more than they tell of, unless they are many."""
         asyncio_has = False
         server = self._server
-        polled_ms = server.now_ms
+        polled_ms, turn = server.now_ms, server.turn
+        for fd, event in events:  # No call of the system comes between the commands.
+            transport = self._transport_of(fd)
+            if transport is not None and event == _IN:
+                transport.receive()
         for fd, event in events:
             transport = self._transport_of(fd)
+            began_ns, turn.ended_ns = turn.ended_ns, 0
             try:
                 if transport is None:
                     if fd == self._asyncio_fd:
@@ -190,7 +195,7 @@ class Sockets:
                         self._accept(self._listeners[fd])
                         all_read = False  # Whoever came may have sent something.
                 elif event == _IN:
-                    transport.read()
+                    transport.hand_on(began_ns)
                 else:
                     transport.handle(event)
             except Exception:  # One client's failure is not the others'.
@@ -266,6 +271,7 @@ class SocketTransport(Transport):
         self._room_bytes = _READ_BYTES_FEW  # It grows once the client sends more.
         self.connection = connection
         self._tunnel = tunnel
+        self._received: bytes | None = None  # The end of its input is b"".
         self._unsent = bytearray()
         self._sent_bytes = 0
         self._events = _IN
@@ -279,25 +285,33 @@ class SocketTransport(Transport):
 
     # --- what the epoll says
 
-    def read(self) -> None:
+    def receive(self) -> None:
         if not self._events & _IN:
             return  # It was paused after the kernel had told us.
         try:
             data = _receive(self._fd, self._room_bytes)
-        except (BlockingIOError, InterruptedError):
-            return
-        except OSError as error:
-            self._lose(error)
-            return
-        if data:
             if len(data) == _READ_BYTES_FEW:
                 data += self._read_more()
-            if self._tunnel is not None:
-                self._open(data)
-                return
-            self.connection.data_received(data)
-        elif not self._closing:
+            self._received = data
+        except (BlockingIOError, InterruptedError):
+            pass
+        except OSError as error:
+            self._lose(error)
+        except Exception:  # One client's failure is not the others'.
+            say_traceback()
+            self.abort()
+
+    def hand_on(self, began_ns: int) -> None:
+        """What was received. ``began_ns`` is the time now, or 0."""
+        data, self._received = self._received, None
+        if data is None or self._closing:
+            return
+        if not data:
             self._end_input()
+        elif self._tunnel is not None:
+            self._open(data)
+        else:
+            self.connection.data_received(data, began_ns)
 
     def _end_input(self) -> None:
         if self.connection.eof_received():
@@ -338,7 +352,8 @@ class SocketTransport(Transport):
             self._send_rest()
         if event & ~_OUT and not self._lost:
             if self._events & _IN:
-                self.read()
+                self.receive()
+                self.hand_on(0)
             elif event & (select.EPOLLHUP | select.EPOLLERR):
                 self._lose(ConnectionResetError())
 

@@ -22,11 +22,13 @@ class Turn:
         self.running = False
         self.count = 0  # So many turns began, since INFO's counters were set back.
         self.alone = False  # It is for one command, which has changed nothing yet.
+        self.ended_ns = 0  # A command has just ended then; otherwise it is 0.
         self._promised = False
 
     def begin(self) -> None:
         self.running = True
         self.count += 1
+        self.ended_ns = 0
 
     def end(self) -> None:
         self.running = self.alone = False

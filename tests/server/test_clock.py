@@ -200,6 +200,36 @@ def test_a_commit_amid_a_pipeline_is_no_time_of_the_next_command() -> None:
         assert client.call("SLOWLOG", "LEN") == 0
 
 
+def test_the_commands_of_many_clients_read_the_clock_once_each() -> None:
+    readings = count()
+    clock = SystemClock(lambda: next(readings))
+    with RunningServer(MemoryStore(Settings()), clock) as running:
+        clients = [running.connect() for _ in range(100)]
+        with running.stopped():
+            for client in clients:
+                client.send("INCR", "n")
+            before = next(readings)
+
+        assert {client.read() for client in clients} == set(range(1, 101))
+        assert 100 < next(readings) - before < 150
+
+
+def test_what_one_client_took_is_no_time_of_the_next() -> None:
+    passed_ns = []
+    clock = SystemClock(lambda: sum(passed_ns))
+    clock.sleep = lambda _: passed_ns.append(HOUR_MS * 10**6)
+    store = MemoryStore(Settings())
+    with RunningServer(store, clock, enable_debug_command="yes") as running:
+        first, slow, last = (running.connect() for _ in range(3))
+        with running.stopped():
+            first.send("INCR", "n")
+            slow.send("DEBUG", "SLEEP", 1)
+            last.send("INCR", "n")
+        last.read()
+
+        assert [line[3][0] for line in last.call("SLOWLOG", "GET")] == [b"DEBUG"]
+
+
 def test_many_idle_groups_leave_memory_some_at_a_time(tmp_path: Path) -> None:
     def look(server, now_ms):
         """How many have left after each step."""
