@@ -106,7 +106,7 @@ def _list_workers(ctx: Context, group: Group, skip: int, count: int) -> Steps:
     found: list[_Worker] = []
     for consumer in list(group.consumers.values()):
         holds, looked, oldest, longest = 0, 0, 0, None
-        for handout in list(consumer.handouts):
+        for handout in consumer.handouts:
             ids = standing(group, handout)
             holds += len(ids)
             looked += len(handout.ids)

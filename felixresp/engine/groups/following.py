@@ -45,7 +45,7 @@ def goes_on_until(group: Group, handout: HandOut) -> int:
 
 def depart(group: Group, member: Member, now_ms: int) -> None:
     """Its last connection closed, and nobody said what that means for its claims."""
-    if member.consumer.handouts:
+    if member.consumer.holds_any:
         due_ms = now_ms + _BACK_MS
         group.departures[member] = Departure(due_ms)
         group.arm_at(due_ms)

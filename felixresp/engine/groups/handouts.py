@@ -23,7 +23,8 @@ class Consumer:
     """A durable name, and the hand-outs that still have pending entries."""
 
     __slots__ = (
-        "active_ms", "handouts", "members", "name", "number", "seen_ms", "waits_ms"
+        "_newest", "_older", "active_ms", "members", "name", "number", "seen_ms",
+        "waits_ms",
     )  # fmt: skip
 
     def __init__(self, number: int, name: bytes) -> None:
@@ -33,8 +34,30 @@ class Consumer:
         self.active_ms = -1
         # It leaves others so long before it takes their work over; no restart needs it.
         self.waits_ms = WAITS_UNKNOWN
-        self.handouts: dict[HandOut, None] = {}
+        # Most have one hand-out at a time, for which a dict takes too long.
+        self._newest: HandOut | None = None
+        self._older: dict[HandOut, None] = {}
         self.members: dict[bytes, Member] = {}
+
+    @property
+    def handouts(self) -> list[HandOut]:
+        """The oldest is the first."""
+        return [*self._older, self._newest] if self._newest else [*self._older]
+
+    @property
+    def holds_any(self) -> bool:
+        return bool(self._newest or self._older)
+
+    def hold(self, handout: HandOut) -> None:
+        if self._newest is not None:
+            self._older[self._newest] = None
+        self._newest = handout
+
+    def release(self, handout: HandOut) -> None:
+        if handout is self._newest:
+            self._newest = None
+        else:
+            self._older.pop(handout, None)
 
     @property
     def pending(self) -> int:
@@ -157,7 +180,7 @@ class HandOut:
         self.left = False  # Its member is gone, and that set the deadline.
         self.returns_ms = 0  # This is the deadline again when the member is back.
         if self.consumer is not None:
-            self.consumer.handouts[self] = None
+            self.consumer.hold(self)
         if group.idle_order is not None:
             group.idle_order.add(self)
 
@@ -174,8 +197,8 @@ class HandOut:
 
     def end(self) -> None:
         """No entry points here any more."""
-        if self.consumer is not None and self in self.consumer.handouts:
-            del self.consumer.handouts[self]
+        if self.consumer is not None:
+            self.consumer.release(self)
 
     def part(self, ids: list[EntryID]) -> HandOut:
         """The same claim on some of its entries, to be changed by itself."""

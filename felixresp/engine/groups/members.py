@@ -164,7 +164,7 @@ def drop_unused(group: Group, now_ms: int) -> None:
     expiry_ms = group.settings.group_consumer_expiry_ms
     for consumer in list(group.consumers.values()):
         if not (
-            consumer.handouts
+            consumer.holds_any
             or consumer.is_connected
             or consumer.seen_ms > now_ms - expiry_ms
         ):
