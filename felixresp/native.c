@@ -627,25 +627,31 @@ take_whole(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 /* --- the processor's caches */
 
 #define LINE_BYTES 64
-#define LINES_FETCHED 3 /* An object cannot be asked for its size before it has come. */
 
 /* A prefetch cannot fail, whatever is at the address. */
 static int
-fetch(PyObject *object, void *unused)
+fetch(PyObject *object, void *lines)
 {
-    for (uintptr_t line = 0; line < LINES_FETCHED; line++)
+    for (size_t line = 0; line < *(size_t *)lines; line++)
         __builtin_prefetch((void *)((uintptr_t)object + line * LINE_BYTES));
     return 0;
 }
 
-/* What the arguments refer to comes into the caches, while the caller goes on. It has no
+/* holder, lines. So much of each object that the holder refers to comes into the caches,
+ * while the caller goes on: to ask one for its size would be to wait for it. There is no
  * other effect, so no Python function stands in its place. */
 static PyObject *
 prefetch(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
-    for (Py_ssize_t i = 0; i < nargs; i++)
-        if (PyObject_IS_GC(args[i]))
-            Py_TYPE(args[i])->tp_traverse(args[i], fetch, NULL);
+    if (nargs != 2) {
+        PyErr_SetString(PyExc_TypeError, "prefetch takes an object and a number");
+        return NULL;
+    }
+    size_t lines = PyLong_AsSize_t(args[1]);
+    if (lines == (size_t)-1 && PyErr_Occurred())
+        return NULL;
+    if (PyObject_IS_GC(args[0]))
+        Py_TYPE(args[0])->tp_traverse(args[0], fetch, &lines);
     Py_RETURN_NONE;
 }
 

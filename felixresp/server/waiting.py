@@ -394,21 +394,21 @@ class Line:
 
 def _prefetch(first: Place) -> None:
     """Who waits in a long line has left the processor's caches. With each of the last
-    steps to the front more of it is called back: what that refers to which has come."""
+    steps to the front more of it is called back, by way of what came a step before.
+    The numbers are lines of cache."""
     second = first.after or first
     third = second.after or first
     fourth = third.after or first
     fifth = fourth.after or first
-    member = _member_at(first)
-    native.prefetch(
-        fifth.after,
-        fifth.waiter,
-        fourth.waiter.connection,
-        third.waiter.connection.attachment,
-        third.waiter.request,
-        _member_at(second),
-        member.consumer if member is not None else None,
-    )
+    fetch = native.prefetch
+    fetch(fifth.after, 2)
+    fetch(fifth.waiter, 7)  # A connection is large.
+    fetch(fourth.waiter.connection, 3)
+    fetch(third.waiter.connection.attachment, 2)
+    fetch(third.waiter.request, 1)
+    fetch(_member_at(second), 2)
+    if member := _member_at(first):
+        fetch(member.consumer, 1)
 
 
 def _member_at(place: Place) -> Member | None:
