@@ -469,7 +469,7 @@ class SocketTransport(Transport):
             return
         self._closing = self._lost = True
         self._sockets.transports[self._fd] = None
-        self._unsent = bytearray()  # It may be large, and cycles are collected late.
+        self._unsent = bytearray()  # It may be large, so it is freed at once.
         self._sockets.epoll.unregister(self._fd)
         self._sockets.loop.call_soon(self._finish, error)
 

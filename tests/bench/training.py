@@ -14,6 +14,7 @@ SHAPES = (
     Shape(producers=1, consumers=1, messages=2_000),
     Shape(producers=40, consumers=10, messages=40_000),
     Shape(producers=40, consumers=100, messages=10_000),
+    Shape(producers=40, consumers=500, messages=10_000),
     Shape(producers=40, consumers=10, count=100, pipeline=16, messages=100_000),
 )
 
