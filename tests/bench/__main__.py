@@ -1,7 +1,7 @@
-"""``python -m tests.bench goals | wake | scaling | drain | idle | memory | recovery |
-large | gaps | pages | backup | shared | engine | instructions | training``: numbers.
+"""``python -m tests.bench goals | wake | scaling | crowd | drain | idle | memory |
+recovery | large | gaps | pages | backup | shared | engine | instructions | training``.
 
-Only ``instructions`` judges them: exit status 1 where a command became dearer.
+Only ``instructions`` judges numbers: exit status 1 where a command became dearer.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import TypeAlias
 from felixresp.config import MiB
 from tests.bench import (
     backup,
+    crowd,
     drain,
     engine,
     gaps,
@@ -56,6 +57,7 @@ def main() -> int:
         "goals": ["gcc", "redis-server"],
         "wake": ["redis-server"],
         "scaling": ["gcc"],
+        "crowd": ["gcc"],
         "drain": ["gcc", "redis-server"],
         "idle": [],
         "memory": ["gcc", "redis-server"],
@@ -102,6 +104,9 @@ def _add_growing(runs: Subparsers) -> None:
     scaled.add_argument("--rounds", type=int, default=5)
     scaled.add_argument("--scale", type=float, default=1.0, help="less than 1: smaller")
     scaled.add_argument("rows", nargs="*", help="words in the names of the rows")
+    crowded = runs.add_parser("crowd", help="many workers that stay connected")
+    crowded.add_argument("--workers", type=int, default=5000)
+    crowded.add_argument("--rounds", type=int, default=300)
     drained = runs.add_parser("drain", help="a cold backlog, beside redis-server")
     drained.add_argument("--entries", type=int, default=5_000_000)
     drained.add_argument("--rounds", type=int, default=3)
@@ -134,6 +139,7 @@ def _add_growing(runs: Subparsers) -> None:
 # fmt: off
 GROWING: Mapping[str, Callable[[argparse.Namespace], Iterator[str]]] = {
     "scaling": lambda o: scaling.measure(o.rows, o.rounds, o.scale),
+    "crowd": lambda o: crowd.measure(o.workers, o.rounds),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),
     "idle": lambda o: idle.measure(o.readers, o.groups, o.seconds),
     "large": lambda o: large.compare([n * MiB for n in o.mib], o.total_mib * MiB),

@@ -404,7 +404,7 @@ static void run(void)
     uint64_t done = 0, done_ns = now_ns();
     while ((options.consumers ? acked : added) < options.messages) {
         int count = epoll_wait(poller, events, 256, 1000);
-        check(count >= 0, "epoll_wait");
+        check(count >= 0 || errno == EINTR, "epoll_wait"); /* It may be stopped. */
         if (added + acked > done) {
             done = added + acked;
             done_ns = now_ns();

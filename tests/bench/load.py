@@ -57,13 +57,15 @@ def build_slow_disk(directory: Path) -> Path:
     return library
 
 
-def run(program: Path, port: int, key: str, shape: Shape) -> Measured:
-    """One run; in mode loop the group ``g`` of ``key`` has to be there."""
+def command(program: Path, port: int, key: str, shape: Shape) -> list[str]:
+    """In mode loop the group ``g`` of ``key`` has to be there."""
     numbers = (shape.producers, shape.consumers, shape.count, shape.pipeline)
-    words = [str(port), key, shape.mode, *map(str, numbers)]
-    words += [str(shape.messages), str(VALUE_BYTES), str(shape.streams)]
-    said = subprocess.run(
-        [str(program), *words], check=True, stdout=subprocess.PIPE, text=True
-    ).stdout.split()
+    words = [str(program), str(port), key, shape.mode, *map(str, numbers)]
+    return [*words, str(shape.messages), str(VALUE_BYTES), str(shape.streams)]
+
+
+def run(program: Path, port: int, key: str, shape: Shape) -> Measured:
+    words = command(program, port, key, shape)
+    said = subprocess.check_output(words, text=True).split()
     found = dict(zip(said[::2], map(float, said[1::2]), strict=True))
     return Measured(int(found.pop("messages")), **found)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.bench import backup, drain, idle, large, memory, recovery, scaling
+from tests.bench import backup, crowd, drain, idle, large, memory, recovery, scaling
 from tests.server_process import missing
 
 pytestmark = pytest.mark.skipif(
@@ -17,6 +17,7 @@ pytestmark = pytest.mark.skipif(
 RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "scaling": lambda: scaling.measure(["100 streams", "readers"], 1, 0.002),
     "backup": lambda: backup.measure(2000, 1),
+    "crowd": lambda: crowd.measure(3, 1),
     "drain": lambda: drain.compare(2000, 1, 2, 100),
     "idle": lambda: idle.measure(5, 5, 0.01, wait_s=0),
     "large": lambda: large.compare([100_000], 200_000),

@@ -1,0 +1,67 @@
+"""The loop with many workers beside that with 100, where all stay connected.
+
+The two loads are stopped and continued in turns. A turn is so short that the machine's
+speed hardly changes within a round.
+"""
+
+from __future__ import annotations
+
+import signal
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.bench.load import Shape, build, command
+from tests.server.running import until
+from tests.server_process import ServerProcess
+from tests.wire import Wire
+
+_KEY = "bench"
+_FEW = 100
+_WARMING_S = 0.02
+_TURN_S = 0.15
+
+
+def measure(workers: int, rounds: int) -> Iterator[str]:
+    """The sums have what is rare, such as checkpoints; the median has not."""
+    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
+        program = build(Path(name))
+        turns = [_open(stack, program, count) for count in (_FEW, workers)]
+        rates = [[turn() for turn in turns] for _ in range(rounds)]
+    few, many = map(statistics.mean, zip(*rates, strict=True))
+    median = statistics.median(of_few / of_many for of_few, of_many in rates)
+    yield f"messages a second: {few:.0f} with {_FEW} workers, {many:.0f} with {workers}"
+    yield f"times as slow: {few / many:.3f} in all, {median:.3f} in the median round"
+
+
+def _open(stack: ExitStack, program: Path, workers: int) -> Callable[[], float]:
+    """A server whose load stands still; the call gives it a turn, and has its rate."""
+    directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    server = stack.enter_context(ServerProcess.start(directory))
+    wire = stack.enter_context(Wire(server.port))
+    wire.call("XGROUP", "CREATE", _KEY, "g", "$", "MKSTREAM")
+    shape = Shape(consumers=workers, messages=10**12)
+    words = command(program, server.port, _KEY, shape)
+    load = stack.enter_context(subprocess.Popen(words))
+    stack.callback(load.kill)
+
+    def added() -> int:
+        return wire.call("XLEN", _KEY)
+
+    def turn() -> float:
+        load.send_signal(signal.SIGCONT)
+        time.sleep(_WARMING_S)
+        before, began_s = added(), time.monotonic()
+        time.sleep(_TURN_S)
+        until(lambda: added() > before)
+        rate = (added() - before) / (time.monotonic() - began_s)
+        load.send_signal(signal.SIGSTOP)
+        return rate
+
+    until(lambda: added() > 2 * workers)
+    load.send_signal(signal.SIGSTOP)
+    return turn
