@@ -214,6 +214,8 @@ class Context:
 
     ``now_ms`` only moves forward: claims, deadlines, idle times. ``wall_ms``
     is the system clock: entry IDs, key expiry, TIME. Both are unix ms.
+
+    It is no dataclass, as a generated __init__ is not compiled.
     """
 
     __slots__ = (

@@ -180,7 +180,7 @@ class Sockets:
         asyncio_has = False
         server = self._server
         polled_ms, turn = server.now_ms, server.turn
-        for fd, event in events:  # No call of the system comes between the commands.
+        for fd, event in events:  # Read first, so that no command's time has a read.
             transport = self._transport_of(fd)
             if transport is not None and event == _IN:
                 transport.receive()
