@@ -89,6 +89,7 @@ class Committer:
         # It ends the time between two commits, or the wait for clients.
         self._timer: asyncio.TimerHandle | None = None
         self._submitting = False
+        self._blocks = False  # The store returns when a commit is over, as a disk does.
         self._begun = False  # The store has taken what the next commit is for.
         self.due = False  # The turn's end has to call end_turn().
         self._epochs: dict[int, int] = {}
@@ -186,7 +187,8 @@ class Committer:
             self._submitting = False
         self._committed_s = self._loop.time()
         self._gather.committed(self._committed_s - began_s, waited=waited)
-        if self.durable >= self.open_seq - 1:  # It is so where the data is on a disk.
+        self._blocks = self.durable >= self.open_seq - 1
+        if self._blocks:
             self._count(since_s, self._committed_s)
         else:
             self._under_way.append((self.open_seq - 1, since_s))
@@ -208,6 +210,11 @@ class Committer:
     def gathered_bytes(self) -> int:
         """About so much waits for the next commit."""
         return self._bytes
+
+    @property
+    def takes_more(self) -> bool:
+        """A commit is due during which nobody will be served, and has not begun."""
+        return self.due and self._scheduled and self._blocks and not self._begun
 
     @property
     def at_rest(self) -> bool:

@@ -236,23 +236,28 @@ class Server:
 
     def give_turn(self, connection: Connection) -> None:
         """At once, or after the others where the server's turn is long already."""
-        if self.turn.running and self._turn_is_long:
+        if self.turn.running and self.turn_is_long:
             connection.distrust()
             self.ready(connection)
         else:
             connection.take_turn()
 
     @property
-    def _turn_is_long(self) -> bool:
+    def turn_is_long(self) -> bool:
         return self.now_ms - self._turn_began_ms > _TURN_MS_MAX
 
     def begin_turn(self, alone: bool = False) -> None:
         self.turn.begin()
+        self.renew_turn()
+        self._turn_began_ms = self.now_ms
+        self.turn.alone = alone  # It is set late: what expired goes with its command.
+
+    def renew_turn(self) -> None:
+        """No request runs under a time, or a tenure, from before it came."""
+        self.turn.ended_ns = 0
         if self.tenure is not None:
             self.tenure.in_doubt()
         self.read_clocks()
-        self._turn_began_ms = self.now_ms
-        self.turn.alone = alone  # It is set late: what expired goes with its command.
 
     def end_turn(self) -> None:
         self.turn.end()
@@ -297,7 +302,7 @@ class Server:
             connection = self._ready.popleft()
             connection.scheduled = False
             connection.take_turn()
-            if self._turn_is_long:
+            if self.turn_is_long:
                 break
         self.end_turn()
         self._line_up()

@@ -1,7 +1,7 @@
 """Sockets under one epoll, which also watches all that asyncio waits for.
 
 asyncio's own transports cost several microseconds of Python an event. Here one
-turn asks the kernel once, reads every socket that has something, and ends with
+turn asks the kernel, reads every socket that has something, and ends with
 the commit that all of its replies wait for. Each socket is to its connection what
 an asyncio.Transport would be, so that one does not know the difference; where the
 system has no epoll, asyncio's own transports serve instead.
@@ -38,7 +38,8 @@ if TYPE_CHECKING:
 AVAILABLE = hasattr(select, "epoll")
 
 _READ_BYTES: Final = 64 * 1024
-_EVENTS_MAX: Final = 256  # A turn reads the clock once, so it must be short.
+_EVENTS_MAX: Final = 256  # They share one time, so they must be few.
+_LOOKS_MAX: Final = 8  # Before its commit, a turn asks the kernel so often for more.
 # Python has up to 512 bytes at hand, but has to ask for more. They hold 479 bytes that
 # are read: as long as these are enough, no more is taken.
 _READ_BYTES_FEW: Final = 479
@@ -115,7 +116,11 @@ class Sockets:
             try:
                 server.begin_turn(len(events) == 1)
                 self.idle_ms += server.now_ms - now_ms
-                if self._turn(events):
+                asyncio_has = self._serve(events)
+                if 1 < len(events) < _EVENTS_MAX:
+                    self._serve_latecomers()
+                server.end_turn()
+                if asyncio_has:
                     return True
             except Exception:  # The loop of asyncio would go on too.
                 say_traceback()
@@ -164,7 +169,8 @@ class Sockets:
         for start in range(0, len(events), _EVENTS_MAX):
             part = events[start : start + _EVENTS_MAX]
             self._server.begin_turn(len(part) == 1)
-            self._turn(part, all_read=False)
+            self._serve(part, all_read=False)
+            self._server.end_turn()
         if self._server.in_line:
             self._server.take_turns()
 
@@ -174,7 +180,7 @@ class Sockets:
     def _poll_all(self) -> list[tuple[int, int]]:
         return self.epoll.poll(0, len(self.transports) + len(self._listeners) + 1)
 
-    def _turn(self, events: list[tuple[int, int]], *, all_read: bool = True) -> bool:
+    def _serve(self, events: list[tuple[int, int]], *, all_read: bool = True) -> bool:
         """The turn has begun. Whether one of them is asyncio's. ``all_read``: no socket
         has more than they tell of, unless they are many."""
         asyncio_has = False
@@ -204,8 +210,29 @@ class Sockets:
                     transport.abort()
         if all_read and len(events) < _EVENTS_MAX and not server.in_line:
             server.partition.keyspace.ledger.heard_ms = polled_ms
-        server.end_turn()
         return asyncio_has
+
+    def _serve_latecomers(self) -> None:
+        """What has arrived while the others were served shares their commit: otherwise
+        it would wait for that one, and then for its own. Nobody is waited for."""
+        server = self._server
+        committer = server.partition.committer
+        for _ in range(_LOOKS_MAX):
+            if not committer.takes_more or server.in_line or server.turn_is_long:
+                return
+            server.turn.send()
+            events = self._wait(self.epoll, 0, _EVENTS_MAX)
+            events = [event for event in events if self._is_latecomer(event[0])]
+            if not events:
+                return
+            server.renew_turn()
+            self._serve(events, all_read=False)
+
+    def _is_latecomer(self, fd: int) -> bool:
+        """Who waits for a reply has had its share. And were the end of its input read
+        now, it would not get the entries that it was handed."""
+        transport = self._transport_of(fd)
+        return transport is not None and transport.connection.output.empty
 
     def _accept(self, listener: socket.socket, at_most: int = _ACCEPTS_MAX) -> None:
         settings, newcomers = self._server.settings, self._newcomers

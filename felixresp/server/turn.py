@@ -28,14 +28,17 @@ class Turn:
     def begin(self) -> None:
         self.running = True
         self.count += 1
-        self.ended_ns = 0
 
-    def end(self) -> None:
-        self.running = self.alone = False
+    def send(self) -> None:
+        """The replies leave that wait for no commit."""
         if self.unsent:
             unsent, self.unsent = self.unsent, []
             for output in unsent:
                 output.flush()
+
+    def end(self) -> None:
+        self.running = self.alone = False
+        self.send()
         at_end = self._at_end
         while at_end:
             for callback in at_end:
