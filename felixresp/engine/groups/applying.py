@@ -73,7 +73,7 @@ def apply_delivered(group: Group, change: Delivered) -> HandOut:
     group.passed = change.passed
     group.move_head(change.head, change.entries_read)
     consumer.active_ms = consumer.seen_ms = change.now_ms
-    group.cut.consumers.add(consumer)
+    group.cut.note(consumer)
     return handout
 
 
@@ -269,7 +269,7 @@ def apply_consumer_created(group: Group, change: ConsumerCreated) -> None:
     consumer = change.consumer
     group.consumers[consumer.name] = consumer
     group.next_consumer = max(group.next_consumer, consumer.number + 1)
-    group.cut.consumers.add(consumer)
+    group.cut.note(consumer)
 
 
 def apply_consumer_deleted(group: Group, change: ConsumerDeleted) -> None:

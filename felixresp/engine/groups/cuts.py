@@ -36,8 +36,8 @@ class Cut:
     """Gathers ids and numbers while the group changes."""
 
     __slots__ = (
-        "_limit", "consumers", "dead", "deleted", "gone", "handouts", "pending",
-        "reading", "stored",
+        "_limit", "_mark", "consumers", "dead", "deleted", "gone", "handouts",
+        "pending", "reading", "stored",
     )  # fmt: skip
 
     def __init__(self, stored: set[EntryID]) -> None:
@@ -48,6 +48,7 @@ class Cut:
         self.gone: set[EntryID] = set()
         self.dead: set[EntryID] = set()
         self.consumers: set[Consumer] = set()
+        self._mark = object()  # A consumer that has it is among them.
         self.deleted: list[int] = []  # These consumers are gone.
         self.reading: Reading | None = None  # The cut before this one is not all read.
 
@@ -66,6 +67,12 @@ class Cut:
             gone = self.stored.intersection(ids)
             self.stored -= gone
             self.gone |= gone
+
+    def note(self, consumer: Consumer) -> None:
+        """It has changed. A set of thousands is not in the caches, but its mark is."""
+        if consumer.noted is not self._mark:
+            consumer.noted = self._mark
+            self.consumers.add(consumer)
 
     def delete(self, consumer: Consumer) -> None:
         self.consumers.discard(consumer)
@@ -123,6 +130,7 @@ class Cut:
         self.pending, self.handouts, self.dead = set(), [], set()
         self.gone.clear()
         self.consumers.clear()
+        self._mark = object()
         self.deleted.clear()
 
 

@@ -23,8 +23,8 @@ class Consumer:
     """A durable name, and the hand-outs that still have pending entries."""
 
     __slots__ = (
-        "_newest", "_older", "active_ms", "members", "name", "number", "seen_ms",
-        "waits_ms",
+        "_newest", "_older", "active_ms", "members", "name", "noted", "number",
+        "seen_ms", "waits_ms",
     )  # fmt: skip
 
     def __init__(self, number: int, name: bytes) -> None:
@@ -32,6 +32,7 @@ class Consumer:
         self.name = name
         self.seen_ms = 0
         self.active_ms = -1
+        self.noted: object = None  # See Cut.note().
         # It leaves others so long before it takes their work over; no restart needs it.
         self.waits_ms = WAITS_UNKNOWN
         # Most have one hand-out at a time, for which a dict takes too long.
