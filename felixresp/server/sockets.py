@@ -421,7 +421,6 @@ class SocketTransport(Transport):
                 self._part()
 
     def abort(self) -> None:
-        self._closing = True
         self._lose(None)
 
     def is_closing(self) -> bool:
