@@ -1,5 +1,6 @@
 """``python -m tests.bench goals | wake | scaling | crowd | drain | idle | memory |
-recovery | large | gaps | pages | backup | shared | engine | instructions | training``.
+footprint | recovery | large | gaps | pages | backup | shared | engine | instructions |
+training``.
 
 Only ``instructions`` judges numbers: exit status 1 where a command became dearer.
 """
@@ -17,6 +18,7 @@ from tests.bench import (
     crowd,
     drain,
     engine,
+    footprint,
     gaps,
     goals,
     idle,
@@ -61,6 +63,7 @@ def main() -> int:
         "drain": ["gcc", "redis-server"],
         "idle": [],
         "memory": ["gcc", "redis-server"],
+        "footprint": [],
         "recovery": ["gcc"],
         "large": ["redis-server"],
         "gaps": ["redis-server"],
@@ -116,6 +119,9 @@ def _add_growing(runs: Subparsers) -> None:
     rested.add_argument("--readers", type=int, default=5000)
     rested.add_argument("--groups", type=int, default=1000)
     rested.add_argument("--seconds", type=float, default=10)
+    taken = runs.add_parser("footprint", help="disk by size, and memory after a burst")
+    taken.add_argument("--bytes", type=int, nargs="+", default=footprint.SIZES)
+    taken.add_argument("--total-mib", type=int, default=100)
     sized = runs.add_parser("large", help="large entries, beside redis-server")
     sized.add_argument("--mib", type=int, nargs="+", default=[1, 64])
     sized.add_argument("--total-mib", type=int, default=256)
@@ -142,6 +148,7 @@ GROWING: Mapping[str, Callable[[argparse.Namespace], Iterator[str]]] = {
     "crowd": lambda o: crowd.measure(o.workers, o.rounds),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),
     "idle": lambda o: idle.measure(o.readers, o.groups, o.seconds),
+    "footprint": lambda o: footprint.measure(o.bytes, o.total_mib * MiB),
     "large": lambda o: large.compare([n * MiB for n in o.mib], o.total_mib * MiB),
     "shared": lambda o: shared.measure(o.rounds),
     "gaps": lambda o: gaps.measure(o.words, o.scale),

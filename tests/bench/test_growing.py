@@ -6,7 +6,17 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.bench import backup, crowd, drain, idle, large, memory, recovery, scaling
+from tests.bench import (
+    backup,
+    crowd,
+    drain,
+    footprint,
+    idle,
+    large,
+    memory,
+    recovery,
+    scaling,
+)
 from tests.server_process import missing
 
 pytestmark = pytest.mark.skipif(
@@ -19,6 +29,7 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "backup": lambda: backup.measure(2000, 1),
     "crowd": lambda: crowd.measure(3, 1),
     "drain": lambda: drain.compare(2000, 1, 2, 100),
+    "footprint": lambda: footprint.measure([500], 100_000),
     "idle": lambda: idle.measure(5, 5, 0.01, wait_s=0),
     "large": lambda: large.compare([100_000], 200_000),
     "memory": lambda: memory.table([2000]),
