@@ -47,7 +47,7 @@ class Cut:
         self._limit = _SPARE_MAX
         self.gone: set[EntryID] = set()
         self.dead: set[EntryID] = set()
-        self.consumers: set[Consumer] = set()
+        self.consumers: dict[int, Consumer] = {}  # Their numbers are the keys.
         self._mark = object()  # A consumer that has it is among them.
         self.deleted: list[int] = []  # These consumers are gone.
         self.reading: Reading | None = None  # The cut before this one is not all read.
@@ -69,13 +69,13 @@ class Cut:
             self.gone |= gone
 
     def note(self, consumer: Consumer) -> None:
-        """It has changed. A set of thousands is not in the caches, but its mark is."""
+        """It has changed. A large dict is not in the caches, but its mark is."""
         if consumer.noted is not self._mark:
             consumer.noted = self._mark
-            self.consumers.add(consumer)
+            self.consumers[consumer.number] = consumer
 
     def delete(self, consumer: Consumer) -> None:
-        self.consumers.discard(consumer)
+        self.consumers.pop(consumer.number, None)
         self.deleted.append(consumer.number)
 
     def take_back(self, unstored: GroupSnapshot) -> None:
@@ -85,10 +85,10 @@ class Cut:
         self.pending.update(unstored.pending.keys() & group.pending.keys())
         self.gone.update(unstored.dropped_pending)
         self.dead.update(unstored.dead, unstored.redriven, unstored.dropped_dead)
-        changed = {consumer[0] for consumer in unstored.consumers}
-        self.consumers.update(
-            c for c in group.consumers.values() if c.number in changed
-        )
+        changed = {record[0] for record in unstored.consumers}
+        for consumer in group.consumers.values():
+            if consumer.number in changed:
+                self.note(consumer)
         self.deleted += unstored.dropped_consumers
 
     def snapshot(self, group: Group) -> GroupSnapshot:
@@ -110,9 +110,10 @@ class Cut:
             new_from=group.new_from,
             paused_ms=group.paused_ms,
             consumers=tuple(
-                sorted(
-                    [(c.number, c.name, c.seen_ms, c.active_ms) for c in self.consumers]
-                )
+                [
+                    (number, c.name, c.seen_ms, c.active_ms)
+                    for number, c in self.consumers.items()
+                ]
             ),
             dropped_consumers=tuple(self.deleted),
             dropped_pending=tuple(self.gone),
@@ -226,7 +227,7 @@ def cut_of_all(group: Group) -> Cut:
     cut = Cut(set())
     cut.pending.update(group.pending)
     cut.dead.update(group.dead_letters.listed, group.dead_letters.redriven)
-    cut.consumers.update(group.consumers.values())
+    cut.consumers.update({c.number: c for c in group.consumers.values()})
     return cut
 
 
