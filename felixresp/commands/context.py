@@ -204,7 +204,7 @@ class Retry:
         frozen_ids: Sequence[int] | None,
         waiters: int,
     ) -> None:
-        self.deadline_ms = deadline_ms  # With None it waits for ever.
+        self.deadline_ms = deadline_ms  # With None or NEVER it waits for ever.
         self.frozen_ids = frozen_ids  # XREAD's $ meant these when it blocked.
         self.waiters = waiters  # So many wait on this key and group, this one too.
 
