@@ -101,7 +101,7 @@ class MemoryStore:
         self._unfinished[self._seq] = len(batches)
         for batch in batches:
             due_tick = self._due_tick(batch.partition)
-            data = encode_changes(batch.changes)
+            data = encode_changes(batch.changes, batch.encoded)
             waiting = _Waiting(self._seq, batch.partition, data, due_tick)
             self._waiting.append(waiting)
         if self._deferred is None:

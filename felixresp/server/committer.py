@@ -37,10 +37,12 @@ from felixresp.engine.groups.group import Group
 from felixresp.server.output import Output
 from felixresp.server.turn import Turn
 from felixresp.storage.base import Batch, Store
+from felixresp.storage.codec import encode_changes
 
 _BATCH_BYTES_MAX: Final = MiB
 _BATCH_MS_MAX: Final = 5
 _LAZY_MS_MAX: Final = 1000
+_CHANGES_MAX: Final = 64  # So many are encoded together, before their commit.
 _CHANGE_BYTES: Final = 64  # One change takes about this much beside its data.
 _UNSYNCED_MS: Final = 100  # With durability none, a change waits in memory this long.
 _SLOTS: Final = 16384
@@ -77,7 +79,8 @@ class Committer:
         if settings.durability == "none":
             self._delay_ms = _UNSYNCED_MS
         self._changes: list[Change] = []
-        self._bytes = 0
+        self._encoded: list[bytes] = []  # These changes came before the others.
+        self._bytes = 0  # All of them take about so much.
         self._opened_ms = 0
         self._committed_s = 0.0  # The last commit ended then, on the loop's clock.
         self.commits = Calls(b"commit")  # Each lasts until its changes are durable.
@@ -125,8 +128,12 @@ class Committer:
                 self._schedule(now_ms)
             elif self._waits:
                 self._end_soon()
-        elif gathered and not self._scheduled and self.lazy_due_ms is None:
+        elif self._bytes and not self._scheduled and self.lazy_due_ms is None:
             self.lazy_due_ms = now_ms + _LAZY_MS_MAX
+        self._bound(now_ms)
+
+    def _bound(self, now_ms: int) -> None:
+        """A batch grows only so large, and so old."""
         if self._bytes >= _BATCH_BYTES_MAX or (
             now_ms - self._opened_ms >= _BATCH_MS_MAX
             and self._scheduled
@@ -135,6 +142,21 @@ class Committer:
             and self._loop.time() - self._committed_s >= _BATCH_MS_MAX / 1000
         ):
             self.commit()
+        elif len(self._changes) >= _CHANGES_MAX and self._store.partitions == 1:
+            self._encode()  # Bytes could not be spread over several.
+
+    def _encode(self) -> None:
+        """Changes that wait for long, as with an interval, leave the processor's
+        caches: to encode and free them then would stop everybody for longer."""
+        try:
+            self._encoded.append(encode_changes(self._changes))
+        except Exception as error:
+            self._lose(error)
+            raise
+        self._changes = []
+
+    def _clear(self) -> None:
+        self._changes, self._encoded, self._bytes = [], [], 0
 
     def hold(self, seq: int, output: Output) -> None:
         """Flush ``output`` when ``seq`` is durable."""
@@ -149,7 +171,7 @@ class Committer:
     def begin(self) -> None:
         """The disk starts on what was gathered, while the server does other work."""
         if self.watermark == self.open_seq and self._gather.enough:
-            batches, began_s = self._batches(self._changes), self._loop.time()
+            batches, began_s = self._batches(), self._loop.time()
             try:
                 self._begun = self._store.begin(batches)
             except Exception as error:
@@ -158,23 +180,23 @@ class Committer:
             if self._begun:
                 self._begun_s = began_s
                 self.open_seq += 1
-                self._changes, self._bytes = [], 0
+                self._clear()
 
     def commit(self, everything: bool = True) -> None:
         """Submit what was gathered, and finish what was begun. Lazy changes may stay
         behind that unless ``everything`` is asked for, as before a checkpoint."""
         waited = self._waits
         self._unschedule()
-        if not self._changes and not self._begun:
+        if not self._bytes and not self._begun:
             return
         began_s = self._loop.time()
         since_s = self._begun_s if self._begun else began_s
         batches: list[Batch] = []
         if everything or not self._begun or self.watermark == self.open_seq:
-            if self._changes:
-                batches = self._batches(self._changes)
-                self._changes, self._bytes = [], 0
-        elif self._changes:  # They are lazy: one more write does not pay for them.
+            if self._bytes:
+                batches = self._batches()
+                self._clear()
+        elif self._bytes:  # They are lazy: one more write does not pay for them.
             self.lazy_due_ms = self._opened_ms + _LAZY_MS_MAX
         self._begun = False
         self._submitting = True
@@ -198,7 +220,7 @@ class Committer:
     def abandon(self) -> None:
         """Forget what was gathered: the store lost changes before it."""
         self._unschedule()
-        self._changes, self._bytes = [], 0
+        self._clear()
         self._begun = False
         self._under_way.clear()
         self._epochs.clear()
@@ -219,7 +241,7 @@ class Committer:
     @property
     def at_rest(self) -> bool:
         """No change and no reply is on its way."""
-        return not (self._changes or self._holding or self._newest)
+        return not (self._bytes or self._holding or self._newest)
 
     def _schedule(self, now_ms: int) -> None:
         self._opened_ms = now_ms
@@ -281,12 +303,12 @@ class Committer:
         for output in reversed(outputs):
             output.flush()
 
-    def _batches(self, changes: list[Change]) -> list[Batch]:
+    def _batches(self) -> list[Batch]:
         """One for each of the store's numbered partitions that the keys are in."""
         if self._store.partitions == 1:
-            return [Batch(0, self._epoch(0), changes)]
+            return [Batch(0, self._epoch(0), self._changes, self._encoded)]
         spread: dict[int, list[Change]] = {}
-        for change in changes:
+        for change in self._changes:
             slot = hash_slot(changed_key(change))
             partition = slot * self._store.partitions // _SLOTS
             spread.setdefault(partition, []).append(change)

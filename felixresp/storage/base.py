@@ -51,14 +51,22 @@ class TakenOver(StoreError):
 
 
 class Batch:
-    """Durable changes of one partition, in order, ending on a command boundary."""
+    """Durable changes of one partition, in order, ending on a command boundary. The
+    first ones may be ``encoded`` already; ``changes`` are those behind them."""
 
-    __slots__ = "changes", "epoch", "partition"
+    __slots__ = "changes", "encoded", "epoch", "partition"
 
-    def __init__(self, partition: int, epoch: int, changes: Sequence[Change]) -> None:
+    def __init__(
+        self,
+        partition: int,
+        epoch: int,
+        changes: Sequence[Change],
+        encoded: Sequence[bytes] = (),
+    ) -> None:
         self.partition = partition
         self.epoch = epoch
         self.changes = changes
+        self.encoded = encoded
 
 
 @dataclass(frozen=True, slots=True)

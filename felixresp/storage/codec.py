@@ -6,7 +6,7 @@ what many of them share in fields.py.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from felixresp.engine.changes import (
@@ -32,9 +32,10 @@ class Undecodable(Exception):
     """These bytes are no change, or speak of something that is not there."""
 
 
-def encode_changes(changes: Iterable[Change]) -> bytes:
-    """The changes back to back; those that are not durable are left out."""
-    parts: list[bytes] = []
+def encode_changes(changes: Iterable[Change], before: Sequence[bytes] = ()) -> bytes:
+    """The changes back to back, behind those that were encoded ``before``; those that
+    are not durable are left out."""
+    parts = list(before)
     for change in changes:
         if type(change) is Appended:  # It is by far the most common.
             parts.append(write_appended(change))

@@ -239,7 +239,7 @@ class JournalStore:
     def _append(self, batch: Batch) -> bool:
         """There is one partition, so one batch is all there is. False where it is large
         and has no room: a small one is held until there is some."""
-        data = encode_changes(batch.changes)
+        data = encode_changes(batch.changes, batch.encoded)
         head = _pack_batch(batch.partition, batch.epoch, len(data))
         if self._held or not self._write(head, data):
             if len(data) > _HELD_BYTES_MAX:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from threading import get_ident
 
@@ -13,6 +13,7 @@ from felixresp.config import Settings, Value
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.server.partition import TICK_MS
 from felixresp.server.server import Server
+from felixresp.storage.base import Batch
 from felixresp.storage.disk import Disk
 from felixresp.storage.journal import JournalStore
 from tests.memory_store import Deferred, MemoryStore
@@ -129,6 +130,32 @@ def test_with_an_interval_replies_do_not_wait() -> None:
         assert client.call("SET", "k", "v") == b"OK"
         assert client.call("GET", "k") == b"v"
         running.look(lambda _: store.finish(ALL))
+
+
+def test_changes_are_encoded_as_they_come_and_committed_in_order() -> None:
+    """However many there are, also when none is left to encode at the commit."""
+
+    class Store(MemoryStore):
+        def submit(self, batches: Sequence[Batch]) -> int:
+            left.extend(len(batch.changes) for batch in batches)
+            return super().submit(batches)
+
+    left: list[int] = []
+    store, counts = Store(Settings()), [*range(60, 70), 1000]
+    with RunningServer(store, durability="interval 60000") as running:
+        client = running.connect()
+        for count in counts:
+            client.call_many([("APPEND", f"k{count}", f"{n},") for n in range(count)])
+            client.call("WAITAOF", 1, 0, 0)
+        assert len(left) == len(counts)
+
+    assert min(left) == 0
+    assert max(left) < 100
+    with RunningServer(store) as running:
+        client = running.connect()
+        for count in counts:
+            expected = b"".join(b"%d," % n for n in range(count))
+            assert client.call("GET", f"k{count}") == expected
 
 
 def test_with_durability_none_replies_do_not_wait() -> None:

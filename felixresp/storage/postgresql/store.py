@@ -256,7 +256,7 @@ class PostgresStore(SharedStore):
                 self.on_failure(Failure([0], unknown=False))
                 return self._seq
             self._seq += 1
-            self._commits.add(encode_changes(batch.changes), self._seq)
+            self._commits.add(encode_changes(batch.changes, batch.encoded), self._seq)
         if batches and self._saving.due and not self._saving.running:
             self._saving.cut()
         return self._seq
