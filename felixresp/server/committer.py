@@ -78,6 +78,9 @@ class Committer:
         self._delay_ms = 0 if self._replies_wait else settings.interval_ms
         if settings.durability == "none":
             self._delay_ms = _UNSYNCED_MS
+        # Changes that wait for long leave the processor's caches: to encode and free
+        # them then would stop everybody. But bytes cannot be spread over partitions.
+        self._encodes_early = not self._replies_wait and store.partitions == 1
         self._changes: list[Change] = []
         self._encoded: list[bytes] = []  # These changes came before the others.
         self._bytes = 0  # All of them take about so much.
@@ -142,12 +145,10 @@ class Committer:
             and self._loop.time() - self._committed_s >= _BATCH_MS_MAX / 1000
         ):
             self.commit()
-        elif len(self._changes) >= _CHANGES_MAX and self._store.partitions == 1:
-            self._encode()  # Bytes could not be spread over several.
+        elif self._encodes_early and len(self._changes) >= _CHANGES_MAX:
+            self._encode()
 
     def _encode(self) -> None:
-        """Changes that wait for long, as with an interval, leave the processor's
-        caches: to encode and free them then would stop everybody for longer."""
         try:
             self._encoded.append(encode_changes(self._changes))
         except Exception as error:
