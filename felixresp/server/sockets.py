@@ -186,8 +186,9 @@ class Sockets:
         asyncio_has = False
         server = self._server
         polled_ms, turn = server.now_ms, server.turn
+        transports = self.transports
         for fd, event in events:  # Read first, so that no command's time has a read.
-            transport = self._transport_of(fd)
+            transport = transports[fd] if fd < len(transports) else None
             if transport is not None and event == _IN:
                 transport.receive()
         for fd, event in events:
