@@ -188,6 +188,7 @@ class Sockets:
         polled_ms, turn = server.now_ms, server.turn
         transports = self.transports
         for fd, event in events:  # Read first, so that no command's time has a read.
+            # This is _transport_of(), without the call, which plain Python feels.
             transport = transports[fd] if fd < len(transports) else None
             if transport is not None and event == _IN:
                 transport.receive()

@@ -1,6 +1,6 @@
 """What entries of random content take on the disk, and what a burst leaves in memory.
 
-Each figure has a server of its own, with the default settings.
+Each size has a server of its own, with the default settings.
 """
 
 from __future__ import annotations
