@@ -296,9 +296,16 @@ class Committer:
             self._answer(outputs)
 
     def _answer(self, outputs: list[Output]) -> None:
+        """Workers get their entries first: they work while the others are answered. The
+        newest of those is next, so a reader hears of an entry before its producer."""
         self._gather.answered(outputs)
-        # A reader has the entry that woke it before its producer hears of it.
-        for output in reversed(outputs):
+        others = []
+        for output in outputs:
+            if output.claims:
+                output.flush()
+            else:
+                others.append(output)
+        for output in reversed(others):
             output.flush()
 
     def _batches(self) -> list[Batch]:

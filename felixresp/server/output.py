@@ -93,7 +93,6 @@ class Output:
     """
 
     __slots__ = (
-        "_claims",
         "_close",
         "_committer",
         "_last",
@@ -104,6 +103,7 @@ class Output:
         "_seq",
         "_transport",
         "_yielded",
+        "claims",
         "draining",
         "full",
         "on_room",
@@ -125,7 +125,7 @@ class Output:
         self._seq = committer.watermark
         self._parts: list[bytes] | None = None
         self._last = b""
-        self._claims: list[HandOut] | None = None  # The newest replies hand these out.
+        self.claims: list[HandOut] | None = None  # The newest replies hand these out.
         self._queue: deque[Held] | None = None
         self._paused = False
         self.draining = False  # What leaves now was there before.
@@ -151,7 +151,7 @@ class Output:
     @property
     def holds_claims(self) -> bool:
         """Some reply that has not left hands entries out."""
-        return bool(self._claims) or any(held.claims for held in self._queue or ())
+        return bool(self.claims) or any(held.claims for held in self._queue or ())
 
     def size_bytes(self) -> int:
         return self.queued_bytes + self.unread_bytes
@@ -185,10 +185,10 @@ class Output:
             self.queued_bytes += sum(map(_bytes_of, held.parts))
         else:
             self.put(data)
-            if self._claims is not None:
-                self._claims += claims
+            if self.claims is not None:
+                self.claims += claims
             elif claims:
-                self._claims = list(claims)
+                self.claims = list(claims)
 
     def close(self) -> None:
         """Close the transport once everything queued has left."""
@@ -242,8 +242,8 @@ class Output:
     def _set_apart(self) -> None:
         if self._last:
             parts = [*(self._parts or ()), self._last]
-            self._enqueue(Held(self._seq, parts, self._claims or ()))
-            self._parts, self._last, self._claims = None, b"", None
+            self._enqueue(Held(self._seq, parts, self.claims or ()))
+            self._parts, self._last, self.claims = None, b"", None
 
     def _enqueue(self, held: Held) -> None:
         if self._queue is None:
@@ -265,7 +265,7 @@ class Output:
             data, self._last = self._last, b""
             if self._parts is not None:
                 data = b"".join([*self._parts, data])
-            self._parts = self._claims = None
+            self._parts = self.claims = None
             self.queued_bytes -= len(data)
             self._transport.write(data)
             if self.full:

@@ -74,6 +74,24 @@ def test_a_reply_that_a_fast_client_drains_lets_others_have_their_turns() -> Non
     assert data == b"".join(expected) + b"+PONG\r\n"
 
 
+def test_after_a_commit_workers_get_their_entries_before_others_are_answered() -> None:
+    async def scenario() -> list[bytes]:
+        loop = asyncio.get_running_loop()
+        store, pit = MemoryStore(Settings()), Pit()
+        committer = Committer(store, Settings(), loop, Turn(loop), print)
+        committer.watermark = committer.open_seq
+        for name in b"producer", b"worker-1", b"reader", b"acker", b"worker-2":
+            output = Output(Transport(pit), committer, Slice.bytes, lambda: None)
+            claims = [object()] if name.startswith(b"worker") else []
+            output.put_parts([name, b" "], claims)
+        store.on_durable(committer.watermark)
+        return bytes(pit.data).split()
+
+    order = asyncio.run(scenario())
+
+    assert order == [b"worker-1", b"worker-2", b"acker", b"reader", b"producer"]
+
+
 def test_a_large_string_is_not_copied_for_each_place_in_a_reply() -> None:
     async def scenario() -> tuple[set[int], bytes]:
         loop = asyncio.get_running_loop()
