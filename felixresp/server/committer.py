@@ -69,6 +69,7 @@ class Committer:
         self.durable = 0  # Every change up to this number is durable.
         self.watermark = 0
         self.open_seq = 1
+        self.submitted = 0  # The newest batch that went to the store has this number.
         self.lazy_due_ms: int | None = None  # Lazy changes are committed by then.
         self._store = store
         self._loop = loop
@@ -192,7 +193,7 @@ class Committer:
         batches: list[Batch] = []
         if everything or not self._begun or self.watermark == self.open_seq:
             if self._bytes:
-                batches = self._batches()
+                batches, self.submitted = self._batches(), self.open_seq
                 self._clear()
         elif self._bytes:  # They are lazy: one more write does not pay for them.
             self.lazy_due_ms = self._opened_ms + _LAZY_MS_MAX
@@ -224,7 +225,7 @@ class Committer:
         self._epochs.clear()
         self._holding.clear()
         self._newest = []
-        self.watermark = self.durable
+        self.watermark = self.submitted = self.durable
 
     @property
     def gathered_bytes(self) -> int:

@@ -58,7 +58,7 @@ def reply_after(
     for effect in outcome.effects:
         if isinstance(effect, After):
             began_ns = server.clock.ns()
-            reply = _complete(effect, server) or reply
+            reply = _complete(effect, server, connection) or reply
             more_ns = server.clock.ns() - began_ns
             server.read_clock(ctx)
             if effect.request:
@@ -68,10 +68,13 @@ def reply_after(
     return reply
 
 
-def _complete(effect: After, server: Server) -> Error | None:
+def _complete(effect: After, server: Server, connection: Connection) -> Error | None:
     match effect.effect:
         case Commit():
-            server.partition.committer.commit()
+            committer = server.partition.committer
+            committer.commit()
+            # PostgreSQL has it later, and so has a disk that is full.
+            connection.output.wait_for(committer.submitted)
         case Save():
             return server.partition.save()
         case Reload():

@@ -145,8 +145,10 @@ class Output:
     @property
     def waiting(self) -> bool:
         """Some reply's changes are not durable yet."""
-        newest = self._seq if self._last else self._queue[-1].seq if self._queue else 0
-        return newest > self._committer.durable
+        durable = self._committer.durable
+        if self._last and self._seq > durable:
+            return True
+        return any(held.seq > durable for held in self._queue or ())
 
     @property
     def holds_claims(self) -> bool:
@@ -189,6 +191,13 @@ class Output:
                 self.claims += claims
             elif claims:
                 self.claims = list(claims)
+
+    def wait_for(self, seq: int) -> None:
+        """What is put from now on leaves no sooner than ``seq`` is durable."""
+        if seq > self._committer.durable:
+            self._set_apart()
+            self._enqueue(Held(seq, (), ()))
+            self._committer.hold(seq, self)
 
     def close(self) -> None:
         """Close the transport once everything queued has left."""

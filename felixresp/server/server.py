@@ -483,7 +483,8 @@ class Server:
 
     def _begin_anew(self, lost: bool) -> None:
         """The memory is another one, for every connection. Where changes were lost, so
-        are the replies that saw them; otherwise those who wait look again."""
+        are the replies that saw them; otherwise those who wait look again. Where no
+        reply waits, anybody may have been told of what is gone, as before a crash."""
         self._touched.clear()
         self._outbox.clear()
         self.tracker.begin_anew()
@@ -495,7 +496,8 @@ class Server:
             return
         for connection in self.connections():
             if (
-                connection.output.waiting
+                self.settings.durability != "always"
+                or connection.output.waiting
                 or connection.waiter
                 or connection.watched
                 or connection.context.unfinished

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from threading import get_ident
 
@@ -17,8 +18,10 @@ from felixresp.storage.base import Batch
 from felixresp.storage.disk import Disk
 from felixresp.storage.journal import JournalStore
 from tests.memory_store import Deferred, MemoryStore
+from tests.postgresql import store_flags
 from tests.server.running import RunningServer, until
-from tests.wire import entry_ids
+from tests.server_process import ServerProcess, free_port
+from tests.wire import Wire, entry_ids
 
 ALL = 1000  # batches: every one that waits
 
@@ -156,6 +159,55 @@ def test_changes_are_encoded_as_they_come_and_committed_in_order() -> None:
         for count in counts:
             expected = b"".join(b"%d," % n for n in range(count))
             assert client.call("GET", f"k{count}") == expected
+
+
+@pytest.mark.parametrize("command", ["WAITAOF 1 0 0", "SAVE"])
+@pytest.mark.parametrize("kept_in", ["directory", "database"])
+def test_with_an_interval_what_was_waited_for_survives_a_kill(
+    request: pytest.FixtureRequest, tmp_path: Path, kept_in: str, command: str
+) -> None:
+    flags = ["--durability=interval 60000"]
+    if kept_in == "database":
+        flags += store_flags(request.getfixturevalue("database"))
+    pieces = [b"%d," % number for number in range(1000)]
+    start = partial(ServerProcess.start, tmp_path, *flags, port=free_port())
+
+    with start() as server, Wire(server.port) as client:
+        client.call_many([("APPEND", "k", piece) for piece in pieces])
+        client.call(*command.split())
+        server.kill()
+
+    with start() as server, Wire(server.port) as client:
+        assert client.call("GET", "k") == b"".join(pieces)
+
+
+@pytest.mark.parametrize("under_way", [False, True])
+@pytest.mark.parametrize("durability", ["always", "interval 60000"])
+def test_waitaof_waits_for_changes_that_no_reply_did(
+    store: MemoryStore, durability: str, under_way: bool
+) -> None:
+    """A delivery is one, with any durability. Nobody else waits."""
+    with RunningServer(store, durability=durability) as running:
+        client, other = running.connect(), running.connect()
+        client.send("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+        client.send("XGROUP", "CREATECONSUMER", "s", "g", "c")
+        client.send("XADD", "s", "1-1", "f", "v")
+        running.until_processed(3)
+        running.look(lambda _: store.finish(ALL))
+        assert [client.read() for _ in range(3)] == [b"OK", 1, b"1-1"]
+        client.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+        if under_way:
+            running.look(lambda server: server.partition.committer.commit())
+        done = running.look(lambda server: server.statistics.total)
+
+        client.send("WAITAOF", 1, 0, 0)
+        client.send("PING")
+        running.until_processed(done + 2)
+
+        assert other.call("XLEN", "s") == 1
+        assert not client.has_reply()
+        running.look(lambda _: store.finish(ALL))
+        assert [client.read(), client.read()] == [[1, 0], b"PONG"]
 
 
 def test_with_durability_none_replies_do_not_wait() -> None:

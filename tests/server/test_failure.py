@@ -155,6 +155,55 @@ def test_a_waiter_and_a_watcher_are_closed_too(
     running.until(lambda server: server.waiters.count == len(server.clients()) == 0)
 
 
+@FAILURES
+def test_where_replies_do_not_wait_everybody_is_closed(
+    store: MemoryStore, fail: Fail
+) -> None:
+    """Else WAITAOF would tell a client that a change is on the disk that is gone."""
+    with RunningServer(store, durability="interval 60000") as running:
+        writer = running.connect()
+        assert writer.call("SET", "k", "v") == b"OK"
+        running.look(lambda server: server.partition.committer.commit())
+
+        running.look(lambda _: fail(store))
+
+        with pytest.raises(Lost):
+            writer.read()
+        assert running.connect().call("WAITAOF", 1, 0, 0) == [1, 0]
+
+
+def test_waitaof_that_met_the_loss_is_not_answered(store: MemoryStore) -> None:
+    with RunningServer(store, durability="interval 60000") as running:
+        writer = running.connect()
+        assert writer.call("SET", "on its way", "v") == b"OK"
+        running.look(lambda server: server.partition.committer.commit())
+        assert writer.call("SET", "k", "v") == b"OK"
+        running.look(lambda _: store.acquire(0))
+
+        writer.send("WAITAOF", 1, 0, 0)
+
+        with pytest.raises(Lost):
+            writer.read()
+        assert running.connect().call("WAITAOF", 1, 0, 0) == [1, 0]
+
+
+@FAILURES
+def test_waitaof_for_a_lost_delivery_is_not_answered(
+    running: RunningServer, store: MemoryStore, fail: Fail
+) -> None:
+    client = running.connect()
+    call(running, store, client, "XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    call(running, store, client, "XGROUP", "CREATECONSUMER", "s", "g", "c")
+    call(running, store, client, "XADD", "s", "1-1", "f", "v")
+    client.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+    send(running, client, "WAITAOF", "1", "0", "0")
+
+    running.look(lambda _: fail(store))
+
+    with pytest.raises(Lost):
+        client.read()
+
+
 def test_a_client_whose_command_met_the_loss_is_not_answered(
     running: RunningServer, store: MemoryStore
 ) -> None:
