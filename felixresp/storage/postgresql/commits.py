@@ -53,6 +53,7 @@ class Commits:
     ) -> None:
         self.epoch = 0
         self.seq = 0  # The newest frame that was sent.
+        self._written_seq = 0  # This is the newest that PostgreSQL has confirmed.
         self.added_bytes = 0
         self._address = address
         self._node = node
@@ -71,10 +72,12 @@ class Commits:
     def at_rest(self) -> bool:
         return self._task is None
 
-    def begin(self, owned: Owned, added_bytes: int) -> None:
+    def begin(self, owned: Owned, recovered_seq: int, added_bytes: int) -> None:
         """What was on its way before is forgotten. So many bytes of frames are there
-        that no checkpoint has."""
-        self.epoch, self.seq = owned.epoch, owned.seq
+        that no checkpoint has. One may hold frames that were never written: their
+        numbers are not used again, as no recovery would read them."""
+        self.epoch, self._written_seq = owned.epoch, owned.seq
+        self.seq = max(owned.seq, recovered_seq)
         self.added_bytes, self._open_bytes = added_bytes, 0
         self._full.clear()
         self._open = []
@@ -116,6 +119,7 @@ class Commits:
                 parts, number = self._full.popleft()
                 self.seq += 1
                 await self._write(b"".join(parts))
+                self._written_seq = self.seq
                 self._on_written(number)
         except (Fenced, Lost) as failure:
             self._loop.call_soon(self._on_failure, failure)
@@ -160,8 +164,8 @@ class Commits:
         if owned is None:
             raise Fenced
         self.epoch = owned.epoch
-        if owned.seq < self.seq - 1:
-            msg = f"PostgreSQL lost {self.seq - 1 - owned.seq} commits it had confirmed"
+        if (lost := self._written_seq - owned.seq) > 0:
+            msg = f"PostgreSQL lost {lost} commits it had confirmed"
             raise Lost(msg)
         return owned.seq == self.seq
 

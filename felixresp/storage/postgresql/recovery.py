@@ -42,6 +42,11 @@ class Recovery:
         self._replay = Replay(keyspace, self._read)
         self._seq = self._state.position.seq
 
+    @property
+    def last_seq(self) -> int:
+        """The changes of all frames up to this one are here."""
+        return self._seq - 1
+
     def leads_to(self, last: int) -> bool:
         """Whether the frames up to this number come after what is here: there may be
         another checkpoint, or PostgreSQL may have lost some."""

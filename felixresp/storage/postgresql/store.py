@@ -96,7 +96,7 @@ class PostgresStore(SharedStore):
         self._alive_s = boot_seconds()
         self._loading = False
         self._port = settings.port
-        self._seq = self._granted = 0
+        self._seq = self._granted = self._recovered_seq = 0
         self._acquired = self._fenced = self._joined = False
         self.behind = False  # No checkpoint begins while this is set.
         self.urgent = False  # While this is, one begins at once.
@@ -226,7 +226,8 @@ class PostgresStore(SharedStore):
             recovery = Recovery(self._records, keyspace)
         recovery.go_on(owned.seq)
         self._keyspace = keyspace
-        self._commits.begin(owned, recovery.replayed_bytes)
+        self._recovered_seq = recovery.last_seq
+        self._commits.begin(owned, self._recovered_seq, recovery.replayed_bytes)
         self._saving = Saving(
             keyspace, self._records, self, _Limits(self._settings), self.statistics
         )
@@ -241,7 +242,7 @@ class PostgresStore(SharedStore):
     def acquire(self, partition: int) -> int:  # noqa: ARG002 - there is only one
         if self._acquired:
             owned = self._worker.call(self._own(lambda _: None))
-            self._commits.begin(owned, self._commits.added_bytes)
+            self._commits.begin(owned, self._recovered_seq, self._commits.added_bytes)
         self._acquired = True
         self._granted = self._commits.epoch
         return self._granted

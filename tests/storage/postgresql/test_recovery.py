@@ -1,4 +1,4 @@
-"""A server that stands by loads the data when the owner's end seems near."""
+"""The next owner goes on where the last one ended. It may load the data ahead."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from felixresp.storage.postgresql.connecting import Address
 from felixresp.storage.postgresql.record_table import RecordTable
 from felixresp.storage.postgresql.recovery import Ahead
 from felixresp.storage.postgresql.worker import Worker
+from tests.postgresql import execute
 from tests.state import describe
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
@@ -82,3 +83,30 @@ def test_frames_that_postgresql_lost_are_not_kept(
 
     assert load().result(last - 1) is None
     assert load().result(last) is not None
+
+
+@pytest.mark.parametrize("end", [PostgresHouse.crash, PostgresHouse.stop])
+@pytest.mark.parametrize("disconnects", [False, True])
+def test_what_follows_a_checkpoint_that_overtook_its_frames_is_kept(
+    owner: PostgresHouse, database: str, end: Callable[..., object], disconnects: bool
+) -> None:
+    """Nothing is sent while a checkpoint is waited for, as by SAVE or at a stop."""
+    add(owner, 1)
+    for _ in range(2):
+        owner.append()
+        owner.commit()
+        assert owner.store.checkpoint(wait=True)
+    end(owner)
+    if disconnects:  # Then it asks whether its first frame was written.
+        owner.loop.run_until_complete(owner.store._commits._connect())
+        execute(
+            database,
+            "select pg_terminate_backend(pid) from pg_stat_activity"
+            " where datname = current_database() and pid <> pg_backend_pid()",
+        )
+
+    add(owner, 3)
+    owner.crash()
+
+    assert owner.failures == []
+    assert owner.stream().length == 6
