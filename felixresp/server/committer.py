@@ -104,7 +104,7 @@ class Committer:
         self._newest_seq = 0
         self._newest: list[Output] = []
         self._holding: deque[tuple[int, list[Output]]] = deque()
-        store.on_durable = self._on_durable
+        store.on_durable = self.note_durable
 
     def add(self, changes: list[Change], now_ms: int) -> None:  # noqa: PLR0912
         """Take the changes of one command or EXEC. In plain Python a call more would
@@ -278,7 +278,7 @@ class Committer:
     def _lose(self, error: Exception) -> None:
         self._fatal(f"the journal cannot be written: {error!r}; nothing was answered")
 
-    def _on_durable(self, seq: int) -> None:
+    def note_durable(self, seq: int) -> None:
         self.durable = max(self.durable, seq)
         if not self._submitting:
             while self._under_way and self._under_way[0][0] <= self.durable:

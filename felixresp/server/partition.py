@@ -288,6 +288,8 @@ class Partition:
         failed = self.save()
         if failed or not self.store.writable():
             return failed or Error(save_failed(self.store.trouble()))
+        # The checkpoint has what is still on its way to PostgreSQL.
+        self.committer.note_durable(self.committer.submitted)
         before = self.keyspace
         self.store.close()
         gc.unfreeze()  # What was there at the start can go now.

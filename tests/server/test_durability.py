@@ -181,6 +181,21 @@ def test_with_an_interval_what_was_waited_for_survives_a_kill(
         assert client.call("GET", "k") == b"".join(pieces)
 
 
+def test_a_reload_answers_those_whose_changes_were_on_their_way(
+    tmp_path: Path, database: str
+) -> None:
+    flags = store_flags(database)
+    start = partial(ServerProcess.start, tmp_path, *flags, port=free_port())
+    commands = ("SET", "k", "v"), ("DEBUG", "RELOAD"), ("APPEND", "k", "w")
+
+    with start() as server, Wire(server.port) as client:
+        assert client.call_many(commands) == [b"OK", b"OK", 2]
+        server.kill()
+
+    with start() as server, Wire(server.port) as client:
+        assert client.call("GET", "k") == b"vw"
+
+
 @pytest.mark.parametrize("under_way", [False, True])
 @pytest.mark.parametrize("durability", ["always", "interval 60000"])
 def test_waitaof_waits_for_changes_that_no_reply_did(
