@@ -109,6 +109,8 @@ def _add_growing(runs: Subparsers) -> None:
     scaled.add_argument("rows", nargs="*", help="words in the names of the rows")
     crowded = runs.add_parser("crowd", help="many workers that stay connected")
     crowded.add_argument("--workers", type=int, default=5000)
+    crowded.add_argument("--beside", type=int, default=100, help="so few workers")
+    crowded.add_argument("--redis", action="store_true", help="both are redis-server")
     crowded.add_argument("--rounds", type=int, default=300)
     drained = runs.add_parser("drain", help="a cold backlog, beside redis-server")
     drained.add_argument("--entries", type=int, default=5_000_000)
@@ -145,7 +147,7 @@ def _add_growing(runs: Subparsers) -> None:
 # fmt: off
 GROWING: Mapping[str, Callable[[argparse.Namespace], Iterator[str]]] = {
     "scaling": lambda o: scaling.measure(o.rows, o.rounds, o.scale),
-    "crowd": lambda o: crowd.measure(o.workers, o.rounds),
+    "crowd": lambda o: crowd.measure(o.workers, o.beside, o.rounds, redis=o.redis),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),
     "idle": lambda o: idle.measure(o.readers, o.groups, o.seconds),
     "footprint": lambda o: footprint.measure(o.bytes, o.total_mib * MiB),

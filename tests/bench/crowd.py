@@ -1,4 +1,4 @@
-"""The loop with many workers beside that with 100, where all stay connected.
+"""The loop with many workers beside that with few, where all stay connected.
 
 The two loads are stopped and continued in turns. A turn is so short that the machine's
 speed hardly changes within a round.
@@ -15,33 +15,51 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
+from redis import Redis
+
+from tests.bench.goals import REDIS
 from tests.bench.load import Shape, build, command
 from tests.server.running import until
 from tests.server_process import ServerProcess
 from tests.wire import Wire
 
 _KEY = "bench"
-_FEW = 100
 _WARMING_S = 0.02
 _TURN_S = 0.15
 
 
-def measure(workers: int, rounds: int) -> Iterator[str]:
+def measure(
+    workers: int, beside: int, rounds: int, *, redis: bool = False
+) -> Iterator[str]:
     """The sums have what is rare, such as checkpoints; the median has not."""
+    start = REDIS.start if redis else ServerProcess.start
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         program = build(Path(name))
-        turns = [_open(stack, program, count) for count in (_FEW, workers)]
+        servers = [stack.enter_context(start(Path(name, each))) for each in "ab"]
+        turns = [
+            _open(stack, program, server, count)
+            for server, count in zip(servers, (beside, workers), strict=True)
+        ]
         rates = [[turn() for turn in turns] for _ in range(rounds)]
+        shares = [_entries_a_poll(server) for server in servers]
     few, many = map(statistics.mean, zip(*rates, strict=True))
     median = statistics.median(of_few / of_many for of_few, of_many in rates)
-    yield f"messages a second: {few:.0f} with {_FEW} workers, {many:.0f} with {workers}"
+    for count, rate, share in zip((beside, workers), (few, many), shares, strict=True):
+        yield f"{count} workers: {rate:.0f} messages a second, {share:.2f} a poll"
     yield f"times as slow: {few / many:.3f} in all, {median:.3f} in the median round"
 
 
-def _open(stack: ExitStack, program: Path, workers: int) -> Callable[[], float]:
-    """A server whose load stands still; the call gives it a turn, and has its rate."""
-    directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    server = stack.enter_context(ServerProcess.start(directory))
+def _entries_a_poll(server: ServerProcess) -> float:
+    """Each poll that got some is followed by one XACK."""
+    with Redis(port=server.port) as client:
+        calls = client.info("commandstats")
+    return calls["cmdstat_xadd"]["calls"] / calls["cmdstat_xack"]["calls"]
+
+
+def _open(
+    stack: ExitStack, program: Path, server: ServerProcess, workers: int
+) -> Callable[[], float]:
+    """Its load stands still; the call gives it a turn, and has its rate."""
     wire = stack.enter_context(Wire(server.port))
     wire.call("XGROUP", "CREATE", _KEY, "g", "$", "MKSTREAM")
     shape = Shape(consumers=workers, messages=10**12)

@@ -27,7 +27,8 @@ pytestmark = pytest.mark.skipif(
 RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "scaling": lambda: scaling.measure(["100 streams", "readers"], 1, 0.002),
     "backup": lambda: backup.measure(2000, 1),
-    "crowd": lambda: crowd.measure(3, 1),
+    "crowd": lambda: crowd.measure(3, 2, 1),
+    "crowd of redis": lambda: crowd.measure(3, 2, 1, redis=True),
     "drain": lambda: drain.compare(2000, 1, 2, 100),
     "footprint": lambda: footprint.measure([500], 100_000),
     "idle": lambda: idle.measure(5, 5, 0.01, wait_s=0),
