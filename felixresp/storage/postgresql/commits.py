@@ -74,8 +74,8 @@ class Commits:
 
     def begin(self, owned: Owned, recovered_seq: int, added_bytes: int) -> None:
         """What was on its way before is forgotten. So many bytes of frames are there
-        that no checkpoint has. One may hold frames that were never written: their
-        numbers are not used again, as no recovery would read them."""
+        that no checkpoint has. The last checkpoint may hold frames that were never
+        written: their numbers are not used again, as no recovery would read them."""
         self.epoch, self._written_seq = owned.epoch, owned.seq
         self.seq = max(owned.seq, recovered_seq)
         self.added_bytes, self._open_bytes = added_bytes, 0
