@@ -498,15 +498,16 @@ def test_turns_and_the_time_of_commands_are_summed_up(running: RunningServer) ->
     for _ in range(10):
         client.call("PING")
     client.call_many([["MULTI"], ["DEBUG", "SLEEP", "0.02"], ["EXEC"]])
-    spent = calls_us(client)
 
-    fields = info(client, "stats")
+    # One INFO has both: of two, the second would count the time that the first took.
+    fields = info(client, "stats", "commandstats")
+    spent = calls_us(fields)
     assert int(fields["eventloop_cycles"]) >= 12
     # What EXEC ran counts once, not with EXEC again.
     assert 20_000 <= int(fields["eventloop_duration_cmd_sum"]) < spent - 19_000
 
 
-def calls_us(client: Wire) -> int:
+def calls_us(fields: dict[str, str]) -> int:
     """Of all commands, and EXEC too."""
-    lines = info(client, "commandstats").values()
+    lines = [line for name, line in fields.items() if name.startswith("cmdstat_")]
     return sum(int(line.split("usec=")[1].split(",")[0]) for line in lines)
