@@ -35,6 +35,10 @@ wal_keep_size = 256MB
 wal_retrieve_retry_interval = 100ms
 recovery_init_sync_method = syncfs
 """
+DISCONNECT_OTHERS = (
+    "select pg_terminate_backend(pid) from pg_stat_activity"
+    " where datname = current_database() and pid <> pg_backend_pid()"
+)
 
 
 class Postgres:

@@ -75,13 +75,13 @@ class Committer:
         self._loop = loop
         self._turn = turn
         self._fatal = fatal
-        self._replies_wait = settings.durability == "always"
-        self._delay_ms = 0 if self._replies_wait else settings.interval_ms
+        self.replies_wait = settings.durability == "always"
+        self._delay_ms = 0 if self.replies_wait else settings.interval_ms
         if settings.durability == "none":
             self._delay_ms = _UNSYNCED_MS
         # Changes that wait for long leave the processor's caches: to encode and free
         # them then would stop everybody. But bytes cannot be spread over partitions.
-        self._encodes_early = not self._replies_wait and store.partitions == 1
+        self._encodes_early = not self.replies_wait and store.partitions == 1
         self._changes: list[Change] = []
         self._encoded: list[bytes] = []  # These changes came before the others.
         self._bytes = 0  # All of them take about so much.
@@ -127,7 +127,7 @@ class Committer:
             must_wait = must_wait or waits
             self._bytes += _CHANGE_BYTES + data_bytes
         if must_wait:
-            if self._replies_wait:
+            if self.replies_wait:
                 self.watermark = self.open_seq
             if not self._scheduled:
                 self._schedule(now_ms)
@@ -138,7 +138,7 @@ class Committer:
         if self._bytes >= _BATCH_BYTES_MAX or (
             now_ms - self._opened_ms >= _BATCH_MS_MAX
             and self._scheduled
-            and self._replies_wait
+            and self.replies_wait
             # In the turn of a slow commit, a batch opens with the time from before it.
             and self._loop.time() - self._committed_s >= _BATCH_MS_MAX / 1000
         ):

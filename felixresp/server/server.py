@@ -496,7 +496,7 @@ class Server:
             return
         for connection in self.connections():
             if (
-                self.settings.durability != "always"
+                not self.partition.committer.replies_wait
                 or connection.output.waiting
                 or connection.waiter
                 or connection.watched

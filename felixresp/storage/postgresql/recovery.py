@@ -51,7 +51,7 @@ class Recovery:
         """Whether the frames up to this number come after what is here: there may be
         another checkpoint, or PostgreSQL may have lost some."""
         state = self._table.read_state() or _NEW
-        return state == self._state and self._seq <= last + 1
+        return state == self._state and self.last_seq <= last
 
     def go_on(self, last: int | None = None) -> None:
         """Apply the frames up to this number, or all that there are. Raises Corrupt."""

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgresql import Postgres, execute, store_flags
+from tests.postgresql import DISCONNECT_OTHERS, Postgres, execute, store_flags
 from tests.server_process import ServerProcess
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
@@ -62,12 +62,8 @@ def test_commits_that_postgresql_lost_are_noticed(database: str) -> None:
         house.commit()
         house.finish()
     # A standby that did not have everything took over.
-    execute(
-        database,
-        "update felixresp.partition set seq = seq - 2;"
-        " select pg_terminate_backend(pid) from pg_stat_activity"
-        " where datname = current_database() and pid <> pg_backend_pid()",
-    )
+    forget = "update felixresp.partition set seq = seq - 2"
+    execute(database, f"{forget}; {DISCONNECT_OTHERS}")
 
     house.append()
     house.commit()

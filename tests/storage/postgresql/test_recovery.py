@@ -11,7 +11,7 @@ from felixresp.storage.postgresql.connecting import Address
 from felixresp.storage.postgresql.record_table import RecordTable
 from felixresp.storage.postgresql.recovery import Ahead
 from felixresp.storage.postgresql.worker import Worker
-from tests.postgresql import execute
+from tests.postgresql import DISCONNECT_OTHERS, execute
 from tests.state import describe
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
@@ -99,11 +99,7 @@ def test_what_follows_a_checkpoint_that_overtook_its_frames_is_kept(
     end(owner)
     if disconnects:  # Then it asks whether its first frame was written.
         owner.loop.run_until_complete(owner.store._commits._connect())
-        execute(
-            database,
-            "select pg_terminate_backend(pid) from pg_stat_activity"
-            " where datname = current_database() and pid <> pg_backend_pid()",
-        )
+        execute(database, DISCONNECT_OTHERS)
 
     add(owner, 3)
     owner.crash()
