@@ -21,8 +21,9 @@ from tests.wire import Refused, Wire
 SECTIONS = ("server", "clients", "memory", "persistence", "stats", "replication", "cpu")
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def real_port() -> Iterator[int]:
+    """A new one for each test: CONFIG RESETSTAT does not make Redis forget all."""
     path = servers.authority()
     if path is None:
         pytest.skip(servers.MISSING)
@@ -64,25 +65,26 @@ def test_fields_stand_in_the_order_of_redis(
 def test_what_does_not_happen_here_reads_as_in_a_new_redis(
     running: RunningServer, real_port: int
 ) -> None:
+    # What Redis samples now and then, or finds slow, would depend on the moment.
+    Peer(real_port).call_many(
+        [["DEBUG", "PAUSE-CRON", 1], ["CONFIG", "SET", "slowlog-log-slower-than", -1]]
+    )
     ours, real = (info(client) for client in both(running, real_port))
+    # These are measured, and may happen to be 0.
+    del ours["uptime_in_seconds"], ours["used_memory_dataset"]
 
     constant = [name for name, value in ours.items() if value in {"0", "0.00", "-1"}]
     differing = {name for name in constant if real.get(name, ours[name]) != ours[name]}
-    # That Redis has a Lua, buffers and a backlog; its clock and ours differ.
-    assert differing <= {
+    # That Redis has a Lua, an allocator of its own and a backlog.
+    assert differing == {
         "used_memory_functions",
         "used_memory_lua",
         "used_memory_scripts",
         "used_memory_vm_eval",
         "used_memory_vm_functions",
         "used_memory_vm_total",
-        "repl_backlog_size",
         "mem_fragmentation_bytes",
-        "uptime_in_seconds",
-        "rdb_changes_since_last_save",
-        "instantaneous_ops_per_sec",
-        "instantaneous_input_kbps",
-        "instantaneous_output_kbps",
+        "repl_backlog_size",
     }
 
 
