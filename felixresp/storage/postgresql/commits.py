@@ -10,13 +10,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from felixresp.config import MiB
 from felixresp.storage import records
 from felixresp.storage.postgresql.connecting import TROUBLE, Address
 from felixresp.storage.postgresql.ownership import Owned, take
+from felixresp.storage.postgresql.record_table import LOST_CHECKPOINT
 
 # Nothing is written where the epoch is another one.
 _WRITE: Final = """
@@ -41,7 +42,8 @@ class Lost(Exception):
 
 class Commits:
     """``on_written`` gets the newest number that was added with what is durable now;
-    ``on_failure`` is told once why nothing more will be."""
+    ``on_failure`` is told once why nothing more will be; ``went_back`` is asked of
+    each new connection whether its database lacks the last checkpoint."""
 
     def __init__(
         self,
@@ -50,6 +52,7 @@ class Commits:
         loop: asyncio.AbstractEventLoop,
         on_written: Callable[[int], None],
         on_failure: Callable[[Fenced | Lost], None],
+        went_back: Callable[[Any], Awaitable[bool]],
     ) -> None:
         self.epoch = 0
         self.seq = 0  # The newest frame that was sent.
@@ -60,6 +63,7 @@ class Commits:
         self._loop = loop
         self._on_written = on_written
         self._on_failure = on_failure
+        self._went_back = went_back
         self._full: deque[tuple[list[bytes], int]] = deque()
         self._open: list[bytes] = []
         self._open_bytes = self._number = 0
@@ -155,24 +159,31 @@ class Commits:
             try:
                 if self._connection is None:
                     await self._connect()
-                self._note_sending()
-                owned = await take(self._connection, self._node)
+                owned = await self._take()
                 break
             except TROUBLE:
                 self._drop()
                 await asyncio.sleep(_RETRY_S)
-        if owned is None:
-            raise Fenced
-        self.epoch = owned.epoch
         if (lost := self._written_seq - owned.seq) > 0:
             msg = f"PostgreSQL lost {lost} commits it had confirmed"
             raise Lost(msg)
         return owned.seq == self.seq
 
+    async def _take(self) -> Owned:
+        self._note_sending()
+        owned = await take(self._connection, self._node)
+        if owned is None:
+            raise Fenced
+        self.epoch = owned.epoch
+        return owned
+
     async def _connect(self) -> None:
-        connection = await self._address.connect()
+        self._connection = connection = await self._address.connect()
+        self._note_sending()
         self._statement = await connection.prepare(_WRITE)
-        self._connection = connection
+        if await self._went_back(connection):
+            await self._take()  # Only the owner can open the data again.
+            raise Lost(LOST_CHECKPOINT)
 
     def _drop(self) -> None:
         if self._connection is not None:

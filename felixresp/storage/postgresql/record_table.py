@@ -1,14 +1,17 @@
 """The checkpoint in PostgreSQL: the records that LMDB holds on one machine, as rows.
 
 A checkpoint is one transaction. At its end it looks who owns the data: until then it
-holds up nobody, and what a server wrote that has lost the data meanwhile is undone.
+holds up nobody. It is undone unless the epoch is still that of its cut: another server
+may have the data, or this one may have opened it again, without some of those changes.
+
+It has only what changed since the one before, so it is not written where that is gone.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Final, TypeVar
 
 from felixresp.config import MiB
@@ -19,12 +22,13 @@ from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import StreamSnapshot
 from felixresp.storage import image, records
-from felixresp.storage.base import NoAnswer
+from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.image import Reader, Rows, WriteFailed, open_record
 from felixresp.storage.postgresql.connecting import TROUBLE, Address
 from felixresp.storage.postgresql.worker import Worker
 from felixresp.storage.records import State
 
+LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"
 _STATE: Final = b"state"
 _ROWS: Final = 5000  # This many are fetched at once.
 _WRITE_BYTES: Final = MiB  # So much is written at once.
@@ -80,6 +84,7 @@ class RecordTable:
         self._worker = worker
         self._epoch = epoch
         self._connection: Any = None  # It reads; each checkpoint has one of its own.
+        self._known_seq = 0  # The checkpoint that was read or written last ends here.
 
     def close(self) -> None:
         self._worker.call(self._drop())
@@ -88,7 +93,20 @@ class RecordTable:
 
     def read_state(self) -> State | None:
         """None where there is no checkpoint yet."""
-        found = self._call(self._fetch(_GET, "state", [_STATE]))
+        state = self._state(self._call(self._fetch(_GET, "state", [_STATE])))
+        self._known_seq = _seq(state)
+        return state
+
+    async def went_back(self, connection: Any) -> bool:
+        """Whether the checkpoint that was read or written last is gone, as where a
+        standby took over that did not have everything."""
+        known_seq = self._known_seq
+        found = await connection.fetch(_GET, "state", [_STATE])
+        with suppress(StoreError):  # The next checkpoint replaces a damaged state.
+            return _seq(self._state(found)) < known_seq
+        return False
+
+    def _state(self, found: list[Any]) -> State | None:
         if not found:
             return None
         ((key, data),) = found
@@ -181,32 +199,35 @@ class RecordTable:
 
         True when garbage is left for the next one. Raises WriteFailed.
         """
-        with self._writer(pause) as writer:
+        with self._writer(state.epoch, pause) as writer:
             image.write(writer, values, dropped)
             left = writer.sweep()
             writer.put("state", _STATE, records.encode_state(state))
             writer.flush()
             writer.run(_CUT, state.position.seq)
+        self._known_seq = state.position.seq
         return left
 
     def fill(self, reader: Reader) -> None:
         """Take the records of another database, while this one has none. Raises
         WriteFailed."""
-        with self._writer(lambda: None) as writer:
+        with self._writer(self._epoch(), lambda: None) as writer:
             image.copy(reader, writer)
 
     @contextmanager
-    def _writer(self, pause: Callable[[], None]) -> Iterator[_Writer]:
+    def _writer(self, epoch: int, pause: Callable[[], None]) -> Iterator[_Writer]:
         """Of one transaction. Raises WriteFailed."""
         connection: Any = None
         try:
             connection = self._worker.call(self._address.connect(_WRITE_S))
+            if self._worker.call(self.went_back(connection)):
+                raise WriteFailed(LOST_CHECKPOINT)
             writer = _Writer(connection, self._worker, pause)
             writer.run("begin")
             yield writer
             writer.flush()
-            if not writer.fetch(_OWNED, self._epoch()):
-                msg = "another server owns the data"
+            if not writer.fetch(_OWNED, epoch):
+                msg = "the data was taken over meanwhile"
                 raise WriteFailed(msg)
             writer.run("commit")
         except Exception as exc:  # Memory may be short too.
@@ -283,6 +304,10 @@ class _Writer:
 
 async def _terminate(connection: Any) -> None:
     connection.terminate()
+
+
+def _seq(state: State | None) -> int:
+    return 0 if state is None else state.position.seq
 
 
 def _end(prefix: bytes) -> bytes:

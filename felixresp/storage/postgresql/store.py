@@ -122,11 +122,16 @@ class PostgresStore(SharedStore):
         if not self._joined:
             self._joined = True
             self._worker = Worker()
-            self._commits = Commits(
-                self._address, self.node, self._loop, self._on_written, self._on_end
-            )
             self._records = RecordTable(
                 self._address, self._worker, lambda: self._commits.epoch
+            )
+            self._commits: Commits = Commits(
+                self._address,
+                self.node,
+                self._loop,
+                self._on_written,
+                self._on_end,
+                self._records.went_back,
             )
 
     def _lives(self) -> bool:

@@ -33,6 +33,14 @@ class PostgresHouse(House):
 
         self.loop.run_until_complete(finish())
 
+    def add(self, entries: int) -> int:
+        """Each in a frame of its own; the number of the newest."""
+        for _ in range(entries):
+            self.append()
+            self.commit()
+            self.finish()
+        return self.store._commits.seq
+
     def close(self) -> None:
         self.store.close()
         self.loop.run_until_complete(asyncio.sleep(0))  # Its sockets close then.

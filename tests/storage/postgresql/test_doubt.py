@@ -1,11 +1,15 @@
-"""Commits whose answer is lost: each change is there once, and is answered."""
+"""Commits whose answer is lost: each change is there once, and is answered. Where
+changes are lost, that is noticed, and takes no others with it."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
+from threading import Event
 
 import pytest
 
+from felixresp.storage import records
 from tests.postgresql import DISCONNECT_OTHERS, Postgres, execute, store_flags
 from tests.server_process import ServerProcess
 from tests.storage.house import small
@@ -54,20 +58,96 @@ def test_a_lost_connection_adds_no_entry_twice_and_loses_none(
     assert kept == found
 
 
-def test_commits_that_postgresql_lost_are_noticed(database: str) -> None:
-    house = PostgresHouse(database, small())
+@pytest.fixture
+def house(database: str) -> Iterator[PostgresHouse]:
+    house = PostgresHouse(database, small(checkpoint_bytes=2**30))
     house.open()
-    for _ in range(3):
-        house.append()
-        house.commit()
-        house.finish()
+    yield house
+    house.close()
+
+
+def test_commits_that_postgresql_lost_are_noticed(house: PostgresHouse) -> None:
+    house.add(3)
     # A standby that did not have everything took over.
     forget = "update felixresp.partition set seq = seq - 2"
-    execute(database, f"{forget}; {DISCONNECT_OTHERS}")
+    execute(house.url, f"{forget}; {DISCONNECT_OTHERS}")
 
-    house.append()
-    house.commit()
-    house.finish()
+    house.add(1)
 
     assert house.failures == [([0], True)]
-    house.close()
+
+
+def lose_a_checkpoint(house: PostgresHouse) -> None:
+    """It is confirmed; then a standby takes over that has all but that."""
+    tables = ("record", "frame")
+    for name in tables:
+        execute(house.url, f"create table {name} as table felixresp.{name}")
+    assert house.store.checkpoint(wait=True)
+    for name in tables:
+        back = f"truncate felixresp.{name}; insert into felixresp.{name} table {name}"
+        execute(house.url, back)
+    execute(house.url, DISCONNECT_OTHERS)
+
+
+@pytest.mark.parametrize("first", [True, False], ids=["the first", "a later one"])
+def test_no_checkpoint_builds_on_one_that_postgresql_lost(
+    house: PostgresHouse, first: bool
+) -> None:
+    """It would delete the frames, which alone have those changes now."""
+    house.add(3)
+    assert first or house.store.checkpoint(wait=True)
+    house.add(7)
+    expected = house.describe()
+    lose_a_checkpoint(house)
+
+    house.stop()
+
+    assert house.describe() == expected
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["later", "its first"])
+def test_a_commit_notices_that_postgresql_lost_a_checkpoint(
+    house: PostgresHouse, restarts: bool
+) -> None:
+    house.add(7)
+    if restarts:
+        house.crash()
+    lose_a_checkpoint(house)
+
+    house.add(1)
+
+    assert house.failures == [([0], True)]
+    house.open()
+    house.add(2)
+    assert house.store.checkpoint(wait=True)
+    house.crash()
+    assert house.stream().length == 9
+
+
+def test_a_checkpoint_of_what_was_undone_is_not_written(
+    house: PostgresHouse, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It would hide the frames that came after the store was opened again."""
+    reopened, encode = Event(), records.encode_state
+    monkeypatch.setattr(
+        records, "encode_state", lambda state: reopened.wait() and encode(state)
+    )
+    monkeypatch.setattr("felixresp.storage.postgresql.commits._FRAME_BYTES_MAX", 5000)
+    house.add(1)
+    house.append(key=b"too large", size=6000)
+    house.commit()
+    house.store.checkpoint(wait=False)
+    checkpoint = house.store._saving._checkpoint
+    while not checkpoint.started:
+        house.tick()
+    house.finish()
+    house.open()
+    house.add(2)
+
+    reopened.set()
+    checkpoint._thread.join()
+    house.crash()
+
+    assert house.failures == [([0], True)]
+    assert house.stream().length == 3
+    assert house.keyspace.get(0, b"too large") is None

@@ -43,21 +43,12 @@ def load(database: str) -> Iterator[Callable[[], Ahead]]:
     worker.close()
 
 
-def add(house: PostgresHouse, entries: int) -> int:
-    """The number of the newest frame."""
-    for _ in range(entries):
-        house.append()
-        house.commit()
-        house.finish()
-    return house.store._commits.seq
-
-
 def test_a_successor_goes_on_from_what_it_had_loaded(
     owner: PostgresHouse, load: Callable[[], Ahead]
 ) -> None:
-    add(owner, 4)
+    owner.add(4)
     ahead = load()
-    last = add(owner, 4)
+    last = owner.add(4)
 
     recovery = ahead.result(last)
     assert recovery is not None
@@ -69,17 +60,17 @@ def test_a_successor_goes_on_from_what_it_had_loaded(
 def test_what_was_loaded_before_another_checkpoint_is_of_no_use(
     owner: PostgresHouse, load: Callable[[], Ahead]
 ) -> None:
-    add(owner, 4)
+    owner.add(4)
     ahead = load()
     owner.checkpoint()
 
-    assert ahead.result(add(owner, 1)) is None
+    assert ahead.result(owner.add(1)) is None
 
 
 def test_frames_that_postgresql_lost_are_not_kept(
     owner: PostgresHouse, load: Callable[[], Ahead]
 ) -> None:
-    last = add(owner, 4)
+    last = owner.add(4)
 
     assert load().result(last - 1) is None
     assert load().result(last) is not None
@@ -91,7 +82,7 @@ def test_what_follows_a_checkpoint_that_overtook_its_frames_is_kept(
     owner: PostgresHouse, database: str, end: Callable[..., object], disconnects: bool
 ) -> None:
     """Nothing is sent while a checkpoint is waited for, as by SAVE or at a stop."""
-    add(owner, 1)
+    owner.add(1)
     for _ in range(2):
         owner.append()
         owner.commit()
@@ -101,7 +92,7 @@ def test_what_follows_a_checkpoint_that_overtook_its_frames_is_kept(
         owner.loop.run_until_complete(owner.store._commits._connect())
         execute(database, DISCONNECT_OTHERS)
 
-    add(owner, 3)
+    owner.add(3)
     owner.crash()
 
     assert owner.failures == []
