@@ -161,12 +161,19 @@ def test_changes_are_encoded_as_they_come_and_committed_in_order() -> None:
             assert client.call("GET", f"k{count}") == expected
 
 
-@pytest.mark.parametrize("command", ["WAITAOF 1 0 0", "SAVE"])
+@pytest.mark.parametrize(
+    ("durability", "command"),
+    [("interval 60000", "WAITAOF 1 0 0"), ("interval 60000", "SAVE"), ("none", "SAVE")],
+)
 @pytest.mark.parametrize("kept_in", ["directory", "database"])
-def test_with_an_interval_what_was_waited_for_survives_a_kill(
-    request: pytest.FixtureRequest, tmp_path: Path, kept_in: str, command: str
+def test_what_was_waited_for_survives_a_kill(
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    durability: str,
+    kept_in: str,
+    command: str,
 ) -> None:
-    flags = ["--durability=interval 60000"]
+    flags = [f"--durability={durability}"]
     if kept_in == "database":
         flags += store_flags(request.getfixturevalue("database"))
     pieces = [b"%d," % number for number in range(1000)]
