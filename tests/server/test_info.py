@@ -66,16 +66,18 @@ def test_what_does_not_happen_here_reads_as_in_a_new_redis(
     running: RunningServer, real_port: int
 ) -> None:
     # What Redis samples now and then, or finds slow, would depend on the moment.
-    Peer(real_port).call_many(
-        [["DEBUG", "PAUSE-CRON", 1], ["CONFIG", "SET", "slowlog-log-slower-than", -1]]
-    )
+    redis = Peer(real_port)
+    redis.call("DEBUG", "PAUSE-CRON", 1)
+    redis.call("CONFIG", "SET", "slowlog-log-slower-than", -1)
     ours, real = (info(client) for client in both(running, real_port))
-    # These are measured, and may happen to be 0.
-    del ours["uptime_in_seconds"], ours["used_memory_dataset"]
+    redis.call("DEBUG", "PAUSE-CRON", 0)  # Else it would not stop when it is told to.
+    for measured in ("uptime_in_seconds", "used_memory_dataset"):
+        del ours[measured]  # It may happen to be 0.
+    del real["mem_fragmentation_bytes"]  # Redis may not have sampled it yet.
 
     constant = [name for name, value in ours.items() if value in {"0", "0.00", "-1"}]
     differing = {name for name in constant if real.get(name, ours[name]) != ours[name]}
-    # That Redis has a Lua, an allocator of its own and a backlog.
+    # That Redis has a Lua and a backlog.
     assert differing == {
         "used_memory_functions",
         "used_memory_lua",
@@ -83,7 +85,6 @@ def test_what_does_not_happen_here_reads_as_in_a_new_redis(
         "used_memory_vm_eval",
         "used_memory_vm_functions",
         "used_memory_vm_total",
-        "mem_fragmentation_bytes",
         "repl_backlog_size",
     }
 
