@@ -42,7 +42,8 @@ def names_under(prefix: bytes) -> Sequence[str]:
 
 
 class WriteFailed(Exception):
-    """The transaction was not committed: nothing has changed."""
+    """The transaction was not committed, or PostgreSQL's answer did not come. So the
+    next checkpoint deletes what this one may have written and is gone by then."""
 
     next_step = "free some space and start again"
 

@@ -227,7 +227,7 @@ class RecordTable:
             yield writer
             writer.flush()
             if not writer.fetch(_OWNED, epoch):
-                msg = "the data was taken over meanwhile"
+                msg = "another server took over, or a commit lost its connection"
                 raise WriteFailed(msg)
             writer.run("commit")
         except Exception as exc:  # Memory may be short too.
