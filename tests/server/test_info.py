@@ -71,9 +71,9 @@ def test_what_does_not_happen_here_reads_as_in_a_new_redis(
     redis.call("CONFIG", "SET", "slowlog-log-slower-than", -1)
     ours, real = (info(client) for client in both(running, real_port))
     redis.call("DEBUG", "PAUSE-CRON", 0)  # Else it would not stop when it is told to.
-    for measured in ("uptime_in_seconds", "used_memory_dataset"):
-        del ours[measured]  # It may happen to be 0.
-    del real["mem_fragmentation_bytes"]  # Redis may not have sampled it yet.
+    # These are measured, here or there, and may happen to be 0.
+    for name in ("uptime_in_seconds", "used_memory_dataset", "mem_fragmentation_bytes"):
+        del ours[name]
 
     constant = [name for name, value in ours.items() if value in {"0", "0.00", "-1"}]
     differing = {name for name in constant if real.get(name, ours[name]) != ours[name]}

@@ -95,7 +95,8 @@ def test_no_checkpoint_builds_on_one_that_postgresql_lost(
 ) -> None:
     """It would delete the frames, which alone have those changes now."""
     house.add(3)
-    assert first or house.store.checkpoint(wait=True)
+    if not first:
+        assert house.store.checkpoint(wait=True)
     house.add(7)
     expected = house.describe()
     lose_a_checkpoint(house)
@@ -122,6 +123,17 @@ def test_a_commit_notices_that_postgresql_lost_a_checkpoint(
     assert house.store.checkpoint(wait=True)
     house.crash()
     assert house.stream().length == 9
+
+
+def test_who_lost_the_data_with_a_checkpoint_is_fenced(house: PostgresHouse) -> None:
+    """To open the store again it would wait for the new owner, and serve nobody."""
+    house.add(7)
+    lose_a_checkpoint(house)
+    execute(house.url, "update felixresp.partition set node = 'another'")
+
+    house.add(1)
+
+    assert house.failures == [([0], False)]
 
 
 def test_a_checkpoint_of_what_was_undone_is_not_written(
