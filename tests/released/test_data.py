@@ -1,103 +1,88 @@
-"""What an earlier release left opens whole in this one.
+"""What an earlier release stored opens whole in this one.
 
-``clean`` is a data directory after an orderly stop, ``killed`` one after SIGKILL; each
-dump is a DUMP payload of the key that it is named after. The JSON file of the same name
-has commands and their replies, without the fields that depend on the clock and the
-settings that are defaults, which may change. A release with a new format adds files of
-its own; those that are here stay as they are.
+Each release has a folder, which never changes. `clean` was stopped with SIGTERM and
+`killed` with SIGKILL; a dump is the DUMP payload of the key that it is named after.
+`NAME.expected.gz` has the lines of `state.py` for the store NAME.
 """
 
 from __future__ import annotations
 
-import json
+import gzip
 import subprocess
-from collections.abc import Iterator
+import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
-import redis
 
-from tests.released.shown import connected
+from tests.postgresql import find, store_flags
+from tests.released.state import state
 from tests.server_process import ServerProcess
+from tests.wire import Wire, entry_ids, named
 
 HERE = Path(__file__).parent
-ARCHIVES = ("clean", "killed")
 USERS = ("--aclfile", "users.acl")
-EVERY_BYTE = "".join(map(chr, range(256))) * 3  # what the key "binary" holds
+STORES = [
+    str(path.relative_to(HERE))
+    for ending in ("tar.gz", "backup", "sql.gz")
+    for path in sorted(HERE.glob(f"*/*.{ending}"))
+]
 
 
-@pytest.fixture(params=ARCHIVES)
-def left(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """A data directory, with the name of its archive."""
-    directory: Path = tmp_path / request.param
-    directory.mkdir()
-    archive = HERE / f"{request.param}.tar.gz"
+def unpack(archive: Path, directory: Path) -> None:
     subprocess.run(["tar", "-xzf", archive, "-C", directory], check=True)
-    return directory
 
 
-def changes(client: redis.Redis, name: str) -> list[str]:
-    """A line for each value that is not as it was."""
-    before = json.loads((HERE / f"{name}.json").read_text())
-    now = {command: client.execute_command(*command.split()) for command in before}
-    return list(differences(before, now))
+def install(store: Path, directory: Path, request: pytest.FixtureRequest):
+    """Put the data in place; returns the flags of a server that opens it."""
+    if store.name.endswith(".tar.gz"):
+        unpack(store, directory)
+        return USERS
+    if store.suffix == ".backup":
+        restore = sys.executable, "-m", "felixresp", "restore", store, directory
+        subprocess.run(restore, check=True)
+        return ()
+    url = request.getfixturevalue("database")
+    psql = find("psql"), "-Xq", "-v", "ON_ERROR_STOP=1", url
+    subprocess.run(psql, input=gzip.decompress(store.read_bytes()), check=True)
+    return store_flags(url)
 
 
-def differences(before: Any, now: Any, place: str = "") -> Iterator[str]:
-    """Maps may have new fields; lists have as many items as before."""
-    if isinstance(before, dict) and isinstance(now, dict):
-        for name, value in before.items():
-            yield from differences(value, now.get(name, "(gone)"), f"{place}{name}: ")
-    elif isinstance(before, list) and isinstance(now, list) and len(before) == len(now):
-        for at, values in enumerate(zip(before, now, strict=True)):
-            yield from differences(*values, f"{place}{at}: ")
-    elif before != now:
-        yield f"{place}was {before!r}, is {now!r}"
+@pytest.mark.parametrize("name", STORES)
+def test_a_store_opens_whole_twice_and_its_groups_go_on(name, tmp_path, request):
+    store = HERE / name
+    packed = store.with_name(f"{store.name.split('.')[0]}.expected.gz").read_bytes()
+    expected = gzip.decompress(packed).decode().splitlines()
+    flags = install(store, tmp_path, request)
 
-
-def test_a_data_directory_opens_whole_again_and_again(left: Path) -> None:
-    for _ in range(2):
-        with ServerProcess.start(left, *USERS) as server, connected(server) as client:
-            changed = changes(client, left.name)
-
-            assert not changed, "\n".join(changed)
-            assert client.get("binary") == EVERY_BYTE
+    for last in (False, True):  # The second start reads what this release wrote.
+        with (
+            ServerProcess.start(tmp_path, *flags) as server,
+            Wire(server.port) as wire,
+        ):
+            found = set(state(wire, store.parent))
+            assert [line for line in expected if line not in found] == []
+            if last:
+                check_that_groups_deliver(wire)
             assert server.terminate() == 0, server.lines
 
 
-def test_its_groups_go_on_with_their_work(left: Path) -> None:
-    with ServerProcess.start(left, *USERS) as server, connected(server) as client:
-        ask = client.execute_command
-        added = ask("XADD", "jobs", "*", "task", "new")
-        for group in ("lease", "redis"):
-            read = ask("XREADGROUP", "GROUP", group, "erin", "STREAMS", "jobs", ">")
-            ids = [id_ for id_, _ in read["jobs"]]
-
-            assert ids[-1] == added
-            assert ask("XACK", "jobs", group, *ids) == len(ids)
-        assert server.terminate() == 0, server.lines
+def check_that_groups_deliver(wire: Wire) -> None:
+    added = wire.call("XADD", "jobs", "*", "task", "new")
+    for group in ("lease", "redis"):
+        read = "XREADGROUP", "GROUP", group, "erin", "STREAMS", "jobs", ">"
+        ids = entry_ids(wire.call(*read))
+        assert ids[-1] == added
+        assert wire.call("XACK", "jobs", group, *ids) == len(ids)
 
 
-def test_its_groups_have_no_backoff_that_was_not_there(left: Path) -> None:
-    with ServerProcess.start(left, *USERS) as server, connected(server) as client:
-        ask = client.execute_command
-        ask("XGROUP", "CREATE", "jobs", "new", "$")
+@pytest.mark.parametrize("name", ["clean", "killed"])
+def test_groups_from_before_backoff_get_none(name, tmp_path):
+    unpack(HERE / "0.1.0" / f"{name}.tar.gz", tmp_path)
+    with ServerProcess.start(tmp_path, *USERS) as server, Wire(server.port) as wire:
+        wire.call("XGROUP", "CREATE", "jobs", "new", "$")
         shown = {
-            group: ask("XGROUP", "CONFIG", "GET", "jobs", group, "backoff")["backoff"]
+            group: named(wire.call("XGROUP", "CONFIG", "GET", "jobs", group))["backoff"]
             for group in ("lease", "redis", "new")
         }
-        assert server.terminate() == 0, server.lines
 
-    assert shown == {"lease": "none", "redis": "none", "new": "auto"}
-
-
-def test_dumps_are_restored(tmp_path: Path) -> None:
-    with ServerProcess.start(tmp_path) as server, connected(server) as client:
-        for key in ("jobs", "binary"):
-            payload = (HERE / f"{key}.dump").read_bytes()
-            client.execute_command("RESTORE", key, 0, payload)
-        changed = changes(client, "jobs")
-
-        assert not changed, "\n".join(changed)
-        assert client.get("binary") == EVERY_BYTE
+    assert shown == {"lease": b"none", "redis": b"none", "new": b"auto"}

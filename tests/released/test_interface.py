@@ -8,9 +8,9 @@ from configparser import ConfigParser
 from pathlib import Path
 
 import felixresp
-from tests.released.shown import interface
+from tests.released.interface import interface
 
-RELEASED = Path(__file__).with_name("interface.txt")
+RELEASED = sorted(Path(__file__).parent.glob("*/interface.txt"))
 SETUP = Path(__file__).parents[2] / "setup.cfg"
 
 
@@ -20,8 +20,10 @@ def version_told_by(*arguments: str) -> str:
 
 
 def test_nothing_that_was_released_is_missing(tmp_path: Path) -> None:
-    missing = sorted(set(RELEASED.read_text().splitlines()) - interface(tmp_path))
+    released = {line for path in RELEASED for line in path.read_text().splitlines()}
+    missing = sorted(released - interface(tmp_path))
 
+    assert released
     assert not missing, "\n".join(["missing:", *missing])
 
 
