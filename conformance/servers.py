@@ -26,9 +26,11 @@ MODES = (LEASE, "redis")
 AUTHORITY = "8.8"
 OLDER = "7.0"
 VARIABLE = "REDIS_SERVER"
-MISSING = (
-    f"needs redis-server {AUTHORITY} on the PATH or in {VARIABLE}: see CONTRIBUTING.md"
+INSTALL = (
+    f"micromamba create -p /tmp/redis -c conda-forge redis-server={AUTHORITY}"
+    f" && export {VARIABLE}=/tmp/redis/bin/redis-server"
 )
+MISSING = f"needs redis-server {AUTHORITY}: {INSTALL}"
 
 
 class ServerDidNotStart(Exception):

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from felixresp.server.tunnel import Tunnel
+from tests.needs import require
 from tests.server_process import HOST
 
 _KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
@@ -83,4 +84,5 @@ def shake_hands(sock: socket.socket, context: ssl.SSLContext) -> Tunnel:
 
 
 def run_openssl(*words: object) -> None:
+    require("openssl")
     subprocess.run(["openssl", *map(str, words)], check=True, capture_output=True)

@@ -15,8 +15,11 @@ from hypothesis import settings
 
 import felixresp
 from felixresp import core
-from tests.postgresql import Postgres, find, new_database
+from tests.needs import require
+from tests.postgresql import Postgres, new_database
 from tests.server_process import SETTINGS
+
+pytest_plugins = ["tests.no_skips"]
 
 settings.register_profile("any machine", settings.default, deadline=None)
 settings.load_profile("any machine")
@@ -46,8 +49,7 @@ def pytest_report_header() -> str:
 @pytest.fixture(scope="session")
 def postgresql() -> None:
     """For tests that start their own."""
-    if not find("initdb"):
-        pytest.skip("needs PostgreSQL's server")
+    require("initdb")
 
 
 @pytest.fixture(scope="session")

@@ -19,6 +19,7 @@ from typing import Any, Self
 
 import asyncpg
 
+from tests.needs import find, require
 from tests.server_process import HOST, free_port
 
 _STANDBYS, _STANDBY = "synchronous_standby_names", "second"
@@ -45,6 +46,7 @@ class Postgres:
     """``url`` is an administrator's. Ends with the ``with`` block, and is gone then."""
 
     def __init__(self, *settings: str) -> None:
+        require("initdb")
         self._make_directory(free_port())
         self._run("initdb", "-A", "trust", "-U", _ADMIN, "--no-sync", "-D", self._data)
         self._configure(_SETTINGS, *settings)
@@ -184,9 +186,3 @@ def execute(url: str, statements: str) -> None:
         await connection.close()
 
     asyncio.run(run())
-
-
-def find(program: str) -> str:
-    """Debian keeps the programs of a server off the PATH. Empty where there is none."""
-    versions = sorted(Path("/usr/lib/postgresql").glob(f"*/bin/{program}"))
-    return shutil.which(program) or (str(versions[-1]) if versions else "")

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import queue
 import re
-import shutil
 import signal
 import socket
 import subprocess
@@ -20,6 +19,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Self
+
+from tests.needs import missing, require  # noqa: F401
 
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 120.0  # a recovery under strace on a busy machine
@@ -84,7 +85,8 @@ class ServerProcess:
         port: int = 0,
         wrapper: Sequence[str] = (),
     ) -> Self:
-        """Debian's redis-server, every write synced. Needs it on the PATH."""
+        """Debian's redis-server, every write synced."""
+        require("redis-server")
         port = port or free_port()
         command = [*wrapper, "redis-server", "--port", str(port)]
         command += ["--dir", str(directory)]
@@ -153,12 +155,6 @@ class ServerProcess:
             raise DidNotStart(msg)
         if found.groups():
             self.port = int(found[1])
-
-
-def missing(*programs: str) -> str:
-    """A line for pytest.skip naming what is not installed, or an empty string."""
-    absent = [name for name in programs if shutil.which(name) is None]
-    return f"needs {' and '.join(absent)}" if absent else ""
 
 
 def free_port() -> int:

@@ -52,10 +52,6 @@ MAY_LOAD = {  # within a part: the rooms that each room builds on
 KNOWS_HANDLERS = ("table", "dispatch", "short_ways")
 BANNED_NAMES = ("manager", "helper", "utils", "common")
 
-pytestmark = pytest.mark.skipif(
-    not PACKAGE.is_dir(), reason="the sources are not beside the tests"
-)
-
 
 def imported(path: Path) -> Iterator[str]:
     """Top-level names of absolute imports."""

@@ -18,6 +18,7 @@ import felixresp
 from felixresp.cli import main
 from felixresp.config import SETTINGS
 from felixresp.flags import read, unknown_variables
+from tests.needs import PID_NAMESPACE, needs
 from tests.server_process import ADDRESS, ServerProcess
 from tests.wire import Wire
 
@@ -45,7 +46,6 @@ sys.meta_path.insert(0, Interrupt())
 main(["--port", "0", "--dir", sys.argv[2]])
 """
 # The first process of a container, to which the kernel sends only what it handles.
-AS_FIRST = "unshare", "--map-root-user", "--pid", "--fork", "--kill-child"
 INTERRUPTED_AT_THE_END = """
 import os, signal, sys
 from felixresp.cli import main
@@ -108,11 +108,11 @@ def test_ctrl_c_while_it_loads_ends_it_in_silence(tmp_path: Path, module: str) -
     assert (ended.returncode, ended.stderr) == (-signal.SIGINT, b"")
 
 
-@pytest.mark.skipif(subprocess.call([*AS_FIRST, "true"]), reason="needs namespaces")
+@needs("user namespaces")
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM"])
 def test_a_container_can_be_stopped_while_it_loads(tmp_path: Path, name: str) -> None:
     script = INTERRUPTED.replace("SIGINT", name)
-    command = [*AS_FIRST, sys.executable, "-c", script, "lmdb", str(tmp_path)]
+    command = [*PID_NAMESPACE, sys.executable, "-c", script, "lmdb", str(tmp_path)]
 
     ended = subprocess.run(command, capture_output=True, check=False, timeout=60)
 

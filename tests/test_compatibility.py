@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from conformance import compatibility, divergences, servers
+from tests.needs import REFERENCE_REDIS, require
 
 DOCUMENT = Path(__file__).parents[1] / "docs" / "compatibility.md"
 
@@ -21,9 +20,8 @@ def test_the_document_is_what_the_command_makes() -> None:
 
 
 def test_the_document_names_what_redis_has_besides() -> None:
+    require(REFERENCE_REDIS)
     authority = servers.authority()
-    if authority is None:
-        pytest.skip(servers.MISSING)
     with servers.redis(authority) as reference, servers.felixresp() as subject:
         theirs = {c.name: c for c in compatibility.commands_of(reference)}
         ours = {c.name: c for c in compatibility.commands_of(subject)}

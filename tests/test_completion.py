@@ -10,6 +10,7 @@ import pytest
 from felixresp import cli, completion
 from felixresp.config import SETTINGS
 from felixresp.flags import COMMANDS
+from tests.needs import require
 
 # What bash sets when somebody presses the tab key behind the last word.
 COMPLETE = """
@@ -44,6 +45,7 @@ def script() -> str:
 def test_bash_completes_commands_and_flags(
     script: str, typed: list[str], offered: list[str]
 ) -> None:
+    require("bash")
     words = ["bash", "-c", script + COMPLETE, "bash", "felixresp", *typed]
 
     said = subprocess.run(words, capture_output=True, text=True, check=True)

@@ -7,7 +7,6 @@ them against the authority.
 from __future__ import annotations
 
 import fnmatch
-import importlib.util
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ import pytest
 from conformance import divergences, script
 from conformance.divergences import GOLDEN, Divergence
 from conformance.script import Action
+from felixresp.commands import table
 
 REQUIRED: dict[str, Any] = tomllib.loads(
     (Path(script.__file__).parent / "required.toml").read_text()
@@ -104,10 +104,6 @@ def test_a_divergence_has_a_reason_and_names_what_exists(
 
 
 def test_every_command_of_the_table_has_a_case() -> None:
-    if importlib.util.find_spec("felixresp.commands.table") is None:
-        pytest.skip("felixresp has no command table")
-    table = importlib.import_module("felixresp.commands.table")
-
     names = [name.decode().replace("|", " ") for name in table.COMMANDS]
 
     assert [n for n in names if not any(is_named(n, words) for words in COMMANDS)] == []

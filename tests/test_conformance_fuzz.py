@@ -16,6 +16,7 @@ from conformance.fuzz.lockstep import alike
 from conformance.fuzz.search import Found, Search, shrink
 from conformance.fuzz.sentences import Move
 from conformance.wire import Reply
+from tests.needs import REFERENCE_REDIS, require
 
 FIXED_SEEDS = (1, 2, 3)
 FRESH_SEEDS = tuple(randrange(10**9) for _ in range(3))
@@ -23,9 +24,8 @@ FRESH_SEEDS = tuple(randrange(10**9) for _ in range(3))
 
 @pytest.fixture(scope="module")
 def search() -> Iterator[Search]:
+    require(REFERENCE_REDIS)
     authority = servers.authority()
-    if authority is None:
-        pytest.skip(servers.MISSING)
     with (
         servers.redis(authority) as reference,
         Search(partial(servers.felixresp, "redis"), reference) as running,

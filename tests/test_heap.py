@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import platform
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -13,6 +12,7 @@ from felixresp import heap
 from felixresp.config import MiB
 from felixresp.engine.due import NEVER
 from felixresp.heap import Heap
+from tests.needs import needs
 from tests.server_process import ServerProcess
 from tests.wire import Wire
 
@@ -147,7 +147,7 @@ def test_a_server_that_begins_to_work_after_a_rest_is_not_held_up(
     assert machine.trims == 0
 
 
-@pytest.mark.skipif(not platform.libc_ver()[0], reason="needs glibc")
+@needs("glibc")
 def test_a_burst_that_is_over_leaves_a_server_as_it_was(tmp_path: Path) -> None:
     def used_bytes() -> int:
         lines = client.call("INFO", "memory").decode().splitlines()

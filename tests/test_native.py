@@ -30,7 +30,7 @@ from felixresp.engine.streams import nodes
 from felixresp.protocol import parser
 from felixresp.storage import fields as forms
 from felixresp.storage import group_codec, stream_codec
-from tests.server_process import missing
+from tests.needs import needs
 
 SOURCE = Path(__file__).parents[1] / "felixresp" / "native.c"
 CHECKS = "FELIXRESP_TEST_CHECKS"  # The compiler's flags for a checked build.
@@ -38,14 +38,7 @@ NUMBERS = st.integers(0, 2**64 - 1)
 TIMES = st.integers(-(2**63), 2**63 - 1)
 IDS = st.integers(0, MAX_ID) | st.integers(0, 2**66)
 ID_WORDS = st.from_regex(rb"(\d{0,20}|12|123)(-\d{0,4}){0,2}.?", fullmatch=True)
-epoll_only = pytest.mark.skipif(not hasattr(select, "epoll"), reason="needs epoll")
-
-
-@pytest.fixture(autouse=True)
-def _compiler() -> None:
-    header = Path(sysconfig.get_path("include"), "Python.h")
-    if absent := missing("cc") or ("" if header.exists() else f"needs {header}"):
-        pytest.skip(absent)
+pytestmark = needs("cc", "Python.h")
 
 
 @cache
@@ -199,7 +192,6 @@ def test_a_name_is_not_taken_for_the_one_before(commands) -> None:
     assert requests == sent
 
 
-@epoll_only
 @given(st.lists(st.booleans(), max_size=9), st.sampled_from([0, 0.0004, 1e12, None]))
 def test_events_are_waited_for(ready: list[bool], timeout_s: float | None) -> None:
     with ExitStack() as stack:
@@ -220,7 +212,6 @@ def test_events_are_waited_for(ready: list[bool], timeout_s: float | None) -> No
         assert len(native().wait(epoll, 0, 2)) == min(sum(ready), 2)
 
 
-@epoll_only
 def test_a_signal_ends_the_wait() -> None:
     rung = []
 
@@ -236,7 +227,6 @@ def test_a_signal_ends_the_wait() -> None:
     signal.signal(signal.SIGALRM, before)
 
 
-@epoll_only
 def test_an_epoll_that_is_closed_is_an_exception() -> None:
     epoll = select.epoll()
     epoll.close()

@@ -15,7 +15,8 @@ import pytest
 
 from felixresp.cli import main
 from felixresp.ping import STANDING_BY, NotReady, run
-from tests.server_process import ServerProcess, missing
+from tests.needs import needs
+from tests.server_process import ServerProcess
 
 
 @contextmanager
@@ -96,7 +97,7 @@ def test_a_socket_in_a_file_has_a_url_too(tmp_path: Path) -> None:
     assert "Connection refused" in why_not(f"unix://{path}")
 
 
-@pytest.mark.skipif(bool(missing("openssl")), reason="needs openssl")
+@needs("openssl")
 def test_an_encrypted_server_is_asked_with_the_options_of_redis_py(
     tmp_path: Path,
 ) -> None:

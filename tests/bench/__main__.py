@@ -32,7 +32,7 @@ from tests.bench import (
     training,
     wake,
 )
-from tests.server_process import missing
+from tests.needs import missing
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
 

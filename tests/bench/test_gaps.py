@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.bench import gaps
-from tests.server_process import missing
+from tests.needs import needs
 
-_NEEDS = missing("redis-server")
-pytestmark = pytest.mark.skipif(bool(_NEEDS), reason=_NEEDS or "-")
+pytestmark = needs("redis-server")
 
 
 def test_a_row_has_the_wait_of_both_servers() -> None:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.bench import goals
-from tests.server_process import missing
+from tests.needs import needs
 
-_NEEDS = missing("gcc", "redis-server")
-pytestmark = pytest.mark.skipif(bool(_NEEDS), reason=_NEEDS or "-")
+pytestmark = needs("gcc", "redis-server")
 
 
 @pytest.mark.parametrize("name", ["XADD 50 pipelined", "loop 40/10 slow disk"])

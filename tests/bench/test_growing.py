@@ -17,11 +17,9 @@ from tests.bench import (
     recovery,
     scaling,
 )
-from tests.server_process import missing
+from tests.needs import needs
 
-pytestmark = pytest.mark.skipif(
-    bool(missing("gcc", "redis-server")), reason=missing("gcc", "redis-server") or "-"
-)
+pytestmark = needs("gcc", "redis-server")
 
 # fmt: off
 RUNS: dict[str, Callable[[], Iterator[str]]] = {

@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.bench.load import Shape, build, run
-from tests.server_process import ServerProcess, missing
+from tests.needs import needs
+from tests.server_process import ServerProcess
 from tests.wire import Wire, named
 
-pytestmark = pytest.mark.skipif(bool(missing("gcc")), reason=missing("gcc") or "-")
+pytestmark = needs("gcc")
 
 
 @pytest.mark.parametrize("pipeline", [1, 16])

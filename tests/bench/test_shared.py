@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.bench import shared
-from tests.postgresql import find
-from tests.server_process import missing
+from tests.needs import needs
 
-_NEEDS = missing("gcc", "redis-server") or (
-    "" if find("initdb") else "needs PostgreSQL"
-)
-pytestmark = pytest.mark.skipif(bool(_NEEDS), reason=_NEEDS or "-")
+pytestmark = needs("gcc", "redis-server", "initdb")
 
 
 def test_one_and_two_standbys_have_a_row() -> None:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.bench import wake
-from tests.server_process import missing
+from tests.needs import needs
 
-_NEEDS = missing("redis-server")
-pytestmark = pytest.mark.skipif(bool(_NEEDS), reason=_NEEDS or "-")
+pytestmark = needs("redis-server")
 
 
 def test_every_kind_of_blocked_reader_has_a_row(

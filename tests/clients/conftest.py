@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.server_process import missing
+from tests.needs import require
 
 HERE = Path(__file__).parent
 
@@ -16,10 +16,11 @@ HERE = Path(__file__).parent
 @pytest.fixture(scope="session")
 def scripts(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The scripts, with their libraries beside them."""
-    if absent := missing("node", "npm"):
-        pytest.skip(absent)
+    require("node", "npm")
     directory = tmp_path_factory.mktemp("node")
     for path in (*HERE.glob("*.mjs"), HERE / "package.json"):
         shutil.copy(path, directory)
-    subprocess.run(["npm", "install", "--silent"], cwd=directory, check=True)
+    install = "npm", "install", "--silent", "--fetch-retries=1", "--fetch-timeout=60000"
+    if subprocess.run(install, cwd=directory, check=False).returncode:
+        pytest.skip("needs npm's registry: try npm install in tests/clients")
     return directory

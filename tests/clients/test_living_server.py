@@ -17,8 +17,9 @@ from typing import Any
 import pytest
 import redis
 
+from tests.needs import require
 from tests.postgresql import store_flags
-from tests.server_process import ServerProcess, free_port, missing
+from tests.server_process import ServerProcess, free_port
 
 TEXT = (Path(__file__).parents[2] / "docs" / "servers.md").read_text()
 HOSTS = "127.0.0.1", "127.0.0.2"
@@ -88,8 +89,7 @@ def name(monkeypatch: pytest.MonkeyPatch) -> None:
 @contextmanager
 def proxy(servers: Servers, directory: Path) -> Iterator[int]:
     """HAProxy as the text sets it up; the port that it listens on."""
-    if absent := missing("haproxy"):
-        pytest.skip(absent)
+    require("haproxy")
     port = free_port()
     file = directory / "haproxy.cfg"
     text = servers.code("haproxy", "listen")

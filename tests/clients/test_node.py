@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from tests.certificates import Authority
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.needs import needs
+from tests.server_process import HOST, ServerProcess, free_port
 
 JOBS, LOST = 50, 7  # as in jobs.mjs
 VISIBILITY_MS = 500
@@ -53,7 +54,7 @@ def test_the_cache_of_node_redis_reads_what_the_server_has(
     assert told["hits"] > 100
 
 
-@pytest.mark.skipif(bool(missing("openssl")), reason="needs openssl")
+@needs("openssl")
 def test_ioredis_comes_with_tls(scripts: Path, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     files = authority.file, *authority.issue("worker")

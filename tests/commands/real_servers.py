@@ -11,6 +11,7 @@ from contextlib import ExitStack
 import pytest
 
 from conformance import servers
+from tests.needs import REFERENCE_REDIS, require
 
 
 @pytest.fixture(scope="session")
@@ -27,6 +28,5 @@ def real_servers() -> Iterator[Sequence[servers.Target]]:
 @pytest.fixture(scope="session")
 def authority(real_servers: Sequence[servers.Target]) -> servers.Target:
     """The version whose replies felixresp gives."""
-    if servers.authority() is None:
-        pytest.skip(servers.MISSING)
+    require(REFERENCE_REDIS)
     return real_servers[0]

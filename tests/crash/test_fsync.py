@@ -8,7 +8,6 @@ number only: its connection does nothing else, so the order says whose it is.
 
 from __future__ import annotations
 
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -17,7 +16,8 @@ from pathlib import Path
 import pytest
 
 from tests.crash.trace import Trace, strace
-from tests.server_process import ServerProcess, missing
+from tests.needs import needs
+from tests.server_process import ServerProcess
 from tests.wire import Wire, entry_ids
 
 STREAM, GROUP = "fsync:stream", "fsync:group"
@@ -66,16 +66,7 @@ class Run:
         return wire, self.acks.setdefault(wire.local_port, [])
 
 
-def ptrace_is_missing() -> str:
-    if line := missing("strace"):
-        return line
-    probe = subprocess.run(["strace", "-o", "/dev/null", "true"], check=False)
-    return "needs the right to trace a process" if probe.returncode else ""
-
-
-pytestmark = pytest.mark.skipif(
-    bool(ptrace_is_missing()), reason=ptrace_is_missing() or "-"
-)
+pytestmark = needs("ptrace")
 
 
 def traced(directory: Path, load: Callable[[Run], None], *flags: str) -> list[str]:

@@ -15,9 +15,9 @@ import pytest
 from felixresp.commands.command import Command, Flags
 from felixresp.commands.table import COMMANDS
 from tests.crash import writes
-from tests.crash.test_fsync import ptrace_is_missing
 from tests.crash.trace import Trace, strace
 from tests.crash.writes import MODES, Write
+from tests.needs import needs
 from tests.server_process import ServerProcess
 from tests.wire import Wire
 
@@ -53,7 +53,7 @@ def test_a_command_that_writes_has_a_line(command: Command) -> None:
     )
 
 
-@pytest.mark.skipif(bool(ptrace_is_missing()), reason=ptrace_is_missing() or "-")
+@needs("ptrace")
 @pytest.mark.parametrize("mode", MODES)
 def test_what_a_command_wrote_is_durable_when_it_answers(
     tmp_path: Path, mode: str

@@ -15,7 +15,8 @@ import pytest
 from felixresp import flags
 from felixresp.config import VARIABLES
 from tests.docs.terminal import Terminal
-from tests.server_process import ServerProcess, free_port, missing
+from tests.needs import needs
+from tests.server_process import ServerProcess, free_port
 
 ROOT = Path(__file__).parents[2]
 TEXT = (ROOT / "docs" / "operations.md").read_text()
@@ -76,7 +77,7 @@ def test_the_service_is_the_one_in_the_examples() -> None:
     assert f"```ini\n{SERVICE.read_text()}```\n" in TEXT
 
 
-@pytest.mark.skipif(bool(missing("systemd-analyze")), reason="needs systemd-analyze")
+@needs("systemd-analyze")
 def test_systemd_takes_the_service(tmp_path: Path) -> None:
     unit = tmp_path / SERVICE.name
     unit.write_text(re.sub("(?<=ExecStart=)[^ ]+", sys.executable, SERVICE.read_text()))
@@ -123,9 +124,7 @@ def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
     assert set(rows) <= shown
 
 
-@pytest.mark.skipif(
-    bool(missing("openssl", "redis-cli")), reason="needs openssl and redis-cli"
-)
+@needs("openssl", "redis-cli")
 def test_the_commands_of_tls_give_a_server_that_answers(tmp_path: Path) -> None:
     section = TEXT[TEXT.index("\n## TLS") : TEXT.index("In redis-py and ioredis")]
     *making, starting, asking = re.findall("^    (.+)", section, re.MULTILINE)

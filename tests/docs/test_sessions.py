@@ -11,7 +11,8 @@ import pytest
 
 from tests.docs.sessions import DOCUMENTS, Session, Stage, Step, sessions
 from tests.docs.terminal import Terminal
-from tests.server_process import ServerProcess, missing
+from tests.needs import needs
+from tests.server_process import ServerProcess
 
 SESSIONS = [
     pytest.param(session, id=f"{document.stem}: {session.heading}")
@@ -86,7 +87,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
         yield server.port
 
 
-@pytest.mark.skipif(bool(missing("redis-cli")), reason="needs redis-cli")
+@needs("redis-cli")
 @pytest.mark.parametrize(
     "command",
     [

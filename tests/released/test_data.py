@@ -14,7 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgresql import find, store_flags
+from tests.needs import find, require
+from tests.postgresql import store_flags
 from tests.released.state import state
 from tests.server_process import ServerProcess
 from tests.wire import Wire, entry_ids, named
@@ -41,6 +42,7 @@ def install(store: Path, directory: Path, request: pytest.FixtureRequest):
         restore = sys.executable, "-m", "felixresp", "restore", store, directory
         subprocess.run(restore, check=True)
         return ()
+    require("psql")
     url = request.getfixturevalue("database")
     psql = find("psql"), "-Xq", "-v", "ON_ERROR_STOP=1", url
     subprocess.run(psql, input=gzip.decompress(store.read_bytes()), check=True)

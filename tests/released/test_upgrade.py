@@ -15,6 +15,7 @@ from tests.crash.history import Event
 from tests.crash.load import Client, Load, read_final
 from tests.crash.owners import FLAGS, VISIBILITY_MS
 from tests.crash.report import Report
+from tests.needs import require
 from tests.postgresql import store_flags
 from tests.server_process import ServerProcess, free_port
 
@@ -27,11 +28,12 @@ ANSWERS = 200  # that the clients get between two steps
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
     """A wrapper under which `python -m felixresp` is the last release."""
+    require("git")
     git = "git", "-C", ROOT
     try:
         sources = subprocess.check_output([*git, "archive", LAST_RELEASE, "felixresp"])
-    except (FileNotFoundError, subprocess.CalledProcessError):
-        pytest.skip("needs git and the project's history: git fetch --unshallow")
+    except subprocess.CalledProcessError:
+        pytest.skip("needs a clone with the history: git fetch --unshallow")
     tree = tmp_path_factory.mktemp("last-release")
     subprocess.run(["tar", "-x", "-C", tree], input=sources, check=True)
     wrapper = "env", "-C", str(tree), f"PYTHONPATH={tree}"

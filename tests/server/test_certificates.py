@@ -9,9 +9,9 @@ import pytest
 from felixresp.config import InvalidSetting, Settings
 from felixresp.server.certificates import read_contexts
 from tests.certificates import Authority, Identity, run_openssl
-from tests.server_process import missing
+from tests.needs import needs
 
-pytestmark = pytest.mark.skipif(bool(missing("openssl")), reason="needs openssl")
+pytestmark = needs("openssl")
 
 
 @pytest.fixture(scope="module")

@@ -15,6 +15,7 @@ from felixresp.config import Settings
 from felixresp.server.server import Server
 from felixresp.storage.journal import JournalStore
 from tests.memory_store import Deferred, MemoryStore
+from tests.needs import REFERENCE_REDIS, require
 from tests.server.running import Peer, RunningServer
 from tests.wire import Refused, Wire
 
@@ -24,9 +25,8 @@ SECTIONS = ("server", "clients", "memory", "persistence", "stats", "replication"
 @pytest.fixture
 def real_port() -> Iterator[int]:
     """A new one for each test: CONFIG RESETSTAT does not make Redis forget all."""
+    require(REFERENCE_REDIS)
     path = servers.authority()
-    if path is None:
-        pytest.skip(servers.MISSING)
     with servers.redis(path) as target:
         yield target.port
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from conformance import servers, wire
+from tests.needs import REFERENCE_REDIS, require
 from tests.server.running import Peer, RunningServer
 from tests.server_process import HOST, ServerProcess
 from tests.wire import Wire
@@ -20,9 +21,8 @@ def names(reply: wire.Reply) -> list[bytes]:
 def test_stats_have_the_shape_that_redis_gives_them(
     running: RunningServer, protocol: int
 ) -> None:
+    require(REFERENCE_REDIS)
     path = servers.authority()
-    if path is None:
-        pytest.skip(servers.MISSING)
     told = []
     with servers.redis(path) as target:
         for port in (running.port, target.port):

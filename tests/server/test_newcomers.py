@@ -16,9 +16,9 @@ from felixresp.server import newcomers
 from felixresp.server.certificates import Certificates
 from felixresp.server.newcomers import Newcomers
 from tests.certificates import Authority
-from tests.server_process import missing
+from tests.needs import needs
 
-pytestmark = pytest.mark.skipif(bool(missing("openssl")), reason="needs openssl")
+pytestmark = needs("openssl")
 HELLO = b"\x16\x03\x01\x02\x00"  # what a handshake begins with
 
 

@@ -15,9 +15,10 @@ import redis
 from redis.cluster import ClusterNode, LoadBalancingStrategy, RedisCluster
 
 from conformance import servers, wire
+from tests.needs import needs
 from tests.postgresql import store_flags
 from tests.server.running import until
-from tests.server_process import HOST, DidNotStart, ServerProcess, free_port, missing
+from tests.server_process import HOST, DidNotStart, ServerProcess, free_port
 from tests.wire import Wire
 
 ROUND = 20
@@ -109,7 +110,7 @@ def test_a_listener_at_any_server_hears_what_is_published_at_any(
     assert heard["data"] == "all is well"
 
 
-@pytest.mark.skipif(bool(missing("redis-cli")), reason="needs redis-cli")
+@needs("redis-cli")
 def test_redis_cli_is_led_to_the_owner(start: Callable[..., Started]) -> None:
     def cli(port: int, *words: str) -> str:
         command = ["redis-cli", "-c", "-p", str(port), *words]

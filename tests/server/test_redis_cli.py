@@ -11,13 +11,11 @@ import pytest
 
 from felixresp.config import Settings
 from tests.memory_store import MemoryStore
+from tests.needs import needs
 from tests.screen import CONTROL, Screen
 from tests.server.running import WAIT_S, RunningServer
-from tests.server_process import missing
 
-pytestmark = pytest.mark.skipif(
-    bool(missing("redis-cli")), reason=missing("redis-cli") or "it is there"
-)
+pytestmark = needs("redis-cli")
 
 _PROMPT = r"127\.0\.0\.1:\d+(\[\d+\])?(\(TX\))?> "
 

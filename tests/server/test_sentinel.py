@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from felixresp.server.listening import Listening
+from tests.needs import require
 from tests.postgresql import store_flags
 from tests.server.running import read_to_end, until
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.server_process import HOST, ServerProcess, free_port
 from tests.wire import Lost, Refused, Wire, named
 
 MASTER, CHANNEL = "mymaster", "+switch-master"
@@ -53,8 +54,7 @@ def alone(tmp_path: Path) -> Iterator[Server]:
 @pytest.fixture
 def real(tmp_path: Path) -> Iterator[int]:
     """The port of a real Sentinel. It and another one watch a master of their own."""
-    if absent := missing("redis-server"):
-        pytest.skip(absent)
+    require("redis-server")
     with ExitStack() as stack:
         master = stack.enter_context(ServerProcess.start_redis(tmp_path))
         ports = free_port(), free_port()

@@ -14,14 +14,14 @@ from typing import Self
 import pytest
 
 from felixresp.server.server import Server
+from tests.needs import require
 from tests.server.running import RunningServer
-from tests.server_process import ServerProcess, missing
+from tests.server_process import ServerProcess
 from tests.wire import Wire
 
 
 def test_with_few_files_clients_leave_the_journals_alone(tmp_path: Path) -> None:
-    if reason := missing("prlimit"):
-        pytest.skip(reason)
+    require("prlimit")
     limit = [str(shutil.which("prlimit")), "--nofile=100:100"]
 
     with ServerProcess.start(tmp_path, "--maxclients", "90", wrapper=limit) as server:

@@ -17,10 +17,11 @@ import redis
 from redis.asyncio import Redis as AsyncRedis
 
 from tests.certificates import Authority, Identity, shake_hands
+from tests.needs import needs, require
 from tests.server.running import WAIT_S, read_to_end, until
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.server_process import HOST, ServerProcess, free_port
 
-pytestmark = pytest.mark.skipif(bool(missing("openssl")), reason="needs openssl")
+pytestmark = needs("openssl")
 
 
 @pytest.fixture(scope="module")
@@ -66,6 +67,7 @@ def test_redis_cli_is_served(
     certificates = "--cacert", authority.file, "--cert", worker.certificate
     words = "--tls", *certificates, "--key", worker.key, "-p", server.port, "PING"
 
+    require("redis-cli")
     told = subprocess.run(
         ["redis-cli", *map(str, words)], capture_output=True, check=False, text=True
     )

@@ -16,11 +16,12 @@ from redis.retry import Retry
 from redis.sentinel import Sentinel
 
 from tests.certificates import Authority, shake_hands
+from tests.needs import needs
 from tests.postgresql import store_flags
 from tests.server.running import WAIT_S, read_to_end, until
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.server_process import HOST, ServerProcess, free_port
 
-pytestmark = pytest.mark.skipif(bool(missing("openssl")), reason="needs openssl")
+pytestmark = needs("openssl")
 PINGS = 1000
 
 

@@ -12,6 +12,7 @@ from conformance import servers, wire
 from felixresp.config import Settings
 from felixresp.server.users_file import UsersFile, UsersFileError, open_users
 from tests.memory_store import MemoryStore
+from tests.needs import REFERENCE_REDIS, require
 from tests.server.running import Peer, RunningServer, read_to_end
 from tests.server.test_connection import command
 from tests.server_process import DidNotStart, ServerProcess
@@ -361,9 +362,8 @@ def test_names_of_any_bytes_are_saved_and_loaded(tmp_path: Path) -> None:
 
 
 def test_load_answers_as_redis_does_to_every_file(tmp_path: Path) -> None:
+    require(REFERENCE_REDIS)
     server = servers.authority()
-    if server is None:
-        pytest.skip(servers.MISSING)
     path = tmp_path / "users.acl"
     path.touch()
 

@@ -13,7 +13,8 @@ from redis import Redis
 from felixresp.storage.backup_file import BackupFile
 from felixresp.tools import backup, copying
 from tests.certificates import Authority
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.needs import require
+from tests.server_process import HOST, ServerProcess, free_port
 
 
 class Doors:
@@ -34,8 +35,7 @@ class Doors:
 
 @pytest.fixture
 def doors(tmp_path: Path) -> Iterator[Doors]:
-    if lacking := missing("openssl"):
-        pytest.skip(lacking)
+    require("openssl")
     authority, tls_port = Authority(tmp_path), free_port()
     authority.issue("client")
     tls = "--tls-port", str(tls_port), *authority.flags(authority.issue("server"))

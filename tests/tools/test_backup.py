@@ -24,6 +24,7 @@ from felixresp.server.backups import Backups
 from felixresp.server.partition import Partition
 from felixresp.storage.backup_file import BackupFile, write_pieces
 from felixresp.storage.base import StoreError
+from tests.needs import needs
 from tests.postgresql import ALONE, Postgres, new_database, store_flags
 from tests.server_process import HOST, ServerProcess
 from tests.storage.house import JournalHouse, small
@@ -123,6 +124,7 @@ def test_a_backup_goes_into_postgresql(
     assert main([*words, allow]) == 1
 
 
+@needs("pg_dump", "psql")
 def test_what_is_in_postgresql_is_backed_up_there(
     postgres: Postgres, database: str, tmp_path: Path
 ) -> None:

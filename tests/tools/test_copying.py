@@ -18,7 +18,7 @@ import pytest
 from redis import Redis
 
 from felixresp.tools import copying, stream_copy
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.server_process import HOST, ServerProcess, free_port
 
 ROOT = Path(__file__).parents[2]
 REDIS, FELIXRESP = "redis", "felixresp"
@@ -32,8 +32,6 @@ def start(tmp_path: Path) -> Iterator[Start]:
     with ExitStack() as stack:
 
         def begin(make: str, *flags: str) -> ServerProcess:
-            if make == REDIS and (lacking := missing("redis-server")):
-                pytest.skip(lacking)
             directory = tmp_path / f"{make}-{len(list(tmp_path.iterdir()))}"
             directory.mkdir()
             run = ServerProcess.start_redis if make == REDIS else ServerProcess.start

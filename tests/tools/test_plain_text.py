@@ -20,6 +20,7 @@ from felixresp.tools.plain_text import (
     width,
     wrapped,
 )
+from tests.needs import require
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text(),
@@ -158,6 +159,7 @@ def test_wrapping_loses_nothing(text: str, columns: int) -> None:
 
 @given(st.binary().filter(lambda data: b"\0" not in data))
 def test_a_shell_reads_the_same_word(data: bytes) -> None:
+    require("bash")
     said = subprocess.run(
         ["bash", "-c", f"printf %s {typed(data)}"], capture_output=True, check=True
     )

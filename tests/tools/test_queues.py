@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 from redis import Redis
 
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.needs import require
+from tests.server_process import HOST, ServerProcess, free_port
 from tests.tools.calls import Calls
 
 LOOK = 3
@@ -236,8 +237,7 @@ def test_a_reader_that_has_seen_enough(client: Redis, call: Calls) -> None:
 
 
 def test_another_server_is_told_from_an_old_one(tmp_path: Path) -> None:
-    if lacking := missing("redis-server"):
-        pytest.skip(lacking)
+    require("redis-server")
     with ServerProcess.start_redis(tmp_path) as redis:
         done = Calls(redis.url)("queues")
 

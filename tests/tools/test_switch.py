@@ -14,21 +14,19 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import pytest
 from redis import Redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.needs import needs
+from tests.server_process import HOST, ServerProcess, free_port
 
 PAGE = (Path(__file__).parents[2] / "docs" / "from-redis.md").read_text()
 FIRST, SWITCH, BACK = re.findall(r"^```sh\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 WORKERS, PRODUCERS = 3, 2
 ENOUGH = 50  # So many jobs are to be done before and after each switch.
 
-pytestmark = pytest.mark.skipif(
-    bool(missing("redis-server", "redis-cli")), reason="needs redis-server"
-)
+pytestmark = needs("redis-server", "redis-cli")
 
 
 class Shop:

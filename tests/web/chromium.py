@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,6 +12,8 @@ from urllib.parse import urlsplit
 
 from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
+
+from tests.needs import find, require
 
 _FLAGS = (
     "--headless",
@@ -28,11 +29,9 @@ PHONE, DESK = 390, 1440
 
 @contextmanager
 def chromium(directory: Path) -> Iterator[Chrome]:
-    browser, driver = shutil.which("chromium"), shutil.which("chromedriver")
-    assert browser, "apt-get install chromium"
-    assert driver, "apt-get install chromium-driver"
+    require("chromium", "chromedriver")
     options = ChromeOptions()
-    options.binary_location = browser
+    options.binary_location = find("chromium")
     for flag in (*_FLAGS, f"--user-data-dir={directory}"):
         options.add_argument(flag)
     if os.geteuid() == 0:
@@ -40,7 +39,7 @@ def chromium(directory: Path) -> Iterator[Chrome]:
     options.set_capability(
         "goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"}
     )
-    with Chrome(options, Service(driver)) as running:
+    with Chrome(options, Service(find("chromedriver"))) as running:
         yield running
 
 

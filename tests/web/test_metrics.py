@@ -10,7 +10,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from felixresp.web import metrics
-from tests.server_process import missing
+from tests.needs import require
 
 INFO = b"""# Server\r
 felixresp_version:1.2\r
@@ -119,7 +119,7 @@ def test_the_type_is_that_of_the_text(accept: str) -> None:
 
 
 def test_prometheus_finds_no_fault_in_the_names() -> None:
-    assert not missing("promtool"), "apt-get install prometheus"
+    require("promtool")
     told = overview(row(b"jobs", b"workers"))
     text, _ = metrics.exposition((INFO + _every_field(), told))
 

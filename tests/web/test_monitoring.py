@@ -17,7 +17,8 @@ from urllib.request import urlopen
 import pytest
 import redis
 
-from tests.server_process import HOST, ServerProcess, free_port, missing
+from tests.needs import require
+from tests.server_process import HOST, ServerProcess, free_port
 from tests.web.process import pages
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -79,7 +80,7 @@ def server(tmp_path: Path) -> Iterator[ServerProcess]:
 
 @pytest.fixture
 def prometheus(server: ServerProcess, tmp_path: Path) -> Iterator[Prometheus]:
-    assert not missing("prometheus"), "apt-get install prometheus"
+    require("prometheus")
     with pages(server.url) as address:
         running = Prometheus(tmp_path, address.removeprefix("http://"))
         try:
@@ -130,7 +131,7 @@ def test_every_query_of_the_board_finds_something(
 
 
 def test_the_alerts_ring_when_they_should() -> None:
-    assert not missing("promtool"), "apt-get install prometheus"
+    require("promtool")
 
     for words in (
         ("check", "rules", "alerts.yml"),
@@ -148,7 +149,7 @@ def test_the_alerts_ring_when_they_should() -> None:
 
 def test_the_exporter_for_redis_finds_all_it_asks_for(server: ServerProcess) -> None:
     name = "prometheus-redis-exporter"
-    assert not missing(name), f"apt-get install {name}"
+    require(name)
     address = f"{HOST}:{free_port()}"
     command = [name, f"--redis.addr={server.url}", f"--web.listen-address={address}"]
 

@@ -336,7 +336,6 @@ def test_a_command_in_the_short_way_is_refused_too(driver: Driver) -> None:
     assert driver.error("XACK s g 1-1").startswith("NOPERM User u")
 
 
-@pytest.mark.skipif(not DOCS.exists(), reason="the docs are not beside the tests")
 def test_the_docs_put_each_command_into_its_category(driver: Driver) -> None:
     lines = DOCS.read_text().splitlines()
     for category in ("consume", "manage"):

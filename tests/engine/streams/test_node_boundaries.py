@@ -12,12 +12,11 @@ from felixresp.config import Settings
 from felixresp.engine.ids import format_id
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.trimming import Trim, trim
-from tests.server_process import ServerProcess, missing
+from tests.needs import needs
+from tests.server_process import ServerProcess
 from tests.wire import Wire, named
 
-pytestmark = pytest.mark.skipif(
-    bool(missing("redis-server")), reason=missing("redis-server")
-)
+pytestmark = needs("redis-server")
 
 Shape = Callable[[random.Random], list[bytes]]
 

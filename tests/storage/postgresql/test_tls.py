@@ -12,8 +12,8 @@ import pytest
 
 from felixresp.storage.postgresql.connecting import TROUBLE, Address
 from tests.certificates import Authority
+from tests.needs import needs
 from tests.postgresql import Postgres
-from tests.server_process import missing
 
 
 def speaks_tls(url: str) -> bool:
@@ -29,7 +29,7 @@ def speaks_tls(url: str) -> bool:
 
 
 @pytest.mark.usefixtures("postgresql")
-@pytest.mark.skipif(bool(missing("openssl")), reason="needs openssl")
+@needs("openssl")
 def test_the_url_says_whom_to_trust(tmp_path: Path) -> None:
     authority, other = Authority(tmp_path), Authority(tmp_path, "other")
     with TemporaryDirectory() as directory:  # PostgreSQL's own user has to read it
