@@ -30,11 +30,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         hide_value(secret)
     hide_passwords_in_urls()
     words = sys.argv[1:] if argv is None else argv
-    if words and words[0] in _SUBCOMMANDS:
-        return _SUBCOMMANDS[words[0]](words[1:])
-    if words and words[0] in _MODULES:
-        module = import_module(f"felixresp.{_MODULES[words[0]]}")
-        return int(module.run(words[1:]))
+    if words and words[0] in (*_SUBCOMMANDS, *_MODULES):
+        from .failures import guarded  # noqa: PLC0415
+
+        return guarded(lambda: _run_subcommand(words[0], words[1:]))
     from . import flags  # noqa: PLC0415  # Ctrl-C may come while it is loaded.
     from .server.log import announce, put, say  # noqa: PLC0415
 
@@ -55,6 +54,12 @@ def main(argv: Sequence[str] | None = None) -> int:
             put(sys.stderr, f"felixresp: {error}")
         return 1
     return 0
+
+
+def _run_subcommand(name: str, words: Sequence[str]) -> int:
+    if name in _SUBCOMMANDS:
+        return _SUBCOMMANDS[name](words)
+    return int(import_module(f"felixresp.{_MODULES[name]}").run(words))
 
 
 def _move(words: Sequence[str]) -> int:
@@ -129,8 +134,10 @@ def _end_at_once(number: int, _: FrameType | None) -> None:
 def _fill_standard_files() -> None:
     """One that was closed leaves its number to the next file that is opened, and what a
     library writes to standard error would go into the journal."""
-    for number in range(3):
+    for number, name in enumerate(("stdin", "stdout", "stderr")):
         try:
             os.fstat(number)
         except OSError:
             os.open(os.devnull, os.O_RDWR)  # It gets the lowest free number.
+            file = open(number, "w" if number else "r", closefd=False)  # noqa: SIM115
+            setattr(sys, name, file)  # Python has left it None.

@@ -10,6 +10,7 @@ from argparse import ArgumentParser, RawDescriptionHelpFormatter
 from collections.abc import Sequence
 
 from felixresp import move, ping
+from felixresp.failures import Parser
 from felixresp.flags import COMMANDS, settings_parser
 from felixresp.tools import backup, copying, dead, explain, queues
 from felixresp.web import command as web
@@ -28,7 +29,7 @@ _NO_LIBRARY = "felixresp: this needs shtab: pip install 'felixresp[tools]'"
 
 
 def parser() -> ArgumentParser:
-    made = ArgumentParser(
+    made = Parser(
         prog="felixresp completion",
         description=_DESCRIPTION,
         epilog=_PLACES,

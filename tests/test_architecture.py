@@ -22,7 +22,7 @@ HOMES = {
     "jinja2": ("web",),
     "lmdb": ("storage",),
     "prometheus_client": ("web",),
-    "redis": ("tools", "web"),
+    "redis": ("web",),
     "xxhash": ("keys",),
 }
 # Users import these into their programs, beside redis-py.

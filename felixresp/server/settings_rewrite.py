@@ -16,7 +16,7 @@ from felixresp.config import SETTINGS, Settings
 from felixresp.server.saved_text import NoText, decoded
 from felixresp.server.settings_file import BadFile, SettingsFile, read_line
 from felixresp.server.users_file import users_of
-from felixresp.server.whole_file import replace_file
+from felixresp.whole_file import replace_file
 
 _PLAIN = re.compile(
     rb"[\w.,:;/@%+=~*$^!?|()\[\]{}<>-][\w.,:;/@%+=~*$^!?|()\[\]{}<>#-]*"

@@ -17,8 +17,9 @@ from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.acl_texts import USERS_FILE_UNCHANGED
 from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import Settings
+from felixresp.server.log import say
 from felixresp.server.saved_text import NoText, decoded, problem
-from felixresp.server.whole_file import replace_file
+from felixresp.whole_file import replace_file
 
 _MODE = 0o600  # A new file gets this mode.
 
@@ -59,7 +60,11 @@ class UsersFile:
         return BadUsersFile(os.fsencode(text) + USERS_FILE_UNCHANGED)
 
     def write(self, data: bytes) -> None:
-        replace_file(self._path, data, _MODE)
+        try:
+            replace_file(self._path, data, _MODE)
+        except OSError as error:
+            say(f"ACL SAVE cannot write {self._path}: {error.strerror}")
+            raise
 
 
 def open_users(settings: Settings) -> tuple[Users, UsersFile]:

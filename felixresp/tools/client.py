@@ -1,7 +1,8 @@
-"""A server, as the commands on queues ask it.
+"""A connection to a server, for every tool of the command line.
 
-They run at night on machines where nothing was installed for them, and many times: this
-needs no library, and is there in a fifth of the time that one takes to load.
+It needs no library: the tools run where nothing was installed for them, and start in a
+fifth of the time that redis-py takes to load. Replies stay as they come, because
+redis-py's forms lose fields that repeat in an entry.
 """
 
 from __future__ import annotations
@@ -9,31 +10,35 @@ from __future__ import annotations
 import os
 import socket
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from getpass import getpass
 from typing import Any
-from urllib.parse import parse_qs, unquote, urlsplit
 
-from felixresp.ping import NotReady, connect
-from felixresp.tools.endpoint import (
-    ANSWER_S,
-    CONNECT_S,
-    Refused,
-    Request,
-    Stopped,
-    Word,
-    packed,
-    shown,
-)
+from felixresp.ping import connect
+from felixresp.server_url import BadUrl, ServerUrl
 
-# No felixresp sends longer lines, longer or more parts, or parts within so many others.
+Word = bytes | str | int
+Request = Sequence[Word]
+
+_CONNECT_S = 10
+_ANSWER_S = 120
+# No server sends longer lines, longer or more parts, or parts nested deeper.
 _LINE_BYTES = 64 * 1024
-_BULK_BYTES = 512 * 2**20
-_PARTS = 2**20
+_BULK_BYTES = 2**32
+_PARTS = 2**31
 _DEPTH = 32
 _CLOSED = "it closed the connection"
 _OTHER = "it speaks another protocol"
 _NO_PASSWORD = "NOAUTH", "WRONGPASS"
+
+
+class Stopped(Exception):
+    """Nothing more can be done; the text says why, and the next step."""
+
+
+class Refused(Exception):
+    """A server's error reply. As a value it stands in the place of that reply."""
 
 
 class Client:
@@ -43,69 +48,100 @@ class Client:
     def __init__(self, url: str, variable: str) -> None:
         """``variable`` is that of the environment which has the password."""
         try:
-            self.name = shown(url)
-            parts = urlsplit(url)
-        except ValueError as error:
-            msg = f"this is no address of a server: {error}"
-            raise Stopped(msg) from None
-        self._url, self._variable = url, variable
-        self._user = unquote(parts.username or "")
-        self._password = unquote(parts.password or "") or os.environ.get(variable)
-        in_path = "" if parts.scheme == "unix" else parts.path.strip("/")
-        self._database = in_path or parse_qs(parts.query).get("db", [""])[0]
+            self.url = ServerUrl.parse(url)
+        except BadUrl as error:
+            raise Stopped(str(error)) from None
+        self.name = self.url.name
+        self._variable = variable
+        self._password = self.url.password or os.environ.get(variable) or None
         self._connection: socket.socket | None = None
         self.ask_all([])
 
     def ask(self, *words: Word) -> Any:
         """The reply. Raises Refused."""
-        reply = self.ask_all([words])[0]
-        if isinstance(reply, Refused):
-            raise reply
-        return reply
+        return checked(self.ask_all([words]))[0]
 
-    def ask_all(self, requests: Sequence[Request]) -> list[Any]:
+    def ask_all(self, requests: Iterable[Request]) -> list[Any]:
         """The replies, each of which may be a Refused."""
-        try:
+        each = [packed(words) for words in requests]
+        self.send(b"".join(each))
+        return self.receive(len(each))
+
+    def send(self, data: bytes) -> None:
+        with self._answering():
             while self._connection is None:
                 self._sign_in()
-            return self._exchange(requests)
-        except NotReady as error:
-            reason = str(error)
+            try:
+                self._connection.sendall(data)
+            except ConnectionError:
+                self._raise_last_error()
+                raise
+
+    def receive(self, count: int) -> list[Any]:
+        with self._answering():
+            return [self._read() for _ in range(count)]
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._replies.close()
+            self._connection.close()
+            self._connection = None
+
+    @contextmanager
+    def _answering(self) -> Iterator[None]:
+        try:
+            yield
+        except BadUrl as error:
+            msg = f"{self.name}: {error}"
+            raise Stopped(msg) from None
         except OSError as error:
-            self._close()
-            reason = error.strerror or str(error)
-        msg = f"{self.name} does not answer: {reason}"
-        raise Stopped(msg)
+            self.close()
+            msg = f"{self.name} does not answer: {error.strerror or error}"
+            raise Stopped(msg) from None
+
+    def _raise_last_error(self) -> None:
+        """A server says why it hangs up, for instance on a value that is too large."""
+        reply = None
+        with suppress(OSError):
+            while True:
+                reply = self._read()
+        if isinstance(reply, Refused):
+            self.close()
+            msg = f"{self.name} closed the connection: {reply}"
+            if "bulk length" in msg:
+                msg += "; raise its proto-max-bulk-len"
+            raise Stopped(msg)
 
     def _sign_in(self) -> None:
         """A password that is missing is asked for where somebody can type it."""
-        self._connection = connect(self._url, CONNECT_S)
-        self._connection.settimeout(ANSWER_S)
+        self._connection = connect(self.url, _CONNECT_S)
         self._replies = self._connection.makefile("rb")
+        if self.url.scheme != "unix":
+            self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._connection.settimeout(_ANSWER_S)
         requests: list[Request] = [("PING",)]  # Not everybody may, but it is heard.
-        if self._database:
-            requests.insert(0, ("SELECT", self._database))
+        if self.url.database:
+            requests.insert(0, ("SELECT", self.url.database))
         if self._password is not None:
-            user = [self._user] if self._user else []
-            requests.insert(0, ("AUTH", *user, self._password))
-        *must_do, heard = self._exchange(requests)
-        if str(heard).startswith("NOAUTH"):
+            user = [self.url.user] if self.url.user else []
+            requests.insert(0, ("AUTH", *map(os.fsencode, (*user, self._password))))
+        *must_do, heard = self.ask_all(requests)
+        if str(heard).startswith(("NOAUTH", "DENIED")):
             must_do.append(heard)
         refused = next((one for one in must_do if isinstance(one, Refused)), None)
         if refused is None:
             return
-        self._close()
-        if self._password is not None or not sys.stdin.isatty():
-            msg = f"{self.name}: {refused}"
-            if str(refused).startswith(_NO_PASSWORD):
-                msg += f" Put the password into {self._variable}."
+        self.close()
+        # A server that does not know AUTH quotes its arguments.
+        msg = f"{self.name}: {str(refused).partition(', with args')[0]}"
+        if not str(refused).startswith(_NO_PASSWORD):
             raise Stopped(msg)
-        self._password = getpass(f"password for {self.name}: ")
-
-    def _exchange(self, requests: Sequence[Request]) -> list[Any]:
-        assert self._connection is not None
-        self._connection.sendall(b"".join(map(packed, requests)))
-        return [self._read() for _ in requests]
+        if self._password is None and sys.stdin.isatty():
+            with suppress(EOFError):
+                self._password = getpass(f"password for {self.name}: ")
+                return
+        msg = f"{msg.rstrip('.')}: put the password into {self._variable}"
+        raise Stopped(msg)
 
     def _read(self, depth: int = 0) -> Any:
         """One reply of RESP2. Raises OSError for what is none."""
@@ -133,11 +169,22 @@ class Client:
             raise OSError(_CLOSED)
         return data[:-2]
 
-    def _close(self) -> None:
-        if self._connection is not None:
-            self._replies.close()
-            self._connection.close()
-            self._connection = None
+
+def checked(replies: list[Any]) -> list[Any]:
+    """Raises the first of them that is a Refused."""
+    for reply in replies:
+        if isinstance(reply, Refused):
+            raise reply
+    return replies
+
+
+def packed(words: Request) -> bytes:
+    """As the protocol has it."""
+    parts = [b"*%d\r\n" % len(words)]
+    for word in words:
+        data = word if isinstance(word, bytes) else str(word).encode()
+        parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
+    return b"".join(parts)
 
 
 def _number(digits: bytes, least: int, most: int) -> int:

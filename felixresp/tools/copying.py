@@ -11,10 +11,13 @@ import re
 import signal
 import sys
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 from felixresp.commands.glob import matches
-from felixresp.tools.endpoint import Endpoint, Refused, Stopped
+from felixresp.failures import Parser, fail
+from felixresp.tools.client import Refused, Stopped
+from felixresp.tools.endpoint import Endpoint
 from felixresp.tools.notes import Note, Notes
 from felixresp.tools.report import Report
 from felixresp.tools.stream_copy import StreamCopy
@@ -42,19 +45,20 @@ def run(words: Sequence[str]) -> int:
     given = parser().parse_args(words)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        return _run(given)
+        with (
+            closing(Endpoint(given.source, _PASSWORDS[0])) as source,
+            closing(Endpoint(given.target, _PASSWORDS[1])) as target,
+        ):
+            return _run(source, target, given)
     except (Stopped, Refused) as error:
-        print(f"felixresp: {error}", file=sys.stderr)
-        return 1
+        return fail(error)
     except KeyboardInterrupt:
         print("felixresp: stopped; the same command goes on from here", file=sys.stderr)
         return _INTERRUPTED
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
-        prog="felixresp copy", description=_DESCRIPTION, epilog=_EPILOG
-    )
+    made = Parser(prog="felixresp copy", description=_DESCRIPTION, epilog=_EPILOG)
     made.add_argument("source", help=_ADDRESS)
     made.add_argument("target", help="the same")
     made.add_argument(
@@ -77,11 +81,15 @@ def parser() -> argparse.ArgumentParser:
     return made
 
 
-def _run(given: argparse.Namespace) -> int:
-    source = Endpoint(given.source, _PASSWORDS[0])
-    target = Endpoint(given.target, _PASSWORDS[1])
-    if source.place == target.place:
+def _run(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> int:
+    if source.place is not None and source.place == target.place:
         msg = f"{source.name} and {target.name} are the same server: name another one"
+        raise Stopped(msg)
+    if given.replace and None in (source.place, target.place):
+        msg = (
+            "--replace needs the right to run INFO on both servers, to be sure that"
+            " they are two: grant +info"
+        )
         raise Stopped(msg)
     path = given.notes or _notes_path(source.name, target.name)
     notes = Notes(path, source.name, target.name)

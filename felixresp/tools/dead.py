@@ -5,6 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from collections.abc import Mapping, Sequence
 
+from felixresp.failures import Parser
 from felixresp.tools import dead_change, dead_list, entries
 from felixresp.tools.invocation import connect, end
 
@@ -15,7 +16,7 @@ def parser() -> ArgumentParser:
 
 def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
     """That of the whole, and those of its commands."""
-    made = ArgumentParser(
+    made = Parser(
         prog="felixresp dead",
         description="Dead letters are entries that a group gave up on.",
     )

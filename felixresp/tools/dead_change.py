@@ -10,9 +10,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
-from felixresp.tools.client import Client
+from felixresp.tools.client import Client, Request, Stopped
 from felixresp.tools.details import Letter, Reason
-from felixresp.tools.endpoint import Request, Stopped
 from felixresp.tools.figures import counted, number
 from felixresp.tools.invocation import Subparsers, describe
 from felixresp.tools.json_text import json_line

@@ -7,9 +7,8 @@ from argparse import Namespace
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
-from felixresp.tools.client import Client
+from felixresp.tools.client import Client, Stopped
 from felixresp.tools.details import REASONS_MAX, Letter, Reason
-from felixresp.tools.endpoint import Stopped
 from felixresp.tools.figures import counted, number
 from felixresp.tools.invocation import Subparsers, describe
 from felixresp.tools.json_text import json_line

@@ -7,9 +7,8 @@ from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from felixresp.tools.client import Client
+from felixresp.tools.client import Client, checked
 from felixresp.tools.details import Description, EntryStory, Letter
-from felixresp.tools.endpoint import Refused
 from felixresp.tools.figures import age, moment
 from felixresp.tools.invocation import Subparsers, describe
 from felixresp.tools.json_text import json_line
@@ -73,10 +72,7 @@ def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
             ("XGROUP", "DESCRIBE", key, group),
         ]
     )
-    for reply in replies:
-        if isinstance(reply, Refused):
-            raise reply
-    story, letters, entries, described = replies
+    story, letters, entries, described = checked(replies)
     fields = entries[0][1] if entries else None
     facts = read_map(Description, described)
     return Entry(

@@ -7,9 +7,9 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from felixresp.tools.client import Client
+from felixresp.failures import Parser
+from felixresp.tools.client import Client, Stopped, checked
 from felixresp.tools.details import Description, Position, Worker
-from felixresp.tools.endpoint import Refused, Stopped
 from felixresp.tools.entries import show_entry
 from felixresp.tools.figures import age, counted, moment, number
 from felixresp.tools.findings import finding
@@ -61,7 +61,7 @@ class Explained:
 
 
 def parser() -> ArgumentParser:
-    made = ArgumentParser(prog="felixresp explain")
+    made = Parser(prog="felixresp explain")
     describe(made, _DESCRIPTION, _MORE)
     made.add_argument("key", help="the queue")
     made.add_argument("group", nargs="?", help="without it, each group")
@@ -112,9 +112,7 @@ def _ask(server: Client, stream: Stream, name: bytes) -> Explained:
             ("XGROUP", "WORKERS", stream.key, name, "COUNT", _WORKERS_MAX),
         ]
     )
-    for reply in replies:
-        if isinstance(reply, Refused):
-            raise reply
+    checked(replies)
     described = read_map(Description, replies[0])
     return Explained(
         stream,

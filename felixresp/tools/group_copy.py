@@ -10,9 +10,10 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
-from felixresp.tools.endpoint import Endpoint, Refused, Request, Word
+from felixresp.tools.client import Refused, Request, Word
+from felixresp.tools.endpoint import Endpoint, pairs
 from felixresp.tools.report import Report
-from felixresp.tools.stream_facts import GroupFacts, pairs
+from felixresp.tools.stream_facts import GroupFacts
 
 _PAGE = 1000
 # It has in Redis what waits to be handed out again; an XAUTOCLAIM takes it from there.

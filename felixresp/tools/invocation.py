@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
 from argparse import ArgumentParser, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Callable
 from typing import Any
 
-from felixresp.ping import own_url
-from felixresp.tools.client import Client
-from felixresp.tools.endpoint import Refused, Stopped
+from felixresp.failures import fail
+from felixresp.server_url import own_url
+from felixresp.tools.client import Client, Refused, Stopped
 from felixresp.tools.plain_text import shown
 
 Subparsers = Any  # What add_subparsers returns has no public name.
@@ -21,7 +20,6 @@ _SERVER = f"""
 The server is this machine's, or that of --url or {_URL}. Its password may stand in
 {_PASSWORD}; else it is asked for."""
 _UNKNOWN = "unknown command", "unknown subcommand", "syntax error"
-_PIPE_CLOSED = 128 + signal.SIGPIPE
 
 
 def describe(parser: ArgumentParser, description: str, more: str) -> ArgumentParser:
@@ -47,10 +45,8 @@ def connect(given: Namespace) -> Client:
 def end(act: Callable[[], int]) -> int:
     """The exit status: that of ``act``, or 1 with the reason."""
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
-    sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     try:
-        status = act()
-        sys.stdout.flush()
+        return act()
     except Stopped as error:
         reason = str(error)
     except Refused as error:
@@ -58,11 +54,4 @@ def end(act: Callable[[], int]) -> int:
         if any(words in reason.lower() for words in _UNKNOWN):
             told = reason.partition(", with args")[0]
             reason = f"the server is no felixresp, or an older one: {told}"
-    except BrokenPipeError:
-        # Who read it has seen enough. Python would write the rest when it ends.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return _PIPE_CLOSED
-    else:
-        return status
-    print(f"felixresp: {reason}", file=sys.stderr)
-    return 1
+    return fail(reason)

@@ -10,9 +10,8 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
-from felixresp.tools.client import Client
+from felixresp.tools.client import Client, Request, Word
 from felixresp.tools.details import REASONS_MAX, Letter, Reason
-from felixresp.tools.endpoint import Request, Word
 from felixresp.tools.overview import NOW, read_overview
 from felixresp.tools.reply_maps import read_map
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from felixresp.tools.endpoint import Stopped
+from felixresp.tools.client import Stopped
 
 _FORMAT = 1
 _TABLES = """

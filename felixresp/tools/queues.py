@@ -7,9 +7,10 @@ from argparse import SUPPRESS, ArgumentParser, Namespace
 from collections.abc import Sequence
 from dataclasses import replace
 
+from felixresp.failures import Parser
 from felixresp.tools import invocation, queue_lines
+from felixresp.tools.client import Refused, Stopped, Word
 from felixresp.tools.details import Reason
-from felixresp.tools.endpoint import Refused, Stopped, Word
 from felixresp.tools.figures import moment
 from felixresp.tools.findings import LOOKS, Finding, finding, findings
 from felixresp.tools.json_text import json_line
@@ -40,14 +41,14 @@ _SORTS = {
 }
 _PAGE, _SKIP_MAX = 10_000, 100_000  # A server shows no more at once, and skips no more.
 _FINDINGS_MAX = 7
-_EVERY_MIN_S = 0.1
+_EVERY_MIN_S, _EVERY_MAX_S = 0.1, 86_400
 _LINES_A_FINDING = 8
 _HOUR_MS = 3_600_000
 _REASON_COLUMNS = 60
 
 
 def parser() -> ArgumentParser:
-    made = ArgumentParser(prog="felixresp queues")
+    made = Parser(prog="felixresp queues")
     invocation.describe(made, _DESCRIPTION, _MORE)
     made.add_argument("url", nargs="?", default=SUPPRESS, help="the same as --url")
     made.add_argument("--match", metavar="PATTERN", help="only names like 'mail*'")
@@ -86,7 +87,8 @@ def run(words: Sequence[str]) -> int:
 def _run(given: Namespace) -> int:
     view = _View(given)
     if given.watch:
-        view.terminal.watch(view.lines_or_last, max(given.every, _EVERY_MIN_S))
+        every_s = min(max(_EVERY_MIN_S, given.every), _EVERY_MAX_S)
+        view.terminal.watch(view.lines_or_last, every_s)
     else:
         for line in view.lines():
             print(line)

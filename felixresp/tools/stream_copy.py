@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from felixresp.engine.ids import parse_id
-from felixresp.tools.endpoint import Endpoint, Refused
+from felixresp.tools.client import Refused
+from felixresp.tools.endpoint import Endpoint
 from felixresp.tools.group_copy import GroupCopy
 from felixresp.tools.report import Report
 from felixresp.tools.stream_facts import StreamFacts, groups_in

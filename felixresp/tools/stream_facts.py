@@ -7,7 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from felixresp.tools.endpoint import Endpoint, Refused, ask_each
+from felixresp.tools.client import Refused
+from felixresp.tools.endpoint import Endpoint, ask_each, pairs
 
 _MARK = b"["  # No mark of another type begins so.
 
@@ -90,11 +91,6 @@ def _facts(keys: Sequence[bytes], replies: Sequence[Any]) -> dict[bytes, StreamF
         if not isinstance(groups, Refused) and not isinstance(stream, Refused):
             found[key] = _stream(pairs(stream), expire_ms, groups)
     return found
-
-
-def pairs(reply: Sequence[Any]) -> dict[bytes, Any]:
-    """Of a map as RESP2 has it: names and values in a row."""
-    return dict(zip(reply[::2], reply[1::2], strict=True))
 
 
 def _stream(

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
-from felixresp.tools.endpoint import Endpoint, Request, ask_each
+from felixresp.tools.client import Request
+from felixresp.tools.endpoint import Endpoint, ask_each
 from felixresp.tools.notes import Note
 from felixresp.tools.stream_facts import of_stream, read_facts
 

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Any, cast
 
-from felixresp.tools.endpoint import Endpoint, Refused, Request
+from felixresp.tools.client import Refused, Request
+from felixresp.tools.endpoint import Endpoint
 from felixresp.tools.notes import Note, Notes
 from felixresp.tools.report import Report
 

@@ -23,7 +23,7 @@ class Address:
         """Of the pages, as people type it. Raises ValueError."""
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https") or not parts.netloc or parts.username:
-            msg = f"{url} is not like https://HOST/PATH"
+            msg = "--url is not like https://HOST/PATH"
             raise ValueError(msg)
         root = parts.path.rstrip("/")
         return cls(parts.netloc.lower(), root, parts.scheme == "https")

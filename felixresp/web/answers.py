@@ -8,7 +8,7 @@ from secrets import token_urlsafe
 from aiohttp import web
 
 from felixresp.clock import SystemClock, seconds
-from felixresp.tools.endpoint import Refused
+from felixresp.tools.client import Refused
 from felixresp.tools.plain_text import shown
 from felixresp.web.asking import Away, NotAllowed
 from felixresp.web.links import link, name_from_url

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from secrets import compare_digest
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from felixresp.tools.endpoint import Refused
+from felixresp.server_url import ServerUrl
+from felixresp.tools.client import Refused
 from felixresp.web.address import Address
 from felixresp.web.answers import Answers
 from felixresp.web.asking import Away, Server, SignedOut
@@ -56,15 +57,15 @@ class Application:
     def __init__(self, url: str, address: Address, metrics_match: str = "") -> None:
         """The name of a user in ``url`` is what the form for signing in begins with.
         Raises ValueError if it is not the URL of a server."""
-        parts = urlsplit(url)
-        if parts.password:
+        server = ServerUrl.parse(url)
+        if server.password:
             raise ValueError(_NO_PASSWORD)
-        user, at, place = parts.netloc.rpartition("@")
-        bare = url.replace(user + at, "", 1)
         self._address = address
-        self._sessions = Sessions(lambda user, password: Server(bare, user, password))
-        self._answers = Answers(address.root, place or parts.path)
-        name = unquote(parts.username or "") or "default"
+        self._sessions = Sessions(lambda user, password: Server(url, user, password))
+        self._answers = Answers(
+            address.root, server.path or urlsplit(server.name).netloc
+        )
+        name = server.user or "default"
         self._door = Door(self._sessions, address, self._answers, name)
         self._scraping = Scraping(self._door, metrics_match)
 

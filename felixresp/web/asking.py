@@ -3,9 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from functools import cache
+from ssl import SSLContext
 from typing import Any
 
-from redis.asyncio import BlockingConnectionPool, Redis
+from redis.asyncio import (
+    BlockingConnectionPool,
+    Redis,
+    SSLConnection,
+    UnixDomainSocketConnection,
+)
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import (
@@ -15,7 +22,8 @@ from redis.exceptions import (
     ResponseError,
 )
 
-from felixresp.tools.endpoint import Refused, Word
+from felixresp.server_url import ServerUrl
+from felixresp.tools.client import Refused, Word
 
 _AT_ONCE = 4  # So many pages of one user are made at the same time.
 _CONNECT_S = 3
@@ -34,16 +42,40 @@ class NotAllowed(Refused):
     """The user lacks the right."""
 
 
+class _TlsConnection(SSLConnection):
+    """With our context: older releases of redis-py lack some options ``ssl_*``."""
+
+    def __init__(self, *, context: SSLContext, **options: Any) -> None:
+        super().__init__(**options)
+        self.ssl_context.context = context
+
+
+@cache
+def _connection_options(text: str) -> dict[str, Any]:
+    """Only where the server is: other options of the URL would win over ours."""
+    url = ServerUrl.parse(text)
+    options: dict[str, Any] = {"db": url.database}
+    if url.scheme == "unix":
+        return options | {
+            "connection_class": UnixDomainSocketConnection,
+            "path": url.path,
+        }
+    if url.scheme == "rediss":
+        options |= {"connection_class": _TlsConnection, "context": url.tls_context()}
+    return options | {"host": url.host, "port": url.port}
+
+
 class Server:
     """The connections of one user. They are made when they are needed."""
 
     def __init__(self, url: str, user: str = "", password: str = "") -> None:
         """Without a user it asks as who is not signed in. Raises ValueError for what is
         no URL of a server."""
-        signing_in = {"username": user, "password": password} if user else {}
-        self._pool: BlockingConnectionPool = BlockingConnectionPool.from_url(
-            url,
-            **signing_in,
+        options = _connection_options(url)
+        if user:
+            options = options | {"username": user, "password": password}
+        self._pool: BlockingConnectionPool = BlockingConnectionPool(
+            **options,
             max_connections=_AT_ONCE,
             timeout=_ANSWER_S,
             protocol=2,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import argparse
 import os
-import sys
 from collections.abc import Sequence
 
-from felixresp.ping import own_url
+from felixresp.failures import Parser, fail
+from felixresp.server_url import own_url
 
 _DESCRIPTION = (
     "Serves pages that show the queues of a running felixresp, what holds them up, and"
@@ -29,21 +29,21 @@ def run(words: Sequence[str]) -> int:
     except ModuleNotFoundError as error:
         if (error.name or "").startswith("felixresp"):
             raise
-        return _failed(_NO_LIBRARY)
+        return fail(_NO_LIBRARY)
     server = given.server or own_url(os.environ)
     try:
         serving.run(server, given.listen, given.port, given.url, given.metrics_match)
     except ValueError as error:
-        return _failed(str(error))
+        return fail(str(error))
     except OSError as error:
         place = f"{given.listen}:{given.port}"
         reason = str(error.strerror).rpartition(": ")[2]  # It names the place, too.
-        return _failed(f"cannot listen on {place}: {reason}")
+        return fail(f"cannot listen on {place}: {reason}")
     return 0
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+    made = Parser(
         prog="felixresp web",
         description=_DESCRIPTION,
         epilog=_EXAMPLES,
@@ -74,8 +74,3 @@ def parser() -> argparse.ArgumentParser:
         help="queues like this always have metrics of their own, as 'mail*'",
     )
     return made
-
-
-def _failed(reason: str) -> int:
-    print(f"felixresp: {reason}", file=sys.stderr)
-    return 1

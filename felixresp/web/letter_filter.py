@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from felixresp.tools.endpoint import Word
+from felixresp.tools.client import Word
 from felixresp.tools.figures import moment
 from felixresp.tools.plain_text import shown
 from felixresp.web.links import Value

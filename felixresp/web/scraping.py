@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from felixresp.tools.endpoint import Refused
+from felixresp.tools.client import Refused
 from felixresp.web.asking import Away, SignedOut
 from felixresp.web.door import Door
 from felixresp.web.metrics import exposition, questions

@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from felixresp.clock import SystemClock
-from felixresp.tools.endpoint import Refused, Word
+from felixresp.tools.client import Refused, Word
 from felixresp.tools.overview import NOW, read_overview
 from felixresp.web.links import name_from_url
 from felixresp.web.sessions import Session

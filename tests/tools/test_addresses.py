@@ -70,7 +70,7 @@ def test_who_sits_at_a_terminal_is_asked_for_the_password(
         asked.append(prompt)
         return "secret"
 
-    monkeypatch.setattr("felixresp.tools.endpoint.getpass", answer)
+    monkeypatch.setattr("felixresp.tools.client.getpass", answer)
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
 
     assert backup.run([doors.plain, str(tmp_path / "backup")]) == 0

@@ -10,8 +10,7 @@ from threading import Thread
 
 import pytest
 
-from felixresp.tools.client import Client
-from felixresp.tools.endpoint import Refused, Stopped
+from felixresp.tools.client import Client, Refused, Stopped
 from felixresp.tools.overview import read_overview
 
 HOST = "127.0.0.1"
@@ -84,7 +83,7 @@ def test_a_reply_of_another_form_is_refused(answer: bytes) -> None:
     with answering(b"+PONG\r\n", answer) as url:
         client = Client(url, "NO_PASSWORD")
         reply = client.ask("XOVERVIEW")
-        client._close()
+        client.close()
 
     with pytest.raises(Refused, match="not like one of felixresp"):
         read_overview(reply)

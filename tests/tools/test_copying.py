@@ -375,28 +375,11 @@ def test_the_list_of_processes_shows_no_password_of_a_url(tmp_path: Path) -> Non
     assert shown.split("\0")[-3:] == [f"redis://a:***@{address}/0", urls[1], ""]
 
 
-@pytest.mark.parametrize(
-    ("url", "words"),
-    [
-        ("http://localhost", "is no address of a server"),
-        ("redis://127.0.0.1:PORT", "cannot be reached"),
-    ],
-)
 def test_a_server_that_is_not_there_is_named(
-    url: str, words: str, capsys: pytest.CaptureFixture[str]
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
-    url = url.replace("PORT", str(free_port()))
+    url = f"redis://{HOST}:{free_port()}"
 
     assert copying.run([url, url]) == 1
 
-    assert f"felixresp: {url} {words}" in capsys.readouterr().err
-
-
-def test_it_says_what_to_install(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setitem(sys.modules, "redis", None)
-
-    assert copying.run(["redis://a", "redis://b"]) == 1
-
-    assert "pip install 'felixresp[tools]'" in capsys.readouterr().err
+    assert f"felixresp: {url} does not answer" in capsys.readouterr().err

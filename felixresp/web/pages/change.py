@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.tools.endpoint import Refused
+from felixresp.tools.client import Refused
 from felixresp.tools.figures import number
 from felixresp.web.asking import Away, NotAllowed
 from felixresp.web.plan import Plan

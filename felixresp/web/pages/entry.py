@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from felixresp.tools.client import Refused
 from felixresp.tools.details import Attempt, Description, EntryStory, Letter
-from felixresp.tools.endpoint import Refused
 from felixresp.tools.plain_text import whole_characters
 from felixresp.tools.reply_maps import read_map
 from felixresp.tools.stories import entry_state

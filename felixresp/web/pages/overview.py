@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from felixresp.tools.client import Refused, Word
 from felixresp.tools.details import Description, Reason
-from felixresp.tools.endpoint import Refused, Word
 from felixresp.tools.findings import Finding, Step, findings, headline, sentence
 from felixresp.tools.overview import Overview, exactly, read_overview
 from felixresp.tools.plain_text import shown

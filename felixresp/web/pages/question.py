@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from felixresp.tools.client import Word
 from felixresp.tools.details import Description
-from felixresp.tools.endpoint import Word
 from felixresp.tools.figures import counted
 from felixresp.tools.plain_text import shown, typed
 from felixresp.tools.reply_maps import read_map
