@@ -137,6 +137,7 @@ _ROWS = (
     Setting("notify-keyspace-events", "key events", ""),
     Setting("maxclients", "int", 10000, 1, 1_000_000),
     Setting("timeout", "int", 0, 0, 2**31 - 1),
+    Setting("tcp-backlog", "int", 511, 0, 2**31 - 1, fixed=True),
     Setting("tcp-keepalive", "int", 60, 0, 2**31 - 1),
     Setting("tracking-table-max-keys", "int", 1_000_000),
     # LMDB holds no value of 4 GiB, and a record has more than a string's bytes.
@@ -223,6 +224,7 @@ class Settings:
     notify_keyspace_events: str  # It has the letters of classes, in Redis's order.
     maxclients: int
     timeout: int
+    tcp_backlog: int
     tcp_keepalive: int
     tracking_table_max_keys: int  # At 0 their number has no limit.
     proto_max_bulk_len: int

@@ -34,6 +34,7 @@ _PACKAGES = {
     "promtool": "prometheus",
     "psql": "postgresql-client",
     "redis-cli": "redis-tools",
+    "ss": "iproute2",
     "systemd-analyze": "systemd",
 }
 

@@ -16,7 +16,8 @@ from typing import Final
 
 from felixresp.commands.doors import port_in
 from felixresp.config import InvalidSetting, Settings
-from felixresp.server.loop import bind
+from felixresp.server.log import say
+from felixresp.server.loop import backlog, bind
 from felixresp.server.sockets import AVAILABLE
 
 _PORTS: Final = ("tls-port", "port", "redirect-port", "sentinel-port")
@@ -44,7 +45,18 @@ async def take_addresses(settings: Settings) -> list[socket.socket]:
         if settings.unixsocket:
             sockets.append(_take_path(settings))
         taken.pop_all()  # They stay open.
+    _check_backlog(settings.tcp_backlog)
     return sockets
+
+
+def _check_backlog(wanted: int) -> None:
+    with suppress(OSError):
+        limit = int(Path("/proc/sys/net/core/somaxconn").read_text())
+        if limit < wanted:
+            say(
+                f"tcp-backlog is {wanted}, but the kernel allows only {limit}:"
+                f" raise it with sysctl net.core.somaxconn={wanted}"
+            )
 
 
 def leave_path(settings: Settings) -> None:
@@ -82,7 +94,7 @@ def _take_path(settings: Settings) -> socket.socket:
     path = settings.unixsocket = os.path.abspath(settings.unixsocket)
     try:
         _clear_path(path)
-        return _bind_path(path, int(settings.unixsocketperm, 8))
+        return _bind_path(path, int(settings.unixsocketperm, 8), backlog(settings))
     except OSError as error:
         reason = error.strerror or str(error)
         msg = f"cannot listen on {path}: {reason}; pass another --unixsocket"
@@ -114,14 +126,14 @@ def _is_alive(path: str) -> bool:
         return True
 
 
-def _bind_path(path: str, permissions: int) -> socket.socket:
+def _bind_path(path: str, permissions: int, queue_length: int) -> socket.socket:
     """The file is never open to more than these, not even for a moment. Clients wait
     there from now on: else another server would take this one for dead."""
     sock = socket.socket(socket.AF_UNIX)
     umask = os.umask(_NOBODY & ~permissions) if permissions else None
     try:
         sock.bind(path)
-        sock.listen()
+        sock.listen(queue_length)
     except OSError:
         sock.close()
         raise

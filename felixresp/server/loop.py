@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
 
 _Args = TypeVarTuple("_Args")
-_BACKLOG = 511
 
 
 class Loop(asyncio.SelectorEventLoop):
@@ -87,6 +86,11 @@ async def bind(settings: Settings, port: int) -> list[socket]:
     return sockets
 
 
+def backlog(settings: Settings) -> int:
+    """At least 1: asyncio also takes it as how many to accept at a time."""
+    return max(settings.tcp_backlog, 1)
+
+
 class Listener:
     """The server makes a connection for each client."""
 
@@ -99,9 +103,10 @@ class Listener:
     async def open(self, sockets: Sequence[socket]) -> None:
         """Serve who comes to these, which are bound."""
         loop = asyncio.get_running_loop()
+        length = backlog(self._server.settings)
         if AVAILABLE and isinstance(loop, Loop):
             for sock in sockets:
-                sock.listen(_BACKLOG)
+                sock.listen(length)
             self._sockets = Sockets(loop, self._server)
             self._sockets.listen(sockets)
             return
@@ -111,9 +116,7 @@ class Listener:
             Callable[[], asyncio.Protocol], self._server.make_connection
         )
         for sock in sockets:
-            served = await loop.create_server(
-                make_protocol, sock=sock, backlog=_BACKLOG
-            )
+            served = await loop.create_server(make_protocol, sock=sock, backlog=length)
             self._bound.append(served)
 
     def catch_up(self, now_ms: int) -> int:

@@ -19,6 +19,7 @@ from felixresp.server.certificates import Certificates
 from felixresp.server.connection import NO_ROOM, ends_of
 from felixresp.server.listening import Listening
 from felixresp.server.log import say
+from felixresp.server.loop import backlog
 from felixresp.server.newcomers import HANDSHAKE_S
 from felixresp.server.notify import tell_ready
 from felixresp.server.relayed import GREETING, introduce, is_introduced
@@ -63,7 +64,9 @@ class Relay:
         host, port = sockets[0].getsockname()[:2]
         self._here = Owner(host, port)
         for sock in sockets:
-            server = await asyncio.start_server(self._accept, sock=sock.dup())
+            server = await asyncio.start_server(
+                self._accept, sock=sock.dup(), backlog=backlog(self._settings)
+            )
             self._servers.append(server)
 
     def follow(self, owner: Owner | None) -> None:

@@ -44,7 +44,6 @@ _LOOKS_MAX: Final = 8  # Before its commit, a turn asks the kernel so often for 
 # are read: as long as these are enough, no more is taken.
 _READ_BYTES_FEW: Final = 479
 _ACCEPTS_MAX = 64  # A turn accepts this many from each listener.
-_BACKLOG_MAX = 512  # No more clients than this wait at a listener.
 _LAST_READS_MAX = 64  # Who closes reads away this often what came too late.
 _CATCH_UP_MS: Final = 1000  # What is due waits no longer for what came before it.
 _PAUSE_S = 0.1  # A listener pauses this long when the system has no room.
@@ -156,8 +155,9 @@ class Sockets:
         """Note how much each client had sent, and give everyone a turn."""
         events = self._poll_all()
         if any(fd in self._listeners for fd, _ in events):
+            queued_max = max(self._server.settings.tcp_backlog, 1) + 1  # as in Linux
             for listener in list(self._listeners.values()):
-                self._accept(listener, _BACKLOG_MAX)
+                self._accept(listener, queued_max)
             events = self._poll_all()
         events = [event for event in events if self._transport_of(event[0])]
         owed = {c: c.received_bytes for c in self._server.in_line}
