@@ -48,7 +48,7 @@ class ServerProcess:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            env=_environment(),
+            env=environment(),
             text=True,
             errors="replace",
         )
@@ -167,7 +167,7 @@ def free_port() -> int:
             return number
 
 
-def _environment() -> dict[str, str]:
+def environment() -> dict[str, str]:
     """This one, without settings for felixresp that a developer may have set."""
     kept = {k: v for k, v in os.environ.items() if not k.startswith("FELIX_")}
     return kept | {"PYTHONUNBUFFERED": "1"} | SETTINGS
