@@ -1,6 +1,7 @@
 """A PostgreSQL of its own for tests, alone or as a pair: started, crashed, promoted.
 
 It will not run as root: there it runs as the user that its package made.
+POSTGRESQL_BIN may name a folder with the programs of another version.
 """
 
 from __future__ import annotations
@@ -107,8 +108,10 @@ class Postgres:
 
     def _run(self, program: str, *words: object) -> None:
         options: Any = {"user": _ADMIN, "group": _ADMIN} if os.geteuid() == 0 else {}
+        folder = os.environ.get("POSTGRESQL_BIN")
+        path = Path(folder, program).absolute() if folder else find(program)
         subprocess.run(
-            [find(program), *map(str, words)],
+            [path, *map(str, words)],
             check=True,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
