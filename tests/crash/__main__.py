@@ -6,6 +6,7 @@ import argparse
 import sys
 
 from tests.crash import damages, kill, load, owners, primary, verbs, worker_killed
+from tests.crash.faults import run as faults
 from tests.crash.report import Report
 
 
@@ -37,7 +38,12 @@ def main() -> int:
     damaged = runs.add_parser("damages", help="lose, cut or swap each file of the data")
     damaged.add_argument("--kills", type=int, default=5)
     damaged.add_argument("--seed", type=int, default=0)
+    faults.add_options(
+        runs.add_parser("faults", help="inject a fault at every message to PostgreSQL")
+    )
     options = parser.parse_args()
+    if options.run == "faults":
+        return faults.main(options)
     if options.run == "worker":
         print("\n".join(worker_killed.run().lines()))
         return 0
