@@ -398,6 +398,17 @@ class Commit:
     """Every change is on disk."""
 
 
+@dataclass(frozen=True, slots=True)
+class TimedReply:
+    """``reply`` waits for the store as any reply does, and with ``commit`` for every
+    change. After the timeout ``late`` is sent in its place."""
+
+    timeout_ms: int
+    reply: Reply
+    late: Reply
+    commit: bool = False
+
+
 class Save:
     """The state is stored."""
 
@@ -417,7 +428,7 @@ class Sleep:
 class After:
     """The reply comes when this is done; if it fails, the error is the reply."""
 
-    effect: Commit | Save | Reload | Sleep
+    effect: Commit | TimedReply | Save | Reload | Sleep
     # A command that EXEC ran has its time extended too. It is this one, so far.
     request: Sequence[bytes] = field(default=())
     took_ns: int = field(default=0)

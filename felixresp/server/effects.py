@@ -30,10 +30,12 @@ from felixresp.commands.context import (
     Save,
     Shutdown,
     Sleep,
+    TimedReply,
 )
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.table import COMMANDS
-from felixresp.protocol.reply import Error, Reply
+from felixresp.protocol.encoder import encode
+from felixresp.protocol.reply import Replies, Reply
 from felixresp.server.log import say
 
 if TYPE_CHECKING:
@@ -68,13 +70,16 @@ def reply_after(
     return reply
 
 
-def _complete(effect: After, server: Server, connection: Connection) -> Error | None:
+def _complete(effect: After, server: Server, connection: Connection) -> Reply:
+    """Returns what takes the place of the command's reply, if anything."""
     match effect.effect:
         case Commit():
             committer = server.partition.committer
             committer.commit()
             # PostgreSQL has it later, and so has a disk that is full.
             connection.output.wait_for(committer.submitted)
+        case TimedReply() as timed:
+            return _reply_in_time(timed, server, connection)
         case Save():
             return server.partition.save()
         case Reload():
@@ -83,6 +88,18 @@ def _complete(effect: After, server: Server, connection: Connection) -> Error | 
         case Sleep(seconds):
             server.clock.sleep(seconds)
     return None
+
+
+def _reply_in_time(timed: TimedReply, server: Server, connection: Connection) -> Reply:
+    committer = server.partition.committer
+    if timed.commit:
+        committer.commit()
+    seq = max(committer.watermark, committer.submitted if timed.commit else 0)
+    if seq <= committer.durable or connection.unanswered or connection.closing:
+        return None
+    data, late = (encode(reply, connection.resp) for reply in (timed.reply, timed.late))
+    connection.output.put_timed(data, seq, timed.timeout_ms, late)
+    return Replies(())  # The reply is queued already.
 
 
 def apply(effect: Effect, server: Server, connection: Connection) -> None:

@@ -72,7 +72,7 @@ class Held:
     """Replies that wait for the same change, and for those before them. Of the first
     part, ``given`` bytes are on their way."""
 
-    __slots__ = ("claims", "given", "parts", "seq")
+    __slots__ = ("claims", "given", "parts", "seq", "timer")
 
     def __init__(
         self, seq: int, parts: Sequence[Part], claims: Sequence[HandOut]
@@ -81,6 +81,7 @@ class Held:
         self.parts = deque(parts)
         self.claims = claims
         self.given = 0
+        self.timer: asyncio.TimerHandle | None = None
 
 
 class Output:
@@ -199,6 +200,24 @@ class Output:
             self._enqueue(Held(seq, (), ()))
             self._committer.hold(seq, self)
 
+    def put_timed(self, data: bytes, seq: int, timeout_ms: int, late: bytes) -> None:
+        """Queue a reply that waits for ``seq``. After the timeout ``late``, which must
+        tell nothing of the data, takes its place and waits only for earlier replies."""
+        self._set_apart()
+        held = Held(seq, (data,), ())
+        loop = asyncio.get_running_loop()
+        held.timer = loop.call_later(timeout_ms / 1000, self._time_out, held, late)
+        self._enqueue(held)
+        self.queued_bytes += len(data)
+        self._committer.hold(seq, self)
+
+    def _time_out(self, held: Held, late: bytes) -> None:
+        if held.seq > self._committer.durable:
+            self.queued_bytes += len(late) - _bytes_of(held.parts.pop())
+            held.parts.append(late)
+            held.seq = 0
+            self.flush()
+
     def close(self) -> None:
         """Close the transport once everything queued has left."""
         self._close = True
@@ -230,6 +249,8 @@ class Output:
         claims: list[HandOut] = []
         for held in self._queue or ():
             claims += held.claims
+            if held.timer is not None:
+                held.timer.cancel()
             for part in held.parts:
                 if isinstance(part, Slice):
                     part.release()
@@ -293,6 +314,8 @@ class Output:
                 return
             held = queue[0]
             held.claims = ()  # From here on their bytes are on the way.
+            if held.timer is not None:
+                held.timer.cancel()
             chunks: list[bytes] = []
             size = 0
             while held.parts and size < _CHUNK_BYTES:

@@ -232,6 +232,52 @@ def test_waitaof_waits_for_changes_that_no_reply_did(
         assert [client.read(), client.read()] == [[1, 0], b"PONG"]
 
 
+@pytest.mark.parametrize(
+    ("durability", "command", "late"),
+    [
+        ("always", "WAITAOF 1 0 20", [0, 0]),
+        ("always", "WAIT 1 20", 0),
+        ("interval 60000", "WAITAOF 1 0 20", [0, 0]),
+        ("interval 60000", "WAITAOF 0 1 20", [0, 0]),
+    ],
+)
+def test_waiting_for_a_stalled_store_ends_at_the_timeout(
+    store: MemoryStore, durability: str, command: str, late: object
+) -> None:
+    with RunningServer(store, durability=durability) as running:
+        writer, client = running.connect(), running.connect()
+        done = running.look(lambda server: server.statistics.total)
+        writer.send("SET", "k", "v")
+        running.until_processed(done + 1)
+
+        assert client.call(*command.split()) == late
+
+        client.send("WAITAOF", 1, 0, 600_000)
+        running.until_processed(done + 3)
+        assert not client.has_reply()
+        running.look(lambda _: store.finish(ALL))
+        assert client.read() == [1, 0]
+        assert client.call("PING") == b"PONG"
+
+
+def test_a_timeout_lets_no_other_reply_overtake_its_change(store: MemoryStore) -> None:
+    with RunningServer(store) as running:
+        client, other = running.connect(), running.connect()
+        done = running.look(lambda server: server.statistics.total)
+        for command in ("SET k v", "WAITAOF 1 0 1", "GET k"):
+            client.send(*command.split())
+        running.until_processed(done + 3)
+
+        assert other.call("WAITAOF", 1, 0, 20) == [0, 0]
+        other.send("GET", "k")
+        running.until_processed(done + 5)
+
+        assert not client.has_reply()
+        assert not other.has_reply()
+        running.look(lambda _: store.finish(ALL))
+        assert [client.read() for _ in range(3)] == [b"OK", [0, 0], b"v"]
+
+
 def test_with_durability_none_replies_do_not_wait() -> None:
     store = MemoryStore(Settings(), deferred=Deferred())
     with RunningServer(store, durability="none") as running:

@@ -220,7 +220,7 @@ _ROWS = (
     ("slowlog|reset", "2.2.12", "server", "O(1)", "Forgets slow commands."),
     ("time", "2.6.0", "server", "O(1)", "The server's unix time: seconds and microseconds."),
     ("wait", "3.0.0", "generic", "O(1)", "How many replicas have it: none, at once."),
-    ("waitaof", "7.2.0", "generic", "O(1)", "Answers when every change is on disk."),
+    ("waitaof", "7.2.0", "generic", "O(1)", "Answers when every change is on disk, or at the timeout."),
     ("xack", "5.0.0", "stream", "O(1) for every ID", "Finishes entries: they are not handed out again."),
     ("xackdel", "8.2.0", "stream", "O(log N + G) for every ID, of G groups", "Finishes entries and deletes them."),
     ("xadd", "5.0.0", "stream", "O(1), or O(N) when N entries are trimmed", "Appends an entry."),

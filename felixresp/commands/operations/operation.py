@@ -33,6 +33,7 @@ from felixresp.commands.context import (
     Save,
     Shutdown,
     Sleep,
+    TimedReply,
 )
 from felixresp.commands.doors import is_local
 from felixresp.commands.error_texts import (
@@ -301,11 +302,13 @@ def role(_ctx: Context, _args: Args) -> Reply:
     return [b"master", 0, []]
 
 
-def wait(ctx: Context, args: Args) -> Reply:
+def wait(ctx: Context, args: Args) -> Answer:
     """WAIT numreplicas timeout"""
     args.int()
-    timeout(args, ctx.now_ms)
-    return 0
+    timeout_ms = timeout(args, ctx.now_ms)
+    if not timeout_ms or ctx.in_multi:
+        return 0
+    return Outcome(0, (After(TimedReply(timeout_ms, 0, late=0)),))
 
 
 def waitaof(ctx: Context, args: Args) -> Answer:
@@ -314,12 +317,15 @@ def waitaof(ctx: Context, args: Args) -> Answer:
     if local not in (0, 1):
         raise CommandError(NUMLOCAL_OUT_OF_RANGE)
     args.int()
-    timeout(args, ctx.now_ms)
+    timeout_ms = timeout(args, ctx.now_ms)
     if ctx.settings.durability == "none":
         if local:
             raise CommandError(LOCAL_NOT_DURABLE)
         return [0, 0]
-    return Outcome([1, 0], (After(Commit()),))
+    if not timeout_ms or ctx.in_multi:
+        return Outcome([1, 0], (After(Commit()),))
+    timed = TimedReply(timeout_ms, [1, 0], late=[0, 0], commit=True)
+    return Outcome([1, 0], (After(timed),))
 
 
 def failover(_ctx: Context, args: Args) -> Reply:
