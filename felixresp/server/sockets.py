@@ -155,7 +155,8 @@ class Sockets:
         """Note how much each client had sent, and give everyone a turn."""
         events = self._poll_all()
         if any(fd in self._listeners for fd, _ in events):
-            queued_max = max(self._server.settings.tcp_backlog, 1) + 1  # as in Linux
+            # Linux queues one connection more than the backlog.
+            queued_max = max(self._server.settings.tcp_backlog, 1) + 1
             for listener in list(self._listeners.values()):
                 self._accept(listener, queued_max)
             events = self._poll_all()
