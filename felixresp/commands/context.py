@@ -61,8 +61,10 @@ class Client:
         self.attachment: Attachment | None = None  # It was this member last.
 
     def choose_way(self) -> None:
-        """Called when one of the two has changed: short ways know of neither."""
-        self.long_way = self.no_touch or self.tracking is not None
+        """Call it when one of these has changed: the fast paths ignore all three."""
+        self.long_way = (
+            self.no_touch or self.tracking is not None or self.door is Door.SENTINEL
+        )
 
 
 @final

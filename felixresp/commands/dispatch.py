@@ -9,6 +9,7 @@ to send commands in the body of an HTTP request is cut off at the request's head
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from felixresp.commands.args import Args
 from felixresp.commands.clients.transactions import end_multi
@@ -35,7 +36,7 @@ from felixresp.commands.error_texts import (
     unknown_command,
 )
 from felixresp.commands.operations.cluster import check_keys
-from felixresp.commands.operations.sentinel import SENTINEL_COMMANDS
+from felixresp.commands.operations.sentinel import sentinel_commands
 from felixresp.commands.short_ways import SHORT_WAYS
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.permission import check_rights
@@ -43,6 +44,7 @@ from felixresp.engine.errors import WrongType
 from felixresp.protocol.reply import QUEUED, Error, Reply
 
 _CLUSTER = Door.CLUSTER  # To look it up there takes as long as a small check.
+_SENTINEL: Final = Door.SENTINEL
 _WORD_BYTES = 56  # A queued word costs so much besides its bytes.
 _COMMAND_BYTES = 152  # A queued command costs so much besides its words.
 _SPELLINGS_MAX = 4096
@@ -53,6 +55,7 @@ _FOR_SUBSCRIBERS = frozenset(
 )
 
 _SPELLINGS: dict[bytes, Command] = dict(COMMANDS)  # It has names as clients type them.
+_SENTINEL_COMMANDS = sentinel_commands(COMMANDS)
 
 
 def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
@@ -72,7 +75,11 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
         answer = short_way(ctx, request)
         if not isinstance(answer, Uncommon):
             return answer
-    command = _SPELLINGS.get(request[0]) or _look_up(client, request[0])
+    command = (
+        _SENTINEL_COMMANDS.get(request[0].lower())
+        if client.door is _SENTINEL
+        else _SPELLINGS.get(request[0]) or _look_up(request[0])
+    )
     try:
         arity = command.arity if command is not None else 0
         if (
@@ -124,10 +131,8 @@ def _run_long(
     return answer
 
 
-def _look_up(client: Client, name: bytes) -> Command | None:
+def _look_up(name: bytes) -> Command | None:
     command = COMMANDS.get(name.lower())
-    if command is None and client.door is Door.SENTINEL:
-        return SENTINEL_COMMANDS.get(name.lower())
     if command is not None and len(_SPELLINGS) < _SPELLINGS_MAX:
         _SPELLINGS[name] = command
     return command

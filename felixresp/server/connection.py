@@ -95,6 +95,7 @@ class Connection(Client):
         self.address, self.local_address = ends_of(transport.get_extra_info)
         port = int(self.local_address.rpartition(b":")[2])
         self.door = door_at(server.settings, port)
+        self.choose_way()
         sock = transport.get_extra_info("socket")
         if port and server.settings.tcp_keepalive:  # A Unix socket has no port.
             _keep_alive(sock, server.settings.tcp_keepalive)

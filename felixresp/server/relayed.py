@@ -65,6 +65,7 @@ class RelayedConnection(Connection):
 
     def _learn(self, address: bytes, door: bytes, here: bytes, node: bytes) -> None:
         self.address, self.door = address, Door(door.decode())
+        self.choose_way()
         if node.decode() == self._server.run_id:
             self.local_address = here  # It waited there until this was the owner.
         else:

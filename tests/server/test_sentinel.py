@@ -12,8 +12,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from conformance.servers import authority
 from felixresp.server.listening import Listening
-from tests.needs import require
+from tests.needs import REFERENCE_REDIS, require
 from tests.postgresql import store_flags
 from tests.server.running import read_to_end, until
 from tests.server_process import HOST, ServerProcess, free_port
@@ -54,7 +55,7 @@ def alone(tmp_path: Path) -> Iterator[Server]:
 @pytest.fixture
 def real(tmp_path: Path) -> Iterator[int]:
     """The port of a real Sentinel. It and another one watch a master of their own."""
-    require("redis-server")
+    require(REFERENCE_REDIS)
     with ExitStack() as stack:
         master = stack.enter_context(ServerProcess.start_redis(tmp_path))
         ports = free_port(), free_port()
@@ -62,7 +63,7 @@ def real(tmp_path: Path) -> Iterator[int]:
             file = tmp_path / f"{port}.conf"
             watch = f"sentinel monitor {MASTER} {HOST} {master.port} 1"
             file.write_text(f"bind {HOST}\nport {port}\ndir {tmp_path}\n{watch}\n")
-            command = ["redis-server", str(file), "--sentinel"]
+            command = [str(authority()), str(file), "--sentinel"]
             stack.enter_context(ServerProcess(command, re.compile(r"\+monitor master")))
         with Wire(ports[0]) as wire:
             until(lambda: wire.call("SENTINEL", "SENTINELS", MASTER))
@@ -102,6 +103,53 @@ def test_answers_have_the_form_of_a_real_sentinels(
     assert found == expected
 
 
+def behaviour(port: int) -> dict[str, Any]:
+    """What clients and monitors see, without what differs between two Sentinels."""
+    seen = {}
+    with Wire(port) as wire:
+        for command in (
+            *("ROLE", "PING", "INFO replication", "INFO keyspace", "PUBLISH a b"),
+            *("GET k", "SET k v", "XADD s * f v", "XACK s g 1-1", "FLUSHALL", "MULTI"),
+            *("SELECT 1", "CONFIG GET port", "COMMAND INFO get", "COMMAND DOCS get"),
+        ):
+            try:
+                seen[command] = wire.call(*command.split())
+            except Refused as error:
+                seen[command] = str(error)
+        for words in ((), ("everything",), ("sentinel", "cpu")):
+            seen[words] = re.findall(rb"# \w+", wire.call("INFO", *words))
+        section = wire.call("INFO", "sentinel")
+        seen["section"] = re.sub(rb":\d+,|sentinels=\d+", b"*", section)
+        seen["hello"] = list(named(wire.call("HELLO", 2)))
+        seen["commands"] = {row[0] for row in wire.call("COMMAND")} - {
+            b"quit",
+            b"reset",
+        }
+        assert b"sentinel" in wire.call("COMMAND", "DOCS")
+        assert b"tcp_port:%d\r\n" % port in wire.call("INFO", "server")
+    return seen
+
+
+def test_primary_and_standby_answer_other_commands_as_a_real_sentinel(
+    real: int, start: Callable[[], Server]
+) -> None:
+    primary, standby = start(), start()
+    with Wire(standby.sentinel_port) as wire:
+        master = f"address={HOST}:{primary.port},slaves=0,sentinels=2".encode()
+        until(lambda: master in wire.call("INFO"))
+
+    assert behaviour(primary.sentinel_port) == behaviour(real)
+    assert behaviour(standby.sentinel_port) == behaviour(real)
+
+
+def test_no_data_is_reached_at_the_port(alone: Server) -> None:
+    with Wire(alone.sentinel_port) as wire:
+        for before in ("PING", "RESET", "CLIENT NO-TOUCH OFF", "CLIENT TRACKING OFF"):
+            wire.call(*before.split())
+            with pytest.raises(Refused, match="unknown command 'XADD'"):
+                wire.call("XADD", "s", "*", "f", "v")
+
+
 def test_at_the_plain_port_nobody_takes_it_for_a_sentinel(alone: Server) -> None:
     with Wire(alone.port) as wire, pytest.raises(Refused, match="unknown command"):
         wire.call("SENTINEL", "MASTERS")
@@ -128,6 +176,8 @@ def test_every_server_names_the_owner_and_all_that_live(
 
             assert wire.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER) == owner
             assert {named(each)["port"] for each in told} == ports
+            own = {named(each)["port"]: named(each)["runid"] for each in told}
+            assert wire.call("SENTINEL", "MYID") == own[b"%d" % server.sentinel_port]
             assert state["num-other-sentinels"] == b"1"
             assert wire.call("SENTINEL", "CKQUORUM", MASTER).startswith(b"OK 2 ")
 

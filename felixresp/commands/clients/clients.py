@@ -344,6 +344,7 @@ def hello(ctx: Context, args: Args) -> Reply:
     if name is not None:
         client.name = name
     client.resp = protocol
+    role = ((b"role", b"replica" if client.redirected else b"master"),)
     return Map(
         (
             (b"server", b"redis"),
@@ -351,7 +352,7 @@ def hello(ctx: Context, args: Args) -> Reply:
             (b"proto", protocol),
             (b"id", client.id),
             (b"mode", _MODES[client.door]),
-            (b"role", b"replica" if client.redirected else b"master"),
+            *(() if client.door is Door.SENTINEL else role),
             (b"modules", ()),
         )
     )

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import zip_longest
 
@@ -100,6 +100,14 @@ class Introspection:
     def __init__(self, commands: Mapping[bytes, Command]) -> None:
         self._commands = commands
         self._documents: dict[bytes, Reply] = {}  # Each is made when somebody asks.
+
+    def take_over(self, command: Command) -> Command:
+        """COMMAND of another table, made to describe this one."""
+        return replace(
+            command,
+            handler=getattr(self, command.handler.__name__),
+            subcommands={n: self.take_over(c) for n, c in command.subcommands.items()},
+        )
 
     def command(self, _ctx: Context, _args: Args) -> Reply:
         """COMMAND"""

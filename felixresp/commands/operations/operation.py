@@ -17,7 +17,7 @@ this machine. Nothing of it reads other files, crashes the server or loses data.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from felixresp.commands.args import Args, integer, timeout
@@ -110,11 +110,18 @@ _DEBUG_HELP = (
 
 def info(ctx: Context, args: Args) -> Reply:
     """INFO [section [section ...]]"""
+    return show_sections(ctx.server.info(ctx.client.door), args)
+
+
+def show_sections(
+    sections: Mapping[str, Callable[[], Mapping[str, object]]], args: Args
+) -> Reply:
+    """Those that the arguments of INFO ask for."""
     wanted = {word.decode("latin-1").lower() for word in args.rest()}
     everything = not wanted.isdisjoint(("all", "everything"))
     default = everything or not wanted or "default" in wanted
     parts = []
-    for section, fields in ctx.server.info(ctx.client.door).items():
+    for section, fields in sections.items():
         name = section.lower()
         shown = everything if name in _ON_REQUEST else default
         if shown or name in wanted:

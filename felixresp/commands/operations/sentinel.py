@@ -1,4 +1,4 @@
-"""SENTINEL, for clients of Redis Sentinel, at a port of their own.
+"""The commands at sentinel-port, for clients of Redis Sentinel. None touches a key.
 
 Every server is a Sentinel to them. The one that owns the data is the master, and the
 only one that answers: those that stand by pass each question on to it. So the answer is
@@ -8,14 +8,18 @@ always right. There are no replicas, for nobody may read from a server that stan
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import wraps
 from hashlib import sha1
 from typing import Final
 
 from felixresp.commands.args import Args
-from felixresp.commands.command import Command, Flags, find
+from felixresp.commands.command import Command, Flags
 from felixresp.commands.context import Answer, Context, Handler, Unfinished
 from felixresp.commands.doors import own_host
 from felixresp.commands.error_texts import NO_AUTH, CommandError
+from felixresp.commands.operations.introspection import Introspection
+from felixresp.commands.operations.operation import container, show_sections
 from felixresp.protocol.reply import NIL_ARRAY, Error, Map, Reply, Simple
 
 # There is one, so it has the name that examples for Sentinel use. Any other is refused:
@@ -24,6 +28,12 @@ MASTER_NAME: Final = b"mymaster"
 SWITCH_CHANNEL: Final = b"+switch-master"
 
 _NO_SUCH_MASTER = b"ERR No such master with that name"
+_NO_PUBLISH = b"ERR Only HELLO messages are accepted by Sentinel instances."
+# These answer as at the plain port. A real Sentinel has all but QUIT and RESET.
+_SHARED = (
+    *(b"acl", b"auth", b"client", b"hello", b"ping", b"quit", b"reset", b"shutdown"),
+    *(b"psubscribe", b"punsubscribe", b"subscribe", b"unsubscribe"),
+)
 _ALONE = (
     b"NOQUORUM 1 usable Sentinels. Not enough available Sentinels to reach the majority"
     b" and authorize a failover"
@@ -58,10 +68,18 @@ def _here(ctx: Context) -> bytes:
 
 
 def _sentinels(ctx: Context) -> Sequence[_Address]:
-    """All of them, as it is not known here which one was asked."""
+    """All of them, the primary first."""
     peers = [(peer.host.encode(), peer.sentinel_port) for peer in ctx.server.peers]
     own = _here(ctx), ctx.settings.sentinel_port
     return [own, *(address for address in peers if address[1])]
+
+
+def _asked(ctx: Context) -> _Address:
+    """The Sentinel that the client is connected to: it may be a standby."""
+    for peer in ctx.server.peers:
+        if peer.id == ctx.client.relayed:
+            return peer.host.encode(), peer.sentinel_port
+    return _sentinels(ctx)[0]
 
 
 def _id(address: _Address) -> bytes:
@@ -146,7 +164,7 @@ def masters(ctx: Context, _args: Args) -> Reply:
 
 def myid(ctx: Context, _args: Args) -> Reply:
     """SENTINEL MYID"""
-    return _id(_sentinels(ctx)[0])
+    return _id(_asked(ctx))
 
 
 def replicas(_ctx: Context, args: Args) -> Reply:
@@ -161,17 +179,40 @@ def sentinels(ctx: Context, args: Args) -> Reply:
     return [_sentinel(address) for address in _sentinels(ctx)]
 
 
-def sentinel(ctx: Context, args: Args) -> Answer | Unfinished:
-    """SENTINEL subcommand [master]
-
-    Whoever has signed in may ask: rights are for what COMMAND shows."""
-    if ctx.server.users.in_force(ctx.client) is None:
-        raise CommandError(NO_AUTH)
-    return find(_CONTAINER, args.words).handler(ctx, Args(args.words, 2))
+def role(_ctx: Context, _args: Args) -> Reply:
+    """ROLE"""
+    return [b"sentinel", [MASTER_NAME]]
 
 
-def _command(name: bytes, arity: int, handler: Handler) -> Command:
-    return Command(name, arity, Flags.NO_AUTH, None, (), handler)
+def publish(_ctx: Context, _args: Args) -> Reply:
+    """PUBLISH channel message"""
+    raise CommandError(_NO_PUBLISH)
+
+
+def info(ctx: Context, args: Args) -> Reply:
+    """INFO [section [section ...]]"""
+    every = ctx.server.info(ctx.client.door)
+    sections = {name: every[name] for name in ("Server", "Clients", "Stats", "CPU")}
+    sections["Server"] = lambda: {**every["Server"](), "tcp_port": _asked(ctx)[1]}
+    sections["Sentinel"] = lambda: _sentinel_section(ctx)
+    return show_sections(sections, args)
+
+
+def _sentinel_section(ctx: Context) -> Mapping[str, object]:
+    return {
+        "sentinel_masters": 1,
+        "sentinel_tilt": 0,
+        "sentinel_tilt_since_seconds": -1,
+        "sentinel_total_tilt": 0,
+        "sentinel_running_scripts": 0,
+        "sentinel_scripts_queue_length": 0,
+        "sentinel_simulate_failure_flags": 0,
+        "master0": (
+            f"name={MASTER_NAME.decode()},status=ok,"
+            f"address={_here(ctx).decode()}:{ctx.server.port},"
+            f"slaves=0,sentinels={len(_sentinels(ctx))}"
+        ),
+    }
 
 
 _SUBCOMMANDS: Mapping[bytes, tuple[int, Handler]] = {
@@ -185,21 +226,28 @@ _SUBCOMMANDS: Mapping[bytes, tuple[int, Handler]] = {
     b"sentinels": (3, sentinels),
     b"slaves": (3, replicas),
 }
-_CONTAINER = {
-    b"sentinel": Command(
-        b"sentinel",
-        -2,
-        Flags.NO_AUTH,
-        None,
-        (),
-        sentinel,
-        {
-            name: _command(b"sentinel|" + name, *row)
-            for name, row in _SUBCOMMANDS.items()
-        },
+
+
+def _subcommand(name: bytes, arity: int, handler: Handler) -> Command:
+    """Any authenticated user may run it: ACL rules cannot name SENTINEL."""
+
+    @wraps(handler)
+    def run(ctx: Context, args: Args) -> Answer | Unfinished:
+        if ctx.server.users.in_force(ctx.client) is None:
+            raise CommandError(NO_AUTH)
+        return handler(ctx, args)
+
+    return Command(b"sentinel|" + name, arity, Flags.NO_AUTH, None, (), run)
+
+
+def sentinel_commands(plain: Mapping[bytes, Command]) -> Mapping[bytes, Command]:
+    """The command table of the port, made from that of the plain port."""
+    table = {name: plain[name] for name in _SHARED}
+    for name, handler in ((b"info", info), (b"publish", publish), (b"role", role)):
+        table[name] = replace(plain[name], handler=handler)
+    verbs = {name: _subcommand(name, *row) for name, row in _SUBCOMMANDS.items()}
+    table[b"sentinel"] = Command(
+        b"sentinel", -2, Flags.NO_AUTH, None, (), container, verbs
     )
-}
-# Only clients at the port for Sentinel have these, beside all that others have.
-SENTINEL_COMMANDS: Mapping[bytes, Command] = {
-    b"sentinel": _command(b"sentinel", -1, sentinel)
-}
+    table[b"command"] = Introspection(table).take_over(plain[b"command"])
+    return table
