@@ -26,13 +26,13 @@ HOMES = {
     "xxhash": ("keys",),
 }
 # Users import these into their programs, beside redis-py.
-FOR_USERS = ("pytest_plugin.py", "worker.py")
+FOR_USERS = ("pytest_plugin.py", "worker/client.py")
 ASYNC_ROOMS = (
     "server",
     "web",
     "app.py",
     "move.py",
-    "worker.py",
+    "worker/",
     "storage/postgresql",
 )
 MAY_LOAD = {  # within a part: the rooms that each room builds on

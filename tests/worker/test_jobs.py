@@ -9,21 +9,17 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
-from redis.asyncio.connection import Connection
 
-from felixresp import worker as module
 from felixresp.worker import Job, Worker
 from tests.server_process import ServerProcess
+from tests.worker.running import LIMIT_S, fields, left, program
 
-LIMIT_S = 60.0
-PAGE = (Path(__file__).parent.parent / "docs" / "workers.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "workers.md").read_text()
 PROGRAM = re.findall(r"(?ms)^```python\n(.*?)^```", PAGE)[0]
 # It says when it began, and goes on when it is told.
 SLOW = """
@@ -39,48 +35,6 @@ def work(job):
 
 worker.run()
 """
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    with ServerProcess.start(tmp_path_factory.mktemp("data")) as running:
-        yield running
-
-
-@pytest.fixture
-def client(server: ServerProcess) -> Iterator[redis.Redis]:
-    with redis.Redis.from_url(server.url, decode_responses=True) as connected:
-        connected.flushall()
-        connected.xgroup_create("jobs", "workers", "0", mkstream=True)
-        connected.execute_command("XGROUP CONFIG SET jobs workers backoff none")
-        yield connected
-
-
-@contextmanager
-def program(text: str, *words: str) -> Iterator[subprocess.Popen[str]]:
-    with subprocess.Popen(
-        [sys.executable, "-c", text, *words],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    ) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-def fields(reply: Any) -> dict[str, Any]:
-    """Of a map, which is a list in RESP2."""
-    if isinstance(reply, dict):
-        return reply
-    return dict(zip(reply[::2], reply[1::2], strict=True))
-
-
-def left(client: redis.Redis) -> tuple[int, int]:
-    """How many entries are pending, and how many were never handed out."""
-    group: Any = client.xinfo_groups("jobs")
-    return group[0]["pending"], group[0]["lag"]
 
 
 @pytest.mark.parametrize("is_async", [False, True])
@@ -181,30 +135,6 @@ def test_more_wait_at_once_than_redis_py_has_connections_by_itself(
     assert asyncio.run(asyncio.wait_for(run(), LIMIT_S)) >= count
 
 
-def test_a_claim_is_renewed_while_the_function_runs(
-    server: ServerProcess, client: redis.Redis, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(module, "RENEW_S", 0.01)
-    worker = Worker(server.url)
-
-    def claimed_until(id_: str) -> int:
-        told = client.execute_command("XEXPLAIN jobs workers", id_)
-        return int(fields(told)["until"])
-
-    @worker.on("jobs")
-    def work(job: Job) -> None:
-        until = claimed_until(job.id)
-        while claimed_until(job.id) == until:
-            pass
-        worker.stop()
-
-    client.xadd("jobs", {"n": 1})
-
-    worker.run()
-
-    assert left(client) == (0, 0)
-
-
 def test_a_worker_that_is_stopped_finishes_its_job(
     server: ServerProcess, client: redis.Redis
 ) -> None:
@@ -269,43 +199,6 @@ def test_another_worker_gets_the_job_of_a_killed_one(
         assert other.stdout.readline().strip() == added
 
 
-def test_a_worker_outlives_its_server(tmp_path: Path) -> None:
-    done = threading.Semaphore(0)
-    with ServerProcess.start(tmp_path) as old:
-        worker = Worker(old.url)
-        worker.on("jobs")(lambda _: done.release())
-        thread = threading.Thread(target=worker.run, daemon=True)
-        thread.start()
-        with redis.Redis.from_url(old.url) as client:
-            client.xadd("jobs", {"n": 1})
-        assert done.acquire(timeout=LIMIT_S)
-        old.kill()
-    with ServerProcess.start(tmp_path, port=old.port) as new:
-        with redis.Redis.from_url(new.url) as client:
-            client.xadd("jobs", {"n": 2})
-        assert done.acquire(timeout=LIMIT_S)
-        worker.stop()
-        thread.join()
-
-
-def test_a_wrong_password_is_told_at_once(
-    server: ServerProcess, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Another try would find a server that takes none."""
-    worker = Worker(server.url.replace("//", "//ann:guess@"))
-    worker.on("jobs")(print)
-    tries = []
-    connect = Connection._connect
-    monkeypatch.setattr(
-        Connection, "_connect", lambda self: tries.append(self) or connect(self)
-    )
-
-    with pytest.raises(redis.ResponseError, match="invalid username-password"):
-        worker.run()
-
-    assert len(tries) == 1
-
-
 def test_the_program_of_the_page(server: ServerProcess, client: redis.Redis) -> None:
     assert "redis://localhost:6379" in PROGRAM
     client.xadd("mail", {"to": "nobody"})
@@ -326,9 +219,17 @@ def test_what_cannot_work_is_refused() -> None:
         worker.run()
     with pytest.raises(ValueError, match="pass 1 or more"):
         worker.on("jobs", at_once=0)
+    with pytest.raises(TypeError, match="pass an exception class"):
+        worker.on("jobs", give_up_on=[ValueError])
     worker.on("jobs")(print)
     with pytest.raises(ValueError, match="has a function"):
         worker.on("jobs")
+
+    async def main() -> None:
+        worker.run()
+
+    with pytest.raises(RuntimeError, match="run_async"):
+        asyncio.run(main())
 
 
 def test_a_missing_library_is_named() -> None:

@@ -1,0 +1,253 @@
+"""A worker in a few lines, over redis-py: one handler for each stream.
+
+docs/workers.md has what it promises. Polls, renewals and acknowledgements run in a
+thread with its own event loop, so that no handler can block or cancel them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
+
+from felixresp.worker.client import POLL_S, Client, RedisError, ResponseError, Stopped
+from felixresp.worker.failures import Kinds, warn
+from felixresp.worker.handlers import Handlers
+from felixresp.worker.signals import independent_children, on_stop_signal
+
+CLAIM_MS = 30_000  # Other workers get the jobs of a killed one after this time.
+RENEW_S = 10.0
+_POLL_MS = POLL_S * 1000  # An idle worker notices a stop after a poll.
+# How long a stopping worker waits for the server. Docker kills it after 10 seconds.
+_POLL_GRACE_S = POLL_S + 1
+_ACK_GRACE_S = 5.0
+
+
+class Job(dict[str, str]):
+    """The fields of an entry. Bytes that are no text are as ``surrogateescape`` has
+    them."""
+
+    def __init__(self, id_: str, fields: list[str], info: dict[str, Any]) -> None:
+        super().__init__(zip(fields[::2], fields[1::2], strict=True))
+        self.id = id_  # It is the same in each attempt.
+        self.attempts = int(info["attempts"])  # It is 1 in the first.
+        self.last_reason = str(info["last-reason"])
+        self.receipt = str(info["receipt"])
+
+
+Function = TypeVar("Function", bound=Callable[[Job], object])
+
+
+@dataclass(frozen=True, slots=True)
+class _Task:
+    stream: str
+    function: Callable[[Job], object]
+    at_once: int
+    give_up_on: Kinds
+
+
+class Worker:
+    """Hands the jobs of streams to functions, until it is told to stop."""
+
+    def __init__(
+        self, url: str = "redis://localhost:6379", group: str = "workers"
+    ) -> None:
+        self._url = url
+        self._group = group
+        self._name = f"{socket.gethostname()[:64]}-{os.urandom(4).hex()}"
+        self._tasks: list[_Task] = []
+        self._stopping = False
+
+    def on(
+        self, stream: str, *, at_once: int = 1, give_up_on: Kinds = ()
+    ) -> Callable[[Function], Function]:
+        """The function gets the jobs of this stream, ``at_once`` of them at a time: in
+        threads, or as tasks if it is ``async``. A job that raises is tried again, but
+        for exceptions to ``give_up_on``: then it is a dead letter at once."""
+        if at_once < 1:
+            msg = f"at_once is {at_once}: pass 1 or more"
+            raise ValueError(msg)
+        if any(task.stream == stream for task in self._tasks):
+            msg = f"{stream} has a function: give another one a Worker with its group"
+            raise ValueError(msg)
+        try:
+            issubclass(object, give_up_on)
+        except TypeError:
+            msg = f"give_up_on is {give_up_on!r}: pass an exception class, or a tuple"
+            raise TypeError(msg) from None
+
+        def add(function: Function) -> Function:
+            self._tasks.append(_Task(stream, function, at_once, give_up_on))
+            return function
+
+        return add
+
+    def run(self) -> None:
+        """Works until SIGTERM, Ctrl-C or stop(), then finishes the jobs it has. A
+        second signal ends the process at once."""
+        if _is_in_event_loop():
+            msg = "an event loop is running: use await worker.run_async()"
+            raise RuntimeError(msg)
+        with on_stop_signal(self.stop), asyncio.Runner() as runner:
+            handlers, ended = self._start(runner.get_loop())
+            try:
+                handlers.run_loop_until(ended)
+            finally:
+                self.stop()
+        ended.result()
+
+    def stop(self) -> None:
+        """For any thread, and for the functions themselves. It takes no further job."""
+        self._stopping = True
+
+    async def run_async(self) -> None:
+        """As run(), in a loop of yours and without signals: call stop() to end it."""
+        handlers, ended = self._start(asyncio.get_running_loop())
+        waiting = asyncio.wrap_future(ended)
+        try:
+            await asyncio.shield(waiting)
+        except asyncio.CancelledError:
+            self.stop()
+            await handlers.cancel_tasks()
+            # A thread cannot be cancelled, so its job is not waited for.
+            await asyncio.wait([waiting], timeout=_POLL_GRACE_S)
+            waiting.cancel()
+            raise
+
+    def _start(self, loop: asyncio.AbstractEventLoop) -> tuple[Handlers, Future[None]]:
+        """Starts the worker's thread. ``async`` handlers will run in ``loop``."""
+        if not self._tasks:
+            msg = "the worker has no function: put @worker.on('STREAM') before one"
+            raise RuntimeError(msg)
+        slots = [task for task in self._tasks for _ in range(task.at_once)]
+        handlers = Handlers(loop, len(slots))
+        ended: Future[None] = Future()
+        ended.set_running_or_notify_cancel()
+
+        def serve() -> None:
+            try:
+                with independent_children(self):
+                    asyncio.run(self._serve(handlers, slots))
+            except BaseException as error:
+                ended.set_exception(error)
+            else:
+                ended.set_result(None)
+
+        threading.Thread(target=serve, name="felixresp-claims", daemon=True).start()
+        return handlers, ended
+
+    async def _serve(self, handlers: Handlers, slots: list[_Task]) -> None:
+        # A slot needs one connection for its job, and one to renew the claim.
+        client = Client(self._url, 2 * len(slots), lambda: self._stopping)
+        ends = await asyncio.gather(
+            *(self._work(client, handlers, task) for task in slots),
+            return_exceptions=True,
+        )
+        handlers.close()
+        await client.close()
+        for end in ends:
+            if end is not None and not isinstance(end, Stopped):
+                raise end
+
+    async def _work(self, client: Client, handlers: Handlers, task: _Task) -> None:
+        """One job after the other. If this fails, the rest of the worker stops too."""
+        try:
+            while not self._stopping:
+                job = await self._next(client, task.stream)
+                if job is None:
+                    continue
+                claim = _Claim(client, task.stream, self._group, job.id, job.receipt)
+                if self._stopping:
+                    await claim.give_back("SILENT")
+                else:
+                    await _handle(handlers, task, job, claim)
+        finally:
+            self.stop()
+
+    async def _next(self, client: Client, stream: str) -> Job | None:
+        poll = "XPOLL", stream, self._group, self._name
+        options = "COUNT", 1, "BLOCK", _POLL_MS, "VISIBILITY", CLAIM_MS
+        try:
+            found = await client.call(*poll, *options, grace_s=_POLL_GRACE_S)
+        except ResponseError as error:
+            if not str(error).startswith("NOGROUP"):
+                raise
+            await self._create_group(client, stream)
+            return None
+        if not found:
+            return None
+        ((id_, fields, info),) = found
+        return Job(id_, fields, dict(zip(info[::2], info[1::2], strict=True)))
+
+    async def _create_group(self, client: Client, stream: str) -> None:
+        create = "XGROUP", "CREATE", stream, self._group, "0", "MKSTREAM"
+        try:
+            await client.call(*create, grace_s=_POLL_GRACE_S)
+        except ResponseError as error:
+            if not str(error).startswith("BUSYGROUP"):  # Another worker was quicker.
+                raise
+
+
+@dataclass(frozen=True, slots=True)
+class _Claim:
+    """Kept apart from the Job, which the handler may change."""
+
+    client: Client
+    stream: str
+    group: str
+    id: str
+    receipt: str
+
+    async def keep_renewing(self) -> None:
+        while True:
+            await asyncio.sleep(RENEW_S)
+            with suppress(RedisError, OSError, Stopped):  # The next one may be in time.
+                await self._call("XEXTEND", CLAIM_MS, "IDS", 1, self.receipt)
+
+    async def acknowledge(self) -> None:
+        try:
+            # By its ID, because the work is done even if the claim was lost.
+            await self._call("XACK", self.id)
+        except Stopped as error:
+            warn(
+                "%s %s is done but may be redelivered: %s", self.stream, self.id, error
+            )
+
+    async def give_back(self, mode: str, *options: object) -> None:
+        try:
+            await self._call("XNACK", mode, "IDS", 1, self.receipt, *options)
+        except (ResponseError, Stopped) as error:  # The claim lapses by itself.
+            warn("%s %s was not given back: %s", self.stream, self.id, error)
+
+    async def _call(self, command: str, *words: object) -> None:
+        request = command, self.stream, self.group, *words
+        await self.client.call(*request, grace_s=_ACK_GRACE_S)
+
+
+async def _handle(handlers: Handlers, task: _Task, job: Job, claim: _Claim) -> None:
+    renewal = asyncio.create_task(claim.keep_renewing())
+    try:
+        failure = await handlers.call(partial(task.function, job))
+        if failure is None:
+            await claim.acknowledge()
+        else:
+            failure.log(claim.stream, claim.id)
+            mode = "FATAL" if failure.is_one_of(task.give_up_on) else "FAIL"
+            await claim.give_back(mode, "REASON", failure.reason)
+    finally:
+        renewal.cancel()
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True

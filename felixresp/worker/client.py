@@ -1,0 +1,150 @@
+"""The worker's connections to the server, and its retries while the server is away.
+
+The retries are ours: what redis-py retries differs from version to version, and its
+retries neither log nor notice a stop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from felixresp.server_url import ServerUrl
+from felixresp.worker.failures import warn
+
+try:
+    from redis import exceptions
+    from redis.asyncio import Connection, ConnectionPool, Redis
+    from redis.asyncio.connection import parse_url
+    from redis.exceptions import RedisError, ResponseError
+except ModuleNotFoundError as error:
+    _MSG = "felixresp.worker needs redis-py: pip install 'felixresp[tools]'"
+    raise ImportError(_MSG) from error
+
+__all__ = ["POLL_S", "Client", "RedisError", "ResponseError", "Stopped"]
+
+POLL_S = 1
+_TIMEOUT_S = 9.0  # A reply may take this much longer than a poll.
+_OUTAGE_MAX_S = 60.0
+_RETRY_S = 1.0
+_STOP_CHECK_S = 0.25
+_TRANSIENT = (
+    OSError,
+    exceptions.ConnectionError,
+    exceptions.TimeoutError,
+    exceptions.ReadOnlyError,
+)
+_TRANSIENT_REPLIES = ("MISCONF", "UNBLOCKED")
+# URLs are shared with applications. These options of theirs would break the worker.
+_IGNORED_OPTIONS = {
+    "auto_close_connection_pool",
+    "decode_responses",
+    "legacy_responses",
+    "max_connections",
+    "protocol",
+    "retry",
+    "retry_on_error",
+    "retry_on_timeout",
+    "single_connection_client",
+    "socket_read_size",
+    "timeout",
+}
+
+
+class Stopped(Exception):
+    """The worker was told to stop, and the server did not answer in time."""
+
+
+class Client:
+    def __init__(
+        self, url: str, connections: int, is_stopping: Callable[[], bool]
+    ) -> None:
+        """Raises ValueError for a URL that cannot work."""
+        self._pool = ConnectionPool(**_options(url), max_connections=connections)
+        self._redis: Any = Redis(connection_pool=self._pool)
+        self._is_stopping = is_stopping
+        self._outage_logged = False
+
+    async def call(self, *words: object, grace_s: float) -> Any:
+        """The reply. Raises Stopped if it takes ``grace_s`` more after a stop."""
+        request = asyncio.create_task(self._call_with_retries(words))
+        try:
+            while grace_s > 0:
+                await asyncio.wait([request], timeout=_STOP_CHECK_S)
+                if request.done():
+                    return request.result()
+                if self._is_stopping():
+                    grace_s -= _STOP_CHECK_S
+        finally:
+            # A request that has failed meanwhile must not be logged as forgotten.
+            if not request.cancel():
+                request.exception()
+        msg = "the worker stops, and the server does not answer"
+        raise Stopped(msg)
+
+    async def close(self) -> None:
+        await self._pool.disconnect()
+
+    async def _call_with_retries(self, words: tuple[object, ...]) -> Any:
+        now = asyncio.get_running_loop().time
+        deadline = None
+        while True:
+            try:
+                reply = await self._redis.execute_command(*words)
+            except exceptions.AuthenticationError as error:
+                raise ResponseError(*error.args) from None
+            except (RedisError, OSError) as error:
+                deadline = deadline or now() + _OUTAGE_MAX_S
+                if not _is_transient(error) or now() >= deadline:
+                    raise
+                if not self._outage_logged:
+                    self._outage_logged = True
+                    text = "the server is unavailable, retrying for %d s: %s"
+                    warn(text, _OUTAGE_MAX_S, error)
+                await asyncio.sleep(_RETRY_S)
+            else:
+                if deadline and self._outage_logged:
+                    self._outage_logged = False
+                    warn("the server is available again")
+                return reply
+
+
+def _is_transient(error: Exception) -> bool:
+    return isinstance(error, _TRANSIENT) or str(error).startswith(_TRANSIENT_REPLIES)
+
+
+def _options(url: str) -> dict[str, Any]:
+    """The arguments of redis-py's pool."""
+    ServerUrl.parse(url)  # The errors of redis-py would quote the password.
+    given: dict[str, Any] = dict(parse_url(url.strip()))
+    connection_class = given.pop("connection_class", Connection)
+    options = {
+        name: value
+        for name, value in given.items()
+        if name not in _IGNORED_OPTIONS and _is_known(connection_class, name, value)
+    }
+    if options.get("encoding_errors", "strict") == "strict":
+        options["encoding_errors"] = "surrogateescape"
+    return options | {
+        "connection_class": connection_class,
+        "decode_responses": True,
+        "protocol": 2,
+        "socket_timeout": POLL_S + (options.get("socket_timeout") or _TIMEOUT_S),
+    }
+
+
+def _is_known(connection_class: type[Any], name: str, value: object) -> bool:
+    """Raises ValueError for an option of TLS, which is not safe to ignore."""
+    try:
+        connection_class(**{name: value})
+    except (TypeError, AttributeError):
+        if name.startswith("ssl"):
+            msg = (
+                f"redis-py does not take the URL's option {name}:"
+                " use rediss:// and a recent redis-py, or remove the option"
+            )
+            raise ValueError(msg) from None
+        warn("redis-py does not take the URL's option %s: it is ignored", name)
+        return False
+    return True

@@ -1,0 +1,143 @@
+"""Runs a handler to its end, and turns whatever it raises into a Failure."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
+from inspect import (
+    CO_COROUTINE,
+    isasyncgen,
+    isawaitable,
+    iscoroutine,
+    iscoroutinefunction,
+    isgenerator,
+)
+from traceback import walk_tb
+from typing import Any
+
+from felixresp.worker.failures import Failure, warn
+
+# The call of a handler, or work that the call returned undone, such as a coroutine.
+Step = Callable[[], Any]
+# Exceptions travel as values: a future cannot hold StopIteration, and takes
+# CancelledError for its own cancellation.
+Outcome = Step | Failure | None
+
+_WAKE_S = 0.2
+
+
+class Handlers:
+    """Plain functions run in threads, ``async`` ones as tasks of the given loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, threads: int) -> None:
+        self._loop = loop
+        self._threads = ThreadPoolExecutor(threads, "felixresp-worker")
+        self._tasks: set[asyncio.Task[Outcome]] = set()
+        self._context = copy_context()
+        self._pid = os.getpid()
+
+    async def call(self, handler: Step) -> Failure | None:
+        """For the worker's own loop, which is not the loop of the handlers."""
+        outcome: Outcome = handler
+        while callable(outcome):
+            done: Future[Outcome]
+            if iscoroutinefunction(outcome):
+                done = Future()
+                done.set_running_or_notify_cancel()
+                self._loop.call_soon_threadsafe(self._start_task, outcome, done)
+            else:
+                done = self._threads.submit(self._run, outcome)
+            outcome = await asyncio.wrap_future(done)
+        return outcome
+
+    def run_loop_until(self, ended: Future[None]) -> None:
+        """Also if a handler stops the loop, or one of its tasks calls sys.exit()."""
+        while not ended.done():
+            timer = self._loop.call_later(_WAKE_S, self._loop.stop)
+            try:
+                self._loop.run_forever()
+            except (SystemExit, KeyboardInterrupt) as error:
+                frames = walk_tb(error.__traceback__)
+                if not any(frame.f_code.co_flags & CO_COROUTINE for frame, _ in frames):
+                    raise  # It comes from a signal handler of the program.
+                warn("a task of a job raised %r", error)
+            finally:
+                timer.cancel()
+
+    async def cancel_tasks(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def close(self) -> None:
+        self._threads.shutdown(wait=False)
+
+    def _start_task(self, step: Step, done: Future[Outcome]) -> None:
+        def finish(task: asyncio.Task[Outcome]) -> None:
+            self._tasks.discard(task)
+            try:
+                done.set_result(task.result())
+            except BaseException as error:  # The task was cancelled before it began.
+                done.set_result(Failure(error))
+
+        context = self._context.copy()
+        task = self._loop.create_task(self._run_async(step), context=context)
+        self._tasks.add(task)
+        task.add_done_callback(finish)
+
+    def _run(self, step: Step) -> Outcome:
+        try:
+            outcome: Outcome = _remaining_step(step())
+        except BaseException as error:
+            outcome = Failure(error)
+        return self._in_parent_only(outcome)
+
+    async def _run_async(self, step: Step) -> Outcome:
+        try:
+            result = await step()
+            # Other awaitables are mere results here: some return themselves for ever.
+            is_undone = iscoroutine(result) or isgenerator(result) or isasyncgen(result)
+            outcome: Outcome = _remaining_step(result) if is_undone else None
+        except BaseException as error:
+            outcome = Failure(error)
+        return self._in_parent_only(outcome)
+
+    def _in_parent_only(self, outcome: Outcome) -> Outcome:
+        """Ends a child of os.fork() that leaves the handler: it is no worker."""
+        if os.getpid() == self._pid:
+            return outcome
+        status: object = 0
+        if isinstance(outcome, Failure):
+            error = outcome.error
+            status = (error.code or 0) if isinstance(error, SystemExit) else 1
+        with suppress(Exception):
+            sys.stdout.flush()
+        os._exit(status & 0xFF if isinstance(status, int) else 1)
+
+
+def _remaining_step(result: object) -> Step | None:
+    if isawaitable(result):
+        return partial(_await, result)
+    if isasyncgen(result):
+        return partial(_exhaust, result)
+    if isgenerator(result):
+        return partial(deque, result, maxlen=0)
+    if isinstance(result, Future):
+        return result.result
+    return None
+
+
+async def _await(awaitable: Awaitable[object]) -> object:
+    return await awaitable
+
+
+async def _exhaust(generator: AsyncIterator[object]) -> None:
+    async for _ in generator:
+        pass

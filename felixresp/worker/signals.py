@@ -1,0 +1,81 @@
+"""SIGTERM and SIGINT stop the worker, but not when they are sent to a job's child."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import thread
+from contextlib import contextmanager
+from typing import Any
+
+_DEFAULTS: dict[signal.Signals, Any] = {
+    signal.SIGTERM: signal.SIG_DFL,
+    signal.SIGINT: signal.default_int_handler,
+}
+_running_workers: set[object] = set()
+_forking = threading.local()
+
+
+@contextmanager
+def on_stop_signal(stop: Callable[[], None]) -> Iterator[None]:
+    """The first signal calls ``stop``, and the second ends the process."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
+    def handle(*_: object) -> None:
+        stop()
+        for number in _DEFAULTS:
+            signal.signal(number, signal.SIG_DFL)
+
+    previous = {number: signal.signal(number, handle) for number in _DEFAULTS}
+    try:
+        yield
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler or signal.SIG_DFL)
+
+
+@contextmanager
+def independent_children(worker: object) -> Iterator[None]:
+    """Processes forked inside the block get Python's default signal handling.
+
+    Otherwise a child ignores the SIGTERM that its pool sends, and passes it on to the
+    parent through asyncio's wakeup descriptor.
+    """
+    _running_workers.add(worker)
+    try:
+        yield
+    finally:
+        _running_workers.discard(worker)
+
+
+def _before_fork() -> None:
+    # Python drops a signal that reaches the child before the handlers are reset.
+    if _running_workers:
+        _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _DEFAULTS)
+
+
+def _restore_mask() -> None:
+    if hasattr(_forking, "mask"):
+        signal.pthread_sigmask(signal.SIG_SETMASK, vars(_forking).pop("mask"))
+
+
+def _reset_child() -> None:
+    if not hasattr(_forking, "mask"):
+        return
+    _running_workers.clear()
+    signal.set_wakeup_fd(-1)
+    for number, default in _DEFAULTS.items():
+        signal.signal(number, default)
+    # On Python 3.11 a child of an executor's thread tries to join that thread at its
+    # end, and so exits with status 1.
+    getattr(thread, "_threads_queues", {}).clear()
+    _restore_mask()
+
+
+os.register_at_fork(
+    before=_before_fork, after_in_parent=_restore_mask, after_in_child=_reset_child
+)

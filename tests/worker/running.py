@@ -1,0 +1,73 @@
+"""Workers as threads and as processes, and what they leave on the server."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from typing import Any
+
+import redis
+
+LIMIT_S = 60.0
+
+
+@contextmanager
+def running(worker):
+    """Yields the future of ``run``. Stops the worker after the block, and waits."""
+    ended = Future()
+
+    def run():
+        try:
+            ended.set_result(worker.run())
+        except BaseException as error:
+            ended.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    try:
+        yield ended
+    finally:
+        worker.stop()
+    ended.result(LIMIT_S)
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + LIMIT_S
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+
+
+@contextmanager
+def program(text: str, *words: str) -> Iterator[subprocess.Popen[str]]:
+    with subprocess.Popen(
+        [sys.executable, "-c", text, *words],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def fields(reply: Any) -> dict[str, Any]:
+    """Of a map, which is a list in RESP2."""
+    if isinstance(reply, dict):
+        return reply
+    return dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+def left(client: redis.Redis) -> tuple[int, int]:
+    """How many entries are pending, and how many were never handed out."""
+    group: Any = client.xinfo_groups("jobs")
+    return group[0]["pending"], group[0]["lag"]
+
+
+def dead_letters(client):
+    return [fields(one) for one in client.execute_command("XDLQ LIST jobs workers")]

@@ -1,0 +1,191 @@
+"""The worker's URL, and a server that is away."""
+
+from __future__ import annotations
+
+import queue
+import signal
+import threading
+import traceback
+
+import pytest
+import redis
+
+from felixresp import worker as module
+from felixresp.worker import Worker
+from felixresp.worker import client as connections
+from tests.server_process import ServerProcess, free_port
+from tests.worker.running import LIMIT_S, left, running, wait_until
+
+
+@pytest.fixture(autouse=True)
+def _short_waits(monkeypatch):
+    monkeypatch.setattr(connections, "_RETRY_S", 0.02)
+    monkeypatch.setattr(module, "_POLL_MS", 20)
+
+
+def test_a_worker_outlives_its_server_and_logs_the_outage(tmp_path, caplog):
+    port, seen = free_port(), queue.SimpleQueue()
+    worker = Worker(f"redis://127.0.0.1:{port}")
+    worker.on("jobs")(lambda job: seen.put(job["n"]))
+
+    with running(worker):
+        for outage in range(2):
+            wait_until(lambda: len(caplog.messages) > 2 * outage)  # noqa: B023
+            with ServerProcess.start(tmp_path, port=port) as server:
+                with redis.Redis.from_url(server.url) as client:
+                    client.xadd("jobs", {"n": outage})
+                    assert seen.get(timeout=LIMIT_S) == str(outage)
+                    wait_until(lambda: left(client) == (0, 0))
+                if outage:
+                    worker.stop()
+
+    logged = [message.split(",")[0] for message in caplog.messages[:4]]
+    assert logged == ["the server is unavailable", "the server is available again"] * 2
+
+
+def test_a_job_is_acknowledged_after_a_restart(tmp_path, caplog):
+    began, may_end = queue.SimpleQueue(), threading.Event()
+    with ServerProcess.start(tmp_path) as old:
+        worker = Worker(old.url)
+        worker.on("jobs")(lambda job: began.put(job) or may_end.wait(LIMIT_S))
+        with redis.Redis.from_url(old.url) as client:
+            client.xadd("jobs", {"n": 1})
+        with running(worker):
+            began.get(timeout=LIMIT_S)
+            old.terminate()
+            may_end.set()
+            wait_until(lambda: caplog.messages)
+            with (
+                ServerProcess.start(tmp_path, port=old.port) as new,
+                redis.Redis.from_url(new.url) as client,
+            ):
+                wait_until(lambda: left(client) == (0, 0))
+                worker.stop()
+
+    assert began.empty()
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+def test_a_worker_stops_without_its_server(number, tmp_path, caplog, monkeypatch):
+    """One slot polls, and the other has a job to acknowledge."""
+    monkeypatch.setattr(connections, "_TIMEOUT_S", 10 * LIMIT_S)
+    monkeypatch.setattr(connections, "_OUTAGE_MAX_S", 10 * LIMIT_S)
+    monkeypatch.setattr(module, "_POLL_GRACE_S", 0.1)
+    monkeypatch.setattr(module, "_ACK_GRACE_S", 0.1)
+    began, may_end = threading.Event(), threading.Event()
+    with ServerProcess.start(tmp_path) as server:
+        worker = Worker(server.url)
+        worker.on("jobs", at_once=2)(lambda _: began.set() or may_end.wait(LIMIT_S))
+        with redis.Redis.from_url(server.url) as client:
+            client.xadd("jobs", {"n": 1}, id="1-0")
+
+        with running(worker):
+            assert began.wait(LIMIT_S)
+            server.process.send_signal(number)
+            may_end.set()
+
+    assert "jobs 1-0 is done but may be redelivered" in caplog.text
+
+
+def test_a_long_outage_raises(monkeypatch):
+    monkeypatch.setattr(connections, "_OUTAGE_MAX_S", 0.1)
+    worker = Worker(f"redis://127.0.0.1:{free_port()}")
+    worker.on("jobs")(print)
+
+    with pytest.raises(redis.ConnectionError), running(worker) as ended:
+        ended.result(LIMIT_S)
+
+
+def test_a_wrong_password_raises_without_a_retry(server, caplog):
+    worker = Worker(server.url.replace("//", "//ann:guess@"))
+    worker.on("jobs")(print)
+
+    with pytest.raises(redis.ResponseError, match="invalid username-password"):
+        worker.run()
+
+    assert caplog.messages == []
+
+
+@pytest.mark.parametrize("upset", ["FLUSHALL", "CLIENT UNBLOCK {} ERROR"])
+def test_a_poll_that_ends_in_an_error_is_repeated(upset, server, client, monkeypatch):
+    monkeypatch.setattr(module, "_POLL_MS", 5000)
+    worker = Worker(server.url)
+    worker.on("jobs")(lambda _: worker.stop())
+
+    with running(worker) as ended:
+        wait_until(lambda: client.info("clients")["blocked_clients"])
+        for other in client.client_list():
+            client.execute_command(*upset.format(other["id"]).split())
+        client.xadd("jobs", {"n": 1})
+        ended.result(LIMIT_S)
+
+    assert left(client) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "protocol=3&legacy_responses=False",
+        "decode_responses=False&encoding_errors=strict",
+        "max_connections=1&timeout=5&single_connection_client=True",
+        "retry_on_timeout=True&retry=3&retry_on_error=TimeoutError",
+        "health_check_interval=1&socket_keepalive=True&client_name=a@b",
+    ],
+)
+def test_a_url_may_have_options_of_redis_py(options, server, client, caplog):
+    worker, seen = Worker(f"{server.url}/0?{options}"), []
+    worker.on("jobs", at_once=2)(seen.append)
+    client.xadd("jobs", {"file": b"\xff"})
+
+    with running(worker) as ended:
+        wait_until(lambda: seen or ended.done())
+
+    assert seen == [{"file": "\udcff"}]
+    assert left(client) == (0, 0)
+    assert caplog.messages == []
+
+
+def test_an_unknown_option_is_ignored_with_a_warning(tmp_path, caplog):
+    path = tmp_path / "socket"
+    worker = Worker(f"unix://{path}?family=0")
+    worker.on("jobs")(lambda _: worker.stop())
+    with (
+        ServerProcess.start(
+            tmp_path, f"--unixsocket={path}", port=free_port()
+        ) as server,
+        redis.Redis.from_url(server.url) as client,
+        running(worker) as ended,
+    ):
+        client.xadd("jobs", {"n": 1})
+        ended.result(LIMIT_S)
+
+    assert caplog.messages == [
+        "redis-py does not take the URL's option family: it is ignored"
+    ]
+
+
+def test_a_socket_timeout_begins_after_the_poll():
+    options = connections._options("redis://localhost?socket_timeout=0.5")
+
+    assert options["socket_timeout"] == connections.POLL_S + 0.5
+
+
+@pytest.mark.parametrize(
+    ("url", "message"),
+    [
+        ("redis://:{}@127.0.0.1:{}?ssl_cert_reqs=none", "ssl_cert_reqs: use rediss://"),
+        ("redis://:{}@127.0.0.1:{}?socket_timeout=long", "socket_timeout"),
+        ("redis://:{}/x@127.0.0.1:{}", "%2F for /"),
+        ("redis://:#{}@127.0.0.1:{}", "%2F for /"),
+        ("http://:{}@127.0.0.1:{}", "redis://"),
+    ],
+)
+def test_a_bad_url_is_refused_without_its_password(url, message, server):
+    password = "hunter2"
+    worker = Worker(url.format(password, server.port))
+    worker.on("jobs")(print)
+
+    with pytest.raises(ValueError, match=message) as raised:
+        worker.run()
+
+    assert password not in "".join(traceback.format_exception(raised.value))
