@@ -50,7 +50,7 @@ ALSO_MISSING = """\
 - `RESTORE` does not take what `DUMP` gave in Redis, nor the other way round. [From
   Redis](from-redis.md#move-to-felixresp) says how to move.
 - But for `CLUSTER HELP`, `CLUSTER` answers only at the `redirect-port`, and `SENTINEL` is known
-  only at the `sentinel-port`: see [Several servers](servers.md).
+  only at the `sentinel-port`, which has no commands for data: see [Several servers](servers.md).
 """
 IN_LEASE_MODE = """\
 A group has one of two modes. In mode [`redis`](from-redis.md#groups-exactly-as-in-redis) it answers

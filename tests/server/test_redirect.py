@@ -6,13 +6,14 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
 import redis
 from redis.cluster import ClusterNode, LoadBalancingStrategy, RedisCluster
+from redis.exceptions import RedisClusterException, RedisError
 
 from conformance import servers, wire
 from tests.needs import needs
@@ -85,6 +86,33 @@ def test_redis_py_goes_on_with_the_next_owner(
 
         assert [entry_id for entry_id, _ in client.xrange("jobs")] == added
         assert client.xpending("jobs", "workers")["pending"] == 0
+
+
+def test_the_manuals_client_survives_two_failovers(start: Callable[..., Started]):
+    first, second = start(), start()
+    until_known(first.port, 2)
+    page = (Path(__file__).parents[2] / "docs" / "servers.md").read_text()
+    (code,) = re.findall(r"^from redis.cluster import.*?(?=^```)", page, re.M | re.S)
+    for number, server in enumerate((first, second), 1):
+        code = code.replace(
+            f'"queue{number}.example", 7000', f"{HOST!r}, {server.port}"
+        )
+    names: dict[str, Any] = {}
+    exec(code.replace('"SECRET"', "None"), names)
+
+    def add() -> object:
+        with suppress(RedisClusterException, RedisError):
+            return client.xadd("jobs", {"n": 1})
+
+    with names["client"] as client:
+        assert add()
+        first.process.kill()
+        until(add)
+        start(first.port)
+        second.process.kill()
+        until(add)
+
+        assert client.xlen("jobs") >= 3
 
 
 def test_a_listener_at_any_server_hears_what_is_published_at_any(
