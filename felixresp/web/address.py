@@ -26,12 +26,13 @@ class Address:
             msg = "--url is not like https://HOST/PATH"
             raise ValueError(msg)
         root = parts.path.rstrip("/")
-        return cls(parts.netloc.lower(), root, parts.scheme == "https")
+        is_secure = parts.scheme == "https"
+        return cls(_normal(parts.netloc, is_secure=is_secure), root, is_secure)
 
     def is_ours(self, host: str) -> bool:
         """A page of somebody else can give a name of its own to this machine's address,
         and would then read ours. It cannot do that with an address."""
-        if host and host.lower() == self.host:
+        if self.host and _normal(host, is_secure=self.is_secure) == self.host:
             return True
         name = _name(host)
         return name == _HERE or _is_ip(name)
@@ -39,10 +40,19 @@ class Address:
     def is_from_here(self, origin: str, host: str) -> bool:
         """Whether a form was on a page of ours. Old browsers do not tell."""
         try:
-            source = urlsplit(origin).netloc.lower()
+            parts = urlsplit(origin)
         except ValueError:
             return False
-        return not origin or (source != "" and source in (host.lower(), self.host))
+        is_secure = parts.scheme == "https"
+        source = _normal(parts.netloc, is_secure=is_secure)
+        ours = _normal(host, is_secure=is_secure), self.host
+        return not origin or (source != "" and source in ours)
+
+
+def _normal(host: str, *, is_secure: bool) -> str:
+    """In lower case and without the scheme's default port, which some clients send and
+    others leave out."""
+    return host.lower().removesuffix(":443" if is_secure else ":80")
 
 
 def _name(host: str) -> str:

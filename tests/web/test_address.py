@@ -48,3 +48,17 @@ def test_forms_come_from_these_pages() -> None:
 def test_what_is_no_address_of_pages_is_refused(url: str) -> None:
     with pytest.raises(ValueError, match="is not like"):
         Address.read(url)
+
+
+@pytest.mark.parametrize(("scheme", "port"), [("https", 443), ("http", 80)])
+@pytest.mark.parametrize("given", ["ops.example", "ops.example:{}"])
+@pytest.mark.parametrize("sent", ["ops.example", "OPS.example:{}"])
+def test_the_default_port_may_be_named_or_left_out(
+    scheme: str, port: int, given: str, sent: str
+) -> None:
+    address = Address.read(f"{scheme}://{given.format(port)}/queues")
+
+    assert address.is_ours(sent.format(port))
+    assert address.is_from_here(f"{scheme}://{sent.format(port)}", "127.0.0.1:8379")
+    assert not address.is_ours("ops.example:8443")
+    assert not address.is_ours(f"evil.example:{port}")
