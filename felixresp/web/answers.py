@@ -19,22 +19,21 @@ from felixresp.web.visit import GoTo, Message, Note, Page, read_values
 _AGAIN_S = 5
 _GROUP = "This"  # Where a link names a group, that stands there.
 _NOTE_S = 60
+# While the server is away no rights can be checked, so only a page that is open and
+# asks again this soon keeps its figures.
+_PAGE_S = 30
 _KEPT_MAX = 256 * 1024  # Pages with more characters are not kept.
 _TOLD = "told"
 _MISSING = ("No such", "NOGROUP", "The XGROUP subcommand requires")
 _UNKNOWN = "unknown "  # So begins what a server says of a command that it has not.
 
 
-class _Told:
-    """What an open page goes on to say for a while, but not until it is wrong."""
+class _Kept:
+    """A note or a page that may be shown again, but not for long."""
 
-    def __init__(self, note: Note) -> None:
-        self.note = note
-        self._until_s = seconds() + _NOTE_S
-
-    @property
-    def is_new(self) -> bool:
-        return seconds() < self._until_s
+    def __init__(self, value: Note | Page, for_s: float) -> None:
+        self.value = value
+        self.until_s = seconds() + for_s
 
 
 class Answers:
@@ -53,7 +52,7 @@ class Answers:
             return self._go(session, made)
         answer = self.show(request, session, made)
         if len(answer.text or "") <= _KEPT_MAX:
-            session.memory.keep(request.raw_path, made)
+            session.memory.keep(request.raw_path, _Kept(made, _PAGE_S))
         else:
             session.memory.pop(request.raw_path, None)
         return answer
@@ -62,8 +61,11 @@ class Answers:
         self, request: web.Request, session: Session, error: Exception
     ) -> web.Response:
         """While the server is away the last figures stay, and say how old they are."""
-        page = session.memory.use(request.raw_path)
+        if isinstance(error, NotAllowed):
+            session.memory.clear()
+        page = _recall(session, request.raw_path)
         if isinstance(error, Away) and isinstance(page, Page):
+            session.memory.keep(request.raw_path, _Kept(page, _PAGE_S))
             return self.show(request, session, page, is_old=True)
         message = self._in_words(error, session.user)
         if isinstance(error, Refused) and (name := _group(request)):
@@ -81,14 +83,13 @@ class Answers:
         *,
         is_old: bool = False,
     ) -> web.Response:
-        told = session.memory.get(_note(request.query.get(_TOLD, "")))
         frame = {
             "again_s": _AGAIN_S if is_old else page.again_s,
             "every_s": _AGAIN_S if is_old else page.every_s,
             "alarm": False,
             "here": request.raw_path,
             "is_old": is_old,
-            "note": told.note if isinstance(told, _Told) and told.is_new else None,
+            "note": _recall(session, _note(request.query.get(_TOLD, ""))),
             "now": page.now,
             "token": session.token,
             "user": session.user,
@@ -111,7 +112,7 @@ class Answers:
         """The note is kept for that page, which may be loaded again."""
         told = token_urlsafe(8) if to.note else ""
         if to.note:
-            session.memory.keep(_note(told), _Told(to.note))
+            session.memory.keep(_note(told), _Kept(to.note, _NOTE_S))
         place = link(self._root, to.place, {**to.values, _TOLD: told})
         return web.Response(status=303, headers={"Location": place})
 
@@ -133,6 +134,11 @@ class Answers:
             text = "These pages need a felixresp of their own version or a later one."
             return Message(502, f"{self._server} does not tell this", text, code)
         return Message(502, "The server refused", code=code)
+
+
+def _recall(session: Session, name: str) -> Note | Page | None:
+    kept = session.memory.get(name)
+    return kept.value if isinstance(kept, _Kept) and seconds() < kept.until_s else None
 
 
 def _group(request: web.Request) -> str:

@@ -103,11 +103,12 @@ class Application:
     def _looking(self, make: _Look) -> _Handler:
         async def look(request: web.Request) -> web.StreamResponse:
             session = self._door.session(request)
+            session.server.expire_connections()
             try:
                 query = read_values(request.raw_path.partition("?")[2])
                 made = await make(Visit(session, query))
             except SignedOut:
-                return self._door.send_to(request)
+                return await self._door.send_to(request)
             except (Away, Refused, ValueError) as error:
                 return self._answers.failed(request, session, error)
             return self._answers.give(request, session, made)
@@ -116,6 +117,7 @@ class Application:
 
     async def _change(self, request: web.Request) -> web.StreamResponse:
         session = self._door.session(request)
+        session.server.expire_connections()
         try:
             visit = Visit(session, await read_form(request))
             if not compare_digest(visit.text("token").encode(), session.token.encode()):
@@ -123,7 +125,7 @@ class Application:
                 return self._say(request, 403, _UNCHANGED, text)
             return self._answers.give(request, session, await change(visit))
         except SignedOut:
-            return self._door.send_to(request)
+            return await self._door.send_to(request)
         except (Away, Refused, ValueError) as error:
             return self._answers.failed(request, session, error)
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping, Sequence
 from functools import cache
 from ssl import SSLContext
 from typing import Any
 
 from redis.asyncio import (
-    BlockingConnectionPool,
+    ConnectionPool,
     Redis,
     SSLConnection,
     UnixDomainSocketConnection,
@@ -65,32 +66,46 @@ def _connection_options(text: str) -> dict[str, Any]:
     return options | {"host": url.host, "port": url.port}
 
 
+class _Connection:
+    """A client that serves one command at a time, and so has one socket."""
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        self.pool: ConnectionPool = ConnectionPool(**options)
+        self.client: Any = Redis(connection_pool=self.pool)
+        self.client.response_callbacks.clear()  # Replies stay as they were sent.
+        self.is_expired = False
+
+
 class Server:
     """The connections of one user. They are made when they are needed."""
 
     def __init__(self, url: str, user: str = "", password: str = "") -> None:
         """Without a user it asks as who is not signed in. Raises ValueError for what is
         no URL of a server."""
-        options = _connection_options(url)
-        if user:
-            options = options | {"username": user, "password": password}
-        self._pool: BlockingConnectionPool = BlockingConnectionPool(
-            **options,
-            max_connections=_AT_ONCE,
-            timeout=_ANSWER_S,
-            protocol=2,
-            retry=Retry(NoBackoff(), 0),  # What changed something is not done twice.
-            socket_connect_timeout=_CONNECT_S,
-            socket_timeout=None,  # Each question says how long it may take.
-        )
-        self._client: Any = Redis(connection_pool=self._pool)
-        self._client.response_callbacks.clear()  # Replies stay as they were sent.
+        options = {
+            **_connection_options(url),
+            **({"username": user, "password": password} if user else {}),
+            "protocol": 2,
+            "retry": Retry(NoBackoff(), 0),  # What changed something is not done twice.
+            "socket_connect_timeout": _CONNECT_S,
+            "socket_timeout": None,  # Each question says how long it may take.
+        }
+        self._connections = [_Connection(options) for _ in range(_AT_ONCE)]
+        self._idle: asyncio.LifoQueue[_Connection] = asyncio.LifoQueue()
+        for connection in self._connections:
+            self._idle.put_nowait(connection)
+
+    def expire_connections(self) -> None:
+        """Later commands reconnect first. The server checks a password only when a
+        client connects, so an open connection would outlive a change of it."""
+        for connection in self._connections:
+            connection.is_expired = True
 
     async def ask(self, *words: Word, patience_s: float = _ANSWER_S) -> Any:
         """The reply. Raises Refused, SignedOut, Away."""
         try:
             async with asyncio.timeout(patience_s):
-                return await self._client.execute_command(*words)
+                return await self._execute(words)
         except AuthenticationError as error:
             raise SignedOut(str(error)) from None
         except NoPermissionError as error:
@@ -108,4 +123,16 @@ class Server:
             return  # Not everybody may do that, but it was heard.
 
     async def close(self) -> None:
-        await self._pool.disconnect()
+        for connection in self._connections:
+            await connection.pool.disconnect()
+
+    async def _execute(self, words: Sequence[Word]) -> Any:
+        async with asyncio.timeout(_ANSWER_S):
+            connection = await self._idle.get()
+        try:
+            if connection.is_expired:
+                await connection.pool.disconnect()
+                connection.is_expired = False
+            return await connection.client.execute_command(*words)
+        finally:
+            self._idle.put_nowait(connection)

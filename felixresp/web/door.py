@@ -37,8 +37,10 @@ class Door:
     def session(self, request: web.Request) -> Session:
         return self._sessions.find(request.cookies.get(_cookie(request), ""))
 
-    def send_to(self, request: web.Request) -> web.Response:
-        """The server wants to know who asks."""
+    async def send_to(self, request: web.Request) -> web.Response:
+        """The server wants a password, or no longer accepts that of the session."""
+        self.session(request).memory.clear()
+        await self._sessions.end(request.cookies.get(_cookie(request), ""))
         if request.headers.get("Sec-Fetch-Site") == "cross-site":
             # Behind a link from elsewhere the browser sends no cookie. It does when
             # the page loads itself again.
@@ -86,6 +88,7 @@ class Door:
         """It signs in with each request, as HTTP has it. Raises SignedOut, Away."""
         header, source = request.headers.get("Authorization"), self._source(request)
         if header is None:
+            self._sessions.visitor.server.expire_connections()
             yield self._sessions.visitor.server
             return
         if self._tries.wait_s(source):

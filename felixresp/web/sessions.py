@@ -1,7 +1,8 @@
 """Who is signed in.
 
 A session is in memory only. It ends with this program, after half a day, when its user
-signs out, or when many others were at work since; and its connections end with it.
+signs out or is refused by the server, or when many others were at work since; and its
+connections end with it.
 """
 
 from __future__ import annotations
