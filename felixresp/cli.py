@@ -24,11 +24,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     if not hasattr(os, "posix_fadvise"):
         print(f"felixresp: {_NO_SYSTEM}", file=sys.stderr)
         return 1
-    from .arguments import hide_passwords_in_urls, hide_value  # noqa: PLC0415
+    from .arguments import hide_passwords  # noqa: PLC0415
 
-    for secret in ("--requirepass", "--store", "--tls-key-file-pass"):
-        hide_value(secret)
-    hide_passwords_in_urls()
+    hide_passwords()
     words = sys.argv[1:] if argv is None else argv
     if words and words[0] in (*_SUBCOMMANDS, *_MODULES):
         from .failures import guarded  # noqa: PLC0415

@@ -4,21 +4,27 @@ The flag wins over the variable, and that over the file."""
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
 from textwrap import fill
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from felixresp import __version__, core
+from felixresp.command_line import CommandLine, Flag
+from felixresp.commands.users.user import digest
 from felixresp.config import SETTINGS, VARIABLES, InvalidSetting, Settings
+from felixresp.redaction import is_plain_name
 from felixresp.server.log import open_log, say
 from felixresp.server.settings_file import (
-    STANDARD_INPUT,
     BadFile,
+    BadLine,
     SettingsFile,
+    check_no_password,
     nearest,
+    translated,
+    user_line,
 )
 
 _BAD_USAGE = 2
@@ -62,61 +68,59 @@ _OF_A_SERVICE = re.compile(
     r"FELIX_(\w+_)?(SERVICE_(HOST|PORT(_\w+)?)"
     r"|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|PORT_START|PORT_END|ADDR))?|ENV_\w+)"
 )
-_ADDRESS = re.compile(r"(tcp|udp|sctp)://")
-
-
-class _OneLineParser(argparse.ArgumentParser):
-    def error(self, message: str) -> NoReturn:
-        say(f"{message}; see felixresp --help", "error")
-        self.exit(_BAD_USAGE)
+_ADDRESS = re.compile(r"(tcp|udp|sctp)://[\w.\[\]:-]+:[0-9]{1,5}")
 
 
 def read(argv: Sequence[str] | None, environment: Mapping[str, str]) -> Settings | None:
     """The settings, or None for a call of the demo. A wrong call ends the process."""
-    parser = settings_parser()
-    files, words = _split(sys.argv[1:] if argv is None else argv)
-    found, rest = parser.parse_known_args(words)
-    if rest:
-        parser.error(_unknown_arguments(rest))
-    flags: dict[str, Any] = vars(found)
-    if flags.pop("demo"):
+    given = CommandLine(sys.argv[1:] if argv is None else argv)
+    is_demo = bool(given.actions) and settings_parser().parse_args(given.actions).demo
+    if given.mistakes:
+        _refuse([f"{given.mistakes[0]}; see felixresp --help"])
+    if is_demo:
         return None
-    given = {name: value for name, value in flags.items() if value is not None}
     settings, mistakes = Settings(), list[str]()
-    file = SettingsFile(settings)
+    file, overrides = SettingsFile(settings), _Overrides(settings)
     try:
-        for path in files:
-            file.read(path)
-        _set(settings, given, environment)
+        _read_files(file, given)
+        overrides.apply(given.flags, environment)
         open_log(settings)
     except BadFile as error:
         mistakes = error.mistakes
-        if files[0].isalpha() and not Path(files[0]).exists():
-            command = nearest(files[0], COMMANDS)
+        first = given.files[0] if given.files else ""
+        if first.isalpha() and not os.path.exists(first):
+            command = nearest(first, COMMANDS)
             mistakes = [f"{mistakes[0]}; the nearest command is {command}"]
     except InvalidSetting as error:
         mistakes = [f"{error}; see felixresp --help"]
     except OSError as error:
         reason = f"cannot open the log {settings.logfile}: {error.strerror}"
         mistakes = [f"{reason}; pass another --logfile"]
-    for line in unknown_variables(environment):
+    for line in (*unknown_variables(environment), *overrides.warnings):
         say(line)
     for line in file.notices:
         say(line, "info")
-    for line in mistakes:
-        say(line, "error")
+    if overrides.without_effect:
+        names = ", ".join(overrides.without_effect)
+        say(f"these flags of Redis have no effect: {names}", "info")
     if mistakes:
-        parser.exit(_BAD_USAGE)
+        _refuse(mistakes)
     return settings
 
 
-def _split(words: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
-    """The settings files, which come first, and the flags. As in Redis, standard input
-    may follow a file."""
-    count = 0
-    if words and (words[0] == STANDARD_INPUT or not words[0].startswith("-")):
-        count = 2 if words[1:2] == [STANDARD_INPUT] else 1
-    return words[:count], words[count:]
+def _read_files(file: SettingsFile, given: CommandLine) -> None:
+    """Raises BadFile."""
+    for path in given.files:
+        file.read(path)
+    for flag in given.flags:
+        if flag.name == "include":
+            file.include(flag.values[0])
+
+
+def _refuse(mistakes: Sequence[str]) -> NoReturn:
+    for line in mistakes:
+        say(line, "error")
+    sys.exit(_BAD_USAGE)
 
 
 def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
@@ -127,15 +131,16 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
             and name not in VARIABLES
             and name != _BUILD_VARIABLE
             and not _OF_A_SERVICE.fullmatch(name)
-            and not _ADDRESS.match(value)
+            and not _ADDRESS.fullmatch(value)
         ):
             likely = nearest(name.upper(), VARIABLES)
-            yield f"{name} is no setting and has no effect; the nearest is {likely}"
+            shown = name if is_plain_name(name) else "a variable FELIX_..."
+            yield f"{shown} is no setting and has no effect; the nearest is {likely}"
 
 
 def settings_parser(*, shows_all: bool = False) -> argparse.ArgumentParser:
-    """Its help has what most servers need, or all."""
-    parser = _OneLineParser(
+    """For --help and completion: its help has what most servers need, or all."""
+    parser = argparse.ArgumentParser(
         prog="felixresp",
         description=_DESCRIPTION,
         epilog=_EPILOG + _names_of_others(),
@@ -145,7 +150,7 @@ def settings_parser(*, shows_all: bool = False) -> argparse.ArgumentParser:
         allow_abbrev=False,
     )
     version = f"felixresp {__version__}, {core.NAME}"
-    parser.add_argument("--version", action="version", version=version)
+    parser.add_argument("-v", "--version", action="version", version=version)
     parser.add_argument(
         "--demo", action="store_true", help="show the main job in this terminal"
     )
@@ -168,39 +173,72 @@ def _names_of_others() -> str:
     return fill(names, break_on_hyphens=False)
 
 
-def _unknown_arguments(rest: Sequence[str]) -> str:
-    """No value is told: it may be a password."""
-    names = [word.partition("=")[0] for word in rest if word.startswith("-")]
-    if not names:
-        return "there are only flags and their values; one with spaces needs quotes"
-    likely = nearest(names[0], [f"--{name}" for name in SETTINGS])
-    return f"unrecognized arguments: {' '.join(names)}; the nearest is {likely}"
+class _Overrides:
+    """Applies the variables and the flags to what the settings file has set."""
 
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._password_source = ""
+        self.warnings: list[str] = []
+        self.without_effect: dict[str, None] = {}  # It keeps their order.
 
-def _set(
-    settings: Settings,
-    flags: Mapping[str, Sequence[str]],
-    environment: Mapping[str, str],
-) -> None:
-    """Raises InvalidSetting, naming the flag or the variable."""
-    for variable, name in VARIABLES.items():
-        if variable in environment and name not in flags:
-            text = environment[variable]
+    def apply(self, flags: Sequence[Flag], environment: Mapping[str, str]) -> None:
+        """Raises InvalidSetting, naming the flag or the variable."""
+        names = {flag.name for flag in flags}
+        for variable, name in VARIABLES.items():
+            if variable in environment and name not in names:
+                text = environment[variable]
+                try:
+                    check_no_password(name, text)
+                    self._set(variable, name, text)
+                except (InvalidSetting, BadLine) as error:
+                    msg = f"{variable}: {_variable_problem(name, text, error)}"
+                    raise InvalidSetting(msg) from None
+        # Of two settings for one thing, the later row of the table wins.
+        order = {name: row for row, name in enumerate(SETTINGS)}
+        for flag in sorted(flags, key=lambda flag: order.get(flag.name, -1)):
             try:
-                settings.set(name, text)
-            except InvalidSetting as error:
-                msg = f"{variable}: {_variable_problem(name, text, error)}"
+                self._apply_flag(flag)
+            except (InvalidSetting, BadLine) as error:
+                msg = f"--{flag.name}: {error}"
                 raise InvalidSetting(msg) from None
-    for name, words in flags.items():
-        try:
-            settings.set(name, " ".join(words))
-        except InvalidSetting as error:
-            msg = f"--{name}: {error}"
-            raise InvalidSetting(msg) from None
+        self._override_default_user()
+
+    def _apply_flag(self, flag: Flag) -> None:
+        if flag.name == "user":
+            words = " ".join(flag.values).split(" ")
+            self._settings.users[words[0]] = user_line(self._settings, words)
+        elif flag.name != "include":
+            name, value = translated(flag.name, " ".join(flag.values), "flag")
+            if name in SETTINGS:
+                self._set(f"--{flag.name}", name, value)
+            else:
+                self.without_effect[f"--{name}"] = None
+
+    def _set(self, source: str, name: str, value: str) -> None:
+        if name == "requirepass":
+            self._password_source = source
+            if self._settings.requirepass and not value:
+                self.warnings.append(
+                    f"{source} is empty, and removes the password that was set before"
+                )
+        self._settings.set(name, value)
+
+    def _override_default_user(self) -> None:
+        """CONFIG REWRITE leaves a line for the default user, which would otherwise win
+        over a password that is given later."""
+        users, password = self._settings.users, self._settings.requirepass
+        if self._password_source and password and "default" in users:
+            rule = b" #" + digest(os.fsencode(password))
+            if rule not in users["default"]:
+                self.warnings.append(
+                    f"{self._password_source} replaces the passwords of `user default`"
+                )
+            users["default"] += b" resetpass" + rule
 
 
-def _variable_problem(name: str, text: str, error: InvalidSetting) -> str:
-    if _ADDRESS.match(text):
+def _variable_problem(name: str, text: str, error: ValueError) -> str:
+    if _ADDRESS.fullmatch(text):
         return (
             f"{text} is the address of a service that is called felix, which Kubernetes"
             f" puts there; pass --{name}, or set enableServiceLinks: false for the pod"

@@ -15,6 +15,9 @@ from tests.server_process import ServerProcess
         (("--requirepass", "se=cret"), ["--requirepass", "*******"]),
         (("--requirepass=secret",), ["--requirepass=******"]),
         (("--requirepass", "a", "--requirepass", "b"), ["--requirepass", "*"] * 2),
+        (("--RequirePass secret",), ["--RequirePass ******"]),
+        (("--requirepass", "-abc"), ["--requirepass", "****"]),
+        (("--user", "ann", ">abc", "on"), ["--user", "ann", ">***", "on"]),
     ],
 )
 def test_the_list_of_processes_shows_no_password(

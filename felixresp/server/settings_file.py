@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from difflib import get_close_matches
+from functools import partial
 from glob import glob, has_magic
 from typing import Final, NamedTuple
 
@@ -21,6 +22,7 @@ from felixresp.commands.users.acl_texts import USERS_FILE_UNCHANGED
 from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import SETTINGS, InvalidSetting, Setting, Settings
 from felixresp.protocol.parser import split_inline
+from felixresp.redaction import SECRET_SETTINGS, is_plain_name, may_hold_password
 from felixresp.server.redis_settings import in_own_words, is_known, refusal
 from felixresp.server.saved_text import NoText, decoded, problem
 
@@ -32,6 +34,12 @@ _NAME_LENGTH_MAX = 64
 _WORD = re.compile(rb"""(?:[^\s"']|"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+')++""")
 
 _ASSIGNED = re.compile(r"([\w-]{1,64})(=| =$|:)")
+# A list of ciphers has ":@", and the store's URL is checked where it is opened.
+_MAY_LOOK_SECRET = (*SECRET_SETTINGS, "store", "tls-ciphers")
+_MISPLACED = (
+    "it seems to hold a password, so it is not shown; give each setting by itself: a"
+    " password goes to --requirepass, and a URL goes to --store"
+)
 
 
 class BadFile(Exception):
@@ -76,9 +84,8 @@ def read_line(line: bytes) -> Line | None:
     name, *values = (word.decode("utf-8", "surrogateescape") for word in words)
     name = name.removeprefix("--").lower()
     if assigned := _ASSIGNED.match(" ".join([name, *values[:1]])):
-        msg = (
-            f"{_shown(assigned[1])}: write a space between name and value, and no sign"
-        )
+        shown = assigned[1] if assigned[1] in SETTINGS else "the first word"
+        msg = f"{shown}: write a space between name and value, and no sign"
         raise BadLine(msg)
     return Line(name, values, comment)
 
@@ -92,18 +99,29 @@ class SettingsFile:
         self._reading: list[str] = []  # Each of these includes the next one.
         self._mistakes: list[str] = []
         self._without_effect: dict[str, None] = {}  # It keeps their order.
+        self._lacks_password = False  # The next line may then be the password.
         self.notices: list[str] = []
 
     def read(self, path: str, data: bytes | None = None) -> None:
         """``data`` is what to take for the file's. Raises BadFile."""
+        self._read_top(path, partial(self._read, path, data))
+        if path != STANDARD_INPUT:
+            self._settings.file = os.path.abspath(path)
+
+    def include(self, pattern: str) -> None:
+        """As the directive does: CONFIG REWRITE leaves these alone. Raises BadFile."""
+        self._read_top(pattern, partial(self._include, pattern))
+
+    def _read_top(self, path: str, read: Callable[[], None]) -> None:
+        if may_hold_password(path) and not os.path.exists(path):
+            raise BadFile([f"the name of the settings file: {_MISPLACED}"])
+        self._without_effect.clear()
         try:
-            self._read(path, data)
+            read()
         except BadLine as error:
             self._mistakes.append(str(error))
         if self._mistakes:
             raise BadFile(self._mistakes)
-        if path != STANDARD_INPUT:
-            self._settings.file = os.path.abspath(path)
         if self._without_effect:
             names = ", ".join(self._without_effect)
             self.notices.append(
@@ -153,24 +171,30 @@ class SettingsFile:
     def _take(self, line: Line) -> None:
         """Raises BadLine."""
         name = line.name
-        if name == "include":
-            self._include(_only_word(line))
-        elif name == "user":
+        may_be_password = self._lacks_password or not line.words
+        self._lacks_password = name in SECRET_SETTINGS and not line.words
+        if name == "user":
             self._add_user(line)
+            return
+        if name == "include":
+            value = _only_word(line)
         elif name in SETTINGS:
-            self._set(name, _value(SETTINGS[name], line))
-        elif not is_known(name):
-            raise BadLine(_unknown(name))
-        else:
+            value = _value(SETTINGS[name], line)
+        elif is_known(name):
             value = " ".join(line.words)
-            if reason := refusal(name, value):
-                msg = f"{name}: {reason}"
-                raise BadLine(msg)
-            own_name, value = in_own_words(name, value)
-            if own_name in SETTINGS:
-                self._set(own_name, value)
-            else:
-                self._without_effect[name] = None
+        else:
+            raise BadLine(_unknown(name, may_be_password=may_be_password))
+        try:
+            own_name, value = translated(name, value, "line")
+        except BadLine as error:
+            msg = f"{name}: {error}"
+            raise BadLine(msg) from None
+        if name == "include":
+            self._include(value)
+        elif own_name in SETTINGS:
+            self._set(own_name, value)
+        else:
+            self._without_effect[name] = None
 
     def _set(self, name: str, value: str) -> None:
         if name == "requirepass" and not value and self._settings.requirepass:
@@ -189,15 +213,11 @@ class SettingsFile:
         if not line.words:
             msg = "user: write a name and rules behind it"
             raise BadLine(msg)
-        rules = " ".join(["user", *line.words]).encode("utf-8", "surrogateescape")
         users = self._settings.users
         try:
-            Users(COMMANDS, self._settings).parse(rules, b"")
-        except BadUsersFile as error:
-            text = error.text.removesuffix(USERS_FILE_UNCHANGED).decode()
-            # What stands before it may be a password that was written without its sign.
-            reason = text.removeprefix(":1: ").rpartition("': ")[2].strip(" .")
-            msg = f"user: {reason}; correct its rules"
+            rules = user_line(self._settings, line.words)
+        except BadLine as error:
+            msg = f"user: {error}"
             raise BadLine(msg) from None
         if line.words[0] in users:
             msg = "user: a line before this one has the same user; delete one"
@@ -243,8 +263,36 @@ def _file_in_memory() -> int:
     return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)
 
 
+def check_no_password(name: str, value: str) -> None:
+    """Raises BadLine where the setting is not one for a password, and may have got one:
+    it would be logged, and the server would run without it."""
+    if name not in _MAY_LOOK_SECRET and may_hold_password(value):
+        raise BadLine(_MISPLACED)
+
+
+def translated(name: str, value: str, source: str) -> tuple[str, str]:
+    """A setting of ours or of Redis as one of ours, where there is one. ``source`` is
+    "line" or "flag". Raises BadLine."""
+    if name not in SETTINGS and (reason := refusal(name, value)):
+        raise BadLine(reason.format(source=source))
+    check_no_password(name, value)
+    return in_own_words(name, value)
+
+
+def user_line(settings: Settings, words: Sequence[str]) -> bytes:
+    """A name and its rules as a line of an ACL file. Raises BadLine."""
+    line = " ".join(["user", *words]).encode("utf-8", "surrogateescape")
+    try:
+        Users(COMMANDS, settings).parse(line, b"")
+    except BadUsersFile as error:
+        text = error.log_text.removesuffix(USERS_FILE_UNCHANGED).decode()
+        msg = f"{text.removeprefix(':1:').strip(' .')}; correct its rules"
+        raise BadLine(msg) from None
+    return line
+
+
 def nearest(name: str, known: Collection[str]) -> str:
-    return get_close_matches(name, known, n=1, cutoff=0)[0]
+    return get_close_matches(name[:_NAME_LENGTH_MAX], known, n=1, cutoff=0)[0]
 
 
 def _value(setting: Setting, line: Line) -> str:
@@ -266,11 +314,11 @@ def _only_word(line: Line) -> str:
     return line.words[0]
 
 
-def _unknown(name: str) -> str:
-    likely = nearest(name[:_NAME_LENGTH_MAX], SETTINGS)
+def _unknown(name: str, *, may_be_password: bool) -> str:
+    shown = name if is_plain_name(name) and not may_be_password else "the first word"
     return (
-        f"{_shown(name[:_NAME_LENGTH_MAX])} is no setting; correct or delete the line"
-        f" (the nearest is {likely})"
+        f"{shown} is no setting; correct or delete the line"
+        f" (the nearest is {nearest(name, SETTINGS)})"
     )
 
 

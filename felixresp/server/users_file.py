@@ -15,6 +15,7 @@ from pathlib import Path
 
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.acl_texts import USERS_FILE_UNCHANGED
+from felixresp.commands.users.user import digest
 from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import Settings
 from felixresp.server.log import say
@@ -73,7 +74,7 @@ def open_users(settings: Settings) -> tuple[Users, UsersFile]:
     if settings.aclfile:
         if settings.users:
             msg = (
-                f"users stand in {settings.file} and in the ACL file"
+                f"users stand in {settings.file or 'flags'} and in the ACL file"
                 f" {settings.aclfile}; move all of them to one of the two"
             )
             raise UsersFileError(msg)
@@ -84,10 +85,22 @@ def open_users(settings: Settings) -> tuple[Users, UsersFile]:
             msg = f"cannot read the ACL file {settings.aclfile}: {reason}"
             raise UsersFileError(msg) from None
         except BadUsersFile as error:
-            text = os.fsdecode(error.text)
+            text = os.fsdecode(error.log_text)
             msg = f"cannot use the ACL file {settings.aclfile}: {text}"
             raise UsersFileError(msg) from None
+    _warn_of_unused_password(settings, users)
     return users, file
+
+
+def _warn_of_unused_password(settings: Settings, users: Users) -> None:
+    default, password = users.default, os.fsencode(settings.requirepass)
+    if password and digest(password) not in default.passwords:
+        place = settings.aclfile or "the settings"
+        effect = ", and clients need no password" if default.open else ""
+        say(
+            f"requirepass has no effect{effect}: the line `user default` in {place}"
+            " overrides it; put the password in that line, or delete the line"
+        )
 
 
 def users_of(settings: Settings) -> Users:

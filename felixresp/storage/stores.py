@@ -9,11 +9,17 @@ from pathlib import Path
 from typing import Protocol
 
 from felixresp.config import Settings
+from felixresp.redaction import has_misplaced_password
 from felixresp.storage.base import Store, StoreError
 from felixresp.storage.checkpoint import Image
 from felixresp.storage.journal import JournalStore
 
 _URL = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
+_MISTYPED = (
+    "the URL of the store cannot be read; write"
+    " postgresql://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE&NAME=VALUE, and in a"
+    " password, write @ as %40, / as %2F, ? as %3F and # as %23"
+)
 
 
 class Kept(Store, Protocol):
@@ -62,4 +68,6 @@ def choose_store(settings: Settings) -> Kept:
     if make is None:
         msg = "--store takes postgresql://USER@HOST/DATABASE; a directory goes to --dir"
         raise StoreError(msg)
+    if has_misplaced_password(settings.store):
+        raise StoreError(_MISTYPED)
     return make(settings)

@@ -5,6 +5,8 @@ A rule's error is shown behind the rule; those of an ACL file are put in one lin
 
 from __future__ import annotations
 
+import re
+
 from felixresp.commands.error_texts import CommandError, escaped, printed, shown
 
 NO_KEY_RIGHT = b"NOPERM No permissions to access a key"
@@ -47,6 +49,7 @@ RULE_AFTER_ALL_CHANNELS = (
     b"and does not have any effect. Try 'resetchannels' to start with an empty list of "
     b"channels"
 )
+RULE_OF_DATABASES = b"Users cannot be limited to databases; limit them to keys"
 RULE_BAD_GROUP = b"A group rule is group:<key pattern>/<group pattern>"
 
 
@@ -108,23 +111,38 @@ def bad_line_user(file: bytes, number: int, name: bytes) -> bytes:
     return b"%b:%d: the username '%b' contains spaces or null characters. " % (
         file,
         number,
-        escaped(shown(name)),
+        _shown_user(name),
     )
 
 
 def duplicate_user(name: bytes, number: int) -> bytes:
     return b"WARNING: Duplicate user '%b' found on line %d. " % (
-        escaped(shown(name)),
+        _shown_user(name),
         number,
     )
+
+
+def _shown_user(name: bytes) -> bytes:
+    """Without a password that a tab or a missing space has joined to it."""
+    return escaped(shown(re.split(rb"[\t<>]", name)[0]))
 
 
 def unmatched_in_line(file: bytes, number: int) -> bytes:
     return b"%b:%d: Unmatched parenthesis in selector definition." % (file, number)
 
 
-def bad_line_rule(file: bytes, number: int, rule: bytes | None, text: bytes) -> bytes:
-    """``rule`` is named where it is the name in it that is unknown."""
-    if rule is not None:
-        text = b"Error in applying operation '%b': %b" % (escaped(shown(rule)), text)
+def bad_line_rule(file: bytes, number: int, text: bytes) -> bytes:
     return b"%b:%d: %b. " % (file, number, text)
+
+
+def unknown_rule(file: bytes, number: int, rule: bytes) -> bytes:
+    text = b"Error in applying operation '%b': %b" % (
+        escaped(shown(rule)),
+        RULE_UNKNOWN,
+    )
+    return bad_line_rule(file, number, text)
+
+
+def unknown_rule_at(file: bytes, number: int, place: int) -> bytes:
+    """For a rule that may be a password without its sign, or a part of one."""
+    return bad_line_rule(file, number, b"Error in rule %d: %b" % (place, RULE_UNKNOWN))

@@ -18,6 +18,7 @@ from felixresp.commands.users.acl_texts import (
     RULE_BAD_HASH,
     RULE_NO_PASSWORD,
     RULE_OF_A_SUBCOMMAND,
+    RULE_OF_DATABASES,
     RULE_SYNTAX,
     RULE_UNKNOWN,
 )
@@ -161,8 +162,10 @@ def _change_selector(
 
 def _change_part(selector: Selector, rule: bytes, catalog: Catalog) -> None:
     match rule.lower():
-        case b"":
+        case b"" | b"alldbs":  # Valkey writes it; every user has all databases.
             pass
+        case word if word == b"resetdbs" or word.startswith(b"db="):
+            raise RuleError(rule, RULE_OF_DATABASES)
         case b"allkeys" | b"~*":
             selector.all_keys, selector.keys = True, {}
         case b"resetkeys":

@@ -25,6 +25,8 @@ from felixresp.commands.users.acl_texts import (
     bad_line_start,
     bad_line_user,
     duplicate_user,
+    unknown_rule,
+    unknown_rule_at,
     unmatched_in_line,
 )
 from felixresp.commands.users.rules import (
@@ -44,11 +46,13 @@ _WORD_BYTES_MAX = 1024
 
 
 class BadUsersFile(Exception):
-    """An ACL file with mistakes; ``text`` names each of them."""
+    """An ACL file with mistakes; ``text`` names each of them as Redis does, and
+    ``log_text`` without quoting any rule."""
 
-    def __init__(self, text: bytes) -> None:
-        super().__init__(text)
+    def __init__(self, text: bytes, log_text: bytes = b"") -> None:
+        super().__init__(log_text or text)
         self.text = text
+        self.log_text = log_text or text
 
 
 class Users:
@@ -142,32 +146,48 @@ class Users:
     def parse(self, data: bytes, file: bytes) -> dict[bytes, User]:
         """The users that an ACL file names. Raises BadUsersFile."""
         found: dict[bytes, User] = {}
-        mistakes: list[bytes] = []
+        mistakes: list[BadUsersFile] = []
         for number, line in enumerate(data.split(b"\n"), 1):
             words = line.strip(_SPACES).split(b" ")
-            if words == [b""] or words[0].startswith(b"#"):
-                continue
-            if words[0] != b"user" or len(words) < 2:
-                mistakes.append(bad_line_start(file, number))
-                continue
-            name = words[1]
-            if not is_user_name(name):
-                mistakes.append(bad_line_user(file, number, name))
-                continue
-            if name in found:
-                mistakes.append(duplicate_user(name, number))
-                continue
-            found[name] = self._new(name)
-            try:
-                self._change(found[name], joined(words[2:]))
-            except UnmatchedParenthesis:
-                mistakes.append(unmatched_in_line(file, number))
-            except RuleError as error:
-                rule = error.rule if error.text == RULE_UNKNOWN else None
-                mistakes.append(bad_line_rule(file, number, rule, error.text))
+            if words != [b""] and not words[0].startswith(b"#"):
+                try:
+                    self._parse_line(words, found, file, number)
+                except BadUsersFile as mistake:
+                    mistakes.append(mistake)
         if mistakes:
-            raise BadUsersFile(b"".join(mistakes) + USERS_FILE_UNCHANGED)
+            raise BadUsersFile(
+                b"".join(one.text for one in mistakes) + USERS_FILE_UNCHANGED,
+                b"".join(one.log_text for one in mistakes) + USERS_FILE_UNCHANGED,
+            )
         return found
+
+    def _parse_line(
+        self, words: Sequence[bytes], found: dict[bytes, User], file: bytes, number: int
+    ) -> None:
+        if words[0] != b"user" or len(words) < 2:
+            raise BadUsersFile(bad_line_start(file, number))
+        name = words[1]
+        if not is_user_name(name):
+            raise BadUsersFile(bad_line_user(file, number, name))
+        if name in found:
+            raise BadUsersFile(duplicate_user(name, number))
+        found[name] = self._new(name)
+        try:
+            rules = [rule for rule in joined(words[2:]) if rule]
+        except UnmatchedParenthesis:
+            raise BadUsersFile(unmatched_in_line(file, number)) from None
+        for at, rule in enumerate(rules):
+            try:
+                self._change(found[name], [rule])
+            except RuleError as error:
+                if error.text != RULE_UNKNOWN:
+                    raise BadUsersFile(
+                        bad_line_rule(file, number, error.text)
+                    ) from None
+                text = log_text = unknown_rule_at(file, number, at + 1)
+                if b">" not in b"".join(rules[max(at - 1, 0) : at + 1]):
+                    text = unknown_rule(file, number, rule)
+                raise BadUsersFile(text, log_text) from None
 
     @property
     def _all_channels(self) -> bool:

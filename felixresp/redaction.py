@@ -1,0 +1,66 @@
+"""Recognises a password that was typed in the wrong place, before a message quotes it.
+
+Paths, addresses and unknown names appear in the log, so a value that may hold a
+password is refused at the start, and such a name is left out of its error.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+SECRET_SETTINGS: Final = (
+    "masterauth",
+    "primaryauth",
+    "requirepass",
+    "tls-client-key-file-pass",
+    "tls-key-file-pass",
+)
+# A missing quote or line break joins these to the value before them.
+_JOINED = re.compile(
+    r"(requirepass|(master|primary)auth|key.file.pass)[\s=:]+\S|\s>\S", re.IGNORECASE
+)
+_ASSIGNED = re.compile(r"(pas+(w\w*)?|pwd)\s*=", re.IGNORECASE)
+_CREDENTIALS = re.compile(r"(^|:/+)[^/:]*:[^/]*@|://.*@", re.DOTALL)
+_NAME = re.compile(r"(?!.*(requirepass|file.pass).)[a-z][\w-]{0,63}", re.I | re.ASCII)
+_URL = re.compile(r"[^:]*://([^/?#]*)([^?#]*)\??([^#]*)(.*)", re.DOTALL)
+_HOST = re.compile(r"(\[[^]]*\]|[^:@]*)(:([0-9]{0,5}))?")
+_WRONG_SEPARATOR = re.compile(r"[; ]|%3a", re.IGNORECASE)
+_PORT_MAX = 65535
+
+
+def may_hold_password(text: str) -> bool:
+    return any(found.search(text) for found in (_JOINED, _ASSIGNED, _CREDENTIALS))
+
+
+def is_plain_name(name: str) -> bool:
+    """Whether it looks like the name of a setting, with no value stuck to it."""
+    return _NAME.fullmatch(name) is not None
+
+
+def has_misplaced_password(url: str) -> bool:
+    """Whether a part of the password may be read as a host, a port, a database or an
+    option, all of which PostgreSQL's errors quote."""
+    parts = _URL.fullmatch(url)
+    if parts is None:
+        return False
+    authority, path, query, fragment = parts.groups()
+    credentials, _, hosts = authority.rpartition("@")
+    options = [option.partition("=") for option in query.split("&")]
+    names = [name for name, _, _ in options]
+    values = [value for name, _, value in options if not name.endswith("password")]
+    user = credentials.partition(":")[0]
+    quoted = user, hosts, path, *names, *values
+    return (
+        "@" in "".join((credentials, *names, fragment))
+        or ("@" in path and ":" in hosts + path.rpartition("@")[0])
+        or ":" in "".join(names)
+        or _WRONG_SEPARATOR.search(user + hosts) is not None
+        or not all(map(_is_host, hosts.split(",")))
+        or any(_JOINED.search(part) or _ASSIGNED.search(part) for part in quoted)
+    )
+
+
+def _is_host(host: str) -> bool:
+    found = _HOST.fullmatch(host)
+    return found is not None and int(found[3] or 0) <= _PORT_MAX
