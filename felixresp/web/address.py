@@ -21,9 +21,14 @@ class Address:
     @classmethod
     def read(cls, url: str) -> Address:
         """Of the pages, as people type it. Raises ValueError."""
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or not parts.netloc or parts.username:
-            msg = "--url is not like https://HOST/PATH"
+        msg = "--url is not like https://HOST/PATH"
+        try:
+            parts = urlsplit(url)
+            # With a slash in it, a password looks like a port and a path.
+            has_password = "@" in (parts.netloc if parts.port is None else url)
+        except ValueError:  # Its text quotes the URL.
+            raise ValueError(msg) from None
+        if parts.scheme not in ("http", "https") or not parts.netloc or has_password:
             raise ValueError(msg)
         root = parts.path.rstrip("/")
         is_secure = parts.scheme == "https"

@@ -7,6 +7,7 @@ import os
 from collections.abc import Sequence
 
 from felixresp.failures import Parser, fail
+from felixresp.redaction import may_hold_password
 from felixresp.server_url import own_url
 
 _DESCRIPTION = (
@@ -30,6 +31,8 @@ def run(words: Sequence[str]) -> int:
         if (error.name or "").startswith("felixresp"):
             raise
         return fail(_NO_LIBRARY)
+    if may_hold_password(given.listen):
+        return fail("--listen takes an address, such as 127.0.0.1")
     server = given.server or own_url(os.environ)
     try:
         serving.run(server, given.listen, given.port, given.url, given.metrics_match)

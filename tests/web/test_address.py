@@ -44,9 +44,20 @@ def test_forms_come_from_these_pages() -> None:
     assert PROXIED.is_from_here("https://ops.example:8443", here)
 
 
-@pytest.mark.parametrize("url", ["ops.example", "ftp://ops.example", "https://u@x/"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "ops.example",
+        "ftp://ops.example",
+        "https://u@x/",
+        "https://:secret@x/",
+        "https://u:secret/",
+        "https://u:1/secret@x/",
+        "https://u:[secret]@x/",
+    ],
+)
 def test_what_is_no_address_of_pages_is_refused(url: str) -> None:
-    with pytest.raises(ValueError, match="is not like"):
+    with pytest.raises(ValueError, match=r"^--url is not like https://HOST/PATH$"):
         Address.read(url)
 
 

@@ -42,6 +42,7 @@ def test_without_its_packages_it_says_what_to_install(package: str) -> None:
         (["redis://ops:secret@127.0.0.1"], "leave the password out of the URL"),
         (["http://127.0.0.1"], "redis://"),
         (["--url", "ops.example"], "is not like https://HOST/PATH"),
+        (["--listen", "ops:secret@localhost"], "--listen takes an address"),
         (["--listen", "192.0.2.1"], "cannot listen on 192.0.2.1:8379"),
     ],
 )
