@@ -12,7 +12,10 @@ from contextlib import suppress
 from io import TextIOWrapper
 from typing import Any, NoReturn
 
-_SECRET = re.compile(r"(?<=:/)/*[^\s/:]*:\S*(?=@)|(?<=password=)[^\s&]+", re.IGNORECASE)
+_SECRET = re.compile(
+    r"(?<=:/)(?!/USER:PASSWORD@)/*[^\s/:]*:\S*(?=@)|(?<=password=)[^\s&]+",
+    re.IGNORECASE,
+)
 # In a wrong call the URL may be mistyped too, so all from its start on is left out.
 _URL_AND_REST = re.compile(r"""(['"].*|\S*)(:/|@|password=).*""", re.DOTALL)
 _FLAG = re.compile(r"--[a-z][a-z-]*(?==|$)|-[a-zA-Z]")

@@ -40,6 +40,7 @@ def test_without_its_packages_it_says_what_to_install(package: str) -> None:
     ("words", "reason"),
     [
         (["redis://ops:secret@127.0.0.1"], "leave the password out of the URL"),
+        (["redis://ops:secret"], "write redis://USER:PASSWORD@HOST"),
         (["http://127.0.0.1"], "redis://"),
         (["--url", "ops.example"], "is not like https://HOST/PATH"),
         (["--listen", "ops:secret@localhost"], "--listen takes an address"),
