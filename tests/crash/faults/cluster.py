@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import time
 from collections.abc import Callable
@@ -20,7 +21,8 @@ from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Proxy, Verdict
 from tests.wire import Wire
 
-DEADLINE_S = 25.0  # For "within seconds", on a busy machine.
+CPUS = os.cpu_count() or 1
+DEADLINE_S = 25.0  # A generous reading of "within seconds".
 NO_REPLY = (RedisError, OSError)  # An error reply, a closed connection or a timeout.
 _POLL_S = 0.1
 
@@ -97,7 +99,7 @@ class Cluster:
 
     def wait(self, what: str, attempt: Callable[[], _T]) -> _T:
         """The first true result. Raises Violation."""
-        began_s, last = time.monotonic(), ""
+        began_s, deadline_s, last = time.monotonic(), DEADLINE_S, ""
         while True:
             try:
                 if result := attempt():
@@ -105,8 +107,9 @@ class Cluster:
             except NO_REPLY as error:
                 last = f" (last: {error})"
             self.check_running()
-            if time.monotonic() > max(began_s, self._outage_ended_s) + DEADLINE_S:
-                msg = f"waited {DEADLINE_S:.0f} s for {what}{last}"
+            deadline_s = max(deadline_s, DEADLINE_S * _overload())
+            if time.monotonic() > max(began_s, self._outage_ended_s) + deadline_s:
+                msg = f"waited {deadline_s:.0f} s for {what}{last}"
                 raise Violation(msg)
             time.sleep(_POLL_S)
 
@@ -146,3 +149,8 @@ class Cluster:
 
     def __exit__(self, *_: object) -> None:
         self._stack.close()
+
+
+def _overload() -> float:
+    """Stretches deadlines up to fourfold when over four tasks compete for a CPU."""
+    return min(os.getloadavg()[0] / (4 * CPUS), 4)

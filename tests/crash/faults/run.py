@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import os
 import resource
 import shutil
 import tempfile
@@ -14,13 +13,13 @@ from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
 from tests.crash.faults.cases import FAULTS, Case, every_fault, one_fault_each, sample
-from tests.crash.faults.cluster import NO_REPLY, Violation
+from tests.crash.faults.cluster import CPUS, NO_REPLY, Violation
 from tests.crash.faults.phases import PHASES
 from tests.crash.faults.points import IDLE, Point, without_repeats
 from tests.crash.faults.trial import Trial
 from tests.postgresql import Postgres, new_database
 
-JOBS = min(8 * (os.cpu_count() or 1), 64)  # A case mostly waits.
+JOBS = min(8 * CPUS, 64)  # A case mostly waits.
 _CONNECTIONS_PER_JOB = 30
 _ATTEMPTS = 2  # Timing decides whether some statements are sent at all.
 

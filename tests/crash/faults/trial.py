@@ -11,7 +11,7 @@ from pathlib import Path
 from signal import SIGCONT, SIGKILL, SIGSTOP
 
 from tests.crash.faults.cases import Case
-from tests.crash.faults.cluster import Cluster, Server, Violation
+from tests.crash.faults.cluster import CPUS, Cluster, Server, Violation
 from tests.crash.faults.phases import PHASES
 from tests.crash.faults.points import Namer, Point
 from tests.crash.faults.workload import Workload
@@ -19,7 +19,10 @@ from tests.server_process import HOST
 from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Verdict
 
-_LINGER_S = 2.0  # A phase includes what servers do this long after its last request.
+# Preparing is CPU-bound. With few at a time, a slow machine starts cases more slowly.
+_PREPARING = threading.Semaphore(2 * CPUS)
+_RECORD_S = 3.0  # A phase includes what servers do this long after its last request.
+_REACH_S = 10.0  # A case waits this long for its point after the last request.
 _OUTAGE_S = 3.0  # The least that a freeze or a partition lasts: longer than a lease.
 _STALE_READ_S = 2.0  # A partitioned server need not answer at all.
 
@@ -54,13 +57,14 @@ class Trial:
             stack.enter_context(self._cluster)
             stack.enter_context(self._background)
             steps = self._phase(self._cluster, self._work)
-            next(steps)
+            with _PREPARING:
+                next(steps)
             for server in self._cluster.available:
                 self._old_clients[server.name] = stack.enter_context(_connect(server))
             self._armed = True
             try:
                 next(steps, None)
-                self.injected.wait(_LINGER_S)
+                self.injected.wait(_RECORD_S if self._case is None else _REACH_S)
             finally:
                 with self._lock:
                     self._armed = False

@@ -32,7 +32,8 @@ class Workload:
         for stream in ("jobs", "archive", "scratch"):
             for _ in range(_ENTRIES):
                 self.add(wire, stream)
-            wire.call("XGROUP", "CREATE", stream, "workers", 0)
+            if not wire.call("XINFO", "GROUPS", stream):
+                wire.call("XGROUP", "CREATE", stream, "workers", 0)
 
     def finish_one(self, wire: Wire) -> None:
         group = "GROUP", "workers", "w"
