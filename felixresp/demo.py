@@ -19,6 +19,7 @@ from contextlib import ExitStack, contextmanager
 from typing import IO
 
 from felixresp.clock import SystemClock
+from felixresp.interpreter import module_command
 from felixresp.temporary import DidNotStart, temporary_server
 
 VISIBILITY_MS = 1200
@@ -109,7 +110,7 @@ class Stage:
     def worker(self, port: int, name: str, kind: str) -> Iterator[int]:
         """A worker process, by its pid; it has asked for entries on entering."""
         process = subprocess.Popen(
-            [sys.executable, "-m", "felixresp.demo", str(port), name, kind],
+            module_command("felixresp.demo", str(port), name, kind),
             stdout=subprocess.PIPE,
             start_new_session=True,  # Ctrl-C is for the show, which ends them.
             text=True,

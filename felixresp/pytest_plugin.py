@@ -22,6 +22,7 @@ _FLAGS = (
     "--journal-segment-bytes=1mb",
     "--checkpoint-bytes=1mb",
 )
+_TIMEOUT_S = 60
 _NO_LIBRARY = "felixresp_client needs redis-py: pip install 'felixresp[tools]'"
 
 
@@ -38,7 +39,8 @@ def felixresp_server() -> Iterator[str]:
 def felixresp_url(felixresp_server: str) -> str:
     """The URL of a server that is empty when the test begins."""
     address = urlsplit(felixresp_server)
-    with socket.create_connection((address.hostname, address.port)) as connection:
+    place = address.hostname, address.port
+    with socket.create_connection(place, _TIMEOUT_S) as connection:
         connection.sendall(b"FLUSHALL\r\n")
         reply = connection.recv(1024)
     if reply != b"+OK\r\n":
@@ -50,9 +52,12 @@ def felixresp_url(felixresp_server: str) -> str:
 def felixresp_client(felixresp_url: str) -> Iterator[redis.Redis]:
     """redis-py's client of a server that is empty when the test begins. Replies are
     text."""
+    from felixresp.interpreter import standard_library_first  # noqa: PLC0415
+
     try:
-        import redis  # noqa: PLC0415
-    except ImportError:
+        with standard_library_first():
+            import redis  # noqa: PLC0415
+    except ModuleNotFoundError:
         pytest.fail(_NO_LIBRARY, pytrace=False)
     with redis.Redis.from_url(felixresp_url, decode_responses=True) as client:
         yield client

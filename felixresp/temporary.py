@@ -16,6 +16,8 @@ from contextlib import contextmanager
 from tempfile import TemporaryDirectory
 from threading import Thread
 
+from felixresp.interpreter import module_command
+
 
 class DidNotStart(Exception):
     """Holds what the server said."""
@@ -25,7 +27,7 @@ class DidNotStart(Exception):
 def temporary_server(*flags: str) -> Iterator[int]:
     """Its port on 127.0.0.1, until the block is left. Raises DidNotStart."""
     with subprocess.Popen(
-        [sys.executable, "-m", "felixresp.temporary", "--port", "0", *flags],
+        module_command("felixresp.temporary", "--port", "0", *flags),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

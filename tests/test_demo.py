@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
+from pathlib import Path
 
 
-def test_the_demo_shows_the_main_job() -> None:
-    command = [sys.executable, "-m", "felixresp", "--demo"]
+def test_the_demo_shows_the_main_job(tmp_path: Path) -> None:
+    """In a project whose modules have the names of those that the demo needs."""
+    for name in ("queue", "socket", "lmdb"):
+        (tmp_path / f"{name}.py").touch()
+    command = [sys.executable, "-P", "-m", "felixresp", "--demo"]
 
     shown = subprocess.run(
-        command, capture_output=True, text=True, timeout=60, check=False
+        command,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+        cwd=tmp_path,
+        env=os.environ | {"PYTHONPATH": str(Path(__file__).parent.parent)},
     )
 
     assert shown.returncode == 0, shown.stdout + shown.stderr

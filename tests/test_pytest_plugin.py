@@ -40,6 +40,12 @@ def test_it():
     assert "felixresp.pytest_plugin" in sys.modules
     assert not {"redis", "felixresp.temporary", "felixresp.config"} & {*sys.modules}
 """
+WITHOUT_CLIENT = "def test_it(felixresp_url): pass"
+OWN_QUEUE = """
+def test_it(felixresp_client):
+    import queue
+    assert felixresp_client.set(queue.NAME, 1)
+"""
 OWNER = """
 from felixresp.temporary import temporary_server
 
@@ -96,6 +102,35 @@ def test_each_test_begins_with_an_empty_server(
 
     assert "2 passed" in said, said
     assert len({*Path(environment["NOTES"]).read_text().split()}) == servers
+
+
+@pytest.mark.parametrize("is_on_pythonpath", [False, True])
+def test_modules_of_the_project_do_not_reach_the_server(
+    environment: dict[str, str], tmp_path: Path, is_on_pythonpath: bool
+) -> None:
+    for name in ("queue", "ssl", "lmdb", "xxhash", "hiredis"):
+        (tmp_path / f"{name}.py").write_text("NAME = 'of the project'")
+    if is_on_pythonpath:
+        environment["PYTHONPATH"] += f":{tmp_path}"
+    environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"  # Others need the real ones.
+
+    said = run_tests(WITHOUT_CLIENT, environment, "-p", "felixresp.pytest_plugin")
+
+    assert "1 passed" in said, said
+
+
+@pytest.mark.parametrize("first_line", ["", "import queue"])
+def test_the_client_works_beside_a_queue_py(
+    environment: dict[str, str], tmp_path: Path, first_line: str
+) -> None:
+    """redis-py imports the standard one, and the test still gets the project's."""
+    (tmp_path / "queue.py").write_text("NAME = 'jobs'")
+    environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    text = first_line + OWN_QUEUE
+
+    said = run_tests(text, environment, "-p", "felixresp.pytest_plugin")
+
+    assert "1 passed" in said, said
 
 
 def test_who_asks_for_no_server_loads_nothing(environment: dict[str, str]) -> None:
