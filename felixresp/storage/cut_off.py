@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from pathlib import Path
 
+from felixresp.interpreter import code_command
 from felixresp.storage.base import Corrupt
 
 _PAGE_BYTES = 4096  # The system's pages, which LMDB takes, are a multiple of this.
@@ -47,7 +47,7 @@ def refuse_cut_off(database: Path, whole_bytes: int, databases: int) -> None:
 
 
 def _can_be_read(database: Path, whole_bytes: int, databases: int) -> bool:
-    command = [sys.executable, "-c", _READ_ALL, str(database.parent)]
+    command = code_command(_READ_ALL, str(database.parent))
     command += [str(whole_bytes), str(databases)]
     return subprocess.run(command, capture_output=True, check=False).returncode >= 0
 

@@ -12,6 +12,7 @@ import pytest
 
 from felixresp.storage.base import Corrupt
 from felixresp.storage.checkpoint_file import database_path
+from felixresp.storage.cut_off import refuse_cut_off
 from tests.storage.house import JournalHouse, small
 from tests.storage.test_journal import commit, overwrite, reopened
 
@@ -52,6 +53,21 @@ def test_a_database_that_is_cut_off_is_refused(
         f"{database} is cut off: it has {whole_bytes - lost_bytes} bytes of"
         f" {whole_bytes}: restore a backup"
     )
+
+
+def test_a_module_named_lmdb_does_not_hide_a_cut(
+    house: JournalHouse, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commit(house, 300)
+    house.store.close()
+    database = database_path(reopened(house, tmp_path / "copy").directory)
+    whole_bytes = database.stat().st_size
+    os.truncate(database, whole_bytes - 4096)
+    (tmp_path / "lmdb.py").touch()
+    monkeypatch.chdir(tmp_path)
+
+    with pytest.raises(Corrupt, match="is cut off"):
+        refuse_cut_off(database, whole_bytes, 20)
 
 
 def test_a_database_without_its_first_pages_is_refused(
