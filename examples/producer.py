@@ -13,23 +13,33 @@ from uuid import uuid4
 
 import redis
 from redis.backoff import ConstantBackoff
+from redis.connection import parse_url
 from redis.retry import Retry
 
 # The server remembers the last 100 jobs of each producer, for 100 seconds.
 PRODUCER = f"{socket.gethostname()}-{os.getpid()}"
-RETRY = Retry(ConstantBackoff(1), retries=10)
+# Older versions of redis-py retry only the errors that are named, in both places.
+ERRORS = (redis.ConnectionError, redis.TimeoutError, OSError)
+OPTIONS = {
+    "decode_responses": True,
+    "retry": Retry(ConstantBackoff(1), retries=10, supported_errors=ERRORS),
+    "retry_on_error": list(ERRORS),
+    "socket_timeout": 5,
+}
 
 
 def add(client: redis.Redis, file: str) -> str:
     """The ID of the entry."""
-    job = ("file", os.path.abspath(file))
+    job = ("file", os.fsencode(os.path.abspath(file)))
     number = uuid4().hex
     return str(client.execute_command("XADD jobs IDMP", PRODUCER, number, "*", *job))
 
 
 def main() -> None:
     url = os.environ.get("REDIS_URL", "redis://localhost:6379")
-    client = redis.Redis.from_url(url, decode_responses=True, retry=RETRY)
+    # With from_url, options in the URL would win over ours.
+    pool = redis.ConnectionPool(**parse_url(url) | OPTIONS)
+    client = redis.Redis(connection_pool=pool)
     for file in sys.argv[1:]:
         print(add(client, file), file)
 

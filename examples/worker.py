@@ -11,21 +11,32 @@ import os
 import shutil
 import signal
 import socket
+import sys
 import threading
+import time
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
 import redis
-from redis.backoff import ConstantBackoff
-from redis.retry import Retry
+from redis.connection import parse_url
 
 STREAM, GROUP = "jobs", "workers"
 # Each process has a name of its own: what a dead one left comes back by itself.
 NAME = f"{socket.gethostname()}-{os.urandom(4).hex()}"
 CLAIM_MS = 30_000
 RENEW_S = 10.0
-RETRY = Retry(ConstantBackoff(1), retries=60)  # The server may be started anew.
+RETRIES = 60
+OPTIONS = {
+    "decode_responses": True,
+    "encoding_errors": "surrogateescape",  # A file's name need not be UTF-8.
+    "max_connections": 2,  # One is for the job, and one renews its claim.
+    "retry": None,  # send() retries.
+    "socket_timeout": 5,  # It must be longer than a poll.
+}
+
+stopping = threading.Event()
 
 
 def work(job: dict[str, str]) -> None:
@@ -54,30 +65,46 @@ def renewed(client: redis.Redis, entry: str) -> Iterator[None]:
         thread.join()
 
 
+def send(client: redis.Redis, *words: object) -> Any:
+    """Retries while the server is away, unless the worker is told to stop."""
+    for _ in range(RETRIES):
+        try:
+            return client.execute_command(*words)
+        except redis.AuthenticationError:
+            raise
+        except (redis.ConnectionError, redis.TimeoutError) as error:
+            print("the server is unavailable:", error, file=sys.stderr)
+            if stopping.is_set():
+                sys.exit()  # A job that was not acknowledged is redelivered.
+            time.sleep(1)
+    return client.execute_command(*words)
+
+
 def handle(client: redis.Redis, entry: str, job: dict[str, str]) -> None:
     try:
         with renewed(client, entry):
             work(job)
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         claim = ("IDS", 1, entry, "CONSUMER", NAME)
-        reason = str(error)[:200]
-        client.execute_command("XNACK", STREAM, GROUP, "FAIL", *claim, "REASON", reason)
+        text = traceback.format_exception_only(error)[0].strip()
+        reason = text[:200].encode(errors="replace")
+        send(client, "XNACK", STREAM, GROUP, "FAIL", *claim, "REASON", reason)
     else:
-        client.xack(STREAM, GROUP, entry)
+        send(client, "XACK", STREAM, GROUP, entry)
 
 
 def main() -> None:
-    stopping = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stopping.set())
     url = os.environ.get("REDIS_URL", "redis://localhost:6379")
-    client = redis.Redis.from_url(url, decode_responses=True, retry=RETRY)
+    # With from_url, options in the URL would win over ours.
+    pool = redis.ConnectionPool(**parse_url(url) | OPTIONS)
+    client = redis.Redis(connection_pool=pool)
     with suppress(redis.ResponseError):  # The group is there already.
-        client.xgroup_create(STREAM, GROUP, id="0", mkstream=True)
+        send(client, "XGROUP", "CREATE", STREAM, GROUP, "0", "MKSTREAM")
+    poll = ("XPOLL", STREAM, GROUP, NAME, "COUNT", 1, "BLOCK", 1000)
     while not stopping.is_set():
-        found: Any = client.xreadgroup(GROUP, NAME, {STREAM: ">"}, count=1, block=1000)
-        for _, entries in found:
-            for entry, job in entries:
-                handle(client, entry, job)
+        for entry, fields, _ in send(client, *poll):
+            handle(client, entry, dict(zip(fields[::2], fields[1::2], strict=True)))
 
 
 if __name__ == "__main__":

@@ -16,11 +16,12 @@ from typing import Any
 import pytest
 import redis
 
-from tests.server_process import ServerProcess
+from tests.server_process import ServerProcess, free_port
 from tests.storage.postgresql.proxy import Proxy
 
 EXAMPLES = Path(__file__).parent.parent / "examples"
 LIMIT_S = 60.0
+URL_OPTIONS = "/0?protocol=3&max_connections=1&retry=3&socket_timeout=0.5"
 _ADDED = re.compile(rb"\d{13}-\d+\r\n")
 
 
@@ -39,14 +40,14 @@ def client(server: ServerProcess) -> Iterator[redis.Redis]:
 
 
 @contextmanager
-def worker(
-    server: ServerProcess, **constants: float
-) -> Iterator[subprocess.Popen[str]]:
+def worker(url: str, **constants: float) -> Iterator[subprocess.Popen[str]]:
     """The program, with other values for some of its constants."""
     code = f"import worker; vars(worker).update({constants}); worker.main()"
-    environment = os.environ | {"REDIS_URL": server.url}
+    environment = os.environ | {"REDIS_URL": url}
     command = [sys.executable, "-c", code]
-    with subprocess.Popen(command, cwd=EXAMPLES, env=environment, text=True) as process:
+    with subprocess.Popen(
+        command, cwd=EXAMPLES, env=environment, text=True, stderr=subprocess.PIPE
+    ) as process:
         try:
             yield process
         finally:
@@ -66,7 +67,7 @@ def test_a_worker_renews_its_claim_and_finishes_its_job_when_it_is_stopped(
         entry: Any = client.execute_command("XEXPLAIN jobs workers", first)
         return int(entry["until"])
 
-    with worker(server, RENEW_S=0.01) as process:
+    with worker(server.url + URL_OPTIONS, RENEW_S=0.01) as process:
         while not (until := claimed_until()):
             pass
         while claimed_until() == until:
@@ -88,14 +89,22 @@ def test_a_worker_gives_a_job_back_with_the_reason(
     heard = client.pubsub()
     heard.subscribe("__keyevent@0__:xdead")
     heard.get_message(timeout=LIMIT_S)
-    client.xadd("jobs", {"file": "/missing"})
+    client.xadd("jobs", {"file": b"/missing\xff"})
 
-    with worker(server):
+    with worker(server.url):
         assert heard.get_message(timeout=LIMIT_S)
 
     letter: Any = client.execute_command("XDLQ LIST jobs workers")
-    assert "No such file or directory: '/missing'" in str(letter)
+    assert "No such file or directory: '/missing" in letter[0]["reason"]
     heard.close()
+
+
+def test_a_worker_waits_for_its_server_and_obeys_sigterm_meanwhile() -> None:
+    with worker(f"redis://127.0.0.1:{free_port()}") as process:
+        assert "the server is unavailable" in process.stderr.readline()
+        process.terminate()
+
+        assert process.wait(LIMIT_S) == 0
 
 
 def test_a_job_is_stored_once_though_its_reply_was_lost(
@@ -108,7 +117,8 @@ def test_a_job_is_stored_once_though_its_reply_was_lost(
         printed = subprocess.run(
             [sys.executable, "producer.py", "a.txt"],
             cwd=EXAMPLES,
-            env=os.environ | {"REDIS_URL": f"redis://127.0.0.1:{proxy.port}"},
+            env=os.environ
+            | {"REDIS_URL": f"redis://127.0.0.1:{proxy.port}{URL_OPTIONS}"},
             stdout=subprocess.PIPE,
             check=True,
             text=True,
