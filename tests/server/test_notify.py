@@ -20,7 +20,7 @@ def manager(
     with socket(AF_UNIX, SOCK_DGRAM) as receiver:
         name = uuid4().hex
         if request.param == "a file":
-            address = shown = str(tmp_path / name)
+            address = shown = str(tmp_path / "n")  # The path has at most 107 bytes.
         else:
             address, shown = f"\0{name}", f"@{name}"
         receiver.bind(address)
