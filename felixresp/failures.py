@@ -10,6 +10,8 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from io import TextIOWrapper
+from pathlib import Path
+from traceback import extract_tb
 from typing import Any, NoReturn
 
 _SECRET = re.compile(
@@ -49,8 +51,7 @@ def fail(reason: object) -> int:
 
 
 def guarded(run: Callable[[], int]) -> int:
-    """The exit status of ``run``, or of what it did not handle. Python's development
-    mode (``PYTHONDEVMODE=1``) shows the traceback of an unexpected error."""
+    """The exit status of ``run``, or of what it did not handle."""
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
@@ -68,11 +69,11 @@ def guarded(run: Callable[[], int]) -> int:
         place = error.filename or "input or output failed"
         return fail(f"{place}: {error.strerror or error}")
     except Exception as error:
-        if sys.flags.dev_mode:
-            raise
+        place = extract_tb(error.__traceback__)[-1]
         return fail(
-            f"unexpected {type(error).__name__}: {error}; if the server is one that"
-            " this command supports, report it with the output of PYTHONDEVMODE=1"
+            f"unexpected {type(error).__name__} at {Path(place.filename).name}:"
+            f"{place.lineno}: {error}; check that the server is of the right kind, and"
+            " if it is, report this as a bug"
         )
 
 

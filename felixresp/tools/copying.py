@@ -9,14 +9,15 @@ from __future__ import annotations
 import argparse
 import re
 import signal
+import sqlite3
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 
 from felixresp.commands.glob import matches
 from felixresp.failures import Parser, fail
-from felixresp.tools.client import Refused, Stopped
+from felixresp.tools.client import Refused, Stopped, checked
 from felixresp.tools.endpoint import Endpoint
 from felixresp.tools.notes import Note, Notes
 from felixresp.tools.report import Report
@@ -73,6 +74,11 @@ def parser() -> argparse.ArgumentParser:
         help="also write over keys of the target that no earlier run wrote",
     )
     made.add_argument(
+        "--node-only",
+        action="store_true",
+        help="the source is a node of a Redis Cluster: copy the keys that it has",
+    )
+    made.add_argument(
         "--notes",
         type=Path,
         metavar="FILE",
@@ -81,7 +87,19 @@ def parser() -> argparse.ArgumentParser:
     return made
 
 
-def _run(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> int:
+def _check(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> None:
+    if source.is_shard and not given.node_only:
+        msg = (
+            f"{source.name} is one node of a Redis Cluster, and has only some of its"
+            " keys: copy from each primary with --node-only"
+        )
+        raise Stopped(msg)
+    if target.is_shard:
+        msg = (
+            f"{target.name} is one node of a Redis Cluster, and takes only some keys:"
+            " copy to a single Redis, then use redis-cli --cluster import"
+        )
+        raise Stopped(msg)
     if source.place is not None and source.place == target.place:
         msg = f"{source.name} and {target.name} are the same server: name another one"
         raise Stopped(msg)
@@ -91,17 +109,29 @@ def _run(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> int:
             " they are two: grant +info"
         )
         raise Stopped(msg)
+
+
+def _run(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> int:
+    _check(source, target, given)
     path = given.notes or _notes_path(source.name, target.name)
     notes = Notes(path, source.name, target.name)
     try:
         copy = _Copy(source, target, notes, replace=given.replace)
         copy.run(given.match.encode("utf-8", "surrogateescape"))
+    except Stopped as error:
+        msg = f"{error}; the same command goes on from here"
+        raise Stopped(msg) from None
+    except sqlite3.Error as error:
+        msg = f"cannot write the notes in {path}: {error}; mend that and run it again"
+        raise Stopped(msg) from None
     finally:
         notes.close()
     report = copy.report
     print(f"{report.line() or 'no keys'}; {path} has the notes for the next run")
     if others := source.other_databases():
         print(f"not asked for: {', '.join(others)} of {source.name}")
+    for line in report.omitted():
+        print(f"not copied of {line}")
     for line in report.left():
         print(f"left {line}", file=sys.stderr)
     return 0 if report.is_whole else 1
@@ -135,8 +165,8 @@ class _Copy:
                 self._copy_keys(changed)
         for unseen in self._notes.unseen():
             keys = [key for key in unseen if matches(pattern, key)]
-            there = self._source.ask_all([("EXISTS", key) for key in keys])
-            gone = [key for key, found in zip(keys, there, strict=True) if not found]
+            kinds = self._kinds(self._source, keys)
+            gone = [key for key, kind in kinds.items() if kind == b"none"]
             self._delete(gone, "the source has it no more, but the target changed it")
 
     def _changed(self, keys: Sequence[bytes]) -> Sequence[bytes]:
@@ -146,19 +176,23 @@ class _Copy:
         return [key for key in keys if key not in same]
 
     def _copy_keys(self, keys: Sequence[bytes]) -> None:
-        kinds, there = _kinds(self._source, keys), _kinds(self._target, keys)
+        kinds = self._kinds(self._source, keys)
+        there = self._kinds(self._target, list(kinds))
+        keys = list(there)
         others = {key for key in keys if there[key] not in (b"none", kinds[key])}
         others -= {key for key in others if kinds[key] == b"none"}
         gone = self._delete(list(others), CHANGED)
         there |= dict.fromkeys(gone, b"none")
-        keys = [key for key in keys if key not in others.difference(gone)]
+        others.difference_update(gone)
+        keys = [key for key in keys if key not in others]
         usage = self._source.ask_all([("MEMORY", "USAGE", key) for key in keys])
         sizes = {
             key: size if isinstance(size, int) else 0
             for key, size in zip(keys, usage, strict=True)
         }
         self.report.count("keys", len(keys))
-        self._copy_streams([key for key in keys if kinds[key] == b"stream"])
+        streams = [key for key in keys if kinds[key] == b"stream"]
+        self.report.leave_refused(self._copy_streams, streams)
         values = {}
         for key in keys:
             kind = kinds[key]
@@ -185,62 +219,76 @@ class _Copy:
         old, new = read_facts(keys, self._source, self._target)
         notes = self._notes.of(keys)
         for key, facts in old.items():
-            note, there = notes.get(key, Note()), new.get(key)
-            if there is not None and not (
-                key in notes and (note.half_done or there.is_as(note.target))
-            ):
-                if not self._replace:
-                    self.report.leave(key, CHANGED)
-                    continue
-                self._target.ask("DEL", key)
-                there = None
-            self._copy_stream(key, facts, there, note)
+            try:
+                self._copy_stream(key, facts, new.get(key), notes.get(key))
+            except Refused as error:
+                self.report.leave(key, str(error))
 
     def _copy_stream(
-        self, key: bytes, old: StreamFacts, new: StreamFacts | None, note: Note
+        self, key: bytes, old: StreamFacts, new: StreamFacts | None, note: Note | None
     ) -> None:
+        if new is not None and not (
+            note is not None and (note.half_done or new.is_as(note.target))
+        ):
+            if not self._replace:
+                self.report.leave(key, CHANGED)
+                return
+            self._target.ask("DEL", key)
+            new = None
         self._notes.write({key: Note()})
-        try:
-            self._streams.copy(key, old, new, note.target)
-        except Refused as error:
-            self.report.leave(key, str(error))
-            return
+        self._streams.copy(key, old, new, note.target if note else b"")
         (left,) = read_facts([key], self._target)
         if key in left:
-            self._notes.write({key: Note(old.mark(), left[key].mark())})
+            self._notes.write({key: Note(old.source_mark(), left[key].mark())})
 
     def _delete(self, keys: Sequence[bytes], why_not: str) -> Sequence[bytes]:
         """Of the target's keys those that are as an earlier run left them. Says which
         are gone."""
-        kinds = _kinds(self._target, keys)
+        kinds = self._kinds(self._target, keys)
+        gone: list[bytes] = []
+
+        def delete(some: Sequence[bytes]) -> None:
+            ours = self._deletable(some, kinds)
+            if there := [key for key in ours if kinds[key] != b"none"]:
+                checked(self._target.ask_all([("DEL", key) for key in there]))
+                self.report.count("keys deleted", len(there))
+            gone.extend(ours)
+            for key in sorted(set(some).difference(ours)):
+                self.report.leave(key, why_not)
+
+        self.report.leave_refused(delete, list(kinds))
+        self._notes.forget(gone)
+        return gone
+
+    def _deletable(
+        self, keys: Sequence[bytes], kinds: Mapping[bytes, bytes]
+    ) -> Sequence[bytes]:
+        if self._replace:
+            return keys
         (streams,) = read_facts(
             [key for key in keys if kinds[key] == b"stream"], self._target
         )
         marks = read_marks(self._target, [k for k in keys if k not in streams], kinds)
-        notes = self._notes.of(keys)
-        gone = []
-        for key in keys:
-            note = notes.get(key)
-            if kinds[key] == b"none":
-                gone.append(key)
-            elif self._replace or (
-                note is not None
-                and (
-                    note.half_done
-                    or marks.get(key) == note.target
-                    or (key in streams and streams[key].is_as(note.target))
-                )
-            ):
-                self._target.ask("DEL", key)
-                self.report.count("keys deleted")
-                gone.append(key)
+        ours = {
+            key
+            for key, note in self._notes.of(keys).items()
+            if note.half_done
+            or marks.get(key) == note.target
+            or (key in streams and streams[key].is_as(note.target))
+        }
+        return [key for key in keys if kinds[key] == b"none" or key in ours]
+
+    def _kinds(self, end: Endpoint, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """The types of their values, ``none`` where there is none. SCAN also lists keys
+        that the user may not touch: those are left."""
+        kinds = {}
+        for key, kind in zip(
+            keys, end.ask_all([("TYPE", k) for k in keys]), strict=True
+        ):
+            if not isinstance(kind, Refused):
+                kinds[key] = kind
+            elif str(kind).startswith("NOPERM") and "key" in str(kind):
+                self.report.leave(key, f"the user of {end.name} has no right to it")
             else:
-                self.report.leave(key, why_not)
-        self._notes.forget(gone)
-        return gone
-
-
-def _kinds(endpoint: Endpoint, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    """The types of their values, ``none`` where there is none."""
-    types = endpoint.ask_all([("TYPE", key) for key in keys])
-    return dict(zip(keys, types, strict=True))
+                self.report.leave(key, f"{end.name}: {kind}")
+        return kinds

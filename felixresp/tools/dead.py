@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from felixresp.failures import Parser
 from felixresp.tools import dead_change, dead_list, entries
-from felixresp.tools.invocation import connect, end
+from felixresp.tools.invocation import perform
 
 
 def parser() -> ArgumentParser:
@@ -35,4 +35,4 @@ def run(words: Sequence[str]) -> int:
         given = commands[words[0]].parse_intermixed_args(words[1:])
     else:
         given = whole.parse_args(words)  # It ends here, with the help or an error.
-    return end(lambda: given.act(connect(given), given))
+    return perform(given.act, given)

@@ -6,9 +6,10 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Any
 
-from felixresp.tools.client import Client, Request, Stopped, packed
+from felixresp.tools.client import Client, Refused, Request, Stopped, packed
 
 _OLDEST = 7
+_GONE = "no such key", "WRONGTYPE", "NOGROUP", "The XGROUP subcommand requires the key"
 
 
 class Endpoint(Client):
@@ -52,7 +53,11 @@ class Endpoint(Client):
         """A node of a Redis Cluster in which other nodes may have keys too."""
         if self._mode != "cluster" or self.is_felixresp:
             return False
-        return self._info("CLUSTER", "INFO").get("cluster_size") != "1"
+        info = self._info("CLUSTER", "INFO")
+        return (info.get("cluster_size"), info.get("cluster_slots_ok")) != (
+            "1",
+            "16384",
+        )
 
     def other_databases(self) -> Sequence[str]:
         """Those that have keys, but for the one that is used."""
@@ -81,6 +86,11 @@ def ask_each(
     for endpoint in endpoints:
         endpoint.send(b"".join(each))
     return [endpoint.receive(len(each)) for endpoint in endpoints]
+
+
+def is_gone(reply: object) -> bool:
+    """The key or group was deleted or replaced since it was listed."""
+    return isinstance(reply, Refused) and str(reply).startswith(_GONE)
 
 
 def pairs(reply: Sequence[Any]) -> dict[bytes, Any]:

@@ -13,7 +13,7 @@ from felixresp.tools.details import Description, Position, Worker
 from felixresp.tools.entries import show_entry
 from felixresp.tools.figures import age, counted, moment, number
 from felixresp.tools.findings import finding
-from felixresp.tools.invocation import connect, describe, end
+from felixresp.tools.invocation import describe, perform
 from felixresp.tools.json_text import json_line
 from felixresp.tools.overview import Group, Stream, exactly, read_overview
 from felixresp.tools.plain_text import shown, typed, wrapped
@@ -72,7 +72,7 @@ def parser() -> ArgumentParser:
 def run(words: Sequence[str]) -> int:
     """The exit status."""
     given = parser().parse_intermixed_args(words)
-    return end(lambda: _run(connect(given), given))
+    return perform(_run, given)
 
 
 def _run(server: Client, given: Namespace) -> int:

@@ -10,7 +10,8 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
-from felixresp.tools.client import Refused, Request, Word
+from felixresp.engine.ids import MAX_ID, format_id
+from felixresp.tools.client import Request, Word, checked
 from felixresp.tools.endpoint import Endpoint, pairs
 from felixresp.tools.report import Report
 from felixresp.tools.stream_facts import GroupFacts
@@ -42,19 +43,27 @@ class GroupCopy:
         name: bytes,
         old: GroupFacts,
         new: GroupFacts | None,
+        last: bytes,
         *,
         whole: bool,
     ) -> None:
-        """``whole``: it is there, but for its claims. Raises Refused."""
+        """``last`` is the stream's last ID: after XGROUP SETID or XCLAIM FORCE, entries
+        above the group's position are pending too. ``whole``: the group is there, but
+        for its claims. Raises Refused."""
+        is_native = self._source.is_felixresp and self._target.is_felixresp
         if not whole:
             self._place(key, name, old, new)
             self._create_consumers(key, name)
-            if self._source.is_felixresp and self._target.is_felixresp:
-                self._configure(key, name)  # It says how long claims stand.
-        self._copy_pending(key, name, old.head, whole=whole)
-        if whole:
-            return
-        self._copy_letters(key, name, old)
+            if is_native:
+                self._configure(key, name, old)  # It says how long claims stand.
+        is_paused = old.is_paused if whole else new is not None and new.is_paused
+        if is_native and is_paused:  # A paused group takes no claims.
+            self._target.ask("XGROUP", "RESUME", key, name)
+        self._copy_pending(key, name, last, whole=whole)
+        if not whole:
+            self._copy_letters(key, name, old)
+        if is_native and old.is_paused:
+            self._target.ask("XGROUP", "PAUSE", key, name)
 
     def _place(
         self, key: bytes, name: bytes, old: GroupFacts, new: GroupFacts | None
@@ -68,12 +77,11 @@ class GroupCopy:
     def _create_consumers(self, key: bytes, name: bytes) -> None:
         """Those that hold something come with it, but others may be known too."""
         consumers = self._source.ask("XINFO", "CONSUMERS", key, name)
-        self._target.ask_all(
-            [
-                ("XGROUP", "CREATECONSUMER", key, name, pairs(consumer)[b"name"])
-                for consumer in consumers
-            ]
-        )
+        requests = [
+            ("XGROUP", "CREATECONSUMER", key, name, pairs(consumer)[b"name"])
+            for consumer in consumers
+        ]
+        checked(self._target.ask_all(requests))
 
     def _copy_pending(
         self, key: bytes, name: bytes, last: bytes, *, whole: bool
@@ -81,7 +89,7 @@ class GroupCopy:
         start = b"-"
         while True:
             rows = self._source.ask("XPENDING", key, name, start, last, _PAGE)
-            is_last = len(rows) < _PAGE
+            is_last = len(rows) < _PAGE or rows[-1][0] == last
             end = last if is_last else rows[-1][0]
             if not whole:
                 self._finish(key, name, (start, end), {row[0] for row in rows})
@@ -105,7 +113,7 @@ class GroupCopy:
             if over:
                 self._target.ask("XACK", key, name, *over)
                 self._report.count("entries finished", len(over))
-            if len(rows) < _PAGE:
+            if len(rows) < _PAGE or rows[-1][0] == end:
                 return
             start = b"(" + rows[-1][0]
 
@@ -131,7 +139,7 @@ class GroupCopy:
             options = *since, *count, "FORCE", "JUSTID"
             requests.append(("XCLAIM", key, name, holder, 0, *ids, *options))
             claims.append(ids)
-        replies = self._target.ask_all(requests)
+        replies = checked(self._target.ask_all(requests))
         self._report.count("entries pending", len(rows))
         if not whole:
             self._check_claimed(key, claims, replies)
@@ -146,9 +154,7 @@ class GroupCopy:
         for id_ in ids:
             options = "RETRYCOUNT", deliveries, *delays.get(id_, ()), "FORCE"
             requests.append(("XNACK", key, name, "SILENT", "IDS", 1, id_, *options))
-        for reply in self._target.ask_all(requests):
-            if isinstance(reply, Refused):
-                raise reply
+        checked(self._target.ask_all(requests))
 
     def _delays(
         self, key: bytes, name: bytes, ids: Sequence[bytes]
@@ -156,9 +162,8 @@ class GroupCopy:
         """For how long nobody gets them, as XNACK takes it."""
         if not (self._source.is_felixresp and self._target.is_felixresp):
             return {}
-        time, *told = self._source.ask_all(
-            [("TIME",), *(("XEXPLAIN", key, name, id_) for id_ in ids)]
-        )
+        time = self._source.ask("TIME")
+        told = self._source.ask_all([("XEXPLAIN", key, name, id_) for id_ in ids])
         now_ms = int(time[0]) * 1000 + int(time[1]) // 1000
         return {
             facts[b"id"]: ("DELAY", max(facts[b"until"] - now_ms, 0))
@@ -172,8 +177,6 @@ class GroupCopy:
         """An entry that was deleted cannot be claimed: there is nothing left to do."""
         missing: list[bytes] = []
         for ids, reply in zip(claims, replies, strict=True):
-            if isinstance(reply, Refused):
-                raise reply
             missing += set(ids).difference(reply)
         there = self._target.ask_all([("XRANGE", key, id_, id_) for id_ in missing])
         if any(there):
@@ -181,12 +184,11 @@ class GroupCopy:
         if gone := there.count([]):
             self._report.count("pending without an entry", gone)
 
-    def _configure(self, key: bytes, name: bytes) -> None:
-        words = "XGROUP", "CONFIG", "GET", key, name
-        old, new = (pairs(end.ask(*words)) for end in (self._source, self._target))
+    def _configure(self, key: bytes, name: bytes, old: GroupFacts) -> None:
+        new = pairs(self._target.ask("XGROUP", "CONFIG", "GET", key, name))
         others = [
             word
-            for setting, value in old.items()
+            for setting, value in old.settings.items()
             if setting in new and new[setting] != value
             for word in (setting, value)
         ]
@@ -220,6 +222,6 @@ class GroupCopy:
         while True:
             rows = end.ask("XDLQ", "LIST", key, name, start, b"+", "COUNT", _PAGE)
             letters.update({row[b"id"]: row for row in map(pairs, rows)})
-            if len(rows) < _PAGE:
+            if len(rows) < _PAGE or format_id(MAX_ID) in letters:
                 return letters
             start = b"(" + pairs(rows[-1])[b"id"]

@@ -6,6 +6,7 @@ import os
 import signal
 from argparse import ArgumentParser, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 from felixresp.failures import fail
@@ -35,18 +36,19 @@ def describe(parser: ArgumentParser, description: str, more: str) -> ArgumentPar
     return parser
 
 
-def connect(given: Namespace) -> Client:
+def _connect(given: Namespace) -> Client:
     if url := given.url or os.environ.get(_URL):
         return Client(url, _PASSWORD)
     is_own = _OWN_PASSWORD in os.environ and _PASSWORD not in os.environ
     return Client(own_url(os.environ), _OWN_PASSWORD if is_own else _PASSWORD)
 
 
-def end(act: Callable[[], int]) -> int:
+def perform(act: Callable[[Client, Namespace], int], given: Namespace) -> int:
     """The exit status: that of ``act``, or 1 with the reason."""
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
     try:
-        return act()
+        with closing(_connect(given)) as server:
+            return act(server, given)
     except Stopped as error:
         reason = str(error)
     except Refused as error:

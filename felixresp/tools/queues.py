@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from felixresp.failures import Parser
 from felixresp.tools import invocation, queue_lines
-from felixresp.tools.client import Refused, Stopped, Word
+from felixresp.tools.client import Client, Refused, Stopped, Word
 from felixresp.tools.details import Reason
 from felixresp.tools.figures import moment
 from felixresp.tools.findings import LOOKS, Finding, finding, findings
@@ -81,11 +81,11 @@ def parser() -> ArgumentParser:
 def run(words: Sequence[str]) -> int:
     """The exit status."""
     given = parser().parse_intermixed_args(words)
-    return invocation.end(lambda: _run(given))
+    return invocation.perform(_run, given)
 
 
-def _run(given: Namespace) -> int:
-    view = _View(given)
+def _run(server: Client, given: Namespace) -> int:
+    view = _View(server, given)
     if given.watch:
         every_s = min(max(_EVERY_MIN_S, given.every), _EVERY_MAX_S)
         view.terminal.watch(view.lines_or_last, every_s)
@@ -98,11 +98,11 @@ def _run(given: Namespace) -> int:
 class _View:
     """Asks the server, and shows what it answers."""
 
-    def __init__(self, given: Namespace) -> None:
+    def __init__(self, server: Client, given: Namespace) -> None:
         self.terminal = Terminal(for_programs=given.json)
         self.status = 0
         self._given = given
-        self._server = invocation.connect(given)
+        self._server = server
         self._last: Sequence[str] = ()
         self._last_ms = 0
 

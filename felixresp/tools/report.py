@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from felixresp.clock import seconds
 from felixresp.commands.error_texts import escaped
+from felixresp.tools.client import Refused
 
 _SHOWN_MAX = 20  # Of each kind of trouble, so many keys are named.
 _LINE_S, _TERMINAL_S = 10.0, 0.2  # A log gets a line less often than a terminal.
@@ -18,6 +19,7 @@ class Report:
         self.counts: Counter[str] = Counter()
         self._left: dict[str, list[bytes]] = {}
         self._left_counts: Counter[str] = Counter()
+        self._omitted: dict[str, list[bytes]] = {}
         self._is_terminal = sys.stderr.isatty()
         self._every_s = _TERMINAL_S if self._is_terminal else _LINE_S
         self._next_s = seconds() + self._every_s
@@ -40,6 +42,31 @@ class Report:
         names = self._left.setdefault(why, [])
         if len(names) < _SHOWN_MAX:
             names.append(key)
+
+    def leave_refused(
+        self, act: Callable[[Sequence[bytes]], object], keys: Sequence[bytes]
+    ) -> None:
+        """Act on all keys at once. If a server refuses, act on each alone, and leave
+        those that it refuses."""
+        try:
+            act(keys)
+        except Refused as error:
+            for key in keys:
+                if len(keys) > 1:
+                    self.leave_refused(act, [key])
+                else:
+                    self.leave(key, str(error))
+
+    def omit(self, key: bytes, what: str) -> None:
+        """The key was copied without something that no run can copy."""
+        names = self._omitted.setdefault(what, [])
+        if len(names) <= _SHOWN_MAX:
+            names.append(key)
+
+    def omitted(self) -> Iterator[str]:
+        for what, names in self._omitted.items():
+            shown = ", ".join(escaped(name).decode() for name in names[:_SHOWN_MAX])
+            yield f"{shown}{' and more' * (len(names) > _SHOWN_MAX)}: {what}"
 
     @property
     def is_whole(self) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
-from felixresp.tools.client import Request
+from felixresp.tools.client import Refused, Request
 from felixresp.tools.endpoint import Endpoint, ask_each
 from felixresp.tools.notes import Note
 from felixresp.tools.stream_facts import of_stream, read_facts
@@ -50,12 +50,16 @@ def _streams(
     source: Endpoint, target: Endpoint, notes: Mapping[bytes, Note]
 ) -> AbstractSet[bytes]:
     """Those that nobody works on, and that are as the last run saw them."""
-    old, new = read_facts(list(notes), source, target)
+    try:
+        old, new = read_facts(list(notes), source, target)
+    except Refused:
+        return set()  # The copy names the keys that are refused.
     return {
         key
         for key, facts in old.items()
         if facts.is_idle
-        and facts.mark() == notes[key].source
+        and facts.source_mark() == notes[key].source
         and key in new
+        and facts.iids <= new[key].iids  # Else the run says that they are missing.
         and new[key].is_as(notes[key].target)
     }

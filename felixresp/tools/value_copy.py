@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Any, cast
 
-from felixresp.tools.client import Refused, Request
-from felixresp.tools.endpoint import Endpoint
+from felixresp.tools.client import Refused, Request, checked
+from felixresp.tools.endpoint import Endpoint, is_gone
 from felixresp.tools.notes import Note, Notes
 from felixresp.tools.report import Report
 
@@ -69,7 +69,8 @@ class ValueCopy:
     ) -> None:
         """The values of these keys, whose types and sizes are known. The target has
         ``there``, by types, which are the same or ``none``."""
-        for keys in _batches(list(kinds), sizes):
+
+        def copy_batch(keys: Sequence[bytes]) -> None:
             old = _read(self._source, keys, kinds)
             new = _read(self._target, keys, there)
             for key in keys:
@@ -77,6 +78,9 @@ class ValueCopy:
                     old.pop(key, None)
                     self._report.leave(key, "the target has it, but does not show it")
             self._write(old, new)
+
+        for batch in _batches(list(kinds), sizes):
+            self._report.leave_refused(copy_batch, batch)
 
     def _write(self, old: Mapping[bytes, _Value], new: Mapping[bytes, _Value]) -> None:
         notes = self._notes.of(list(old))
@@ -126,7 +130,7 @@ def read_marks(
 def _read(
     endpoint: Endpoint, keys: Sequence[bytes], kinds: Mapping[bytes, bytes]
 ) -> dict[bytes, _Value]:
-    """Those that are there, and are of that type still."""
+    """Those that are there, and are of that type still. Raises Refused."""
     keys = [key for key in keys if kinds[key] != b"none"]
     strings = [key for key in keys if kinds[key] == _STRING]
     others = [key for key in keys if kinds[key] != _STRING]
@@ -134,6 +138,7 @@ def _read(
     dumps = endpoint.ask_all([("DUMP", key) for key in others])
     data |= zip(others, dumps, strict=True)
     expiries = endpoint.ask_all([("PEXPIRETIME", key) for key in keys])
+    checked([reply for reply in (*data.values(), *expiries) if not is_gone(reply)])
     return {
         key: _Value(kinds[key], data[key], expire_ms)
         for key, expire_ms in zip(keys, expiries, strict=True)

@@ -50,18 +50,18 @@ class Copier:
     def __init__(
         self, directory: Path, source: ServerProcess, target: ServerProcess
     ) -> None:
-        self._urls = source.url, target.url
+        self.urls = [source.url, target.url]
         self._directory = directory
         self.status = 0
-        self.left = ""
+        self.output = self.left = ""
 
     def __call__(self, *flags: str) -> dict[str, int]:
         """The counts that it printed."""
         output, left = StringIO(), StringIO()
         with chdir(self._directory), redirect_stdout(output), redirect_stderr(left):
-            self.status = copying.run([*self._urls, *flags])
-        self.left = left.getvalue()
-        found = re.findall(r"([a-z ]+): (\d+)", output.getvalue().partition(";")[0])
+            self.status = copying.run([*self.urls, *flags])
+        self.output, self.left = output.getvalue(), left.getvalue()
+        found = re.findall(r"([a-z ]+): (\d+)", self.output.partition(";")[0])
         return {name.strip(): int(number) for name, number in found}
 
 
