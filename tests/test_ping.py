@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import ssl
 import subprocess
 import sys
@@ -15,8 +16,10 @@ import pytest
 
 from felixresp.cli import main
 from felixresp.ping import STANDING_BY, NotReady, run
-from tests.needs import needs
-from tests.server_process import ServerProcess
+from felixresp.server_url import own_url
+from tests.certificates import Authority
+from tests.needs import needs, require
+from tests.server_process import ServerProcess, free_port
 
 
 @contextmanager
@@ -144,7 +147,7 @@ def test_a_wrong_url_is_told_what_it_should_be(url: str, told: str) -> None:
 
 @pytest.mark.parametrize(
     ("bind", "host"),
-    [("::1 127.0.0.1", "::1"), ("::", "::1"), ("*", "127.0.0.1")],
+    [("::1 127.0.0.1", "::1"), ("::", "::1"), ("*", "127.0.0.1"), ("-::1", "::1")],
 )
 def test_without_a_url_it_asks_this_machines_server(
     bind: str, host: str, monkeypatch: pytest.MonkeyPatch
@@ -158,6 +161,35 @@ def test_without_a_url_it_asks_this_machines_server(
         run([], {"FELIX_PORT": "tcp://10.0.0.1:6379", "FELIX_BIND": bind})
 
     assert asked == [(host, 6379)]
+
+
+@pytest.mark.parametrize("only", ["tls", "tls with client certificates", "socket"])
+def test_it_finds_a_server_that_has_no_plain_port(only: str, tmp_path: Path) -> None:
+    settings = {"unixsocket": str(tmp_path / "a socket")}
+    if only != "socket":
+        require("openssl")
+        authority = Authority(tmp_path)
+        certificate, key = authority.issue("server")
+        settings = {
+            "tls-port": str(free_port()),
+            "tls-cert-file": str(certificate),
+            "tls-key-file": str(key),
+            "tls-ca-cert-file": str(authority.file),
+        } | ({"tls-auth-clients": "no"} if only == "tls" else {})
+    settings |= {"port": "0", "dir": str(tmp_path / "data")}
+    environment = {
+        f"FELIX_{name.upper().replace('-', '_')}": value
+        for name, value in settings.items()
+    }
+    variables = [f"{name}={value}" for name, value in environment.items()]
+    command = ["env", *variables, sys.executable, "-m", "felixresp"]
+    # Checked first, so that a fault asks no other server of this machine.
+    assert not own_url(environment).startswith("redis:")
+
+    with ServerProcess(command, re.compile("ready on")):
+        run([], environment)
+    with pytest.raises(NotReady, match="cannot reach"):
+        run([], environment)
 
 
 def test_the_list_of_processes_does_not_show_the_url() -> None:

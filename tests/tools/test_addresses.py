@@ -1,7 +1,8 @@
-"""How ``felixresp copy`` and ``felixresp backup`` reach a server, and sign in there."""
+"""How the tools reach a server, and sign in there."""
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,9 +13,18 @@ from redis import Redis
 
 from felixresp.storage.backup_file import BackupFile
 from felixresp.tools import backup, copying
+from felixresp.web.asking import Server
 from tests.certificates import Authority
 from tests.needs import require
 from tests.server_process import HOST, ServerProcess, free_port
+from tests.tools.calls import Calls
+
+# What applications have in their URLs, for redis-py and for other clients.
+OPTIONS = (
+    "decode_responses=True&protocol=3&encoding=utf-16&health_check_interval=1"
+    "&socket_timeout=0.000001&retry_on_timeout=true&max_connections=1&family=0"
+    "&client_name=shop@host&ssl_min_version=771&ssl_cert_reqs=CERT_REQUIRED"
+)
 
 
 class Doors:
@@ -59,6 +69,45 @@ def test_any_address_will_do(
         assert Redis(HOST, second.port).get("a") == b"1"
     assert backup.run([doors.urls[scheme], str(file)]) == 0
     BackupFile(file)
+
+
+@pytest.mark.parametrize("scheme", ["rediss", "unix"])
+def test_the_url_of_an_application_works_in_every_tool(
+    scheme: str, doors: Doors, tmp_path: Path
+) -> None:
+    base = doors.urls[scheme]
+    bare = f"{base}{'&' if '?' in base else '?'}{OPTIONS}&db=2"
+    url = f"{bare}&username=default&password=secret"
+    client = Redis.from_url(doors.plain, password="secret", db=2)
+    client.xgroup_create("jobs", "workers", mkstream=True)
+    call = Calls(url)
+
+    async def ask_as_the_pages_do() -> object:
+        server = Server(bare, "default", "secret")
+        try:
+            return await server.ask("KEYS", "*")
+        finally:
+            await server.close()
+
+    assert call.lines("ping", url) == ["ready"]
+    assert [row["key"] for row in call.json("queues")["rows"]] == ["jobs"]
+    assert call.json("explain", "jobs")["key"] == "jobs"
+    assert call.lines("dead", "list", "jobs")
+    assert call.lines("backup", url, str(tmp_path / "backup"))
+    assert asyncio.run(ask_as_the_pages_do()) == [b"jobs"]
+    notes = str(tmp_path / "notes")
+    assert call.lines("copy", url, url.replace("db=2", "db=3"), "--notes", notes)
+    assert Redis.from_url(doors.plain, password="secret", db=3).keys() == [b"jobs"]
+
+
+@pytest.mark.parametrize(
+    "option", ["ssl_ca_certs=/missing", "ssl_min_version=9", "ssl_validate_ocsp=1"]
+)
+def test_a_tls_option_that_cannot_be_used_is_named(option: str) -> None:
+    done = Calls(f"rediss://{HOST}:{free_port()}?{option}")("queues")
+
+    assert done.returncode == 1
+    assert option.partition("=")[0] in done.stderr
 
 
 def test_who_sits_at_a_terminal_is_asked_for_the_password(

@@ -228,6 +228,58 @@ def test_a_slow_client_is_cut_off(
     made.begin(8, 1000 + passed_ms)
 
 
+@pytest.mark.parametrize("name", ["pipe", "-", "stdout"])
+def test_a_backup_goes_into_a_pipe(name: str, tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    # The backup is small enough for the pipe's buffer.
+    reader = os.open(tmp_path / "pipe", os.O_RDONLY | os.O_NONBLOCK)
+    (tmp_path / "stdout").symlink_to("/proc/self/fd/1")  # This is what /dev/stdout is.
+    with ServerProcess.start(tmp_path / "a") as server, open(reader, "rb") as pipe:
+        Redis(HOST, server.port).set("a", "the value")
+        done = subprocess.run(
+            [sys.executable, "-m", "felixresp", "backup", server.url, name],
+            env={**os.environ, "PYTHONPATH": str(ROOT)},
+            cwd=tmp_path,
+            capture_output=True,
+            check=True,
+        )
+        received = pipe.read() + done.stdout
+
+    assert (tmp_path / "pipe").is_fifo()
+    assert b"the value" in received
+    (tmp_path / "received").write_bytes(received)
+    BackupFile(tmp_path / "received")
+
+
+def test_a_backup_keeps_mode_and_links_of_the_old_one(tmp_path: Path) -> None:
+    """A hard link keeps the old backup itself."""
+    file, latest, monday = (tmp_path / name for name in ("file", "latest", "monday"))
+    file.write_bytes(b"old")
+    file.chmod(0o600)
+    latest.symlink_to(file)
+    monday.hardlink_to(file)
+
+    with ServerProcess.start(tmp_path / "a") as server:
+        assert back_up(server, latest).returncode == 0
+
+    assert latest.is_symlink()
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert monday.read_bytes() == b"old"
+    BackupFile(file)
+
+
+def test_a_second_run_leaves_the_file_of_the_first(tmp_path: Path) -> None:
+    unfinished = tmp_path / "backup.unfinished"
+    unfinished.write_bytes(b"so far")
+    with ServerProcess.start(tmp_path / "a") as server:
+        first = Redis(HOST, server.port)
+        first.execute_command("BACKUP", "START")
+
+        assert "Another client" in back_up(server, tmp_path / "backup").stderr
+
+    assert unfinished.read_bytes() == b"so far"
+
+
 def test_a_backup_that_failed_leaves_the_old_one(tmp_path: Path) -> None:
     file = tmp_path / "backup"
     file.write_bytes(b"old")
