@@ -98,7 +98,7 @@ def _warn_of_unused_password(settings: Settings, users: Users) -> None:
         place = settings.aclfile or "the settings"
         effect = ", and clients need no password" if default.open else ""
         say(
-            f"requirepass has no effect{effect}: the line `user default` in {place}"
+            f'requirepass has no effect{effect}: the line "user default" in {place}'
             " overrides it; put the password in that line, or delete the line"
         )
 

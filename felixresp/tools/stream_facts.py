@@ -154,6 +154,6 @@ def _describe_groups(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> 
     for (key, name), reply in zip(names, replies, strict=True):
         if is_gone(reply):
             continue
-        told, group = pairs(checked([reply])[0]), found[key].groups[name]
-        group.letters, group.is_paused = told[b"dead-letters"], bool(told[b"paused"])
-        group.settings = pairs(told[b"settings"])
+        told, facts = pairs(checked([reply])[0]), found[key].groups[name]
+        facts.letters, facts.is_paused = told[b"dead-letters"], bool(told[b"paused"])
+        facts.settings = pairs(told[b"settings"])
