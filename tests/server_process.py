@@ -20,7 +20,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Self
 
-from tests.needs import missing, require  # noqa: F401
+from tests.needs import require
 
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 120.0  # a recovery under strace on a busy machine
