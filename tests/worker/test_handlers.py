@@ -112,7 +112,6 @@ def test_any_exception_fails_its_job_with_a_reason(wrap, server, client):
         BaseException("base"): "BaseException: base",
         Unprintable(): "Unprintable: <str() failed>",
         Falsy("empty"): "Falsy: empty",
-        OSError("\ud800\udcff\r\n"): "OSError: \\ud800\\udcff\r\n",
         OSError("€" * 10**5): "OSError: " + "€" * 338,
         BaseExceptionGroup("two", [ExceptionGroup("", [OSError(1)]), SystemExit(2)]): (
             "BaseExceptionGroup: two (2 sub-exceptions): OSError: 1; SystemExit: 2"
@@ -129,6 +128,18 @@ def test_any_exception_fails_its_job_with_a_reason(wrap, server, client):
     letters = work_off(server, client, wrap(handler), len(errors) + 1)
 
     assert [letter["reason"] for letter in letters] == expected
+
+
+def test_surrogates_in_a_reason_are_escaped(server, client, caplog):
+    caplog.set_level("ERROR", "felixresp.worker")  # xdist cannot send such a log.
+
+    def handler(_):
+        msg = "\ud800\udcff\r\n"
+        raise OSError(msg)
+
+    (letter,) = work_off(server, client, handler, 1)
+
+    assert letter["reason"] == "OSError: \\ud800\\udcff\r\n"
 
 
 @pytest.mark.parametrize(
