@@ -263,12 +263,13 @@ class CheckpointFile:
     @contextmanager
     def reader(self) -> Iterator[Reader]:
         """All records, as they are now."""
+        txn = self._begin()
         self._readers += 1
         try:
-            with self._begin() as txn:
-                yield self._reader(txn)
+            yield self._reader(txn)
         finally:
             self._readers -= 1
+            txn.abort()  # In lmdb 1.4, `with` raises if the file was closed meanwhile.
 
     def load(self, keyspace: Keyspace) -> None:
         """Raises Corrupt, or StoreError for an unknown version."""

@@ -184,7 +184,7 @@ def test_one_client_at_a_time_makes_a_backup(tmp_path: Path) -> None:
         with pytest.raises(ResponseError, match="Another client makes a backup"):
             second.execute_command("BACKUP", "START")
 
-        first.close()  # Its connection was all that it had.
+        first.connection_pool.disconnect()
         while True:
             try:
                 assert second.execute_command("BACKUP", "START")
