@@ -166,6 +166,19 @@ def test_the_same_versions_compile_the_core_everywhere() -> None:
     assert tools == set(installed["build-system"]["requires"])
 
 
+def test_the_oldest_environment_pins_the_bounds_of_setup_cfg() -> None:
+    setup, tox = ConfigParser(), ConfigParser()
+    setup.read(ROOT / "setup.cfg")
+    tox.read(ROOT / "tox.ini")
+    extras = dict(setup["options.extras_require"])
+    del extras["test"]
+
+    bounds = " ".join([setup["options"]["install_requires"], *extras.values()])
+
+    pins = {bound.replace(">=", "==") for bound in bounds.split()}
+    assert pins - set(tox["testenv:oldest"]["deps"].split()) == set()
+
+
 def test_files_are_named_after_what_they_hold() -> None:
     for path in SOURCES:
         assert not any(name in path.stem for name in BANNED_NAMES), path
