@@ -95,8 +95,12 @@ class Client:
             except exceptions.AuthenticationError as error:
                 raise ResponseError(*error.args) from None
             except (RedisError, OSError) as error:
+                if not _is_transient(error):
+                    if deadline:  # An error reply, such as NOGROUP, is an answer too.
+                        self._end_outage()
+                    raise
                 deadline = deadline or now() + _OUTAGE_MAX_S
-                if not _is_transient(error) or now() >= deadline:
+                if now() >= deadline:
                     raise
                 if not self._outage_logged:
                     self._outage_logged = True
@@ -104,10 +108,14 @@ class Client:
                     warn(text, _OUTAGE_MAX_S, error)
                 await asyncio.sleep(_RETRY_S)
             else:
-                if deadline and self._outage_logged:
-                    self._outage_logged = False
-                    warn("the server is available again")
+                if deadline:
+                    self._end_outage()
                 return reply
+
+    def _end_outage(self) -> None:
+        if self._outage_logged:
+            self._outage_logged = False
+            warn("the server is available again")
 
 
 def _is_transient(error: Exception) -> bool:

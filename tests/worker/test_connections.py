@@ -33,6 +33,8 @@ def test_a_worker_outlives_its_server_and_logs_the_outage(tmp_path, caplog):
             wait_until(lambda: len(caplog.messages) > 2 * outage)  # noqa: B023
             with ServerProcess.start(tmp_path, port=port) as server:
                 with redis.Redis.from_url(server.url) as client:
+                    # The first reply after the first outage is an error, NOGROUP.
+                    wait_until(lambda: client.exists("jobs"))
                     client.xadd("jobs", {"n": outage})
                     assert seen.get(timeout=LIMIT_S) == str(outage)
                     wait_until(lambda: left(client) == (0, 0))
