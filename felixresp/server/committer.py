@@ -77,6 +77,8 @@ class Committer:
         self._fatal = fatal
         self.replies_wait = settings.durability == "always"
         self._delay_ms = 0 if self.replies_wait else settings.interval_ms
+        self._has_interval = not self.replies_wait and settings.durability != "none"
+        self._due_s = 0.0  # When the open batch's interval ends, on the loop's clock.
         if settings.durability == "none":
             self._delay_ms = _UNSYNCED_MS
         # Changes that wait for long leave the processor's caches: to encode and free
@@ -184,7 +186,7 @@ class Committer:
     def commit(self, everything: bool = True) -> None:
         """Submit what was gathered, and finish what was begun. Lazy changes may stay
         behind that unless ``everything`` is asked for, as before a checkpoint."""
-        waited = self._waits
+        waited, scheduled = self._waits, self._scheduled
         self._unschedule()
         if not self._bytes and not self._begun:
             return
@@ -213,8 +215,16 @@ class Committer:
             self._count(since_s, self._committed_s)
         else:
             self._under_way.append((self.open_seq - 1, since_s))
+            if self._has_interval and scheduled:
+                self._loop.call_at(self._due_s, self._end_interval, self.open_seq - 1)
         self._release()
         self._store.keep_up()
+
+    def _end_interval(self, seq: int) -> None:
+        """If the batch is not durable yet, replies wait for it, as they do during an
+        fsync: otherwise a crash would cost more than the interval."""
+        if self._under_way and self._under_way[0][0] <= seq:
+            self.watermark = max(self.watermark, seq)
 
     def abandon(self) -> None:
         """Forget what was gathered: the store lost changes before it."""
@@ -246,7 +256,8 @@ class Committer:
         self._opened_ms = now_ms
         self._scheduled = True
         if self._delay_ms:
-            self._timer = self._loop.call_later(self._delay_ms / 1000, self.commit)
+            self._due_s = self._loop.time() + self._delay_ms / 1000
+            self._timer = self._loop.call_at(self._due_s, self.commit)
         else:
             self._end_soon()
 

@@ -127,11 +127,31 @@ def test_a_client_killed_before_its_reply_left_gives_its_claims_back(
 
 def test_with_an_interval_replies_do_not_wait() -> None:
     store = MemoryStore(Settings(), deferred=Deferred())
-    with RunningServer(store, durability="interval 20") as running:
+    with RunningServer(store, durability="interval 60000") as running:
         client = running.connect()
 
         assert client.call("SET", "k", "v") == b"OK"
         assert client.call("GET", "k") == b"v"
+        running.look(lambda server: server.partition.committer.commit())
+        running.look(lambda _: store.finish(ALL))
+
+
+def test_replies_stop_while_the_store_does_not_keep_the_interval(
+    store: MemoryStore,
+) -> None:
+    with RunningServer(store, durability="interval 20") as running:
+        client = running.connect()
+        assert client.call("SET", "k", "1") == b"OK"
+        running.until(lambda server: server.partition.committer.watermark)
+        done = running.look(lambda server: server.statistics.total)
+
+        client.send("SET", "k", "2")
+        running.until_processed(done + 1)
+
+        assert not client.has_reply()
+        running.look(lambda _: store.finish(ALL))
+        assert client.read() == b"OK"
+        running.until(lambda server: server.partition.committer.submitted == 2)
         running.look(lambda _: store.finish(ALL))
 
 
