@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
+import os
 import signal
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -24,13 +25,20 @@ from felixresp.processor import shorten_slices
 from felixresp.server.addresses import leave_path, take_addresses
 from felixresp.server.certificates import Certificates
 from felixresp.server.connection import address_of
-from felixresp.server.log import Records, reopen_log, say
+from felixresp.server.log import (
+    RESTARTED,
+    Records,
+    begin_anew,
+    note_stop_request,
+    reopen_log,
+    say,
+)
 from felixresp.server.loop import Loop
 from felixresp.server.notify import beat, tell_loading, tell_ready, tell_stopping
 from felixresp.server.relay import Relay
 from felixresp.server.server import Server
 from felixresp.server.users_file import UsersFileError
-from felixresp.storage.base import Recovered, Store, StoreError
+from felixresp.storage.base import NoAnswer, Recovered, Store, StoreError, TakenOver
 from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import choose_store
 
@@ -61,7 +69,13 @@ async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
     except InvalidSetting as error:
         raise StartError(str(error)) from None
     loop.add_signal_handler(signal.SIGHUP, _open_again, settings, certificates)
-    store = await _choose_store(settings, sockets, certificates)
+    try:
+        store = await _choose_store(settings, sockets, certificates)
+    except asyncio.CancelledError:  # A standby was asked to stop.
+        tell_stopping()
+        leave_path(settings)
+        _ignore_signals(loop)
+        return
     tell_loading()
     with no_search():
         server = _open(settings, store, clock, certificates)
@@ -70,7 +84,7 @@ async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
     warn_of_strangers(server, sockets)
     await server.listen(sockets)
     for number in _ENDING:
-        loop.add_signal_handler(number, _end, server, number)
+        loop.add_signal_handler(number, _end, server.stopped.set, number)
     collector = Collector(partial(_litter, server))
     collector.start()
     ready = _ready_line(server, clock.now_ms() - began_ms)
@@ -85,7 +99,12 @@ async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
     await server.stop()
     collector.stop()
     say(f"stopped in {(clock.now_ms() - began_ms) / 1000:.2f} s", "info")
-    for number in (*_ENDING, signal.SIGHUP):  # None must disturb the rest.
+    _ignore_signals(loop)
+
+
+def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:
+    """None must disturb the exit."""
+    for number in (*_ENDING, signal.SIGHUP):
         loop.remove_signal_handler(number)
         signal.signal(number, signal.SIG_IGN)
 
@@ -102,9 +121,10 @@ def _open_again(settings: Settings, certificates: Certificates | None) -> None:
         certificates.renew(settings)
 
 
-def _end(server: Server, number: signal.Signals) -> None:
+def _end(stop: Callable[[], object], number: signal.Signals) -> None:
     say(f"{number.name} asks for a stop", "info")
-    server.stopped.set()
+    note_stop_request()
+    stop()
 
 
 def _make_room(settings: Settings) -> None:
@@ -128,11 +148,24 @@ async def _choose_store(
             clients = room_for_clients(2 * settings.maxclients) // 2
             relay = Relay(store, settings, clients, certificates)
             await relay.open(sockets)
-            await store.stand_by(port_in(sockets[0].getsockname()), relay.follow)
-            relay.close()
+            try:
+                await _stand_by(store, port_in(sockets[0].getsockname()), relay)
+            finally:
+                relay.close()
     except StoreError as error:
         raise StartError(str(error)) from None
     return store
+
+
+async def _stand_by(store: SharedStore, port: int, relay: Relay) -> None:
+    """SIGTERM and SIGINT cancel it."""
+    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    assert task is not None
+    for number in _ENDING:
+        loop.add_signal_handler(number, _end, task.cancel, number)
+    await store.stand_by(port, relay.follow, rejoin=RESTARTED in os.environ)
+    for number in _ENDING:  # Loading blocks the loop, and there is nothing to save yet.
+        signal.signal(number, lambda *_: os._exit(0))
 
 
 def _open(
@@ -143,6 +176,8 @@ def _open(
 ) -> Server:
     try:
         return Server(settings, store, clock, certificates=certificates)
+    except (NoAnswer, TakenOver) as error:
+        begin_anew(str(error))
     except (StoreError, UsersFileError) as error:
         raise StartError(str(error)) from None
     except OSError as error:

@@ -12,7 +12,7 @@ from felixresp.commands.error_texts import escaped
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.backup_file import BackupFile
-from felixresp.storage.base import StoreError
+from felixresp.storage.base import StoreError, TakenOver
 from felixresp.storage.image import Reader, WriteFailed
 from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import Kept, choose_store, is_url
@@ -93,7 +93,11 @@ def _open(
         raise StoreError(msg)
     settings = Settings(**{name: place, "store_allow": allowed})
     store, keyspace = choose_store(settings), Keyspace(settings)
-    store.open(keyspace)
+    try:
+        store.open(keyspace)
+    except TakenOver as running:
+        msg = f"{running}: stop all its servers first"
+        raise StoreError(msg) from None
     return store, keyspace
 
 
@@ -116,12 +120,22 @@ def _refuse_data(store: Kept, keys: Keyspace) -> None:
 def _fill(store: Kept, keys: Keyspace, records: Reader, next_number: int) -> None:
     """``next_number`` is the lowest that no record has."""
     _refuse_data(store, keys)
+    # Keys that were deleted there may have the same numbers as the new ones: all that
+    # is left of them has to go first.
+    keys.ledger.know_number(next_number - 1)
+    _save(store)
+    while _has_garbage(store):
+        _save(store)
     try:
         store.image.fill(records)
     except WriteFailed as failure:
         raise StoreError(str(failure)) from None
-    keys.ledger.know_number(next_number - 1)
     _save(store)
+
+
+def _has_garbage(store: Kept) -> bool:
+    with store.image.reader() as records:
+        return any(records.rows("garbage"))
 
 
 def _save(store: Kept) -> None:

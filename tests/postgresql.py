@@ -182,6 +182,20 @@ def new_database(postgres: Postgres) -> Iterator[str]:
     execute(postgres.url, f"drop database {name} with (force)")
 
 
+def query(url: str, statement: str) -> list[tuple[Any, ...]]:
+    """Its rows. It does not wait for a standby."""
+
+    async def run() -> list[tuple[Any, ...]]:
+        local = {"synchronous_commit": "local"}
+        connection = await asyncpg.connect(url, server_settings=local)
+        try:
+            return [tuple(row) for row in await connection.fetch(statement)]
+        finally:
+            await connection.close()
+
+    return asyncio.run(run())
+
+
 def execute(url: str, statements: str) -> None:
     async def run() -> None:
         connection = await asyncpg.connect(url)

@@ -9,9 +9,11 @@ import pytest
 from felixresp.cli import main
 from felixresp.config import Settings
 from felixresp.storage.shared import Kept
-from tests.postgresql import ALONE
+from tests.postgresql import ALONE, store_flags
+from tests.server_process import ServerProcess, free_port
 from tests.storage.house import JournalHouse, small
 from tests.storage.postgresql.house import PostgresHouse
+from tests.wire import Wire
 
 ALLOW = f"--store-allow={ALONE[0]}"
 
@@ -43,6 +45,52 @@ def test_data_goes_to_postgresql_and_back(
     assert there == before
     assert back.describe() == later
     back.close()
+
+
+@pytest.mark.parametrize("store", ["directory", "database"])
+@pytest.mark.parametrize("command", ["move", "restore"])
+def test_keys_that_were_deleted_in_the_target_take_no_new_ones_along(
+    command: str,
+    store: str,
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Both have the same numbers, and the old records take several checkpoints."""
+    for module in ("checkpoint_file", "postgresql.record_table"):
+        monkeypatch.setattr(f"felixresp.storage.{module}._GARBAGE_MAX", 3)
+    url = request.getfixturevalue("database") if store == "database" else ""
+    flags = store_flags(url) if url else ()
+    source, backup, target = (tmp_path / name for name in ("old", "backup", "new"))
+    adds = [("XADD", key, f"{n}-0", "f", key) for key in "ab" for n in range(1, 500)]
+    with ServerProcess.start(target, *flags) as trial, Wire(trial.port) as client:
+        client.call_many([*adds, ("SAVE",), ("FLUSHALL",)])
+    with ServerProcess.start(source) as server, Wire(server.port) as client:
+        client.call_many([("XADD", key, "7-0", "f", "v") for key in "xy"])
+        assert main(["backup", server.url, str(backup)]) == 0
+
+    origin = source if command == "move" else backup
+    assert main([command, str(origin), url or str(target), ALLOW]) == 0
+
+    with ServerProcess.start(target, *flags) as server, Wire(server.port) as client:
+        found = [client.call("XRANGE", key, "-", "+") for key in "xy"]
+    assert found == [[[b"7-0", [b"f", b"v"]]]] * 2
+
+
+def test_a_store_with_a_running_server_is_not_moved(
+    database: str,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.undo()  # The fixture's short lease: the server has the real one.
+    port = free_port()
+    with ServerProcess.start(tmp_path, *store_flags(database), port=port):
+        assert main(["move", database, str(tmp_path / "new"), ALLOW]) == 1
+
+    error = capsys.readouterr().err
+    assert f":{port} owns the data" in error
+    assert "stop all its servers first" in error
 
 
 @pytest.mark.parametrize(

@@ -33,6 +33,7 @@ NO_SPACE = (
 NO_SPACE_AT_ALL = (
     b"MISCONF No space is left for writes. Only reads go on. See the server's log."
 )
+STORE_AWAY = b"TRYAGAIN The store does not answer; nothing was changed"
 NOT_IN_MULTI = b"ERR Command not allowed inside a transaction"
 
 # --- connections

@@ -26,6 +26,7 @@ from felixresp.config import Settings
 _PIECE_BYTES = select.PIPE_BUF if hasattr(select, "PIPE_BUF") else 512
 
 
+RESTARTED: Final = "FELIXRESP_RESTARTED"  # In the environment after begin_anew().
 _FILE_MODE = 0o640  # Lines have addresses of clients and names of keys.
 _HIDDEN: Final[Mapping[str, tuple[str, ...]]] = {
     "debug": (),
@@ -39,6 +40,7 @@ class _Log:
     settings = Settings()  # CONFIG SET changes those of the running server.
     file: TextIO | None = None  # It is standard error where there is none.
     lost = 0  # So many lines were not taken.
+    stopping = False
 
 
 def open_log(settings: Settings) -> None:
@@ -93,9 +95,17 @@ def end_process(line: str) -> None:
     os._exit(1)
 
 
+def note_stop_request() -> None:
+    _Log.stopping = True
+
+
 def begin_anew(line: str) -> NoReturn:
     """As the same process, with the same arguments: its memory is worth nothing."""
+    if _Log.stopping:
+        say(line)
+        os._exit(0)
     say(f"{line}: starting anew")
+    os.environ[RESTARTED] = "1"
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A handler would not outlive this.
     os.execv(sys.executable, sys.orig_argv)
 

@@ -37,6 +37,7 @@ from felixresp.server.log import begin_anew, say
 from felixresp.server.turn import Turn
 from felixresp.storage.base import (
     Failure,
+    NoAnswer,
     Recovered,
     Store,
     StoreError,
@@ -111,8 +112,8 @@ class Partition:
         before = self.keyspace
         try:
             self.keyspace, _ = self._open()
-        except TakenOver as taken:
-            begin_anew(str(taken))
+        except (NoAnswer, TakenOver) as failure:
+            begin_anew(str(failure))
         except (StoreError, OSError) as failure:
             self._fatal(f"the store cannot be opened again: {failure}")
             raise

@@ -114,14 +114,15 @@ class Relay:
 
     async def _pass_on(self, reader: _Reader, writer: _Writer) -> None:
         data = await reader.read(_PIECE_BYTES)
-        if not data or is_introduced(self._store.secret, data):
+        if not data or is_introduced(data):
             return  # Another server looked for the owner here, and will look again.
         if data == QUESTION:
-            writer.write(STANDING_BY)
+            if self._store.secret:  # Until the store has answered, it is not ready.
+                writer.write(STANDING_BY)
             return
         try:
             async with asyncio.timeout(_HOLD_S):
-                answers, requests = await self._reach_owner(self._introduce(writer))
+                answers, requests = await self._reach_owner(writer)
         except _Refused as refused:
             writer.write(refused.answer)
             return
@@ -162,10 +163,11 @@ class Relay:
         node = self._store.node
         return introduce(self._store.secret, client, self._door(writer), here, node)
 
-    async def _reach_owner(self, introduction: bytes) -> tuple[_Reader, _Writer]:
+    async def _reach_owner(self, client: _Writer) -> tuple[_Reader, _Writer]:
         while True:
             owner = self._owner
             if owner is not None:
+                introduction = self._introduce(client)  # Only now is the secret known.
                 with suppress(OSError):
                     async with asyncio.timeout(_REACH_S):
                         answers, requests = await self._enter(owner, introduction)

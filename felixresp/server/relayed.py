@@ -26,8 +26,8 @@ def introduce(secret: str, address: bytes, door: Door, here: bytes, node: str) -
     return _mark(secret) + b" ".join(words) + b"\r\n"
 
 
-def is_introduced(secret: str, data: bytes) -> bool:
-    return data.startswith(_mark(secret))
+def is_introduced(data: bytes) -> bool:
+    return data.startswith(_MARK)
 
 
 def _mark(secret: str) -> bytes:

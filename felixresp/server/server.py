@@ -31,7 +31,7 @@ from felixresp.commands.context import (
 )
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.doors import Door, port_in
-from felixresp.commands.error_texts import UNBLOCKED
+from felixresp.commands.error_texts import STORE_AWAY, UNBLOCKED
 from felixresp.commands.operations.statistics import Statistics, is_done
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.tracking import Tracker
@@ -48,7 +48,7 @@ from felixresp.server.connection import Connection
 from felixresp.server.effects import Pause
 from felixresp.server.info import describe_server
 from felixresp.server.kept_settings import take_up
-from felixresp.server.log import end_process, say, say_traceback
+from felixresp.server.log import begin_anew, end_process, say, say_traceback
 from felixresp.server.loop import Listener
 from felixresp.server.partition import Partition
 from felixresp.server.pushes import Pushes
@@ -62,7 +62,7 @@ from felixresp.server.unread import Unread
 from felixresp.server.usage import Usage
 from felixresp.server.users_file import open_users
 from felixresp.server.waiting import Serving, Waiters
-from felixresp.storage.base import Store
+from felixresp.storage.base import NoAnswer, Store
 from felixresp.storage.shared import SharedStore
 
 _DISPATCHES_MAX = 1000  # The store is read for one request this often at most.
@@ -358,8 +358,8 @@ class Server:
             answer = dispatch(ctx, request)
         except NotResident as missing:
             answer = self.dispatch(ctx, request, missing)
-        except Exception:
-            answer = self._report(request)
+        except Exception as error:
+            answer = self._report(request, error)
         ended_ns = self._clock_ns()
         took_ns = ended_ns - began_ns
         if ctx.unfinished is not None:  # This was its next turn.
@@ -447,15 +447,21 @@ class Server:
                 return dispatch(ctx, request)
             except NotResident as more:
                 missing = more
-            except Exception:
-                return self._report(request)
+            except Exception as error:
+                return self._report(request, error)
         return _INTERNAL_ERROR
 
-    def _report(self, request: Sequence[bytes]) -> Error:
-        """A handler's bug. With changes made by half, memory cannot be trusted."""
+    def _report(self, request: Sequence[bytes], error: Exception) -> Error:
+        """A handler's bug, or a read from the store that failed. With changes made by
+        half, memory cannot be trusted."""
+        name, changed = request[0][:32], bool(self.partition.keyspace.ledger.changes)
+        if isinstance(error, NoAnswer):
+            if changed:
+                begin_anew(f"{error}, and {name!r} is undone")
+            say(f"{name!r} failed, as {error}; nothing changed", "error")
+            return Error(STORE_AWAY)
         say_traceback()
-        name = request[0][:32]
-        if self.partition.keyspace.ledger.changes:
+        if changed:
             self._fatal(f"{name!r} failed after it had changed something")
         say(f"{name!r} failed; nothing changed", "error")
         return _INTERNAL_ERROR

@@ -20,7 +20,7 @@ from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import StreamSnapshot
 from felixresp.engine.streams.stream import Stream
-from felixresp.storage.base import Unreadable
+from felixresp.storage.base import StoreError
 from felixresp.storage.image import Reader, WriteFailed
 from felixresp.storage.records import State
 
@@ -193,8 +193,8 @@ class Checkpoint:
         """A reply on its way still needs these: their records are about to go."""
         for node in nodes:
             if node.pins and not node.resident:
-                # A damaged node fails later, when its reply reads it.
-                with suppress(Unreadable):
+                # A node that cannot be read now fails later, when its reply reads it.
+                with suppress(StoreError):
                     self._image.read(stream.number, [node], self._keyspace.ledger.cache)
 
     def _stands(self, stream: Stream) -> bool:

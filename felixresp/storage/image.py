@@ -75,6 +75,11 @@ class Reader:
             self.key = key
             yield key, open_record(self.place, key, data)
 
+    def prefetch(self, names: Iterable[str], prefix: bytes) -> Reader:
+        """A reader of these rows that cannot fail halfway for lack of an answer."""
+        rows = {name: list(self._fetch(name, prefix)) for name in names}
+        return Reader(lambda name, _: iter(rows[name]), self.place)
+
 
 def open_record(place: str, key: bytes, data: bytes) -> bytes:
     """A record without its checksum. Raises Corrupt, or StoreError for an unknown
@@ -109,13 +114,14 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
 
 def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
     """Fill groups that left memory. Raises Corrupt."""
-    try:
-        for group in groups:
-            key = records.group_key(group.stream.number, group.number)
-            _fill_groups(reader, {key: group}, key)
+    for group in groups:
+        key = records.group_key(group.stream.number, group.number)
+        rows = reader.prefetch(_OF_GROUP, key)
+        try:
+            _fill_groups(rows, {key: group}, key)
             group.bring_back()
-    except (struct.error, LookupError, TypeError, ValueError) as exc:
-        raise records.damaged(reader.place, reader.key) from exc
+        except (struct.error, LookupError, TypeError, ValueError) as exc:
+            raise records.damaged(rows.place, rows.key) from exc
 
 
 def load_node(

@@ -36,8 +36,12 @@ class Kept(NamedTuple):
 
 
 class SharedStore(ABC):
-    secret: str  # Only servers with this store know it.
     node: str  # This server's ID among them has 40 hex digits.
+
+    @property
+    @abstractmethod
+    def secret(self) -> str:
+        """Only servers with this store know it. Empty until the store has answered."""
 
     @property
     @abstractmethod
@@ -56,10 +60,11 @@ class SharedStore(ABC):
 
     @abstractmethod
     def stand_by(
-        self, port: int, follow: Callable[[Owner | None], None]
+        self, port: int, follow: Callable[[Owner | None], None], *, rejoin: bool
     ) -> Awaitable[None]:
         """Until this server owns the data; it listens on ``port``. ``follow`` is told
-        who does meanwhile. Raises StoreError."""
+        who does meanwhile. With ``rejoin`` this process has used the store before, and
+        waits out what a first start would refuse. Raises StoreError."""
 
     @abstractmethod
     def retire(self) -> Awaitable[None]:

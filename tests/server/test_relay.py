@@ -9,12 +9,15 @@ from asyncio import StreamReader, StreamWriter
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from felixresp.commands.doors import Door
 from felixresp.config import Settings
 from felixresp.ping import QUESTION, STANDING_BY
 from felixresp.server.relay import Relay
 from felixresp.server.relayed import GREETING, introduce
 from felixresp.storage.shared import Owner
+from tests.server.running import WAIT_S
 from tests.server_process import HOST
 
 SECRET, NODE = "s3cret", "b" * 40
@@ -22,7 +25,10 @@ PING = b"PING\r\n"
 
 
 def passed_on(
-    request: bytes, greeting: bytes = GREETING, clients: int = 10
+    request: bytes,
+    greeting: bytes = GREETING,
+    clients: int = 10,
+    secret_at_first: str = SECRET,
 ) -> tuple[bytes, bytes]:
     """What the owner gets of it, and what the client."""
 
@@ -37,24 +43,28 @@ def passed_on(
                 writer.write(b"+PONG\r\n")
             writer.close()
 
-        store: Any = SimpleNamespace(secret=SECRET, node=NODE)
+        store: Any = SimpleNamespace(secret=secret_at_first, node=NODE)
         relay = Relay(store, Settings(), clients)
         with socket.create_server((HOST, 0)) as here:
             await relay.open([here])
             async with await asyncio.start_server(own, HOST, 0) as owner:
                 reader, writer = await asyncio.open_connection(*here.getsockname())
                 writer.write(request)
+                for _ in range(20):  # Turns of the loop, in which the relay reads it.
+                    await asyncio.sleep(0)
+                store.secret = SECRET
                 relay.follow(Owner(*owner.sockets[0].getsockname()))
                 answer = await reader.read()
                 writer.close()
             relay.close()
         return b"".join(got), answer
 
-    return asyncio.run(run())
+    return asyncio.run(asyncio.wait_for(run(), WAIT_S))
 
 
-def test_a_client_is_introduced_to_the_owner() -> None:
-    got, answer = passed_on(PING)
+@pytest.mark.parametrize("secret", [SECRET, ""], ids=["standing by", "starting"])
+def test_a_client_is_introduced_to_the_owner(secret: str) -> None:
+    got, answer = passed_on(PING, secret_at_first=secret)
 
     address = f"{HOST}:PORT".encode()
     line = introduce(SECRET, address, Door.PLAIN, address, NODE)

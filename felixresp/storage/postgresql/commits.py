@@ -1,8 +1,9 @@
-"""Frames on their way to PostgreSQL: one at a time; what comes meanwhile is the next.
+"""Group commit to PostgreSQL: one frame at a time; what comes meanwhile is the next.
 
-A frame without an answer may have been written or not. Its commit is never cancelled:
-to take the next epoch waits for its end, and then the frame is there or is sent again.
-So a failover of the database is a pause for clients, not an error.
+A frame without a confirmation may have been written or not. Taking the next epoch waits
+for its statement to end, and is a synchronous commit itself: afterwards the frame is on
+the standby too, or it is sent again. So a failover of the database is a pause for
+clients, not an error.
 """
 
 from __future__ import annotations
@@ -11,25 +12,36 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
 from felixresp.config import MiB
 from felixresp.storage import records
-from felixresp.storage.postgresql.connecting import TROUBLE, Address
-from felixresp.storage.postgresql.ownership import Owned, take
+from felixresp.storage.postgresql.connecting import DiskFull, Unsuitable
+from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.ownership import Owned, read_owner, take
 from felixresp.storage.postgresql.record_table import LOST_CHECKPOINT
+from felixresp.storage.postgresql.reserve import Reserve
+from felixresp.storage.postgresql.worker import Worker
 
-# Nothing is written where the epoch is another one.
+# Writes nothing unless the row is as our last commit left it. The row is found by its
+# ctid: the index leads through every version that a long transaction keeps alive.
 _WRITE: Final = """
-with owned as
-    (update felixresp.partition set seq = $2 where id = 0 and epoch = $1 returning id)
-insert into felixresp.frame select id, $2, $3 from owned returning seq
+with owned as (
+    update felixresp.partition set seq = $5
+    where ctid = $1 and node = $2 and epoch = $3 and seq = $4 and {durable}
+    returning id, ctid as place),
+written as (insert into felixresp.frame select id, $5, $6 from owned)
+select place from owned
 """
 _LOG = logging.getLogger(__name__)
-_FRAME_BYTES: Final = 16 * MiB  # One that has so much takes no more.
+_FRAME_BYTES: Final = 16 * MiB  # A frame of this size takes no more batches.
 _FRAME_BYTES_MAX: Final = 900 * MiB  # PostgreSQL takes messages below 1 GiB.
-_SILENT_S: Final = 10.0  # A connection without an answer for so long is given up.
-_RETRY_S: Final = 0.1
+_SILENCE_S: Final = 3.0
+_SLOW_S: Final = 0.1
+_RECHECK_S: Final = 0.5
+_MISFITS_MAX: Final = 5
+_PAGE_BYTES: Final = 8000  # If not even this much fits, deleting cannot go on.
 
 
 class Fenced(Exception):
@@ -41,36 +53,42 @@ class Lost(Exception):
 
 
 class Commits:
-    """``on_written`` gets the newest number that was added with what is durable now;
-    ``on_failure`` is told once why nothing more will be; ``went_back`` is asked of
-    each new connection whether its database lacks the last checkpoint."""
+    """``on_written`` gets the number of the newest durable batch; ``on_failure`` is
+    told once why no more will be; ``went_back`` says whether the database lacks the
+    last checkpoint."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
-        address: Address,
-        node: str,
+        links: Links,
         loop: asyncio.AbstractEventLoop,
+        worker: Worker,
+        reserve: Reserve,
+        *,
         on_written: Callable[[int], None],
         on_failure: Callable[[Fenced | Lost], None],
-        went_back: Callable[[Any], Awaitable[bool]],
+        went_back: Callable[[Link], Awaitable[bool]],
     ) -> None:
         self.epoch = 0
         self.seq = 0  # The newest frame that was sent.
-        self._written_seq = 0  # This is the newest that PostgreSQL has confirmed.
         self.added_bytes = 0
-        self._address = address
-        self._node = node
+        self.link = Link(links, _SILENCE_S, enable_seqscan="off", jit="off")
+        self._confirmed_seq = 0
+        self._ctid: object = None
+        self._address, self._node = links.address, links.node
+        self._statement = _WRITE.format(durable=links.address.durable_sql)
         self._loop = loop
+        self._worker = worker
+        self._reserve = reserve
         self._on_written = on_written
         self._on_failure = on_failure
         self._went_back = went_back
         self._full: deque[tuple[list[bytes], int]] = deque()
         self._open: list[bytes] = []
         self._open_bytes = self._number = 0
-        self._connection: Any = None
-        self._statement: Any = None
         self._task: asyncio.Task[None] | None = None
-        self._sent_s = 0.0
+        self._running = False  # From begin() until a failure or close().
+        self._verify_asked = False
+        self._in_doubt = False  # The frame that was sent last may be written.
 
     @property
     def at_rest(self) -> bool:
@@ -80,7 +98,8 @@ class Commits:
         """What was on its way before is forgotten. So many bytes of frames are there
         that no checkpoint has. The last checkpoint may hold frames that were never
         written: their numbers are not used again, as no recovery would read them."""
-        self.epoch, self._written_seq = owned.epoch, owned.seq
+        self.epoch, self._confirmed_seq, _, self._ctid = owned
+        self._running, self._in_doubt = True, False
         self.seq = max(owned.seq, recovered_seq)
         self.added_bytes, self._open_bytes = added_bytes, 0
         self._full.clear()
@@ -93,8 +112,13 @@ class Commits:
         self._open_bytes += len(data)
         self.added_bytes += len(data)
         self._number = number
-        if self._task is None:
-            self._task = self._loop.create_task(self._send())
+        self._start()
+
+    def verify(self) -> None:
+        """Check soon that the database has all that it confirmed, also with no commit
+        to notice it: a restore or a promotion may have taken it back in time."""
+        self._verify_asked = True
+        self._start()
 
     def cut(self) -> int:
         """The number of the first frame with nothing of what was added so far."""
@@ -103,95 +127,127 @@ class Commits:
             self._open, self._open_bytes = [], 0
         return self.seq + len(self._full) + 1
 
-    def look(self) -> None:
-        """Give up a connection that is silent: its host may be gone."""
-        if self._task is not None and self._connection is not None:
-            silent_s = self._loop.time() - self._sent_s
-            if silent_s > _SILENT_S:
-                self._connection.terminate()
-
     def close(self) -> None:
+        self._running = False
         if self._task is not None:
             self._task.cancel()
-        self._drop()
+        self.link.close()
+
+    def _start(self) -> None:
+        if self._task is None and self._running:
+            self._task = self._loop.create_task(self._send())
 
     async def _send(self) -> None:
         try:
-            while self._open or self._full:
+            while self._open or self._full or self._verify_asked:
+                if self._verify_asked or not self.link.connected:
+                    self._verify_asked = False
+                    await self.link.retry(self._verify)
+                    continue
                 if not self._full:
                     self.cut()
                 parts, number = self._full.popleft()
                 self.seq += 1
-                await self._write(b"".join(parts))
-                self._written_seq = self.seq
+                await self.link.retry(partial(self._write, self._seal(parts)))
+                self._confirmed_seq, self._in_doubt = self.seq, False
                 self._on_written(number)
         except (Fenced, Lost) as failure:
+            self._running = False
             self._loop.call_soon(self._on_failure, failure)
         finally:
             self._task = None
 
-    async def _write(self, data: bytes) -> None:
-        if len(data) > _FRAME_BYTES_MAX:
+    def _seal(self, parts: list[bytes]) -> bytes:
+        size = sum(map(len, parts))
+        if size > _FRAME_BYTES_MAX:
+            msg = f"one command changed {size // MiB} MiB, more than a row can hold"
+            raise Lost(msg)
+        return records.seal(frame_key(self.seq), b"".join(parts))
+
+    async def _write(self, frame: bytes) -> None:
+        """Returns when the frame is durable. Raises Fenced, Lost, one of TROUBLE."""
+        misfits = 0
+        while not (self._in_doubt and await self._retake() == self.seq):
+            if misfits:
+                await self._make_room(len(frame), misfits)
+            self._in_doubt = True
+            try:
+                if await self._insert(frame):
+                    return
+            except DiskFull:
+                misfits += 1
+
+    async def _insert(self, frame: bytes) -> bool:
+        fence = self._ctid, self._node, self.epoch, self._confirmed_seq
+        sent_s = self._loop.time()
+        rows = await self.link.fetch(
+            self._statement, *fence, self.seq, frame, size=len(frame)
+        )
+        if not rows:
+            return False
+        self._ctid = rows[0][0]
+        return self._loop.time() - sent_s < _SLOW_S or await self._is_durable()
+
+    async def _is_durable(self) -> bool:
+        """For after a commit that may have waited: emptying synchronous_standby_names
+        ends the wait for the standby without a warning."""
+        return bool(await self.link.fetch(f"select where {self._address.durable_sql}"))
+
+    async def _make_room(self, size: int, misfits: int) -> None:
+        """Every reply waits behind a frame that does not fit, so it is undone where the
+        reserve does not help. Recovery's own frames wait: they would only come back."""
+        reserve = self._reserve
+        if misfits > _MISFITS_MAX and (size > _PAGE_BYTES or not reserve.exhausted):
+            reserve.exhausted = reserve.exhausted or size <= _PAGE_BYTES
+            msg = f"{self._address.shown} has no space for a change: it is undone"
+            raise Lost(msg)
+        if misfits > 1:  # Vacuum frees nothing while a checkpoint's transaction runs.
+            await asyncio.sleep(_RECHECK_S)
+        await self._worker.start(reserve.release())
+
+    async def _verify(self) -> None:
+        expected = self._node, self.epoch, self._confirmed_seq
+        if await read_owner(self.link) != expected or await self._went_back(self.link):
+            await self._retake()
+
+    async def _retake(self) -> int:
+        """Take the next epoch; returns the newest frame that is there. Raises Fenced,
+        Lost, one of TROUBLE."""
+        while True:
+            await self._wait_until_suitable()
+            owned = await take(self.link, self._node, self._node)
+            if owned is None:
+                raise Fenced
+            self.epoch, seq, _, self._ctid = owned
+            if await self._is_durable():
+                break
+        if await self._went_back(self.link):
+            raise Lost(LOST_CHECKPOINT)
+        if seq < self._confirmed_seq:
             msg = (
-                f"one command changed {len(data) // MiB} MiB, more than a row can hold"
+                f"PostgreSQL lost {self._confirmed_seq - seq} commits it had confirmed"
             )
             raise Lost(msg)
-        data = records.seal(frame_key(self.seq), data)
-        while True:
-            try:
-                if self._connection is None:
-                    await self._connect()
-                self._note_sending()
-                written = await self._statement.fetchval(self.epoch, self.seq, data)
-                if written is not None:
-                    return
-            except TROUBLE as trouble:
-                _LOG.warning("PostgreSQL does not answer (%r): changes wait", trouble)
-                self._drop()
-            is_written = await self._is_written()
-            _LOG.warning("PostgreSQL answers again")
-            if is_written:
-                return
-
-    async def _is_written(self) -> bool:
-        """Whether the frame that was sent last is there. Raises Fenced, Lost."""
-        while True:
-            try:
-                if self._connection is None:
-                    await self._connect()
-                owned = await self._take()
-                break
-            except TROUBLE:
-                self._drop()
-                await asyncio.sleep(_RETRY_S)
-        if (lost := self._written_seq - owned.seq) > 0:
-            msg = f"PostgreSQL lost {lost} commits it had confirmed"
+        if seq not in (self._confirmed_seq, self.seq):
+            msg = "PostgreSQL has other commits than this server's, as after a restore"
             raise Lost(msg)
-        return owned.seq == self.seq
+        return seq
 
-    async def _take(self) -> Owned:
-        self._note_sending()
-        owned = await take(self._connection, self._node)
-        if owned is None:
-            raise Fenced
-        self.epoch = owned.epoch
-        return owned
-
-    async def _connect(self) -> None:
-        self._connection = connection = await self._address.connect()
-        self._note_sending()
-        self._statement = await connection.prepare(_WRITE)
-        if await self._went_back(connection):
-            await self._take()  # Only the owner can open the data again.
-            raise Lost(LOST_CHECKPOINT)
-
-    def _drop(self) -> None:
-        if self._connection is not None:
-            self._connection.terminate()
-            self._connection = self._statement = None
-
-    def _note_sending(self) -> None:
-        self._sent_s = self._loop.time()
+    async def _wait_until_suitable(self) -> None:
+        """Replies wait while PostgreSQL has settings that a start would refuse."""
+        logged = False
+        while True:
+            try:
+                await self._address.check(self.link)
+                break
+            except Unsuitable as refusal:
+                if not logged:
+                    logged = True
+                    _LOG.error("changes wait: %s", refusal)
+                self.link.close()  # Another host may be the primary by now.
+            await asyncio.sleep(_RECHECK_S)
+        if logged:
+            _LOG.warning("PostgreSQL keeps changes again")
 
 
 def frame_key(seq: int) -> bytes:

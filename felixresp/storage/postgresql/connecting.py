@@ -1,20 +1,23 @@
-"""Connections to PostgreSQL, and what its settings must be for an answer to be kept.
+"""Where PostgreSQL is, how to connect, and which of its settings durability needs.
 
-Nothing else imports asyncpg. The URL is read as PostgreSQL's own clients read it, with
-its variables, password file and service file.
+Nothing else imports asyncpg. The URL is read as libpq reads it, with its environment
+variables, password file and service file.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Collection
-from contextlib import asynccontextmanager
-from functools import partial
-from typing import Any, Final
+import socket
+import ssl
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, Any, Final
 
 import asyncpg
 
 from felixresp.storage.base import StoreError
+
+if TYPE_CHECKING:
+    from felixresp.storage.postgresql.link import Link
 
 # Whatever a connection that fails, or a server that is in trouble, raises.
 TROUBLE: Final = (
@@ -24,21 +27,64 @@ TROUBLE: Final = (
     asyncpg.InterfaceError,
     asyncpg.InternalClientError,
 )
-_CONNECT_S = 5.0
-# So soon PostgreSQL ends a commit that waits for a standby and whose client is gone.
-_CHECK = "5s"
+# At the first start these mean a wrong URL or missing rights: a retry would not help.
+MISCONFIGURED: Final = (
+    ConnectionRefusedError,
+    FileNotFoundError,
+    socket.gaierror,
+    ssl.SSLCertVerificationError,
+    asyncpg.InvalidAuthorizationSpecificationError,
+    asyncpg.InvalidCatalogNameError,
+    asyncpg.InsufficientPrivilegeError,
+)
+Denied: Final = asyncpg.InsufficientPrivilegeError
+DiskFull: Final = asyncpg.DiskFullError
+TooLarge: Final = asyncpg.ProgramLimitExceededError
+IDLE_TRANSACTION_S: Final = 10
+# Sent with each connection, so that no default of the database or the role applies.
+_SESSION = {
+    "default_transaction_isolation": "read committed",
+    "client_min_messages": "warning",  # A cancelled wait for a standby is a warning.
+    "statement_timeout": "0",  # The deadlines are on our side.
+    "lock_timeout": "0",
+    "idle_session_timeout": "0",
+    # These end the backend of a server that froze, or whose machine is gone.
+    "idle_in_transaction_session_timeout": f"{IDLE_TRANSACTION_S}s",
+    "client_connection_check_interval": "5s",
+    "tcp_keepalives_idle": "10",
+    "tcp_keepalives_interval": "5",
+    "tcp_keepalives_count": "3",
+    "tcp_user_timeout": "30s",
+}
 _VERSION_MIN = 15
-# These are PostgreSQL's names of settings that a promise rests on.
-_AGAINST_CRASHES = ("fsync", "full_page_writes")
 _SYNCHRONOUS_COMMIT = "synchronous_commit"
 _STANDBYS = "synchronous_standby_names"
-ALLOWED = (*_AGAINST_CRASHES, _SYNCHRONOUS_COMMIT, _STANDBYS)
+_CRASH = "a crash of its machine can damage everything"
+# By setting: the value that can lose acknowledged writes, why, and the remedy.
+_UNSAFE = {
+    "fsync": ("off", f"has fsync off: {_CRASH}", "turn it on"),
+    "full_page_writes": ("off", f"has full_page_writes off: {_CRASH}", "turn it on"),
+    _STANDBYS: (
+        "",
+        "has no synchronous standby: what is answered can go with its disk",
+        f"set {_STANDBYS}",
+    ),
+}
+ALLOWED = ("fsync", "full_page_writes", _SYNCHRONOUS_COMMIT, _STANDBYS)
+_SETTINGS = """
+select name, current_setting(name) from unnest($1::text[]) as name
+union all select 'pid', pg_backend_pid()::text
+"""
 # Host, port and database, where nothing else can stand among them.
 _PLACE = re.compile(r"[^:]+://(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?")
 # Its hosts, between what comes before and after them.
 _HOSTS = re.compile(r"([^:]+://(?:[^@/?#]*@)?)([^@/?#]*)(.*)", re.DOTALL)
 _ESCAPES = "in a password, write @ as %40, / as %2F and : as %3A"
 _COUNT = re.compile(r"\s*(?:(?:any|first)\s+)?(\d+)\s*\(", re.IGNORECASE)
+
+
+class Unsuitable(StoreError):
+    """This PostgreSQL could lose acknowledged writes, or takes none."""
 
 
 class Address:
@@ -49,19 +95,21 @@ class Address:
         before, hosts, after = found.groups() if found else (url, "", "")
         self._parts = before, hosts.split(","), after
         self._allowed = allowed
+        self._unsafe = {n: row for n, row in _UNSAFE.items() if n not in allowed}
         # The URL may hold a password, also among its parameters.
         self.shown = "PostgreSQL"
         if found := _PLACE.fullmatch(url):
             self.shown = f"postgresql://{found[1]}"
 
-    async def connect(self, answer_s: float | None = None) -> Any:
-        """Each statement has ``answer_s`` for its answer: a host that is gone closes no
-        connection. Raises one of TROUBLE, or StoreError for a URL that makes no sense.
-        """
-        settings = {
-            "application_name": "felixresp",
-            "client_connection_check_interval": _CHECK,
-        }
+    @property
+    def durable_sql(self) -> str:
+        """An SQL condition: the settings that ``check`` insists on still hold."""
+        safe = (f"current_setting('{n}') <> '{v[0]}'" for n, v in self._unsafe.items())
+        return " and ".join(safe) or "true"
+
+    async def connect(self, timeout_s: float, settings: Mapping[str, str]) -> Any:
+        """Raises one of TROUBLE, or StoreError for a URL that makes no sense."""
+        settings = {**_SESSION, **settings}
         if _SYNCHRONOUS_COMMIT not in self._allowed:
             settings[_SYNCHRONOUS_COMMIT] = "on"
         before, hosts, after = self._parts
@@ -70,58 +118,43 @@ class Address:
             try:
                 return await asyncpg.connect(
                     before + ",".join(hosts) + after,
-                    timeout=_CONNECT_S,
-                    command_timeout=answer_s,
+                    timeout=timeout_s,
                     server_settings=settings,
                 )
             except TimeoutError:
-                # All of them have this time together, and one that is silent took it.
+                # All hosts share the timeout, and a silent one used it up.
                 hosts = [*hosts[1:], hosts[0]]
                 self._parts = before, hosts, after
                 tries -= 1
                 if not tries:
                     raise
-            except OSError:  # For a certificate that is not trusted it is both.
+            except OSError:  # An untrusted certificate is a ValueError too.
                 raise
             except ValueError:
                 msg = "the URL of the store cannot be read; " + _ESCAPES
                 raise StoreError(msg) from None
 
-    @asynccontextmanager
-    async def connected(self, answer_s: float | None = None) -> AsyncIterator[Any]:
-        """A connection for some statements."""
-        connection = await self.connect(answer_s)
-        try:
-            yield connection
-        finally:
-            connection.terminate()
-
-    async def check(self, connection: Any) -> int:
-        """How many copies of a change there are when it is answered. Raises StoreError
-        where an answered change could be lost."""
-        show = partial(connection.fetchval, "select current_setting($1)")
-        if connection.get_server_version().major < _VERSION_MIN:
+    async def check(self, link: Link) -> int:
+        """How many copies an acknowledged write has. Raises Unsuitable."""
+        names = [*_UNSAFE, "transaction_read_only", "server_version_num"]
+        found: dict[str, str] = dict(await link.fetch(_SETTINGS, names))
+        if int(found["server_version_num"]) < _VERSION_MIN * 10_000:
             why = f"is older than PostgreSQL {_VERSION_MIN}"
             raise self._refuse(why, "upgrade it")
-        process = await connection.fetchval("select pg_backend_pid()")
-        if process != connection.get_server_pid():
+        if int(found["pid"]) != link.backend_pid:
             why = "is a connection pooler, which may give each statement another server"
             raise self._refuse(why, "give the address of the server behind it")
-        if await show("transaction_read_only") == "on":
+        if found["transaction_read_only"] == "on":
             why = "takes no writes: it is a standby, or set to be read-only"
             raise self._refuse(why, "give the address of the primary")
-        for name in _AGAINST_CRASHES:
-            if name not in self._allowed and await show(name) == "off":
-                why = f"has {name} off: a crash of its machine can damage everything"
-                raise self._refuse(why, f"turn it on, or {_allow(name)}")
-        standbys: str = await show(_STANDBYS)
-        if not standbys and _STANDBYS not in self._allowed:
-            why = "has no synchronous standby: what is answered can go with its disk"
-            raise self._refuse(why, f"set {_STANDBYS}, or {_allow(_STANDBYS)}")
-        return 1 + count_standbys(standbys)
+        for name, (value, why, remedy) in self._unsafe.items():
+            if found[name] == value:
+                allow = f"allow it with --store-allow {name}"
+                raise self._refuse(why, f"{remedy}, or {allow}")
+        return 1 + count_standbys(found[_STANDBYS])
 
-    def _refuse(self, why: str, remedy: str) -> StoreError:
-        return StoreError(f"{self.shown} {why}; {remedy}")
+    def _refuse(self, why: str, remedy: str) -> Unsuitable:
+        return Unsuitable(f"{self.shown} {why}; {remedy}")
 
 
 def count_standbys(names: str) -> int:
@@ -129,7 +162,3 @@ def count_standbys(names: str) -> int:
     if found := _COUNT.match(names):
         return int(found[1])
     return 1 if names.strip() else 0
-
-
-def _allow(name: str) -> str:
-    return f"allow it with --store-allow {name}"

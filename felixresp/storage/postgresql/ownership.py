@@ -1,9 +1,12 @@
-"""Who owns the data: one server, under an epoch that every commit checks.
+"""Leader election: one server owns the data, under an epoch that every commit checks.
 
-Safety rests on the epoch alone. Beats only tell whether the owner lives, and no clock
-is compared with another machine's: a server that waits takes over when it has seen the
-same beat for a while, and PostgreSQL answered all that time. So an outage of PostgreSQL
-moves nothing.
+Writes are safe by the epoch alone. Reads are safe by the owner's lease, which each
+heartbeat renews. A heartbeat is a synchronous commit, so an owner that is left with a
+demoted PostgreSQL loses its lease too.
+
+No clock is compared with another machine's: a standby takes over when the owner's
+heartbeat has not changed for a while in which its own were confirmed. So an outage of
+PostgreSQL causes no failover.
 """
 
 from __future__ import annotations
@@ -11,56 +14,61 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from functools import partial
+from itertools import count
 from typing import Any, Final, NamedTuple
 
 from felixresp.clock import boot_seconds
-from felixresp.storage.postgresql.connecting import TROUBLE, Address
+from felixresp.storage.postgresql.connecting import MISCONFIGURED
+from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.schema import read_secret
 from felixresp.storage.shared import Owner, Peer
 
 _LOG = logging.getLogger(__name__)
-_TTL_S: Final = 2.0  # An owner whose beat stands still for so long is taken for dead.
+_TTL_S: Final = 2.0  # An owner without a heartbeat for this long counts as dead.
 _BEAT_S: Final = _TTL_S / 5
-_SURE_S: Final = 0.75 * _TTL_S
-_SILENT_S: Final = 0.4 * _TTL_S  # For so long it may merely be late.
-_LOOK_S: Final = _TTL_S / 20
-_ANSWERED_S: Final = _TTL_S / 4  # After a longer silence, watching begins anew.
-_GONE_S: Final = 2.0  # Without an answer for so long, the connection is given up.
+_LEASE_S: Final = 0.75 * _TTL_S
+_LATE_S: Final = 0.4 * _TTL_S  # From then on standbys load the data ahead.
+_POLL_S: Final = _TTL_S / 20
+_GAP_S: Final = _TTL_S / 4  # After a longer gap between polls, the TTL starts again.
+_BEAT_SILENCE_S: Final = 0.6  # Short enough to reconnect within the lease.
+_SILENCE_S: Final = 2.0
+_ORPHAN_BEATS: Final = 5  # Dead servers' transactions are looked for this often.
 
 _JOIN: Final = """
+with swept as
+    (delete from felixresp.node where id <> $1 and seen < now() - interval '1 day')
 insert into felixresp.node
 values ($1, coalesce($2, host(inet_client_addr()), '127.0.0.1'), $3, $4, $5, 0, now())
 on conflict (id) do update set port = excluded.port returning host, port
 """
 _BEAT: Final = """
-update felixresp.node set beat = beat + 1, seen = now() where id = $1
+update felixresp.node set beat = beat + 1, seen = now() where id = $1 returning beat
 """
-_PEERS: Final = """
-select id, host, redirect_port, sentinel_port from felixresp.node
-where id <> $1 and seen > now() - interval '3 s' order by id
+_NODES: Final = """
+select id, beat, host, port, redirect_port, sentinel_port, leaving, ready,
+    seen > now() - interval '3 s'
+from felixresp.node order by id
 """
-# An owner that is about to end says so, and then goes on until another server is ready.
+# An owner that is about to stop says so, and serves on until a standby is ready.
 _RETIRE: Final = "update felixresp.node set leaving = true where id = $1"
 _GET_READY: Final = "update felixresp.node set ready = $2 where id = $1"
-_SUCCESSOR: Final = """
-select exists(select from felixresp.node
-              where id <> $1 and ready and seen > now() - interval '3 s')
-"""
-_LEAVE: Final = "delete from felixresp.node where id = $1"
-# Servers that stood by when they ended are not missed by anyone.
-_SWEEP: Final = "delete from felixresp.node where seen < now() - interval '1 day'"
-_OWNER: Final = """
-select p.node, n.beat, n.host, n.port, coalesce(n.leaving, false)
-from felixresp.partition p left join felixresp.node n on n.id = p.node where p.id = 0
-"""
-_LOCK: Final = """
-select node, epoch + 1, seq, clean from felixresp.partition where id = 0 for update
-"""
+_OWNER: Final = "select node, epoch, seq from felixresp.partition where id = 0"
+# Deleting the owner's row races with its heartbeat: one of the two fails. The lock
+# waits for every commit and checkpoint that has checked the old epoch.
 _TAKE: Final = """
-update felixresp.partition set node = $1, epoch = $2, clean = false where id = 0
+with deposed as (delete from felixresp.node where id = $2 and beat = $3 returning id),
+old as (
+    select clean from felixresp.partition
+    where id = 0 and node is not distinct from $2
+        and ($3 is null or exists(select from deposed))
+    for update)
+update felixresp.partition p set node = $1, epoch = epoch + 1, clean = false
+from old where id = 0 returning epoch, seq, old.clean, p.ctid
 """
 _GIVE_BACK: Final = """
-update felixresp.partition set node = null, clean = $2 where node = $1
+with given as (update felixresp.partition set node = null, clean = $2 where node = $1)
+delete from felixresp.node where id = $1
 """
 
 
@@ -68,144 +76,224 @@ class Owned(NamedTuple):
     epoch: int
     seq: int  # The newest frame under any epoch before.
     clean: bool  # The last owner stopped, and all that it had done was written.
+    ctid: object  # Where the partition's row is now.
 
 
-async def take(connection: Any, node: str, owner: Any = None) -> Owned | None:
-    """Own the data under the next epoch, when every commit under the last one has
-    ended. None where it has another owner than this node, or than ``owner`` said."""
-    async with connection.transaction():
-        found, epoch, seq, clean = await connection.fetchrow(_LOCK)
-        if found != node and await connection.fetchrow(_OWNER) != owner:
-            return None
-        await connection.execute(_TAKE, node, epoch)
-    return Owned(epoch, seq, clean)
+class _Node(NamedTuple):
+    id: str
+    beat: int
+    host: str
+    port: int
+    redirect_port: int
+    sentinel_port: int
+    leaving: bool
+    ready: bool
+    recent: bool
+
+
+async def take(
+    link: Link, node: str, owner: str | None, beat: int | None = None
+) -> Owned | None:
+    """Own the data under the next epoch. None unless ``owner`` still has it, and its
+    heartbeat is still ``beat``."""
+    rows = await link.fetch(_TAKE, node, owner, beat)
+    return Owned(*rows[0]) if rows else None
+
+
+async def read_owner(link: Link) -> tuple[str | None, int, int]:
+    """The owner's ID, its epoch and its newest frame."""
+    rows = await link.fetch(_OWNER)
+    return tuple(rows[0]) if rows else (None, 0, 0)
 
 
 class Ownership:
-    """All of it runs on the worker's thread. Every call raises one of TROUBLE.
+    """All of it runs on the I/O thread.
 
-    ``lives`` is asked before each beat: a server that hangs must not keep the others
-    from taking over. ``on_loss`` is told when one has.
+    ``can_serve`` is asked before each heartbeat: a server that hangs must not keep the
+    standbys from taking over. ``on_loss`` is called when one has, ``on_doubt`` when the
+    database may have gone back in time.
     """
 
     def __init__(
         self,
-        address: Address,
-        node: str,
-        lives: Callable[[], bool],
+        links: Links,
+        can_serve: Callable[[], bool],
         on_loss: Callable[[], object],
+        on_doubt: Callable[[], object],
     ) -> None:
-        self._address = address
-        self._node = node
-        self._lives = lives
-        self._on_loss = on_loss
+        self.secret = ""
         self.sure_until_s = 0.0
         self.peers: Sequence[Peer] = ()
+        self._links = links
+        self._node = links.node
+        self._can_serve = can_serve
+        self._on_loss = on_loss
+        self._on_doubt = on_doubt
+        self._endpoint: tuple[object, ...] = ()
         self._here: Owner | None = None
-        self._told = False
-        self._beating: asyncio.Task[None] | None = None
+        # Rows that were there when we joined. They may come from a dump, and describe
+        # servers of another database: each is ignored until its heartbeat changes.
+        self._inherited: set[tuple[str, int]] = set()
+        self._owning = self._warned = False
+        self._heartbeat: asyncio.Task[None] | None = None
+        self._beat = 0
 
-    async def join(self, host: str, *ports: int) -> None:
-        """Others may reach this server there; without a host, where PostgreSQL sees
-        it. Its ports are the plain one, and those that a ``Peer`` has."""
-        if self._beating is not None and not self._beating.done():
-            return
-        async with self._address.connected() as connection:
-            joined = await connection.fetchrow(_JOIN, self._node, host or None, *ports)
-            self._here = Owner(*joined)
-        self._beating = asyncio.create_task(self._beat())
+    def announce(self, host: str, *ports: int) -> None:
+        """Others reach this server there; without a host, where PostgreSQL sees it. The
+        ports are the plain one, and those that a ``Peer`` has."""
+        self._endpoint = host or None, *ports
 
     async def wait(
         self,
         follow: Callable[[Owner | None], None],
         expect: Callable[[bool], bool],
     ) -> Owned:
-        """Until no other server owns the data. ``follow`` is told who does; ``expect``
-        whether its end is near, and says whether this server is ready for it."""
-        while True:
-            # Without PostgreSQL nobody can own anything.
-            with suppress(*TROUBLE):
-                async with self._address.connected(_GONE_S) as connection:
-                    return await self._watch(connection, follow, expect)
-            await asyncio.sleep(_LOOK_S)
+        """Stand by until this server owns the data. ``follow`` is told the live owner;
+        ``expect`` whether a failover is near, and returns whether this server is ready
+        for it. Raises StoreError for data that this release cannot read."""
+        self._owning = False
+        with self._links.temporary(_SILENCE_S) as link:
+            owned = await link.retry(partial(self._watch, link, follow, expect))
+        self._owning = True
+        return owned
+
+    async def is_current(self, epoch: int) -> bool:
+        """Whether this server still owns the data under that epoch."""
+        with self._links.temporary(_SILENCE_S) as link:
+            found = await link.retry(partial(read_owner, link), _SILENCE_S)
+        return found[:2] == (self._node, epoch)
 
     async def retire(self) -> None:
-        """Until another server is ready to take over, if there is one."""
-        async with self._address.connected() as connection:
-            await connection.execute(_RETIRE, self._node)
-            while self.peers:
-                if await connection.fetchval(_SUCCESSOR, self._node):
-                    return
-                await asyncio.sleep(_LOOK_S)
+        """Wait until a standby is ready to take over, if there is one."""
 
-    async def give_back(self, *, clean: bool) -> None:
-        """Another server may take over at once; ``clean`` as Owned has it."""
-        if self._beating is not None:
-            self._beating.cancel()
-            self._beating = None
-        async with self._address.connected() as connection:
-            await connection.execute(_GIVE_BACK, self._node, clean)
-            await connection.execute(_LEAVE, self._node)
+        async def wait_for_successor() -> None:
+            await link.execute(_RETIRE, self._node)
+            while others := self._live_others(await self._read_nodes(link)):
+                if any(other.ready for other in others):
+                    return
+                await asyncio.sleep(_POLL_S)
+
+        with self._links.temporary(_SILENCE_S) as link:
+            await link.retry(wait_for_successor)
+
+    async def leave(self, *, clean: bool) -> None:
+        """If this server owns the data, a standby may take over at once; ``clean`` as
+        Owned has it. Raises one of TROUBLE."""
+        self._stop_heartbeat()
+        with self._links.temporary(_SILENCE_S / 2) as link:
+            give_back = partial(link.execute, _GIVE_BACK, self._node, clean)
+            await link.retry(give_back, _SILENCE_S, MISCONFIGURED)
 
     async def _watch(
         self,
-        connection: Any,
+        link: Link,
         follow: Callable[[Owner | None], None],
         expect: Callable[[bool], bool],
     ) -> Owned:
         now_s = asyncio.get_running_loop().time
-        seen, since_s, answered_s = None, now_s(), now_s()
-        was_ready = False
+        owner_id: str | None = None
+        last: Any = None
+        since_s = polled_s = now_s()
         while True:
-            found = await connection.fetchrow(_OWNER)
-            node, _, host, port, leaving = found
-            there = Owner(host, port) if host is not None else None
-            if there == self._here and seen not in {None, found}:  # It lives.
-                self._tell_of_double()
-            if found != seen or now_s() - answered_s > _ANSWERED_S:
-                seen, since_s = found, now_s()
-            answered_s = now_s()
-            # One that was here before is gone: to follow it would lead in a circle.
-            follow(there if there != self._here else None)
-            silent_s = answered_s - since_s
-            if node in {None, self._node} or silent_s > _TTL_S:
-                owned = await take(connection, self._node, found)
-                if owned is not None:
-                    if node != self._node:
-                        await connection.execute(_LEAVE, node)
-                        await connection.execute(_SWEEP)
-                    await self._look_round(connection)  # The last owner is gone.
+            self.secret = await read_secret(link)
+            nodes = await self._read_nodes(link)
+            beating = self._heartbeat is not None and not self._heartbeat.done()
+            if not beating or self._node not in nodes:
+                await self._join(link, nodes)
+                continue
+            # Read rarely: under a long transaction that row has a version per commit.
+            if owner_id not in nodes or now_s() - since_s > _LATE_S:
+                owner_id, _, _ = await read_owner(link)
+            owner = nodes.get(owner_id or "")
+            seen = owner_id, owner.beat if owner else None
+            has_lease = boot_seconds() <= self.sure_until_s
+            if seen != last or now_s() - polled_s > _GAP_S or not has_lease:
+                since_s = now_s()
+            follow(self._address_of(owner, moved=last not in (None, seen)))
+            last, polled_s = seen, now_s()
+            silent_s = polled_s - since_s
+            if has_lease and (owner_id in (None, self._node) or silent_s > _TTL_S):
+                await self._links.terminate_orphans(link, _LEASE_S)
+                beat = None if owner_id == self._node else seen[1]
+                if owned := await take(link, self._node, owner_id, beat):
+                    self.peers = [peer for peer in self.peers if peer.id != owner_id]
                     return owned
-            elif (is_ready := expect(leaving or silent_s > _SILENT_S)) != was_ready:
-                was_ready = is_ready
-                await connection.execute(_GET_READY, self._node, is_ready)
-            await asyncio.sleep(_LOOK_S)
+                owner_id = None
+            else:
+                ready = expect(bool(owner and owner.leaving) or silent_s > _LATE_S)
+                if ready != nodes[self._node].ready:
+                    await link.execute(_GET_READY, self._node, ready)
+                link.succeeded()
+            await asyncio.sleep(_POLL_S)
 
-    def _tell_of_double(self) -> None:
-        if not self._told:
-            self._told = True
+    async def _join(self, link: Link, nodes: dict[str, _Node]) -> None:
+        """Only a standby may: a deposed owner would get a lease again."""
+        self._stop_heartbeat()
+        self._inherited = {(node.id, node.beat) for node in nodes.values()}
+        sent_s = boot_seconds()
+        (row,) = await link.fetch(_JOIN, self._node, *self._endpoint)
+        self._here, self.sure_until_s = Owner(*row), sent_s + _LEASE_S
+        self._heartbeat = asyncio.create_task(self._keep_beating())
+
+    def _address_of(self, owner: _Node | None, *, moved: bool) -> Owner | None:
+        """Where to relay clients to."""
+        if owner is None or (owner.id, owner.beat) in self._inherited:
+            return None
+        address = Owner(owner.host, owner.port)
+        if address != self._here:
+            return address
+        if moved and owner.id != self._node and not self._warned:
+            self._warned = True
             _LOG.warning(
                 "another server owns the data, and has this one's address, %s:%s: give"
                 " each its own --announce-ip",
-                *(self._here or ()),
+                *address,
             )
+        return None
 
-    async def _look_round(self, connection: Any) -> None:
-        peers = await connection.fetch(_PEERS, self._node)
-        self.peers = [Peer(*peer) for peer in peers]
+    async def _read_nodes(self, link: Link) -> dict[str, _Node]:
+        nodes = {row[0]: _Node(*row) for row in await link.fetch(_NODES)}
+        self.peers = [
+            Peer(node.id, node.host, node.redirect_port, node.sentinel_port)
+            for node in self._live_others(nodes)
+        ]
+        return nodes
 
-    async def _beat(self) -> None:
-        while True:
-            with suppress(*TROUBLE):
-                async with self._address.connected(_GONE_S) as connection:
-                    # A beat need not outlive a crash, nor wait for a standby.
-                    await connection.execute("set synchronous_commit = off")
-                    while self._lives():
-                        sent_s = boot_seconds()
-                        if await connection.execute(_BEAT, self._node) != "UPDATE 1":
-                            self._on_loss()
-                            return
-                        self.sure_until_s = sent_s + _SURE_S
-                        await self._look_round(connection)
-                        await asyncio.sleep(_BEAT_S)
-            await asyncio.sleep(_BEAT_S)
+    def _live_others(self, nodes: dict[str, _Node]) -> list[_Node]:
+        return [
+            node
+            for node in nodes.values()
+            if node.recent
+            and node.id != self._node
+            and (node.id, node.beat) not in self._inherited
+        ]
+
+    def _stop_heartbeat(self) -> None:
+        self.sure_until_s = 0.0
+        if self._heartbeat is not None:
+            self._heartbeat.cancel()
+            self._heartbeat = None
+
+    async def _keep_beating(self) -> None:
+        with self._links.temporary(_BEAT_SILENCE_S) as link:
+            for number in count(1):
+                await link.retry(partial(self._renew, link, number))
+                await asyncio.sleep(_BEAT_S)
+
+    async def _renew(self, link: Link, number: int) -> None:
+        reconnected = not link.connected
+        if reconnected or self._links.abandoned or number % _ORPHAN_BEATS == 0:
+            await self._links.terminate_orphans(link, _LEASE_S)
+        if not self._can_serve():
+            return
+        owning, sent_s = self._owning, boot_seconds()
+        rows = await link.fetch(_BEAT, self._node)
+        if not rows:
+            if owning:
+                self._on_loss()
+            return
+        ((beat,),) = rows
+        if owning and (reconnected or beat <= self._beat):
+            self._on_doubt()
+        self._beat, self.sure_until_s = beat, sent_s + _LEASE_S
+        await self._read_nodes(link)

@@ -9,9 +9,9 @@ It has only what changed since the one before, so it is not written where that i
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from felixresp.config import MiB
@@ -24,7 +24,13 @@ from felixresp.engine.streams.snapshots import StreamSnapshot
 from felixresp.storage import image, records
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.image import Reader, Rows, WriteFailed, open_record
-from felixresp.storage.postgresql.connecting import TROUBLE, Address
+from felixresp.storage.postgresql.connecting import (
+    IDLE_TRANSACTION_S,
+    TROUBLE,
+    DiskFull,
+)
+from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.reserve import Reserve
 from felixresp.storage.postgresql.worker import Worker
 from felixresp.storage.records import State
 
@@ -32,11 +38,13 @@ LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"
 _STATE: Final = b"state"
 _ROWS: Final = 5000  # This many are fetched at once.
 _WRITE_BYTES: Final = MiB  # So much is written at once.
-_WRITE_S: Final = 60.0  # Without an answer for so long, the checkpoint has failed.
+_WRITE_SILENCE_S: Final = 5.0
+_SLOWEST_BYTES_PER_S: Final = 64 * 1024
 _GARBAGE_MAX: Final = 20_000  # One checkpoint sweeps away this many records at most.
 # All clients wait while records are read, and most of them give up after 5 s.
 _READ_S: Final = 3.0
-_RETRY_S: Final = 0.05
+_LOAD_S: Final = 20.0  # The same while no client is served yet.
+_READ_SILENCE_S: Final = 1.0
 
 _FETCH: Final = """
 select key, value from felixresp.record
@@ -62,46 +70,58 @@ delete from felixresp.record where partition = 0 and part = $1 and key = any(arr
 """
 # Commits go on meanwhile; who takes the data over waits for the checkpoint's end.
 _OWNED: Final = """
-select from felixresp.partition where id = 0 and epoch = $1 for key share
+select from felixresp.partition where id = 0 and epoch = $1 and node = $2
+for key share
 """
 _FRAMES: Final = """
 select seq, data from felixresp.frame where partition = 0 and seq >= $1
 order by seq limit $2
 """
+_IDLE_TIMEOUT: Final = "set local idle_in_transaction_session_timeout = '{}s'"
 _CUT: Final = "delete from felixresp.frame where partition = 0 and seq < $1"
 
 _T = TypeVar("_T")
 
 
 class RecordTable:
-    """``epoch`` tells the one under which this server owns the data."""
+    """``epoch`` tells the one under which this server owns the data; ``on_doubt`` is
+    called, on any thread, when the database is not as this server left it."""
 
     def __init__(
-        self, address: Address, worker: Worker, epoch: Callable[[], int]
+        self,
+        links: Links,
+        worker: Worker,
+        reserve: Reserve,
+        epoch: Callable[[], int],
+        on_doubt: Callable[[], object],
     ) -> None:
-        self.place = address.shown
-        self._address = address
+        self.place = links.address.shown
+        self.loading = True
+        self.reads = Link(links, _READ_SILENCE_S)
+        self._write_silence_s = _WRITE_SILENCE_S
+        self._links = links
         self._worker = worker
+        self._reserve = reserve
         self._epoch = epoch
-        self._connection: Any = None  # It reads; each checkpoint has one of its own.
+        self._on_doubt = on_doubt
         self._known_seq = 0  # The checkpoint that was read or written last ends here.
 
     def close(self) -> None:
-        self._worker.call(self._drop())
+        self._worker.call(_close(self.reads))
 
     # --- reading
 
     def read_state(self) -> State | None:
         """None where there is no checkpoint yet."""
-        state = self._state(self._call(self._fetch(_GET, "state", [_STATE])))
+        state = self._state(self._fetch(_GET, "state", [_STATE]))
         self._known_seq = _seq(state)
         return state
 
-    async def went_back(self, connection: Any) -> bool:
+    async def went_back(self, link: Link) -> bool:
         """Whether the checkpoint that was read or written last is gone, as where a
         standby took over that did not have everything."""
         known_seq = self._known_seq
-        found = await connection.fetch(_GET, "state", [_STATE])
+        found = await link.fetch(_GET, "state", [_STATE])
         with suppress(StoreError):  # The next checkpoint replaces a damaged state.
             return _seq(self._state(found)) < known_seq
         return False
@@ -124,15 +144,18 @@ class RecordTable:
         """Bring the nodes' payloads and indexes into memory. Raises Unreadable."""
         wanted = {records.node_key(stream, node.first): node for node in nodes}
         if wanted:
-            fetched = self._fetch(_GET, "payloads", list(wanted))
-            found = dict(self._call(fetched, _READ_S))
+            found = dict(self._fetch(_GET, "payloads", list(wanted)))
+            # After a restore a missing node is not damage, and must not be written off.
+            if len(found) < len(wanted) and self._read(self.went_back):
+                self._on_doubt()
+                raise NoAnswer(LOST_CHECKPOINT)
             for key, node in wanted.items():
                 data = memoryview(found[key]) if key in found else None
                 image.load_node(self.place, key, data, node, cache)
 
     def read_frames(self, seq: int, count: int) -> list[tuple[int, bytes]]:
         """The first of those from this one on."""
-        return self._call(self._fetch(_FRAMES, seq, count))
+        return self._fetch(_FRAMES, seq, count)
 
     @contextmanager
     def reader(self) -> Iterator[Reader]:
@@ -145,43 +168,25 @@ class RecordTable:
     def _rows(self, name: str, prefix: bytes) -> Rows:
         start, end = prefix, _end(prefix)
         while True:
-            found = self._call(self._fetch(_FETCH, name, start, end, _ROWS))
+            found = self._fetch(_FETCH, name, start, end, _ROWS)
             yield from found
             if len(found) < _ROWS:
                 return
             start = found[-1][0] + b"\0"  # It is the next key there can be.
 
-    def _call(
-        self, work: Coroutine[Any, Any, _T], timeout_s: float | None = None
-    ) -> _T:
+    def _fetch(self, query: str, *args: object) -> list[Any]:
+        return self._read(lambda link: link.fetch(query, *args))
+
+    def _read(self, job: Callable[[Link], Awaitable[_T]]) -> _T:
+        """With retries. Raises NoAnswer."""
+        budget_s = _LOAD_S if self.loading else _READ_S
         try:
-            return self._worker.call(work, timeout_s)
+            return self._worker.call(
+                self.reads.retry(partial(job, self.reads), budget_s)
+            )
         except TROUBLE as trouble:
             msg = f"{self.place} does not answer: {trouble!r}"
             raise NoAnswer(msg) from trouble
-
-    async def _fetch(self, query: str, *words: object) -> list[Any]:
-        """Again and again while PostgreSQL restarts: changes wait for it too."""
-        now_s = asyncio.get_running_loop().time
-        until_s = now_s() + _READ_S
-        while True:
-            try:
-                if self._connection is None:
-                    self._connection = await self._address.connect()
-                return [tuple(r) for r in await self._connection.fetch(query, *words)]
-            except TROUBLE:
-                await self._drop()
-                if now_s() > until_s:
-                    raise
-            except asyncio.CancelledError:  # It may be silent for good.
-                await self._drop()
-                raise
-            await asyncio.sleep(_RETRY_S)
-
-    async def _drop(self) -> None:
-        if self._connection is not None:
-            self._connection.terminate()
-            self._connection = None
 
     def renew(self) -> None:
         """Each checkpoint has a connection of its own."""
@@ -212,39 +217,46 @@ class RecordTable:
         """Take the records of another database, while this one has none. Raises
         WriteFailed."""
         with self._writer(self._epoch(), lambda: None) as writer:
+            writer.run(_IDLE_TIMEOUT.format(0))  # The source may be slow.
             image.copy(reader, writer)
 
     @contextmanager
     def _writer(self, epoch: int, pause: Callable[[], None]) -> Iterator[_Writer]:
         """Of one transaction. Raises WriteFailed."""
-        connection: Any = None
+        link, call = Link(self._links, self._write_silence_s), self._worker.call
         try:
-            connection = self._worker.call(self._address.connect(_WRITE_S))
-            if self._worker.call(self.went_back(connection)):
-                raise WriteFailed(LOST_CHECKPOINT)
-            writer = _Writer(connection, self._worker, pause)
+            writer = _Writer(link, self._worker, pause)
             writer.run("begin")
+            # The table stays locked against a restore from here on.
+            if call(self.went_back(link)):
+                self._on_doubt()
+                raise WriteFailed(LOST_CHECKPOINT)
             yield writer
             writer.flush()
-            if not writer.fetch(_OWNED, epoch):
+            if not writer.fetch(_OWNED, epoch, self._links.node):
+                self._on_doubt()
                 msg = "another server took over, or a commit lost its connection"
                 raise WriteFailed(msg)
             writer.run("commit")
         except Exception as exc:  # Memory may be short too.
+            self._write_silence_s = link.silence_s  # A timeout has doubled it.
+            if isinstance(exc, DiskFull):
+                self._reserve.checkpoint_fits = False
+                call(self._reserve.note_full())
             msg = f"cannot write to {self.place}: {str(exc) or repr(exc)}"
             raise WriteFailed(msg) from exc
+        else:
+            self._reserve.checkpoint_fits = True
+            self._write_silence_s = _WRITE_SILENCE_S
         finally:
-            if connection is not None:
-                self._worker.call(_terminate(connection))
+            call(_close(link))
 
 
 class _Writer:
     """Gathers puts and deletes of one transaction, with pauses between."""
 
-    def __init__(
-        self, connection: Any, worker: Worker, pause: Callable[[], None]
-    ) -> None:
-        self._connection = connection
+    def __init__(self, link: Link, worker: Worker, pause: Callable[[], None]) -> None:
+        self._link = link
         self._worker = worker
         self._pause = pause
         # Of each record the last thing that was said of it counts; None: it is deleted.
@@ -268,6 +280,9 @@ class _Writer:
             self._pause()
 
     def flush(self) -> None:
+        if self._bytes > 2 * _WRITE_BYTES:  # A message on its way counts as idle time.
+            seconds = IDLE_TRANSACTION_S + self._bytes // _SLOWEST_BYTES_PER_S
+            self.run(_IDLE_TIMEOUT.format(seconds))
         gone = [place for place, data in self._changed.items() if data is None]
         if gone:
             self.run(_DELETE, *map(list, zip(*gone, strict=True)))
@@ -293,17 +308,15 @@ class _Writer:
             self.delete("garbage", prefix)
         return False
 
-    def run(self, query: str, *words: object) -> str:
-        status: str = self._worker.call(self._connection.execute(query, *words))
-        return status
+    def run(self, query: str, *args: object) -> str:
+        return self._worker.call(self._link.execute(query, *args, size=self._bytes))
 
-    def fetch(self, query: str, *words: object) -> list[Any]:
-        found: list[Any] = self._worker.call(self._connection.fetch(query, *words))
-        return found
+    def fetch(self, query: str, *args: object) -> list[Any]:
+        return self._worker.call(self._link.fetch(query, *args))
 
 
-async def _terminate(connection: Any) -> None:
-    connection.terminate()
+async def _close(link: Link) -> None:
+    link.close()
 
 
 def _seq(state: State | None) -> int:

@@ -1,4 +1,4 @@
-"""The tables, and the statements that more than one file needs.
+"""The tables and their format.
 
 Every table of the data has the partition first. There is one, number 0.
 """
@@ -6,16 +6,18 @@ Every table of the data has the partition first. There is one, number 0.
 from __future__ import annotations
 
 from secrets import token_hex
-from typing import Any
 
+from felixresp.storage import records
 from felixresp.storage.frames import refuse_unknown
+from felixresp.storage.postgresql.link import Link
 
 FORMAT = 1
-_LOCK = 0x66656C6978  # Servers that start together make the tables one by one.
-_THERE = "select to_regclass('felixresp.cluster') is not null"
+_EXISTS = """
+select to_regnamespace('felixresp') is not null,
+    to_regclass('felixresp.cluster') is not null
+"""
 # Nothing is compressed, and what fits into a page is not cut into pieces of 2 KB.
 _TABLES = """
-create schema if not exists felixresp;
 create table felixresp.cluster (format int not null, secret text not null);
 create table felixresp.partition (
     id int primary key, epoch bigint not null, node text, seq bigint not null,
@@ -38,18 +40,40 @@ alter table felixresp.frame alter data set storage external;
 alter table felixresp.record alter value set storage external;
 insert into felixresp.partition values (0, 0, null, 0, true);
 """
+# A restore creates the primary keys last, when all rows are there.
+_IDENTITY = """
+select format, secret,
+    (select substring(value for 1) from felixresp.record
+     where partition = 0 and part = 'state' and key = 'state'),
+    (select bool_and(to_regclass('felixresp.' || name || '_pkey') is not null)
+     from unnest(array['partition', 'node', 'frame', 'record', 'setting']) as name)
+from felixresp.cluster
+"""
 
 
-async def make_tables(connection: Any) -> str:
-    """Where there are none yet. Returns what only servers that share them know. Raises
-    StoreError for those of another format."""
-    async with connection.transaction():
-        await connection.execute("select pg_advisory_xact_lock($1)", _LOCK)
-        if not await connection.fetchval(_THERE):
-            await connection.execute(_TABLES)
-            insert = "insert into felixresp.cluster values ($1, $2)"
-            await connection.execute(insert, FORMAT, token_hex(16))
-        found = await connection.fetchval("select format from felixresp.cluster")
-        refuse_unknown(found, FORMAT, "the tables in PostgreSQL")
-        secret = await connection.fetchval("select secret from felixresp.cluster")
-    return str(secret)
+class Incomplete(OSError):
+    """Retried like a failed connection."""
+
+
+async def make_tables(link: Link) -> None:
+    """Unless they exist. Of servers that start together all but one fail, and retry."""
+    ((has_schema, has_tables),) = await link.fetch(_EXISTS)
+    if not has_tables:
+        # Even "if not exists" needs the right to create schemas.
+        schema = "" if has_schema else "create schema felixresp;"
+        row = f"insert into felixresp.cluster values ({FORMAT}, '{token_hex(16)}')"
+        await link.execute(schema + _TABLES + row)
+
+
+async def read_secret(link: Link) -> str:
+    """What only the servers of this store know. Raises StoreError for data that this
+    release cannot read, and Incomplete during a restore."""
+    for format_, secret, version, complete in await link.fetch(_IDENTITY):
+        refuse_unknown(format_, FORMAT, "the tables in PostgreSQL")
+        if version and not records.is_known(version[0]):
+            where = "the checkpoint in PostgreSQL"
+            refuse_unknown(version[0], records.RECORD_VERSION, where)
+        if complete:
+            return str(secret)
+    msg = "the tables lack rows or primary keys, as during a restore"
+    raise Incomplete(msg)

@@ -9,17 +9,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from hashlib import shake_256
 from secrets import token_bytes
 from typing import Any, Final
 
 from felixresp.storage.base import StoreError
-from felixresp.storage.postgresql.connecting import TROUBLE, Address
+from felixresp.storage.postgresql.connecting import TROUBLE, DiskFull, TooLarge
+from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.shared import Kept
 
 _KEEP_S: Final = 1.0  # All clients wait meanwhile.
-_RETRY_S: Final = 0.1
+_SILENCE_S: Final = 0.6
+_READ_S: Final = 20.0
 _SALT_BYTES: Final = 16
+_REFUSALS: Final = (TooLarge, DiskFull)
 
 # A statement that was given up may still come to run, even after the one that undoes
 # it: of two the higher number counts. So a row that is not needed any more stays, but
@@ -40,25 +44,23 @@ _READ: Final = "select number, name, started, value from felixresp.setting"
 class SettingTable:
     """All of it runs on the worker's thread."""
 
-    def __init__(self, address: Address, node: str, secret: Callable[[], str]) -> None:
-        self._address = address
-        self._node = node
+    def __init__(self, links: Links, secret: Callable[[], str]) -> None:
+        self._place = links.address.shown
+        self._node = links.node
+        self._link = Link(links, _SILENCE_S)
         self._secret = secret
         self._rows: dict[bytes, Kept] = {}
         self._number = 0  # The newest statement has it.
         self._undoing: asyncio.Task[None] | None = None
-        self._connection: Any = None
 
     async def close(self) -> None:
         if self._undoing is not None:
             self._undoing.cancel()
-        self._drop()
+        self._link.close()
 
     async def read(self) -> Mapping[bytes, Kept]:
         """Raises one of TROUBLE."""
-        async with self._address.connected() as connection:
-            await connection.execute(_SWEEP)
-            rows = await connection.fetch(_READ)
+        rows = await self._link.retry(self._read, _READ_S)
         self._number = max((number for number, *_ in rows), default=0)
         self._rows = {
             name: Kept(self._show(started), self._show(value))
@@ -66,18 +68,24 @@ class SettingTable:
         }
         return self._rows.copy()
 
+    async def _read(self) -> list[Any]:
+        await self._link.execute(_SWEEP)
+        return await self._link.fetch(_READ)
+
     async def keep(self, changed: Mapping[bytes, Kept | None]) -> None:
         """Raises StoreError. What may have been written nevertheless is undone as soon
         as PostgreSQL answers, unless this server ends before. Until then nothing else
         is kept."""
-        silent = f"{self._address.shown} does not answer"
+        silent = f"{self._place} does not answer"
         if self._undoing is not None and not self._undoing.done():
             raise StoreError(silent)
         try:
-            async with asyncio.timeout(_KEEP_S):
-                is_owner = await self._put(changed)
+            put = partial(self._put, changed)
+            is_owner = await self._link.retry(put, _KEEP_S, _REFUSALS)
+        except _REFUSALS as refusal:  # Nothing was written, so nothing is undone.
+            msg = f"{self._place} refuses it: {refusal.message}"
+            raise StoreError(msg) from refusal
         except TROUBLE as trouble:
-            self._drop()
             before = {name: self._rows.get(name) for name in changed}
             self._undoing = asyncio.create_task(self._undo(before))
             msg = f"{silent}: {trouble!r}"
@@ -91,13 +99,8 @@ class SettingTable:
                 self._rows[name] = kept
 
     async def _undo(self, before: Mapping[bytes, Kept | None]) -> None:
-        """No time is set for an answer: each try that is given up may go on there."""
-        while True:
-            with suppress(*TROUBLE):
-                await self._put(before)
-                return
-            self._drop()
-            await asyncio.sleep(_RETRY_S)
+        with suppress(TooLarge):  # Then the statement to undo was refused too.
+            await self._link.retry(partial(self._put, before), final=(TooLarge,))
 
     async def _put(self, changed: Mapping[bytes, Kept | None]) -> bool:
         """False where another server owns the data: nothing was written."""
@@ -106,15 +109,8 @@ class SettingTable:
         started = [self._hide(kept and kept.started) for kept in changed.values()]
         values = [self._hide(kept and kept.value) for kept in changed.values()]
         words = self._node, self._number, names, started, values
-        if self._connection is None or self._connection.is_closed():
-            self._connection = await self._address.connect()
-        status: str = await self._connection.execute(_PUT, *words)
-        return status != "INSERT 0 0"
-
-    def _drop(self) -> None:
-        if self._connection is not None:
-            self._connection.terminate()
-            self._connection = None
+        size = sum(len(value or b"") for value in values)
+        return await self._link.execute(_PUT, *words, size=size) != "INSERT 0 0"
 
     def _hide(self, text: bytes | None) -> bytes | None:
         if text is None:

@@ -25,7 +25,9 @@ from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import (
     Batch,
+    Corrupt,
     Failure,
+    NoAnswer,
     Recovered,
     Statistics,
     StoreError,
@@ -35,11 +37,18 @@ from felixresp.storage.base import (
 from felixresp.storage.codec import encode_changes
 from felixresp.storage.frames import Position
 from felixresp.storage.postgresql.commits import Commits, Fenced, Lost
-from felixresp.storage.postgresql.connecting import TROUBLE, Address
+from felixresp.storage.postgresql.connecting import (
+    MISCONFIGURED,
+    TROUBLE,
+    Address,
+    Unsuitable,
+)
+from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.ownership import Owned, Ownership
 from felixresp.storage.postgresql.record_table import RecordTable
 from felixresp.storage.postgresql.recovery import Ahead, Recovery
-from felixresp.storage.postgresql.schema import make_tables
+from felixresp.storage.postgresql.reserve import Reserve
+from felixresp.storage.postgresql.schema import make_tables, read_secret
 from felixresp.storage.postgresql.setting_table import SettingTable
 from felixresp.storage.postgresql.worker import Worker
 from felixresp.storage.records import State
@@ -47,7 +56,11 @@ from felixresp.storage.saving import Saving
 from felixresp.storage.shared import Kept, Owner, Peer, SharedStore
 
 _LOG = logging.getLogger(__name__)
-_LOOK_MS: Final = 100  # While commits are on their way, someone looks after them.
+_TAKEN_OVER: Final = "another server has taken over"
+_POLL_S: Final = 0.1
+_SILENCE_S: Final = 2.0
+_START_S: Final = 15.0  # A first start waits this long for PostgreSQL.
+_OPEN_S: Final = 30.0  # The loop is blocked meanwhile.
 _CHECKPOINT_BYTES_MAX: Final = 16 * MiB
 # A successor may take so long to load the data. Docker kills what takes 10 s to stop.
 _RETIRE_S: Final = 7.0
@@ -85,17 +98,22 @@ class PostgresStore(SharedStore):
         self.on_failure: Callable[[Failure], None] = lambda _: None
         self.statistics = Statistics()
         self.place = address.shown
-        self.secret = ""
         self._address = address
         self._settings = settings
         self._loop = loop
         self.node = secrets.token_hex(20)
+        self._links = Links(address, self.node)
         on_loss = partial(loop.call_soon_threadsafe, self._on_end, Fenced())
-        self._ownership = Ownership(address, self.node, self._lives, on_loss)
-        self._kept = SettingTable(address, self.node, lambda: self.secret)
+        self._on_doubt = partial(loop.call_soon_threadsafe, self._verify)
+        self._ownership = Ownership(
+            self._links, self._can_serve, on_loss, self._on_doubt
+        )
+        self._kept = SettingTable(self._links, lambda: self.secret)
+        self._reserve = Reserve(self._links)
         self._alive_s = boot_seconds()
         self._loading = False
-        self._port = settings.port
+        self._port = 0  # A tool has none, so no standby relays clients to it.
+        self._checked = False  # PostgreSQL was found suitable, and has the tables.
         self._seq = self._granted = self._recovered_seq = 0
         self._acquired = self._fenced = self._joined = False
         self.behind = False  # No checkpoint begins while this is set.
@@ -106,8 +124,10 @@ class PostgresStore(SharedStore):
 
     # --- owning the data
 
-    async def stand_by(self, port: int, follow: Callable[[Owner | None], None]) -> None:
-        self._port = port
+    async def stand_by(
+        self, port: int, follow: Callable[[Owner | None], None], *, rejoin: bool
+    ) -> None:
+        self._port, self._checked = port, rejoin
         self._join()
 
         def follow_here(owner: Owner | None) -> None:
@@ -116,31 +136,52 @@ class PostgresStore(SharedStore):
         try:
             self._owned = await self._worker.start(self._own(follow_here))
         except TROUBLE as trouble:
-            raise self._unusable(trouble) from trouble
+            raise StoreError(self._unusable(trouble)) from trouble
+        except (StoreError, asyncio.CancelledError):
+            self._leave(clean=False)
+            raise
 
     def _join(self) -> None:
         if not self._joined:
             self._joined = True
-            self._worker = Worker()
+            self._worker = worker = Worker()
             self._records = RecordTable(
-                self._address, self._worker, lambda: self._commits.epoch
+                self._links,
+                worker,
+                self._reserve,
+                lambda: self._commits.epoch,
+                self._on_doubt,
             )
             self._commits: Commits = Commits(
-                self._address,
-                self.node,
+                self._links,
                 self._loop,
-                self._on_written,
-                self._on_end,
-                self._records.went_back,
+                worker,
+                self._reserve,
+                on_written=self._on_written,
+                on_failure=self._on_end,
+                went_back=self._records.went_back,
             )
 
-    def _lives(self) -> bool:
-        """Called by the thread: the loop is to show that it goes on."""
+    def _leave(self, *, clean: bool) -> None:
+        with suppress(*TROUBLE):  # Then the next owner waits for the lease to end.
+            self._worker.call(self._ownership.leave(clean=clean))
+
+    def _verify(self) -> None:
+        self._commits.verify()
+
+    def _can_serve(self) -> bool:
+        """Called on the I/O thread: the loop runs, and statements get through."""
         self._loop.call_soon_threadsafe(self._show_life)
+        if self._commits.link.stuck or self._records.reads.stuck:
+            return False
         return self._loading or boot_seconds() - self._alive_s < _HANGS_S
 
     def _show_life(self) -> None:
         self._alive_s = boot_seconds()
+
+    @property
+    def secret(self) -> str:
+        return self._ownership.secret
 
     @property
     def sure_until_s(self) -> float:
@@ -151,14 +192,52 @@ class PostgresStore(SharedStore):
         return self._ownership.peers
 
     async def _own(self, follow: Callable[[Owner | None], None]) -> Owned:
-        async with self._address.connected() as connection:
-            copies = await self._address.check(connection)
-            self.secret = await make_tables(connection)
-        self.place = f"{self._address.shown} ({copies} copies of what is answered)"
+        await self._check()
         settings = self._settings
         ports = self._port, settings.redirect_port, settings.sentinel_port
-        await self._ownership.join(settings.announce_ip, *ports)
+        self._ownership.announce(settings.announce_ip, *ports)
         return await self._ownership.wait(follow, self._expect)
+
+    async def _check(self) -> None:
+        """A first start refuses what it cannot use. Later the server waits instead, and
+        does not create tables: they may be in the middle of a restore."""
+
+        async def check() -> None:
+            try:
+                copies = await self._address.check(link)
+                self.place = (
+                    f"{self._address.shown} ({copies} copies of what is answered)"
+                )
+            except Unsuitable:
+                if not self._checked:  # Otherwise commits wait, and say why.
+                    raise
+            if not self._checked:
+                await make_tables(link)
+                await read_secret(link)
+
+        with self._links.temporary(_SILENCE_S) as link:
+            if self._checked:
+                await link.retry(check)
+            else:
+                await link.retry(check, _START_S, MISCONFIGURED)
+        self._checked = True
+
+    def _own_now(self) -> Owned:
+        """Without standing by. Raises TakenOver where another server is serving."""
+
+        def refuse(owner: Owner | None) -> None:
+            if owner is not None:
+                msg = (
+                    f"the server at {owner.host}:{owner.port} owns the data in"
+                    f" {self._address.shown}"
+                )
+                raise TakenOver(msg)
+
+        try:
+            return self._worker.call(self._own(refuse), _OPEN_S)
+        except TakenOver:
+            self._leave(clean=False)
+            raise
 
     def _expect(self, end: bool) -> bool:
         """Have most of the data here when the owner's end is near."""
@@ -173,14 +252,13 @@ class PostgresStore(SharedStore):
         with suppress(*TROUBLE):
             async with asyncio.timeout(_RETIRE_S):
                 while self._saving.running:
-                    await asyncio.sleep(_LOOK_MS / 1000)
+                    await asyncio.sleep(_POLL_S)
                 # Another checkpoint would end what a successor has begun.
                 self.behind = True
                 await self._worker.start(self._ownership.retire())
 
-    def _unusable(self, trouble: Exception) -> StoreError:
-        reason = str(trouble) or repr(trouble)
-        return StoreError(f"cannot use {self._address.shown}: {reason}")
+    def _unusable(self, trouble: Exception) -> str:
+        return f"cannot use {self._address.shown}: {str(trouble) or repr(trouble)}"
 
     # --- what was set at run time
 
@@ -188,7 +266,7 @@ class PostgresStore(SharedStore):
         try:
             return self._worker.call(self._kept.read())
         except TROUBLE as trouble:
-            raise self._unusable(trouble) from trouble
+            raise NoAnswer(self._unusable(trouble)) from trouble
 
     def keep(self, changed: Mapping[bytes, Kept | None]) -> None:
         self._worker.call(self._kept.keep(changed))
@@ -205,8 +283,7 @@ class PostgresStore(SharedStore):
 
     def open(self, keyspace: Keyspace) -> Recovered:
         if self._fenced:
-            msg = "another server has taken over"
-            raise TakenOver(msg)
+            raise TakenOver(_TAKEN_OVER)
         self._join()
         self._loading = True
         try:
@@ -214,7 +291,7 @@ class PostgresStore(SharedStore):
                 return self._open(keyspace)
         except TROUBLE as trouble:
             self.abandon()
-            raise self._unusable(trouble) from trouble
+            raise NoAnswer(self._unusable(trouble)) from trouble
         except StoreError:
             self.abandon()
             raise
@@ -225,11 +302,11 @@ class PostgresStore(SharedStore):
     def _open(self, keyspace: Keyspace) -> Recovered:
         owned, self._owned = self._owned, None
         if owned is None:
-            owned = self._worker.call(self._own(lambda _: None))
-        recovery, self._begun = self._begun, None
-        if recovery is None or recovery.keyspace is not keyspace:
-            recovery = Recovery(self._records, keyspace)
-        recovery.go_on(owned.seq)
+            owned = self._own_now()
+        self._records.loading = True
+        recovery = self._recover(keyspace, owned)
+        self._records.loading = False
+        self._worker.call(self._reserve.restore())
         self._keyspace = keyspace
         self._recovered_seq = recovery.last_seq
         self._commits.begin(owned, self._recovered_seq, recovery.replayed_bytes)
@@ -242,11 +319,24 @@ class PostgresStore(SharedStore):
         keyspace.ledger.cache.shrink(self._settings.cache_max_bytes)
         return recovery.recovered(clean=owned.clean)
 
+    def _recover(self, keyspace: Keyspace, owned: Owned) -> Recovery:
+        recovery, self._begun = self._begun, None
+        try:
+            if recovery is None or recovery.keyspace is not keyspace:
+                recovery = Recovery(self._records, keyspace)
+            recovery.go_on(owned.seq)
+        except Corrupt:
+            # A new owner's checkpoint deletes frames: that only looks like damage.
+            if self._worker.call(self._ownership.is_current(owned.epoch)):
+                raise
+            raise TakenOver(_TAKEN_OVER) from None
+        return recovery
+
     # --- the store's interface
 
     def acquire(self, partition: int) -> int:  # noqa: ARG002 - there is only one
         if self._acquired:
-            owned = self._worker.call(self._own(lambda _: None))
+            owned = self._own_now()
             self._commits.begin(owned, self._recovered_seq, self._commits.added_bytes)
         self._acquired = True
         self._granted = self._commits.epoch
@@ -294,25 +384,26 @@ class PostgresStore(SharedStore):
         self._records.read_groups(groups)
 
     def writable(self) -> bool:
+        if self._reserve.full:
+            return False
         # A checkpoint fails when PostgreSQL restarts, and the next one follows soon.
         full = self._saving.tail_bytes > self._settings.journal_max_bytes
         return not (self._saving.far_behind or (full and self._saving.failing))
 
     def exhausted(self) -> bool:
-        return False
+        return self._reserve.exhausted
 
     def trouble(self) -> str:
         if self._saving.far_behind:
             return "journal-max-bytes were written since the last checkpoint, and more"
+        if self._reserve.full and not self._saving.failing:
+            return f"{self._address.shown} has no space left"
         return self._saving.failing
 
     def tick(self, now_ms: int, *, all_submitted: bool = False) -> int | None:
-        self._commits.look()
         delay_ms = self._saving.advance(now_ms, all_submitted=all_submitted)
         self._keyspace.ledger.cache.shrink(self._settings.cache_max_bytes)
-        if self._commits.at_rest:
-            return delay_ms
-        return _LOOK_MS if delay_ms is None else min(delay_ms, _LOOK_MS)
+        return delay_ms
 
     @property
     def journal_bytes(self) -> int:
@@ -337,8 +428,7 @@ class PostgresStore(SharedStore):
                 # Who stands by goes on with the frames: another checkpoint takes time.
                 clean = self._commits.at_rest and bool(self.peers)
                 clean = clean or self._saving.save(clean=True)
-                with suppress(*TROUBLE):  # Else the next owner waits for a while.
-                    self._worker.call(self._ownership.give_back(clean=clean))
+                self._leave(clean=clean)
             self.abandon()
 
     def abandon(self) -> None:
@@ -359,7 +449,9 @@ class PostgresStore(SharedStore):
     def written_bytes(self) -> int:
         return self._commits.added_bytes
 
-    short = False
+    @property
+    def short(self) -> bool:
+        return self._reserve.full
 
     def mark(self, *, clean: bool) -> State:
         position = Position(self._commits.cut(), 0, 0)

@@ -3,13 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from typing import TypeVar
 
 from felixresp.config import Settings
 from felixresp.storage.base import Recovered
 from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.store import PostgresStore
 from tests.postgresql import ALONE
+from tests.server.running import WAIT_S
 from tests.storage.house import House
+
+T = TypeVar("T")
+
+
+def on_link(
+    url: str, job: Callable[[Link], Awaitable[T]], allowed: Collection[str] = ALONE
+) -> T:
+    """Run the job on a connection such as a server has."""
+
+    async def run() -> T:
+        with Links(Address(url, allowed), "test").temporary(WAIT_S) as link:
+            return await job(link)
+
+    return asyncio.run(run())
 
 
 class PostgresHouse(House):
@@ -31,7 +49,7 @@ class PostgresHouse(House):
             while not self.store._commits.at_rest:
                 await asyncio.sleep(0.001)
 
-        self.loop.run_until_complete(finish())
+        self.loop.run_until_complete(asyncio.wait_for(finish(), WAIT_S))
 
     def add(self, entries: int) -> int:
         """Each in a frame of its own; the number of the newest."""

@@ -13,8 +13,8 @@ from typing import Self
 from tests.server_process import HOST
 from tests.storage.postgresql.messages import Conversation, Message
 
-# PostgreSQL's answer to a frame: one row, with one number of 8 bytes.
-_COMMITTED = re.compile(rb"D\0\0\0\x12\0\x01\0\0\0\x08.{8}s", re.DOTALL)
+# PostgreSQL's answer to a frame: one row, with one ctid of 6 bytes.
+_COMMITTED = re.compile(rb"D\0\0\0\x10\0\x01\0\0\0\x06.{6}C", re.DOTALL)
 
 
 class Verdict(Enum):
@@ -57,6 +57,10 @@ class Proxy:
         self._listening = socket.create_server((HOST, 0))
         self.port: int = self._listening.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
+
+    def url(self, database: str) -> str:
+        """The database's URL through this proxy."""
+        return database.replace(f":{self._target}/", f":{self.port}/")
 
     def silence_all(self) -> None:
         """Black-hole the connections that are open now, until the proxy closes."""

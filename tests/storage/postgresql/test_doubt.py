@@ -45,7 +45,7 @@ def test_a_lost_connection_adds_no_entry_twice_and_loses_none(
     breaks: Breaks, postgres: Postgres, database: str, tmp_path: Path
 ) -> None:
     with Proxy(postgres.port, breaks) as proxy:
-        url = database.replace(f":{postgres.port}/", f":{proxy.port}/")
+        url = proxy.url(database)
         with start(tmp_path, url) as server, Wire(server.port) as wire:
             entries = [f"entry-{number}" for number in range(ENTRIES)]
             added = [wire.call("XADD", "s", "*", "f", entry) for entry in entries]

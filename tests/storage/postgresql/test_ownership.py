@@ -1,68 +1,125 @@
-"""Whom a server that stands by takes for the owner."""
+"""Which server a standby relays to, and when a server has a lease."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 import pytest
 
+from felixresp.clock import boot_seconds
 from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.ownership import Ownership
 from felixresp.storage.postgresql.schema import make_tables
 from felixresp.storage.shared import Owner
+from tests.postgresql import Postgres
+from tests.server.running import WAIT_S
 from tests.server_process import HOST
+from tests.storage.postgresql.house import on_link
+
+from .test_promises import setting
 
 
-def followed(url: str, port: int, port_before: int) -> set[Owner | None]:
-    """By a server that starts when the owner is gone, until it owns the data."""
-
-    async def run() -> set[Owner | None]:
-        address = Address(url)
-        async with address.connected() as connection:
-            await make_tables(connection)
-        told: set[Owner | None] = set()
-        for node, at, follow in (("a", port_before, id), ("b", port, told.add)):
-            ownership = Ownership(address, node, lambda: True, lambda: None)
-            await ownership.join("", at, 0, 0)
-            await ownership.wait(follow, lambda _: False)
-            assert ownership._beating is not None
-            ownership._beating.cancel()
-        return told
-
-    return asyncio.run(run())
-
-
-def test_a_dead_owner_is_followed_until_another_one_takes_over(database: str) -> None:
-    assert followed(database, port=2, port_before=1) == {Owner(HOST, 1)}
-
-
-def test_a_server_that_starts_anew_does_not_follow_itself(database: str) -> None:
-    """It would pass its clients on to itself, again and again."""
-    assert followed(database, port=1, port_before=1) == {None}
-
-
-def test_two_servers_with_one_address_are_told(
-    database: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def url(database: str, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr("felixresp.storage.postgresql.ownership._BEAT_S", 0.02)
+    monkeypatch.setattr("felixresp.storage.postgresql.ownership._TTL_S", 1.0)
+    on_link(database, make_tables)
+    return database
 
-    async def run() -> None:
-        address = Address(database)
-        async with address.connected() as connection:
-            await make_tables(connection)
-        owner, other = (
-            Ownership(address, node, lambda: True, lambda: None) for node in "ab"
+
+class Server:
+    """Stands by from the start; ``followed`` are the owners that it was told of."""
+
+    def __init__(self, url: str, node: str, port: int) -> None:
+        self.followed: set[Owner | None] = set()
+        self.can_serve = True
+        self.deposed = False
+        self.ownership = Ownership(
+            Links(Address(url), node),
+            lambda: self.can_serve,
+            lambda: setattr(self, "deposed", True),
+            lambda: None,
         )
-        await owner.join("", 1, 0, 0)
-        await owner.wait(id, lambda _: False)
-        await other.join("", 1, 0, 0)
-        waiting = asyncio.create_task(other.wait(id, lambda _: False))
-        while not caplog.records:
+        self.ownership.announce("", port, 0, 0)
+        waiting = self.ownership.wait(self.followed.add, lambda _: False)
+        self.owns = asyncio.create_task(asyncio.wait_for(waiting, WAIT_S))
+
+    @property
+    def has_lease(self) -> bool:
+        return boot_seconds() <= self.ownership.sure_until_s
+
+
+async def until(holds: Callable[[], object]) -> None:
+    async with asyncio.timeout(WAIT_S):
+        while not holds():
             await asyncio.sleep(0.01)
-        for task in (waiting, owner._beating, other._beating):
-            assert task is not None
-            task.cancel()
+
+
+def test_an_owner_that_cannot_serve_is_followed_and_then_deposed(url: str) -> None:
+    async def run() -> None:
+        await (owner := Server(url, "a", 1)).owns
+        standby = Server(url, "b", 2)
+        await until(lambda: Owner(HOST, 1) in standby.followed)
+        owner.can_serve = False
+
+        await standby.owns
+        owner.can_serve = True
+
+        await until(lambda: owner.deposed)
 
     asyncio.run(run())
 
-    assert "each its own --announce-ip" in caplog.text
+
+def test_servers_that_have_no_heartbeat_in_this_database_are_ignored(url: str) -> None:
+    """Their rows may come from a dump, while they serve the original."""
+
+    async def run() -> None:
+        await (owner := Server(url, "a", 1)).owns
+        other = Server(url, "b", 2)
+        await until(lambda: owner.ownership.peers)
+        other.owns.cancel()
+
+    async def start_on_the_copy() -> Server:
+        await (server := Server(url, "c", 3)).owns
+        return server
+
+    asyncio.run(run())
+    server = asyncio.run(start_on_the_copy())
+
+    assert server.followed == {None}
+    assert server.ownership.peers == []
+
+
+def test_two_servers_with_one_address_are_told(
+    url: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A standby would relay its clients to itself, again and again."""
+
+    async def run() -> set[Owner | None]:
+        await Server(url, "a", 1).owns
+        standby = Server(url, "b", 1)
+        await until(lambda: "each its own --announce-ip" in caplog.text)
+        return standby.followed
+
+    assert asyncio.run(run()) == {None}
+
+
+def test_without_its_standby_postgresql_gives_no_lease_and_no_failover(
+    url: str, postgres: Postgres
+) -> None:
+    """That standby may have been promoted, and have another owner."""
+
+    async def run() -> None:
+        await (owner := Server(url, "a", 1)).owns
+        standby = Server(url, "b", 2)
+        await until(lambda: owner.ownership.peers)
+        with setting(postgres, "synchronous_standby_names", "nobody", ""):
+            await until(lambda: not owner.has_lease)
+            await until(lambda: boot_seconds() > owner.ownership.sure_until_s + 1)
+        await until(lambda: owner.has_lease and standby.has_lease)
+
+        assert not standby.owns.done()
+
+    asyncio.run(run())

@@ -22,7 +22,7 @@ from felixresp.storage.postgresql.connecting import (
 )
 from tests.postgresql import ALONE, Postgres
 from tests.server_process import DidNotStart, ServerProcess
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.postgresql.house import PostgresHouse, on_link
 
 
 @contextmanager
@@ -37,18 +37,11 @@ def setting(postgres: Postgres, name: str, value: str, usual: str) -> Iterator[N
 def refusal(url: str, allowed: Collection[str] = ALONE) -> str:
     """What the check says; empty where all is well."""
 
-    async def check() -> str:
-        address = Address(url, allowed)
-        connection = await address.connect()
-        try:
-            await address.check(connection)
-        except StoreError as refused:
-            return str(refused)
-        finally:
-            await connection.close()
-        return ""
-
-    return asyncio.run(check())
+    try:
+        on_link(url, Address(url, allowed).check)
+    except StoreError as refused:
+        return str(refused)
+    return ""
 
 
 @pytest.mark.parametrize(
@@ -83,14 +76,12 @@ def test_without_a_synchronous_standby_the_name_allows_it(database: str) -> None
 def test_commits_are_synchronous_whatever_the_server_is_set_to(
     postgres: Postgres, database: str
 ) -> None:
-    async def shown(allowed: Collection[str]) -> str:
-        connection = await Address(database, allowed).connect()
-        found: str = await connection.fetchval("show synchronous_commit")
-        await connection.close()
-        return found
+    def shown(allowed: Collection[str]) -> str:
+        query = "show synchronous_commit"
+        return on_link(database, lambda link: link.fetch(query), allowed)[0][0]
 
     with setting(postgres, "synchronous_commit", "off", "on"):
-        usual, allowed = asyncio.run(shown(())), asyncio.run(shown(ALLOWED))
+        usual, allowed = shown(()), shown(ALLOWED)
 
     assert (usual, allowed) == ("on", "off")
 
@@ -102,14 +93,10 @@ def test_commits_are_synchronous_whatever_the_server_is_set_to(
 def test_what_cannot_keep_the_promise_is_always_refused(
     major: int, process: int, words: str
 ) -> None:
-    async def answer(*_: object) -> Any:
-        return 1
+    async def fetch(*_: object) -> Any:
+        return [("server_version_num", f"{major}0003"), ("pid", "1")]
 
-    connection = SimpleNamespace(
-        get_server_version=lambda: SimpleNamespace(major=major),
-        get_server_pid=lambda: process,
-        fetchval=answer,
-    )
+    connection = SimpleNamespace(backend_pid=process, fetch=fetch)
 
     with pytest.raises(StoreError, match=words):
         asyncio.run(Address("postgresql://host/jobs", ALLOWED).check(connection))

@@ -10,7 +10,7 @@ from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import NoAnswer
 from felixresp.storage.postgresql import record_table
-from tests.postgresql import Postgres
+from tests.postgresql import Postgres, execute
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
 from tests.storage.postgresql.proxy import Proxy
@@ -32,14 +32,14 @@ def test_a_read_is_tried_until_postgresql_answers(
 ) -> None:
     refusals = 0
 
-    def breaks(data: bytes, from_server: bool) -> bool:  # noqa: ARG001
+    def breaks(data: bytes, from_server: bool) -> bool:
         nonlocal refusals
-        refusals -= not from_server
-        return refusals >= 0 and not from_server
+        reads = not from_server and b"payloads" in data
+        refusals -= reads
+        return reads and refusals >= 0
 
     with Proxy(postgres.port, breaks) as proxy:
-        url = database.replace(f":{postgres.port}/", f":{proxy.port}/")
-        house = PostgresHouse(url, small())
+        house = PostgresHouse(proxy.url(database), small())
         stream, cold = leave_memory(house)
         refusals = 5
 
@@ -50,29 +50,46 @@ def test_a_read_is_tried_until_postgresql_answers(
         house.close()
 
 
-def test_a_read_without_an_answer_leaves_its_connection(
-    postgres: Postgres, database: str, monkeypatch: pytest.MonkeyPatch
+def test_a_read_on_a_silent_connection_is_retried_on_a_new_one(
+    postgres: Postgres, database: str
 ) -> None:
-    gone, over = threading.Event(), threading.Event()
-
-    def swallow(data: bytes, from_server: bool) -> bool:
-        if gone.is_set() and not from_server and b"payloads" in data:
-            gone.clear()
-            over.wait(60)
-        return False
-
-    with Proxy(postgres.port, swallow) as proxy:
-        url = database.replace(f":{postgres.port}/", f":{proxy.port}/")
-        house = PostgresHouse(url, small())
+    with Proxy(postgres.port) as proxy:
+        house = PostgresHouse(proxy.url(database), small())
         stream, cold = leave_memory(house)
-        gone.set()
+        proxy.silence_all()
 
-        with monkeypatch.context() as hurry:
-            hurry.setattr(record_table, "_READ_S", 0.5)
-            with pytest.raises(NoAnswer):
-                house.store.read(stream, cold)
         house.store.read(stream, cold)
 
         assert all(node.resident for node in cold)
-        over.set()
         house.close()
+
+
+def test_a_read_is_given_up_in_the_end(
+    postgres: Postgres, database: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    away = threading.Event()
+    with Proxy(postgres.port, lambda *_: away.is_set()) as proxy:
+        house = PostgresHouse(proxy.url(database), small())
+        stream, cold = leave_memory(house)
+        monkeypatch.setattr(record_table, "_READ_S", 0.2)
+        away.set()
+
+        with pytest.raises(NoAnswer):
+            house.store.read(stream, cold)
+        away.clear()
+        house.store.read(stream, cold)
+
+        assert all(node.resident for node in cold)
+        house.close()
+
+
+def test_nodes_that_a_restore_took_away_are_not_written_off_as_damaged(
+    database: str,
+) -> None:
+    house = PostgresHouse(database, small())
+    stream, cold = leave_memory(house)
+    execute(database, "delete from felixresp.record")
+
+    with pytest.raises(NoAnswer, match="lost a checkpoint"):
+        house.store.read(stream, cold)
+    house.close()

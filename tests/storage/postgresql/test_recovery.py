@@ -8,8 +8,10 @@ import pytest
 
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.record_table import RecordTable
 from felixresp.storage.postgresql.recovery import Ahead
+from felixresp.storage.postgresql.reserve import Reserve
 from felixresp.storage.postgresql.worker import Worker
 from tests.postgresql import DISCONNECT_OTHERS, execute
 from tests.state import describe
@@ -31,7 +33,8 @@ def owner(database: str) -> Iterator[PostgresHouse]:
 def load(database: str) -> Iterator[Callable[[], Ahead]]:
     """Does so now, as another server."""
     worker = Worker()
-    table = RecordTable(Address(database), worker, lambda: 0)
+    links = Links(Address(database), "another")
+    table = RecordTable(links, worker, Reserve(links), lambda: 0, lambda: None)
 
     def load() -> Ahead:
         ahead = Ahead(table, Keyspace(small()))
@@ -89,7 +92,8 @@ def test_what_follows_a_checkpoint_that_overtook_its_frames_is_kept(
         assert owner.store.checkpoint(wait=True)
     end(owner)
     if disconnects:  # Then it asks whether its first frame was written.
-        owner.loop.run_until_complete(owner.store._commits._connect())
+        owner.store._commits.verify()
+        owner.finish()
         execute(database, DISCONNECT_OTHERS)
 
     owner.add(3)

@@ -2,55 +2,78 @@
 
 from __future__ import annotations
 
-import asyncio
+import random
 import threading
 
-import asyncpg
 import pytest
 
 from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql import setting_table
 from felixresp.storage.shared import Kept
-from tests.postgresql import Postgres
+from tests.postgresql import Postgres, query
+from tests.server.running import WAIT_S, until
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
 from tests.storage.postgresql.proxy import Proxy
 
 
-class Detour:
-    """The first statement that sets ``late`` is on its way until it is let in."""
+def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(
+    postgres: Postgres, database: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Where backends cannot be terminated, so that it does run."""
+    monkeypatch.setattr(setting_table, "_KEEP_S", 0)
+    held, let_in = threading.Event(), threading.Event()
 
-    def __init__(self) -> None:
-        self.let_in = threading.Event()
-        self._taken = False
-
-    def __call__(self, data: bytes, from_server: bool) -> bool:
-        if b"late" in data and not from_server and not self._taken:
-            self._taken = True
-            assert self.let_in.wait(60)
+    def detour(data: bytes, from_server: bool) -> bool:
+        if b"late" in data and not from_server and not held.is_set():
+            held.set()
+            assert let_in.wait(WAIT_S)
         return False
 
-
-def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(
-    postgres: Postgres, database: str
-) -> None:
-    detour = Detour()
     with Proxy(postgres.port, detour) as proxy:
-        house = PostgresHouse(through(proxy, postgres, database), small())
+        house = PostgresHouse(proxy.url(database), small())
+        house.store._links._may_terminate = False
         house.open()
         assert house.store.kept() == {}
+        pid = house.store._kept._link.backend_pid
 
         with pytest.raises(StoreError, match="does not answer"):
             house.store.keep({b"late": Kept(b"1", b"2")})
+        backend = f"select from pg_stat_activity where pid = {pid}"
         other = {b"other": Kept(b"", b"\0 3")}
-        while not keeps(house, other):
-            pass
-        before = count_connections(database)
-        detour.let_in.set()
-        while count_connections(database) == before:  # Its own ends when it has run.
-            pass
+        until(lambda: keeps(house, other))
+        assert query(database, backend)
+        let_in.set()
+        until(lambda: not query(database, backend))  # It ends when it has run.
 
         assert house.store.kept() == other
         house.close()
+
+
+def test_a_silent_connection_is_replaced(postgres: Postgres, database: str) -> None:
+    with Proxy(postgres.port) as proxy:
+        house = PostgresHouse(proxy.url(database), small())
+        house.open()
+        assert house.store.kept() == {}
+        proxy.silence_all()
+
+        house.store.keep({b"timeout": Kept(b"0", b"5")})
+
+        assert house.store.kept() == {b"timeout": Kept(b"0", b"5")}
+        house.close()
+
+
+def test_a_name_that_is_too_long_blocks_no_later_change(database: str) -> None:
+    house = PostgresHouse(database, small())
+    house.open()
+    name = random.Random(1).randbytes(6000)
+
+    with pytest.raises(StoreError, match="refuses it: index row"):
+        house.store.keep({name: Kept(b"", b"user")})
+    house.store.keep({b"timeout": Kept(b"0", b"5")})
+
+    assert house.store.kept() == {b"timeout": Kept(b"0", b"5")}
+    house.close()
 
 
 def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
@@ -63,7 +86,7 @@ def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
         return False
 
     with Proxy(postgres.port, watch) as proxy:
-        house = PostgresHouse(through(proxy, postgres, database), small())
+        house = PostgresHouse(proxy.url(database), small())
         house.open()
         kept = {b"requirepass": Kept(b"old-word", b"new-word")}
         house.store.keep(dict(kept))
@@ -74,26 +97,9 @@ def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
     assert not any(b"-word" in data for data in seen)
 
 
-def through(proxy: Proxy, postgres: Postgres, url: str) -> str:
-    return url.replace(f":{postgres.port}/", f":{proxy.port}/")
-
-
 def keeps(house: PostgresHouse, changed: dict[bytes, Kept | None]) -> bool:
     try:
         house.store.keep(changed)
     except StoreError:  # The other one is not undone yet.
         return False
     return True
-
-
-def count_connections(url: str) -> int:
-    async def count() -> int:
-        connection = await asyncpg.connect(url)
-        found: int = await connection.fetchval(
-            "select count(*) from pg_stat_activity"
-            " where datname = current_database() and application_name = 'felixresp'"
-        )
-        await connection.close()
-        return found
-
-    return asyncio.run(count())

@@ -1,52 +1,114 @@
-"""PostgreSQL's standby is away: commits wait, and are given up again and again."""
+"""Deadlines: silent and slow connections, and the backends that they leave behind."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 
-import asyncpg
 import pytest
 
-from felixresp.storage.postgresql import commits, connecting
-from tests.postgresql import Postgres
+from felixresp.storage.postgresql import commits, link
+from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.link import Links
+from tests.postgresql import Postgres, query
+from tests.server.running import WAIT_S, until
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.postgresql.messages import Message
+from tests.storage.postgresql.proxy import Proxy, Verdict
 
 from .test_promises import setting
 
 GIVEN_UP = 12
+WAITING = """
+select pid from pg_stat_activity
+where datname = current_database() and query ~ 'update felixresp.partition'
+    and state = 'active' and pid <> pg_backend_pid()
+"""
 
 
-def test_commits_that_are_given_up_leave_no_connection_open(
+@pytest.fixture
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(link, "_TICK_S", 0.01)
+    monkeypatch.setattr(commits, "_SILENCE_S", 0.1)
+
+
+@pytest.mark.usefixtures("impatient")
+def test_commits_that_are_given_up_leave_no_backend_behind(
     postgres: Postgres, database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(commits, "_SILENT_S", 0.02)
-    monkeypatch.setattr(connecting, "_CHECK", "20ms")
+    monkeypatch.setattr(link, "_SILENCE_MAX_S", 0.1)
     house = PostgresHouse(database, small())
     house.open()
-    connected = (
-        "select count(*) from pg_stat_activity where datname = current_database()"
-    )
+    seen: set[tuple[int]] = set()
+    left = 0
 
-    async def wait() -> int:
-        """How many connections there are at last."""
-        gone: set[int] = set()
-        observer = await asyncpg.connect(database)
-        while len(gone) < GIVEN_UP:
-            house.store.tick(0)
-            connection = house.store._commits._connection
-            if connection is not None and not connection.is_closed():
-                gone.add(connection.get_server_pid())
-            await asyncio.sleep(0.03)
-        count: int = await observer.fetchval(connected)
-        await observer.close()
-        return count
+    def many_were_given_up() -> bool:
+        nonlocal left
+        house.loop.run_until_complete(asyncio.sleep(0.05))
+        seen.update(waiting := query(database, WAITING))
+        left = len(waiting)
+        return len(seen) >= GIVEN_UP
 
     with setting(postgres, "synchronous_standby_names", "nobody", ""):
+        until(lambda: query(database, "show synchronous_standby_names") != [("",)])
         house.append()
         house.commit()
-        found = house.loop.run_until_complete(wait())
+        until(many_were_given_up)
     house.finish()
 
-    assert found < GIVEN_UP
+    assert left < GIVEN_UP
+    assert house.durable == [1]
     house.close()
+
+
+@pytest.mark.usefixtures("impatient")
+def test_a_commit_that_is_slower_than_the_deadline_gets_through(
+    postgres: Postgres, database: str
+) -> None:
+    def delay(data: bytes, from_server: bool) -> bool:
+        if not from_server and b"vvvv" in data:
+            time.sleep(0.5)
+        return False
+
+    with Proxy(postgres.port, delay) as proxy:
+        house = PostgresHouse(proxy.url(database), small())
+        house.open()
+        house.add(1)
+        house.crash()
+
+        assert house.stream().length == 1
+        house.close()
+
+
+def test_a_statement_has_no_deadline_while_its_bytes_move(database: str) -> None:
+    """The rows trickle in for four times as long as the link may be silent."""
+    rows = "select repeat('x', 20000), pg_sleep(0.05) from generate_series(1, 80)"
+
+    async def run() -> int:
+        with Links(Address(database), "test").temporary(1.0) as one:
+            count = len(await one.fetch(rows))
+            with pytest.raises(TimeoutError):
+                await one.fetch(f"select pg_sleep({WAIT_S})")
+        return count
+
+    assert asyncio.run(run()) == 80
+
+
+def test_a_backend_that_never_gets_its_sync_message_is_terminated(
+    postgres: Postgres, database: str
+) -> None:
+    """It holds the partition's row, and no timeout of PostgreSQL applies to it."""
+
+    def lose_sync(message: Message) -> Verdict:
+        ends_frame = message.kind == "Sync" and b"vvvv" in message.parameters
+        return Verdict.SILENCE if ends_frame and not proxy.broken else Verdict.PASS
+
+    with Proxy(postgres.port, on_message=lose_sync) as proxy:
+        house = PostgresHouse(proxy.url(database), small())
+        house.open()
+        house.add(2)
+        house.crash()
+
+        assert (proxy.broken, house.stream().length) == (1, 2)
+        house.close()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 from pathlib import Path
@@ -10,22 +9,16 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from felixresp.storage.postgresql.connecting import TROUBLE, Address
+from felixresp.storage.postgresql.connecting import TROUBLE
 from tests.certificates import Authority
 from tests.needs import needs
 from tests.postgresql import Postgres
+from tests.storage.postgresql.house import on_link
 
 
 def speaks_tls(url: str) -> bool:
-    async def run() -> bool:
-        async with Address(url).connected() as connection:
-            return bool(
-                await connection.fetchval(
-                    "select ssl from pg_stat_ssl where pid = pg_backend_pid()"
-                )
-            )
-
-    return asyncio.run(run())
+    query = "select ssl from pg_stat_ssl where pid = pg_backend_pid()"
+    return on_link(url, lambda link: link.fetch(query))[0][0]
 
 
 @pytest.mark.usefixtures("postgresql")

@@ -1,0 +1,267 @@
+"""Connections to PostgreSQL with deadlines and retries. Every statement uses one.
+
+The deadline is on silence, not on duration: a large value may take as long as its bytes
+keep moving. Each timeout doubles the deadline until the job succeeds, so a statement
+that is merely slow gets through in the end.
+
+A backend that nobody talks to any more may hold locks for good, and no timeout of
+PostgreSQL covers every step of the protocol. So backends are named after their server,
+and the heartbeat terminates those that were abandoned or whose server is dead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import count
+from math import inf
+from typing import Any, Final, TypeVar
+
+from felixresp.clock import boot_seconds
+from felixresp.config import MiB
+from felixresp.storage.postgresql.connecting import TROUBLE, Address, Denied
+
+_LOG = logging.getLogger(__name__)
+_TICK_S: Final = 0.2
+_SILENCE_MAX_S: Final = 30.0
+_CONNECT_S: Final = 2.0  # At least; it grows with the deadline.
+_RETRY_S: Final = 0.1
+_BYTES_PER_S: Final = 8 * MiB  # PostgreSQL is silent while it stores a large value.
+_STUCK_S: Final = 10.0
+_TCP_BYTE_COUNTS: Final = slice(120, 136)  # These are bytes_acked and bytes_received.
+# Exists from PostgreSQL 17 on, so it cannot be sent with the connection.
+_NO_TRANSACTION_TIMEOUT: Final = "set transaction_timeout = 0"
+_TERMINATE: Final = """
+select pg_terminate_backend(pid) from pg_stat_activity
+where datname = current_database() and usename = session_user and (
+    application_name = any($2::text[])
+    or xact_start is not null and wait_event_type = 'Client'
+    and application_name like 'felixresp % %'
+    and split_part(application_name, ' ', 2) not in (
+        select $1 union all
+        select id from felixresp.node where seen > now() - $3 * interval '1 s'))
+"""
+
+_T = TypeVar("_T")
+
+
+class Unconfirmed(ConnectionError):
+    """The primary has the commit, but its standby may not."""
+
+
+class Links:
+    """What all connections of one server share."""
+
+    def __init__(self, address: Address, node: str) -> None:
+        self.address = address
+        self.node = node
+        self.abandoned: deque[str] = deque(maxlen=100)  # These are their names.
+        self._numbers = count(1)
+        self._may_terminate = True
+        self._failing: set[Link] = set()
+
+    def next_name(self) -> str:
+        return f"felixresp {self.node} {next(self._numbers)}"
+
+    @contextmanager
+    def temporary(self, silence_s: float) -> Iterator[Link]:
+        link = Link(self, silence_s)
+        try:
+            yield link
+        finally:
+            link.close()
+
+    async def terminate_orphans(self, link: Link, dead_s: float) -> None:
+        """End our abandoned backends, and the open transactions of servers that have
+        had no heartbeat for ``dead_s``."""
+        names = list(self.abandoned)
+        try:
+            if self._may_terminate:
+                await link.execute(_TERMINATE, self.node, names, dead_s)
+        except Denied as denial:
+            self._may_terminate = False
+            _LOG.warning("a failover may be slow: %s", denial.message)
+        for name in names:
+            with suppress(ValueError):
+                self.abandoned.remove(name)
+
+    def note_failure(self, link: Link, trouble: Exception) -> None:
+        """An outage is logged once, however many connections notice it."""
+        if not self._failing:
+            _LOG.warning("PostgreSQL does not answer (%r): changes wait", trouble)
+        self._failing.add(link)
+
+    def note_recovery(self, link: Link) -> None:
+        if link in self._failing:
+            self._failing.discard(link)
+            if not self._failing:
+                _LOG.warning("PostgreSQL answers again")
+
+    def forget(self, link: Link) -> None:
+        self._failing.discard(link)
+
+
+class Link:
+    """One connection, for one statement at a time. A statement that fails raises one of
+    TROUBLE and closes the connection; only then does the next one open another."""
+
+    def __init__(self, links: Links, silence_s: float, **settings: str) -> None:
+        self._links = links
+        self._settings = settings
+        self._base_s = self.silence_s = silence_s
+        self._connection: Any = None
+        self._name = ""
+        self._verdict: Exception | None = None  # Overrides the statement's outcome.
+        self._watchdog: asyncio.TimerHandle | None = None
+        self._allowed_s = 0.0  # The running statement's deadline; 0 between statements.
+        self._silent_s = 0.0
+        self._byte_counts: bytes | None = None
+        self._first_failure_s = self._last_failure_s = -inf
+
+    @property
+    def connected(self) -> bool:
+        return self._connection is not None
+
+    @property
+    def backend_pid(self) -> int:
+        return int(self._connection.get_server_pid())
+
+    @property
+    def stuck(self) -> bool:
+        """Retries have failed for long, and until recently."""
+        failing_s = self._last_failure_s - self._first_failure_s
+        since_s = boot_seconds() - self._last_failure_s
+        return failing_s > _STUCK_S and since_s < _STUCK_S / 2
+
+    async def retry(
+        self,
+        job: Callable[[], Awaitable[_T]],
+        budget_s: float = inf,
+        final: tuple[type[Exception], ...] = (),
+    ) -> _T:
+        """Run ``job`` until it succeeds. No attempt begins after ``budget_s``, or after
+        an error that is ``final``."""
+        give_up_s = boot_seconds() + budget_s
+        while True:
+            try:
+                result = await job()
+            except final:
+                raise
+            except TROUBLE as trouble:
+                now_s = boot_seconds()
+                if now_s - self._last_failure_s > 2 * _SILENCE_MAX_S:
+                    self._first_failure_s = now_s
+                self._last_failure_s = now_s
+                self._links.note_failure(self, trouble)
+                if now_s > give_up_s:
+                    self._links.forget(self)
+                    raise
+                await asyncio.sleep(_RETRY_S)
+            else:
+                self.succeeded()
+                return result
+
+    def succeeded(self) -> None:
+        """A job is done: the next one starts with the short deadline."""
+        self.silence_s = self._base_s
+        self._first_failure_s = self._last_failure_s = -inf
+        self._links.note_recovery(self)
+
+    async def fetch(self, query: str, *args: object, size: int = 0) -> list[Any]:
+        """The rows. ``size`` is the bytes that the statement stores, if many."""
+        rows: list[Any] = await self._run("fetch", query, args, size)
+        return rows
+
+    async def execute(self, query: str, *args: object, size: int = 0) -> str:
+        """The command tag. Without ``args`` the query may be several statements, which
+        are one message and one transaction."""
+        tag: str = await self._run("execute", query, args, size)
+        return tag
+
+    def close(self) -> None:
+        self._links.forget(self)
+        self._disconnect()
+
+    async def _run(
+        self, method: str, query: str, args: tuple[object, ...], size: int
+    ) -> Any:
+        if self._connection is None:
+            await self._connect()
+        self._allowed_s = self.silence_s + size / _BYTES_PER_S
+        self._silent_s, self._byte_counts, self._verdict = 0.0, None, None
+        if self._watchdog is None:
+            self._watchdog = asyncio.get_running_loop().call_later(_TICK_S, self._watch)
+        try:
+            result = await getattr(self._connection, method)(query, *args)
+            if self._verdict is not None:
+                raise self._verdict
+        except BaseException as error:
+            self._links.abandoned.append(self._name)
+            self._disconnect()
+            if self._verdict is not None and isinstance(error, Exception):
+                raise self._verdict from None
+            raise
+        finally:
+            self._allowed_s = 0.0
+        return result
+
+    async def _connect(self) -> None:
+        self._name = self._links.next_name()
+        settings = {**self._settings, "application_name": self._name}
+        timeout_s = max(_CONNECT_S, min(self.silence_s, 5.0))
+        try:
+            self._connection = await self._links.address.connect(timeout_s, settings)
+        except TimeoutError:
+            self._links.abandoned.append(self._name)
+            self._back_off()
+            raise
+        self._connection.add_log_listener(self._on_notice)
+        if self._connection.get_server_version().major >= 17:
+            await self.execute(_NO_TRANSACTION_TIMEOUT)
+
+    def _disconnect(self) -> None:
+        if self._watchdog is not None:
+            self._watchdog.cancel()
+            self._watchdog = None
+        if self._connection is not None:
+            self._connection.terminate()
+            self._connection = None
+
+    def _on_notice(self, _connection: object, notice: Any) -> None:
+        """PostgreSQL reports success, with a warning, where somebody cancelled the wait
+        for the standby. The warning's text is translated; its function is not."""
+        if notice.server_source_function == "SyncRepWaitForLSN":
+            self._verdict = Unconfirmed("the wait for the standby was cancelled")
+
+    def _watch(self) -> None:
+        """Counts ticks, not seconds: a stall of our own loop is not silence."""
+        self._watchdog = None
+        if not self._allowed_s:
+            return
+        byte_counts = self._read_byte_counts()
+        if byte_counts != self._byte_counts:
+            self._byte_counts, self._silent_s = byte_counts, 0.0
+        self._silent_s += _TICK_S
+        if self._silent_s < self._allowed_s:
+            self._watchdog = asyncio.get_running_loop().call_later(_TICK_S, self._watch)
+            return
+        self._verdict = TimeoutError(f"silent for {self._silent_s:.1f} s")
+        self._back_off()
+        self._connection.terminate()
+
+    def _back_off(self) -> None:
+        self.silence_s = min(2 * self.silence_s, _SILENCE_MAX_S)
+
+    def _read_byte_counts(self) -> bytes:
+        """Changes while bytes move in either direction. Empty for a Unix socket."""
+        # There is no public way to the socket, and a closed transport has none.
+        with suppress(OSError, AttributeError):
+            sock = self._connection._transport.get_extra_info("socket")
+            end = _TCP_BYTE_COUNTS.stop
+            info: bytes = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, end)
+            return info[_TCP_BYTE_COUNTS]
+        return b""

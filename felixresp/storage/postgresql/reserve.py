@@ -1,0 +1,114 @@
+"""A full tablespace: commands that add data are refused, and those that delete go on.
+
+PostgreSQL does not tell how much space is left, and deleting needs commits too. So some
+rows of padding lie in the table of frames. When a commit does not fit they are deleted
+and vacuumed: their pages are then free for frames, and for nothing else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from itertools import cycle
+from typing import Final
+
+from felixresp.config import MiB
+from felixresp.storage.postgresql.connecting import TROUBLE, DiskFull
+from felixresp.storage.postgresql.link import Link, Links
+
+_RESERVE_BYTES: Final = MiB  # Once for small frames, and once for those in TOAST.
+_ROW_BYTES: Final = 512
+_HEADROOM: Final = 4  # Adding goes on when this many times as much fits besides.
+_RETRY_S: Final = 1.0
+_VACUUM_S: Final = 30.0
+_SILENCE_S: Final = 5.0
+
+_PAD: Final = """
+insert into felixresp.frame select -1, -n, repeat('0', {})::bytea
+from generate_series({}, {}) as n on conflict do nothing;
+"""
+_ROWS: Final = _RESERVE_BYTES // _ROW_BYTES
+_FILL: Final = _PAD.format(_ROW_BYTES, 2, _ROWS) + _PAD.format(_RESERVE_BYTES, 1, 1)
+# Deleted frames leave their space in the table or in its TOAST table: either will do.
+_PROBES: Final = (
+    _PAD.format(_HEADROOM * _RESERVE_BYTES, _ROWS + 1, _ROWS + 1),
+    _PAD.format(_ROW_BYTES, _ROWS + 1, _ROWS + _HEADROOM * _ROWS),
+)
+_DROP_PROBE: Final = (
+    f"delete from felixresp.frame where partition = -1 and -seq > {_ROWS};"
+)
+# Vacuum fails where it cannot create a table's maps. With a row, it creates them early.
+_PAD_RECORDS: Final = """
+insert into felixresp.record values (-1, 'padding', '', repeat('0', 10000)::bytea)
+on conflict do nothing
+"""
+_EXISTS: Final = "select from felixresp.frame where partition = -1 and seq = -1"
+_RELEASE: Final = "delete from felixresp.frame where partition = -1"
+_FRAMES: Final = "vacuum (index_cleanup {}, truncate false) felixresp.frame"
+_RECORDS: Final = "vacuum (index_cleanup {}, skip_locked) felixresp.record"
+
+
+class Reserve:
+    """Its coroutines run on the I/O thread."""
+
+    def __init__(self, links: Links) -> None:
+        self.full = False  # Commands that add data are refused.
+        self.exhausted = False  # The reserve is used up: every write is refused.
+        self.checkpoint_fits = True
+        self._links = links
+        self._task: asyncio.Task[None] | None = None
+
+    async def restore(self) -> None:
+        """In the background: wait for free space if need be, and fill the reserve."""
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._restore())
+
+    async def note_full(self) -> None:
+        self.full = True
+        await self.restore()
+
+    async def release(self) -> None:
+        """Make room for a commit that did not fit. Raises one of TROUBLE."""
+        self.full = True
+        try:
+            with self._links.temporary(_SILENCE_S) as link, suppress(DiskFull):
+                await link.execute(_RELEASE)
+                await _vacuum(link, _FRAMES)
+        finally:
+            await self.restore()
+
+    async def _restore(self) -> None:
+        for probe in cycle(_PROBES):
+            with self._links.temporary(_VACUUM_S) as link, suppress(*TROUBLE):
+                try:
+                    if await self._fill(link, probe):
+                        return
+                except DiskFull:
+                    self.full = True
+                    await _vacuum(link, _FRAMES)  # The failed rows took space.
+            if not self.full:
+                await asyncio.sleep(_RETRY_S)
+
+    async def _fill(self, link: Link, probe: str) -> bool:
+        """Whether there is space, and the reserve is in place."""
+        if not self.full:
+            if not await link.fetch(_EXISTS):
+                await link.execute(_FILL + _PAD_RECORDS)
+                await _vacuum(link, _RECORDS)
+                await _vacuum(link, _FRAMES)
+            return not self.full
+        await asyncio.sleep(_RETRY_S)
+        await _vacuum(link, _RECORDS)
+        if not self.checkpoint_fits:
+            return False
+        await _vacuum(link, _FRAMES)
+        await link.execute(probe + _FILL + _DROP_PROBE)
+        self.full = self.exhausted = False
+        return True
+
+
+async def _vacuum(link: Link, statement: str) -> None:
+    try:
+        await link.execute(statement.format("on"))
+    except DiskFull:  # An index may need a new file to note its free pages.
+        await link.execute(statement.format("off"))
