@@ -9,9 +9,11 @@ import struct
 from pathlib import Path
 
 import pytest
+from redis import Redis, ResponseError
 
 from felixresp.storage.disk import Disk
 from felixresp.whole_file import replace_file, replacing
+from tests.server_process import HOST, ServerProcess
 
 ACL, DEFAULT_ACL = "system.posix_acl_access", "system.posix_acl_default"
 # user::rw-, user:4321:r--, group::---, mask::r--, other::---, in the kernel's form.
@@ -129,6 +131,20 @@ def test_a_full_disk_leaves_a_linked_file_as_it_was(
 
     contents = [path.read_bytes() for path in file.parent.iterdir()]
     assert contents == [b"the old content"] * 2
+
+
+def test_acl_save_logs_why_it_failed(tmp_path: Path) -> None:
+    users = tmp_path / "users.acl"
+    users.touch()
+    with ServerProcess.start(tmp_path / "data", "--aclfile", str(users)) as server:
+        users.unlink()
+        os.mkfifo(users)
+        with pytest.raises(ResponseError, match="check the server logs"):
+            Redis(HOST, server.port).acl_save()
+        server.terminate()
+
+    assert users.is_fifo()
+    assert any(f"{users}: it is not a regular file" in line for line in server.lines)
 
 
 def test_the_unfinished_file_is_as_private_as_the_old_one(file: Path) -> None:

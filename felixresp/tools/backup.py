@@ -84,6 +84,9 @@ def _open_stream(name: str) -> BinaryIO | None:
         found = os.fstat(_STDOUT) if name == "-" else Path(name).stat()
     except FileNotFoundError:
         return None
+    if name == "-" and os.path.samestat(found, Path(os.devnull).stat()):
+        msg = "standard output is closed or discarded: name a file, or use a pipe"
+        raise Stopped(msg)
     if os.path.samestat(found, os.fstat(_STDOUT)):
         return open(_STDOUT, "wb", closefd=False)
     # Without a link it is a deleted file, named as /dev/fd/N.

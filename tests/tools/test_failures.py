@@ -166,6 +166,14 @@ def test_output_may_be_closed_or_full(call: str, server: ServerProcess) -> None:
     assert end(">/dev/full") == (1, full)
 
 
+def test_a_backup_to_a_closed_output_fails(server: ServerProcess) -> None:
+    with process(["backup", server.url, "-"], ">&-") as run:
+        said = run.communicate(timeout=60)[1]
+
+    assert run.returncode == 1
+    assert "standard output is closed" in said
+
+
 @pytest.mark.parametrize("call", TOOLS[:4])
 def test_ctrl_c_ends_a_tool_that_waits(call: str) -> None:
     with socket.create_server((HOST, 0)) as silent:
