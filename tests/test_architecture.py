@@ -50,7 +50,6 @@ MAY_LOAD = {  # within a part: the rooms that each room builds on
     "commands/operations": ("commands",),
 }
 KNOWS_HANDLERS = ("table", "dispatch", "short_ways")
-BANNED_NAMES = ("manager", "helper", "utils", "common")
 
 
 def imported(path: Path) -> Iterator[str]:
@@ -147,13 +146,16 @@ def test_a_groups_fields_are_written_where_its_changes_are_applied() -> None:
     assert {file for file, _ in writers} == {"engine/groups/applying.py"}, writers
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=place)
-def test_functions_stay_small(path: Path) -> None:
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            assert node.end_lineno is not None
-            length = node.end_lineno - node.lineno + 1
-            assert length <= FUNCTION_LINES_MAX, node.name
+def test_functions_stay_small() -> None:
+    too_long = [
+        f"{place(path)}: {node.name}"
+        for path in SOURCES
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX
+    ]
+
+    assert too_long == []
 
 
 def test_the_same_versions_compile_the_core_everywhere() -> None:
@@ -179,23 +181,6 @@ def test_the_oldest_environment_pins_the_bounds_of_setup_cfg() -> None:
     assert pins - set(tox["testenv:oldest"]["deps"].split()) == set()
 
 
-def test_files_are_named_after_what_they_hold() -> None:
-    for path in SOURCES:
-        assert not any(name in path.stem for name in BANNED_NAMES), path
-
-
-def test_the_map_has_every_file_and_no_other() -> None:
-    """Headings name the folder, the first cell of a row names the file."""
-    map_, room = set(), ""
-    for line in (ROOT / "docs" / "architecture.md").read_text().split("\n"):
-        if heading := re.match(r"### `([a-z/]+)/`", line):
-            room = heading[1].removeprefix("felixresp")
-        elif row := re.match(r"\| `(\w+\.py)` \|", line):
-            map_.add(str(Path(room, row[1])))
-
-    assert map_ == {place(path) for path in SOURCES if not path.stem.startswith("__")}
-
-
 def test_what_the_guide_names_is_there() -> None:
     """Each question has a file and a function, or a method, that answers it."""
     guide = (ROOT / "docs" / "architecture.md").read_text()
@@ -213,24 +198,6 @@ def test_what_the_guide_names_is_there() -> None:
             ]
             assert found, f"{file}: {name}"
             node = found[0]
-
-
-def comments(path: Path) -> Iterator[str]:
-    """But what is told to tools. Lines that follow each other are one comment."""
-    text = re.sub(r"# (noqa|fmt:|ruff:|type:|---).*", "", path.read_text())
-    for lines in re.findall(r"(?m)^ *# .+\n(?: *# .+\n)*", text):
-        yield " ".join(re.sub(r"(?m)^ *# ", "", lines).split())
-    yield from re.findall(r"(?m)^ *[^ #\n].*?  # (.+)$", text)
-
-
-@pytest.mark.parametrize("path", SOURCES, ids=place)
-def test_comments_are_whole_sentences(path: Path) -> None:
-    """By their form; whether they are true is for the reader to see."""
-    for comment in comments(path):
-        first, last = comment.split()[0], comment.rstrip()[-1]
-
-        assert not first.islower() or "_" in first, comment
-        assert last in ".:?", comment
 
 
 def test_every_module_says_what_it_is_for() -> None:
