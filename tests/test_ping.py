@@ -15,7 +15,8 @@ from socket import AF_UNIX, create_server, socket
 import pytest
 
 from felixresp.cli import main
-from felixresp.ping import STANDING_BY, NotReady, run
+from felixresp.ping import NotReady, run
+from felixresp.protocol.probe import STANDING_BY
 from felixresp.server_url import own_url
 from tests.certificates import Authority
 from tests.needs import needs, require

@@ -14,7 +14,7 @@ from typing import Final
 
 from felixresp.commands.doors import Door, door_at, own_host, port_in, speaks_tls
 from felixresp.config import Settings
-from felixresp.ping import QUESTION, STANDING_BY
+from felixresp.protocol.probe import PROBE, STANDING_BY
 from felixresp.server.certificates import Certificates
 from felixresp.server.connection import NO_ROOM, ends_of
 from felixresp.server.listening import Listening
@@ -116,7 +116,7 @@ class Relay:
         data = await reader.read(_PIECE_BYTES)
         if not data or is_introduced(data):
             return  # Another server looked for the owner here, and will look again.
-        if data == QUESTION:
+        if data == PROBE:
             if self._store.secret:  # Until the store has answered, it is not ready.
                 writer.write(STANDING_BY)
             return

@@ -15,7 +15,6 @@ from contextlib import contextmanager, suppress
 from getpass import getpass
 from typing import Any
 
-from felixresp.ping import connect
 from felixresp.server_url import BadUrl, ServerUrl
 
 Word = bytes | str | int
@@ -196,3 +195,25 @@ def _number(digits: bytes, least: int, most: int) -> int:
     if not least <= number <= most:
         raise OSError(_OTHER)
     return number
+
+
+def connect(url: ServerUrl, timeout_s: float) -> socket.socket:
+    """Raises OSError, and BadUrl for a TLS option that cannot be used."""
+    if url.scheme == "unix":
+        return _connect_locally(url.path, timeout_s)
+    context = url.tls_context() if url.scheme == "rediss" else None
+    connection = socket.create_connection((url.host, url.port), timeout_s)
+    if context is None:
+        return connection
+    return context.wrap_socket(connection, server_hostname=url.host)
+
+
+def _connect_locally(path: str, timeout_s: float) -> socket.socket:
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.settimeout(timeout_s)
+        connection.connect(path)
+    except OSError:
+        connection.close()
+        raise
+    return connection

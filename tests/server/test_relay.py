@@ -13,7 +13,7 @@ import pytest
 
 from felixresp.commands.doors import Door
 from felixresp.config import Settings
-from felixresp.ping import QUESTION, STANDING_BY
+from felixresp.protocol.probe import PROBE, STANDING_BY
 from felixresp.server.relay import Relay
 from felixresp.server.relayed import GREETING, introduce
 from felixresp.storage.shared import Owner
@@ -93,4 +93,4 @@ def test_a_client_that_another_server_passed_on_turns_to_the_new_owner() -> None
 
 
 def test_whoever_asks_whether_it_is_ready_gets_its_own_answer() -> None:
-    assert passed_on(QUESTION) == (b"", STANDING_BY)
+    assert passed_on(PROBE) == (b"", STANDING_BY)
