@@ -1,5 +1,5 @@
 """``python -m felixresp``."""
 
-from .cli import main
+from felixresp.cli import main
 
 raise SystemExit(main())

@@ -15,17 +15,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from socket import socket
 
-from felixresp import __version__, core
+from felixresp import __version__, build_info
 from felixresp.clock import SystemClock
-from felixresp.collector import Collector, no_search
-from felixresp.commands.doors import is_local, port_in, speaks_tls
+from felixresp.commands.ports import is_local, port_in, speaks_tls
 from felixresp.config import InvalidSetting, Settings
-from felixresp.files import room_for_clients
-from felixresp.processor import shorten_slices
-from felixresp.server.addresses import leave_path, take_addresses
-from felixresp.server.certificates import Certificates
-from felixresp.server.connection import address_of
-from felixresp.server.log import (
+from felixresp.log import (
     RESTARTED,
     Records,
     begin_anew,
@@ -33,14 +27,20 @@ from felixresp.server.log import (
     reopen_log,
     say,
 )
-from felixresp.server.loop import Loop
-from felixresp.server.notify import beat, tell_loading, tell_ready, tell_stopping
-from felixresp.server.relay import Relay
+from felixresp.server.cluster.relay import Relay
+from felixresp.server.config_files.acl_file import UsersFileError
+from felixresp.server.net.addresses import leave_path, take_addresses
+from felixresp.server.net.connection import address_of
+from felixresp.server.net.event_loop import Loop
 from felixresp.server.server import Server
-from felixresp.server.users_file import UsersFileError
+from felixresp.server.tls.certificates import Certificates
 from felixresp.storage.base import NoAnswer, Recovered, Store, StoreError, TakenOver
 from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import choose_store
+from felixresp.system.file_limit import room_for_clients
+from felixresp.system.gc_tuning import Collector, no_search
+from felixresp.system.systemd import beat, tell_loading, tell_ready, tell_stopping
+from felixresp.system.time_slice import shorten_slices
 
 _ENDING = (signal.SIGTERM, signal.SIGINT)
 _CONNECTION_OBJECTS = 2  # Most leave none, but a transport of asyncio may hold itself.
@@ -189,7 +189,7 @@ def _open(
 def _ready_line(server: Server, took_ms: int) -> str:
     settings = server.settings
     return (
-        f"felixresp {__version__} ({core.name_and_remedy()}) ready on"
+        f"felixresp {__version__} ({build_info.name_and_remedy()}) ready on"
         f" {_places(server)}, data in {server.partition.store.place},"
         f" durability {settings.durability};"
         f" {_recovery(server.partition.recovered)} in {took_ms / 1000:.2f} s"

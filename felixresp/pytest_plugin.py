@@ -29,7 +29,7 @@ _NO_LIBRARY = "felixresp_client needs redis-py: pip install 'felixresp[tools]'"
 @pytest.fixture(scope="session")
 def felixresp_server() -> Iterator[str]:
     """The URL of a server for the whole run, which nobody empties."""
-    from felixresp.temporary import temporary_server  # noqa: PLC0415
+    from felixresp.cli.temporary_server import temporary_server  # noqa: PLC0415
 
     with temporary_server(*_FLAGS) as port:
         yield f"redis://127.0.0.1:{port}"
@@ -52,7 +52,7 @@ def felixresp_url(felixresp_server: str) -> str:
 def felixresp_client(felixresp_url: str) -> Iterator[redis.Redis]:
     """redis-py's client of a server that is empty when the test begins. Replies are
     text."""
-    from felixresp.interpreter import standard_library_first  # noqa: PLC0415
+    from felixresp.system.interpreter import standard_library_first  # noqa: PLC0415
 
     try:
         with standard_library_first():

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
-from felixresp.server.tunnel import Tunnel
+from felixresp.server.tls.session import Tunnel
 from tests.needs import require
 from tests.server_process import HOST
 

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import settings
 
 import felixresp
-from felixresp import core
+from felixresp import build_info
 from tests.needs import require
 from tests.postgresql import Postgres, new_database
 from tests.server_process import SETTINGS
@@ -43,7 +43,7 @@ def pytest_configure() -> None:
 
 
 def pytest_report_header() -> str:
-    return f"felixresp: {core.NAME}"
+    return f"felixresp: {build_info.NAME}"
 
 
 @pytest.fixture(scope="session")

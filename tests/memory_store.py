@@ -18,7 +18,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import Batch, Failure, Recovered, Statistics
-from felixresp.storage.codec import Decoder, encode_changes
+from felixresp.storage.formats.codec import Decoder, encode_changes
 
 
 @dataclass(frozen=True, slots=True)

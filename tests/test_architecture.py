@@ -20,7 +20,7 @@ HOMES = {
     "asyncpg": ("postgresql",),
     "hiredis": ("protocol",),
     "jinja2": ("web",),
-    "lmdb": ("storage",),
+    "lmdb": ("local",),
     "prometheus_client": ("web",),
     "redis": ("web",),
     "xxhash": ("keys",),
@@ -31,7 +31,7 @@ ASYNC_ROOMS = (
     "server",
     "web",
     "app.py",
-    "move.py",
+    "cli/move.py",
     "worker/",
     "storage/postgresql",
 )
@@ -49,7 +49,7 @@ MAY_LOAD = {  # within a part: the rooms that each room builds on
     "commands/scripts": ("commands", "commands/users"),
     "commands/operations": ("commands",),
 }
-KNOWS_HANDLERS = ("table", "dispatch", "short_ways")
+KNOWS_HANDLERS = ("table", "dispatch", "fast_path")
 
 
 def imported(path: Path) -> Iterator[str]:

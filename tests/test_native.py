@@ -28,8 +28,8 @@ from felixresp.engine.ids import MAX_ID, parse_id
 from felixresp.engine.keys.packing import pack_id
 from felixresp.engine.streams import nodes
 from felixresp.protocol import parser
-from felixresp.storage import fields as forms
-from felixresp.storage import group_codec, stream_codec
+from felixresp.storage.formats import fields as forms
+from felixresp.storage.formats import group_codec, stream_codec
 from tests.needs import needs
 
 SOURCE = Path(__file__).parents[1] / "felixresp" / "native.c"

@@ -38,7 +38,7 @@ import sys
 
 def test_it():
     assert "felixresp.pytest_plugin" in sys.modules
-    assert not {"redis", "felixresp.temporary", "felixresp.config"} & {*sys.modules}
+    assert not {"redis", "felixresp.cli", "felixresp.config"} & {*sys.modules}
 """
 WITHOUT_CLIENT = "def test_it(felixresp_url): pass"
 OWN_QUEUE = """
@@ -47,7 +47,7 @@ def test_it(felixresp_client):
     assert felixresp_client.set(queue.NAME, 1)
 """
 OWNER = """
-from felixresp.temporary import temporary_server
+from felixresp.cli.temporary_server import temporary_server
 
 with temporary_server() as port:
     print(port, flush=True)

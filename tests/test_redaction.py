@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from felixresp.cli.flags import read
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import Settings
-from felixresp.flags import read
 from felixresp.redaction import has_misplaced_password
-from felixresp.server.users_file import UsersFileError, open_users
+from felixresp.server.config_files.acl_file import UsersFileError, open_users
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import choose_store
-from tests.test_cli import refusal
+from tests.cli.test_cli import refusal
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar, final
 
-from felixresp.commands.doors import Door
+from felixresp.commands.ports import Door
 from felixresp.config import Settings
 from felixresp.engine.changes import Deleted
 from felixresp.engine.errors import NotResident

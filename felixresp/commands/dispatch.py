@@ -24,7 +24,6 @@ from felixresp.commands.context import (
     Uncommon,
     Unfinished,
 )
-from felixresp.commands.doors import Door
 from felixresp.commands.error_texts import (
     CROSS_SLOT,
     MULTI_TOO_LARGE,
@@ -35,9 +34,10 @@ from felixresp.commands.error_texts import (
     only_for_subscribers,
     unknown_command,
 )
+from felixresp.commands.fast_path import SHORT_WAYS
 from felixresp.commands.operations.cluster import check_keys
 from felixresp.commands.operations.sentinel import sentinel_commands
-from felixresp.commands.short_ways import SHORT_WAYS
+from felixresp.commands.ports import Door
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.permission import check_rights
 from felixresp.engine.errors import WrongType

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 
 from felixresp.commands.args import entry_id
 from felixresp.commands.context import Context
-from felixresp.commands.doors import Door
 from felixresp.commands.error_texts import (
     DB_NOT_A_C_INT,
     DB_OUT_OF_RANGE,
@@ -20,6 +19,7 @@ from felixresp.commands.error_texts import (
     no_group_for_key,
     not_in_cluster,
 )
+from felixresp.commands.ports import Door
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.members import member_named

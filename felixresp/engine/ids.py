@@ -12,7 +12,7 @@ from itertools import islice
 from operator import eq
 from typing import Any, Final
 
-from felixresp.core import COMPILED
+from felixresp.build_info import COMPILED
 from felixresp.engine.errors import IDsExhausted, IDTooSmall
 
 if COMPILED:

@@ -1,7 +1,7 @@
 """Bytes to requests: RESP arrays of bulk strings, and inline commands.
 
 However the bytes are cut, the requests and the error are the same. A run of
-whole requests in their usual form is whole.py's work; what is unusual or not
+whole requests in their usual form is fast_parser.py's work; what is unusual or not
 complete yet goes to the exact path, one request at a time. Both hold Redis's
 limits, and a length is checked as soon as its line is there.
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 
 from felixresp.config import Settings
-from felixresp.protocol.whole import take_whole
+from felixresp.protocol.fast_parser import take_whole
 
 INLINE_BYTES_MAX = LINE_BYTES_MAX = 64 * 1024
 _MULTIBULK_MAX = 2**31 - 1

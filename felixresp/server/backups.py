@@ -20,9 +20,9 @@ from felixresp.commands.error_texts import (
     save_failed,
 )
 from felixresp.config import MiB
-from felixresp.storage.backup_file import write_pieces
-from felixresp.storage.checkpoint_file import CheckpointFile
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.checkpoint.backup_file import write_pieces
+from felixresp.storage.local.lmdb_file import CheckpointFile
+from felixresp.storage.local.store import JournalStore
 
 if TYPE_CHECKING:
     from felixresp.server.partition import Partition

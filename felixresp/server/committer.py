@@ -34,10 +34,10 @@ from felixresp.engine.changes import (
     Swapped,
 )
 from felixresp.engine.groups.group import Group
-from felixresp.server.output import Output
+from felixresp.server.net.output import Output
 from felixresp.server.turn import Turn
 from felixresp.storage.base import Batch, Store
-from felixresp.storage.codec import encode_changes
+from felixresp.storage.formats.codec import encode_changes
 
 _BATCH_BYTES_MAX: Final = MiB
 _BATCH_MS_MAX: Final = 5

@@ -34,12 +34,12 @@ from felixresp.commands.context import (
 )
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.table import COMMANDS
+from felixresp.log import say
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Replies, Reply
-from felixresp.server.log import say
 
 if TYPE_CHECKING:
-    from felixresp.server.connection import Connection
+    from felixresp.server.net.connection import Connection
     from felixresp.server.server import Server
 
 _LIKE_WRITES = frozenset(

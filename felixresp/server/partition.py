@@ -30,10 +30,10 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, Slice
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import lose
+from felixresp.log import begin_anew, say
 from felixresp.protocol.reply import Error
 from felixresp.server.backups import Backups
 from felixresp.server.committer import Committer
-from felixresp.server.log import begin_anew, say
 from felixresp.server.turn import Turn
 from felixresp.storage.base import (
     Failure,

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING
 from felixresp.commands.channels import Channels
 from felixresp.commands.command import Flags, find
 from felixresp.commands.context import Context
-from felixresp.commands.doors import is_path
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.operations.slowlog import cut, redact
+from felixresp.commands.ports import is_path
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.permission import is_refused
 from felixresp.protocol.encoder import encode
@@ -28,7 +28,7 @@ from felixresp.protocol.reply import Simple
 from felixresp.server.turn import Turn
 
 if TYPE_CHECKING:
-    from felixresp.server.connection import Connection
+    from felixresp.server.net.connection import Connection
 
 # A word is cut there, and a line ends after the word that passes it.
 _SHOWN_BYTES_MAX = 64 * 1024

@@ -30,9 +30,9 @@ from felixresp.commands.context import (
     Unfinished,
 )
 from felixresp.commands.dispatch import dispatch
-from felixresp.commands.doors import Door, port_in
 from felixresp.commands.error_texts import STORE_AWAY, UNBLOCKED
 from felixresp.commands.operations.statistics import Statistics, is_done
+from felixresp.commands.ports import Door, port_in
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.tracking import Tracker
 from felixresp.config import Settings
@@ -40,30 +40,30 @@ from felixresp.engine.changes import Change
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.handouts import HandOut
-from felixresp.files import leaves_room
+from felixresp.log import begin_anew, end_process, say, say_traceback
 from felixresp.protocol.reply import QUEUED, Error, Reply
 from felixresp.server import effects, pushes
-from felixresp.server.certificates import Certificates, read_contexts
-from felixresp.server.connection import Connection
+from felixresp.server.blocking import Serving, Waiters
+from felixresp.server.cluster.owner_lease import Tenure
+from felixresp.server.cluster.relayed_connection import RelayedConnection
+from felixresp.server.cluster.shared_settings import take_up
+from felixresp.server.config_files.acl_file import open_users
+from felixresp.server.config_files.settings_rewrite import rewrite
 from felixresp.server.effects import Pause
-from felixresp.server.info import describe_server
-from felixresp.server.kept_settings import take_up
-from felixresp.server.log import begin_anew, end_process, say, say_traceback
-from felixresp.server.loop import Listener
+from felixresp.server.info.sections import describe_server
+from felixresp.server.info.traffic import Traffic
+from felixresp.server.info.usage import Usage
+from felixresp.server.net.connection import Connection
+from felixresp.server.net.event_loop import Listener
+from felixresp.server.net.output_limits import Unread
 from felixresp.server.partition import Partition
 from felixresp.server.pushes import Pushes
-from felixresp.server.relayed import RelayedConnection
-from felixresp.server.schedule import Schedule
-from felixresp.server.settings_rewrite import rewrite
-from felixresp.server.tenure import Tenure
-from felixresp.server.traffic import Traffic
+from felixresp.server.timers import Schedule
+from felixresp.server.tls.certificates import Certificates, read_contexts
 from felixresp.server.turn import Turn
-from felixresp.server.unread import Unread
-from felixresp.server.usage import Usage
-from felixresp.server.users_file import open_users
-from felixresp.server.waiting import Serving, Waiters
 from felixresp.storage.base import NoAnswer, Store
 from felixresp.storage.shared import SharedStore
+from felixresp.system.file_limit import leaves_room
 
 _DISPATCHES_MAX = 1000  # The store is read for one request this often at most.
 _LONG_NS: Final = 1_000_000  # The turn's time is old after a command this long.

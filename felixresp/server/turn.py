@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from felixresp.server.output import Output
+from felixresp.server.net.output import Output
 
 
 class Turn:

@@ -9,7 +9,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import Recovered
-from felixresp.storage.codec import Decoder, Undecodable
+from felixresp.storage.formats.codec import Decoder, Undecodable
 
 
 class Damaged(Exception):

@@ -11,8 +11,8 @@ from typing import Protocol
 from felixresp.config import Settings
 from felixresp.redaction import has_misplaced_password
 from felixresp.storage.base import Store, StoreError
-from felixresp.storage.checkpoint import Image
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.checkpoint.checkpoint import Image
+from felixresp.storage.local.store import JournalStore
 
 _URL = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 _MISTYPED = (

@@ -8,20 +8,20 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from felixresp.server_url import ServerUrl
-from felixresp.tools.client import Refused
-from felixresp.web.address import Address
-from felixresp.web.answers import Answers
-from felixresp.web.asking import Away, Server, SignedOut
-from felixresp.web.door import Door, read_form
+from felixresp.client.connection import Refused
+from felixresp.client.url import ServerUrl
+from felixresp.web.backend import Away, Server, SignedOut
+from felixresp.web.login import Door, read_form
+from felixresp.web.metrics_endpoint import Scraping
 from felixresp.web.pages.change import change
+from felixresp.web.pages.confirm import question
 from felixresp.web.pages.entry import entry
 from felixresp.web.pages.letters import letters
 from felixresp.web.pages.overview import overview
-from felixresp.web.pages.question import question
 from felixresp.web.pages.queue import queue
+from felixresp.web.public_url import Address
 from felixresp.web.rendering import HERE
-from felixresp.web.scraping import Scraping
+from felixresp.web.responses import Answers
 from felixresp.web.sessions import Sessions
 from felixresp.web.visit import GoTo, Message, Page, Visit, read_values
 

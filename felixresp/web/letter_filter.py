@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from felixresp.tools.client import Word
-from felixresp.tools.figures import moment
-from felixresp.tools.plain_text import shown
+from felixresp.client.connection import Word
+from felixresp.display.escaping import shown
+from felixresp.display.formatting import moment
 from felixresp.web.links import Value
 from felixresp.web.visit import Visit
 

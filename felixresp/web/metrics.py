@@ -20,7 +20,7 @@ from prometheus_client.metrics_core import (
 )
 from prometheus_client.registry import Collector
 
-from felixresp.tools.overview import Group, Overview, Stream, read_overview
+from felixresp.client.overview import Group, Overview, Stream, read_overview
 
 WORST = 20  # So many streams have series of their own.
 NAMED_MAX = 200  # So many of those that were named have them, too.

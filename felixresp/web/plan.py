@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from felixresp.tools.client import Word
+from felixresp.client.connection import Word
 from felixresp.web.letter_filter import LetterFilter
 from felixresp.web.links import Value
 from felixresp.web.visit import Visit

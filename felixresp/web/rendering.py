@@ -8,10 +8,10 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from felixresp.tools import figures, findings, plain_text, stories
+from felixresp.display import diagnosis, escaping, explanations, formatting
 from felixresp.web.charts import chart
+from felixresp.web.field_values import read_value
 from felixresp.web.links import in_url, link, name_in_url
-from felixresp.web.texts import read_value
 
 HERE = Path(__file__).parent
 
@@ -27,27 +27,27 @@ class Rendering:
             lstrip_blocks=True,
         )
         self._templates.filters |= {
-            "age": figures.age,
-            "brief": plain_text.shown_value,
+            "age": formatting.age,
+            "brief": escaping.shown_value,
             "clock": _clock,
-            "id_time": stories.entry_time,
+            "id_time": explanations.entry_time,
             "in_url": in_url,
             "iso": _iso,
             "minute": lambda ms: _clock(ms)[:5],
-            "moment": figures.moment,
-            "number": figures.number,
-            "rate": figures.rate,
-            "text": plain_text.shown,
+            "moment": formatting.moment,
+            "number": formatting.number,
+            "rate": formatting.rate,
+            "text": escaping.shown,
             "url_name": name_in_url,
             "value": read_value,
         }
         self._templates.globals |= {
             "chart": chart,
-            "counted": figures.counted,
+            "counted": formatting.counted,
             "link": lambda place, **values: link(root, place, values),
-            "attempt_end": stories.attempt_end,
-            "look": findings.look,
-            "sentence": findings.sentence,
+            "attempt_end": explanations.attempt_end,
+            "look": diagnosis.look,
+            "sentence": diagnosis.sentence,
             "server": server,
         }
 
@@ -57,7 +57,7 @@ class Rendering:
 
 def _clock(ms: int) -> str:
     """The time of day, in UTC."""
-    return figures.moment(ms, ms)
+    return formatting.moment(ms, ms)
 
 
 def _iso(ms: int) -> str:

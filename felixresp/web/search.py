@@ -5,10 +5,10 @@ from __future__ import annotations
 from asyncio import Lock
 from dataclasses import replace
 
+from felixresp.client.details import Letter
+from felixresp.client.reply_maps import read_map
 from felixresp.clock import seconds
-from felixresp.tools.details import Letter
-from felixresp.tools.plain_text import whole_characters
-from felixresp.tools.reply_maps import read_map
+from felixresp.display.escaping import whole_characters
 from felixresp.web.letter_filter import LetterFilter
 from felixresp.web.visit import Visit
 

@@ -7,8 +7,8 @@ import signal
 
 from aiohttp import web
 
-from felixresp.web.address import Address
 from felixresp.web.application import Application
+from felixresp.web.public_url import Address
 
 _LINE_BYTES = 64 * 1024  # Keys stand in URLs, and may be long.
 _LAST_ANSWERS_S = 3

@@ -11,8 +11,8 @@ import asyncio
 import secrets
 from collections.abc import Callable
 
-from felixresp.web.asking import Server
-from felixresp.web.recent import Recent
+from felixresp.web.backend import Server
+from felixresp.web.lru import Recent
 
 AGE_S = 12 * 3600
 SESSIONS_MAX = 100

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl
 
+from felixresp.client.connection import Refused, Word
+from felixresp.client.overview import NOW, read_overview
 from felixresp.clock import SystemClock
-from felixresp.tools.client import Refused, Word
-from felixresp.tools.overview import NOW, read_overview
 from felixresp.web.links import name_from_url
 from felixresp.web.sessions import Session
 

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from felixresp.server_url import ServerUrl
+from felixresp.client.url import ServerUrl
 from felixresp.worker.failures import warn
 
 try:

@@ -23,10 +23,10 @@ from pathlib import Path
 from felixresp.clock import SystemClock
 from felixresp.config import MiB, Settings
 from felixresp.server import committer
-from felixresp.server.loop import Loop, bind
+from felixresp.server.net.event_loop import Loop, bind
 from felixresp.server.server import Server
-from felixresp.storage import checkpoint_file
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local import lmdb_file
+from felixresp.storage.local.store import JournalStore
 
 CLIENTS = 40
 COUNT = 10
@@ -141,7 +141,7 @@ def _read(key: str, number: int) -> bytes:
 
 async def main(directory: Path) -> None:
     gc.disable()  # a collection in one run, and none in the next, would be a difference
-    checkpoint_file._MAP_BYTES = 1024 * MiB  # valgrind cannot map a terabyte
+    lmdb_file._MAP_BYTES = 1024 * MiB  # valgrind cannot map a terabyte
     committer._SLOW_S = 1e9  # no commit waits for others: the loop's timers stand still
     settings = Settings(port=0, journal_segment_bytes=16 * MiB)
     store = JournalStore(directory, settings)

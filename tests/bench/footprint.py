@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from felixresp.storage.checkpoint_file import database_path
+from felixresp.storage.local.lmdb_file import database_path
 from tests.bench.process import memory_mb, wait_until_quiet
 from tests.bench.scaling import call_all
 from tests.server_process import ServerProcess

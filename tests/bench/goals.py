@@ -14,7 +14,7 @@ from pathlib import Path
 from platform import python_version
 from statistics import median
 
-from felixresp import core
+from felixresp import build_info
 from tests.bench.load import Shape
 from tests.bench.rounds import BOUND, Run, Side, in_turns
 
@@ -109,7 +109,7 @@ def circumstances() -> str:
         ["redis-server", "--version"], check=True, stdout=subprocess.PIPE, text=True
     ).stdout
     return (
-        f"felixresp as {core.NAME} (Python {python_version()}),"
+        f"felixresp as {build_info.NAME} (Python {python_version()}),"
         f" Redis {said.split('v=')[1].split()[0]}, {os.cpu_count()} processors,"
         f" {file_system(tempfile.gettempdir())}"
     )

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from selenium.webdriver import Chrome
 
-from felixresp import core
+from felixresp import build_info
 from tests.bench.gaps import longest_wait_ms
 from tests.bench.process import wait_until_quiet
 from tests.server_process import ServerProcess
@@ -48,7 +48,7 @@ _STATUS = "return performance.getEntriesByType('navigation')[0].responseStatus"
 
 def measure(streams: int, letters: int) -> Iterator[str]:
     """Lines to print, as they become known."""
-    yield f"felixresp as {core.NAME}, {streams:,} streams, {letters:,} dead letters:"
+    yield f"{build_info.NAME}, {streams:,} streams, {letters:,} dead letters:"
     yield ""
     yield "| reasons | page | server's CPU ms | longest wait for a PING ms |"
     yield "|---|---|---|---|"

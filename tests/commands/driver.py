@@ -24,9 +24,9 @@ from felixresp.commands.context import (
     Unfinished,
 )
 from felixresp.commands.dispatch import dispatch
-from felixresp.commands.doors import Door
 from felixresp.commands.error_texts import NO_CONFIG_FILE, CommandError
 from felixresp.commands.operations.statistics import Statistics
+from felixresp.commands.ports import Door
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.tracking import Tracker
 from felixresp.commands.users.users import Users

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.engine.groups.minutes import Minutes
+from felixresp.engine.groups.rate_sampler import Minutes
 from felixresp.engine.rates import next_minute
 
 from .driver import WALL_MS, Driver

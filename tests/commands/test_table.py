@@ -11,9 +11,9 @@ from conformance import servers, wire
 from felixresp.commands.command import Command, Flags, find
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.key_uses import uses_of
-from felixresp.commands.operations.facts import FACTS
+from felixresp.commands.operations.command_docs import FACTS
+from felixresp.commands.operations.command_tips import TIPS
 from felixresp.commands.operations.introspection import describe
-from felixresp.commands.operations.tips import TIPS
 from felixresp.commands.table import COMMANDS
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Error

@@ -18,7 +18,7 @@ from mmap import ACCESS_READ, mmap
 from pathlib import Path
 from typing import Any
 
-from felixresp.storage.frames import BLOCK_BYTES, read_frame, read_salt
+from felixresp.storage.formats.frames import BLOCK_BYTES, read_frame, read_salt
 from tests.server_process import DidNotStart, ServerProcess
 from tests.wire import Wire, entry_ids
 

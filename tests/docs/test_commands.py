@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from felixresp.commands.operations.facts import FACTS
+from felixresp.commands.operations.command_docs import FACTS
 from felixresp.config import SETTINGS
 from tests.docs.sessions import sessions
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from felixresp import flags
+from felixresp.cli import flags
 from felixresp.config import VARIABLES
 from tests.docs.terminal import Terminal
 from tests.needs import needs

@@ -9,7 +9,7 @@ from typing import Any
 from felixresp.clock import SystemClock
 from felixresp.config import Settings
 from felixresp.protocol.parser import Parser
-from felixresp.server.connection import Connection
+from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
 from tests.memory_store import MemoryStore
 

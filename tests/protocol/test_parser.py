@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from felixresp.config import MiB, Settings
-from felixresp.protocol import whole
+from felixresp.protocol import fast_parser as whole
 from felixresp.protocol.parser import (
     INLINE_BYTES_MAX,
     LINE_BYTES_MAX,

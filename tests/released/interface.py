@@ -18,8 +18,8 @@ import redis
 
 from felixresp import pytest_plugin
 from felixresp.worker import Worker
+from tests.cli.calls import Calls
 from tests.server_process import HOST, ServerProcess
-from tests.tools.calls import Calls
 from tests.web.process import pages
 from tests.wire import REPLY_TIMEOUT_S
 

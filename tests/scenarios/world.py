@@ -15,8 +15,8 @@ from felixresp.engine.changes import Change
 from felixresp.engine.groups import (
     admin,
     dead_letters,
-    following,
     lapses,
+    liveness,
     members,
     poll,
     references,
@@ -31,7 +31,7 @@ from felixresp.engine.groups.references import KEEPREF
 from felixresp.engine.groups.settle import FAIL, Nack, Receipt
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node
-from felixresp.storage.codec import Decoder, encode_changes
+from felixresp.storage.formats.codec import Decoder, encode_changes
 
 VISIBILITY_MS = 1000
 
@@ -86,7 +86,7 @@ class World:
         group = group or self.group
         member = members.member_named(group, consumer, self.now_ms, client, user)
         if min_idle_ms is not None:
-            following.learn(group, member, min_idle_ms, self.now_ms)
+            liveness.learn(group, member, min_idle_ms, self.now_ms)
         if reclaim:
             members.reclaim(group, member, client)
         polled = poll.poll(
@@ -132,7 +132,7 @@ class World:
         client: int = 0,
     ) -> list[int]:
         member = self.member(consumer, client)
-        following.learn(self.group, member, min_idle_ms, self.now_ms)
+        liveness.learn(self.group, member, min_idle_ms, self.now_ms)
         answer = takeover.autoclaim(
             self.group,
             member,

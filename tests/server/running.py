@@ -19,10 +19,10 @@ from typing import Any, Self, TypeVar
 
 from felixresp.clock import SystemClock
 from felixresp.config import Settings, Value
-from felixresp.server.loop import Loop, bind
+from felixresp.server.net.event_loop import Loop, bind
 from felixresp.server.server import Server
 from felixresp.storage.base import Store
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.wire import Lost, Wire
 

@@ -14,11 +14,11 @@ import pytest
 import redis
 
 from felixresp.app import warn_of_strangers
-from felixresp.commands.doors import Door, port_in
+from felixresp.commands.ports import Door, port_in
 from felixresp.config import InvalidSetting, Settings, Value
-from felixresp.server import addresses
-from felixresp.server.addresses import take_addresses
-from felixresp.server.relayed import GREETING, introduce
+from felixresp.server.cluster.relayed_connection import GREETING, introduce
+from felixresp.server.net import addresses
+from felixresp.server.net.addresses import take_addresses
 from tests.memory_store import MemoryStore
 from tests.postgresql import store_flags
 from tests.server.running import RunningServer, read_to_end

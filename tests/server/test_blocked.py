@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from felixresp.config import Settings
+from felixresp.server.blocking import Place, Waiter
 from felixresp.server.server import Server
-from felixresp.server.waiting import Place, Waiter
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 from tests.wire import Refused, entry_ids

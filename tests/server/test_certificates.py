@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from felixresp.config import InvalidSetting, Settings
-from felixresp.server.certificates import read_contexts
+from felixresp.server.tls.certificates import read_contexts
 from tests.certificates import Authority, Identity, run_openssl
 from tests.needs import needs
 

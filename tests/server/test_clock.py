@@ -10,7 +10,7 @@ import pytest
 
 from felixresp.clock import SystemClock
 from felixresp.config import Settings
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.store import JournalStore
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 from tests.wire import entry_ids

@@ -12,8 +12,8 @@ import pytest
 from felixresp.config import Settings
 from felixresp.engine.groups.group import Group
 from felixresp.server.server import Server
-from felixresp.storage.journal import JournalStore
-from felixresp.storage.records import node_key
+from felixresp.storage.formats.records import node_key
+from felixresp.storage.local.store import JournalStore
 from tests.server.running import Peer, RunningServer
 from tests.storage.house import copy_directory
 from tests.wire import Lost, Refused, entry_ids

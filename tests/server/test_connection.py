@@ -9,7 +9,7 @@ import threading
 import pytest
 
 from felixresp.config import Settings
-from felixresp.server.connection import Connection
+from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
 from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer, read_to_end

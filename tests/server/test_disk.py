@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from felixresp.config import MiB, Settings
-from felixresp.storage.disk import Disk
-from felixresp.storage.journal import JournalStore
-from felixresp.storage.segments import READY_MIN
+from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.segments import READY_MIN
+from felixresp.storage.local.store import JournalStore
 from tests.server.running import Peer, RunningServer
 from tests.server_process import HOST, DidNotStart, ServerProcess
 from tests.wire import Lost, Refused, Wire
@@ -110,7 +110,7 @@ def test_a_disk_without_any_room_does_not_end_the_process(
         client.call("SET", names[0], "v")
         fill(disk, running, journal)
         with monkeypatch.context() as patch:
-            patch.setattr("felixresp.storage.records.encode_state", fail)
+            patch.setattr("felixresp.storage.formats.records.encode_state", fail)
             with pytest.raises(Refused, match="MISCONF"):
                 rename_until_refused(client, names)
 

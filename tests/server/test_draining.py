@@ -15,7 +15,7 @@ import pytest
 
 from felixresp.config import MiB, Settings, Value
 from felixresp.server.server import Server
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.store import JournalStore
 from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer
 

@@ -15,8 +15,8 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.server.partition import TICK_MS
 from felixresp.server.server import Server
 from felixresp.storage.base import Batch
-from felixresp.storage.disk import Disk
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.postgresql import store_flags
 from tests.server.running import RunningServer, until

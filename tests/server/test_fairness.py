@@ -11,8 +11,8 @@ from itertools import count
 import pytest
 
 from felixresp.config import MiB, Settings
-from felixresp.files import leaves_room
 from felixresp.server.server import Server
+from felixresp.system.file_limit import leaves_room
 from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import RunningServer, read_to_end, until
 

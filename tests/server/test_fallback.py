@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from felixresp.config import MiB, Settings
-from felixresp.server import loop
+from felixresp.server.net import event_loop
 from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import STORES, RunningServer, read_to_end
 from tests.wire import Lost, entry_ids
@@ -16,7 +16,7 @@ from tests.wire import Lost, entry_ids
 
 @pytest.fixture(autouse=True)
 def _no_epoll(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(loop, "AVAILABLE", False)
+    monkeypatch.setattr(event_loop, "AVAILABLE", False)
 
 
 @pytest.fixture(params=["journal", "memory late"])

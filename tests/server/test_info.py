@@ -13,7 +13,7 @@ import pytest
 from conformance import servers
 from felixresp.config import Settings
 from felixresp.server.server import Server
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.needs import REFERENCE_REDIS, require
 from tests.server.running import Peer, RunningServer

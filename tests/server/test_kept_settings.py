@@ -18,7 +18,7 @@ from redis.retry import Retry
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.users import Users
 from felixresp.config import Settings, Value
-from felixresp.server.kept_settings import take_up
+from felixresp.server.cluster.shared_settings import take_up
 from felixresp.storage.shared import Kept
 from tests.postgresql import store_flags
 from tests.server_process import ServerProcess, free_port

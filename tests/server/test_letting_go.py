@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from felixresp.collector import no_search
 from felixresp.config import Settings
 from felixresp.engine.groups.group import Group
-from felixresp.server.connection import Connection
+from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
+from felixresp.system.gc_tuning import no_search
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 

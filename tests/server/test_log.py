@@ -15,9 +15,9 @@ from typing import IO
 
 import pytest
 
+from felixresp.cli.flags import read
 from felixresp.config import Settings
-from felixresp.flags import read
-from felixresp.server.log import Records, _Log, open_log, put, say, say_traceback
+from felixresp.log import Records, _Log, open_log, put, say, say_traceback
 from tests.server_process import ServerProcess
 
 STAMP = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 import pytest
 
 from felixresp.clock import SystemClock
-from felixresp.collector import no_search
-from felixresp.commands.groups import letter_walk
+from felixresp.commands.groups import xdlq_scan
 from felixresp.config import Settings
 from felixresp.server.server import Server
+from felixresp.system.gc_tuning import no_search
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 from tests.wire import Lost, Refused
@@ -45,7 +45,7 @@ IDS = [f"{number}-0" for number in range(1, DEAD + 1)]
 @pytest.fixture
 def running(monkeypatch: pytest.MonkeyPatch, time: Time) -> Iterator[RunningServer]:
     """A stream of entries of which all but the last are dead."""
-    monkeypatch.setattr(letter_walk, "STEP", AT_ONCE)
+    monkeypatch.setattr(xdlq_scan, "STEP", AT_ONCE)
     with RunningServer(MemoryStore(Settings()), SystemClock(time)) as server:
         bury(server.connect())
         yield server
@@ -200,7 +200,7 @@ def test_what_its_turns_needed_is_freed_without_a_search(
     running: RunningServer, words: str
 ) -> None:
     def count_walks(_: Server) -> int:
-        return sum(type(each) is letter_walk.Walk for each in gc.get_objects())
+        return sum(type(each) is xdlq_scan.Walk for each in gc.get_objects())
 
     client = running.connect()
     with no_search():

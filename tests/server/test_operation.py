@@ -13,7 +13,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.server.effects import end_pause
 from felixresp.server.server import Server
 from felixresp.storage.base import Recovered, StoreError
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.store import JournalStore
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer, read_to_end
 from tests.storage.house import copy_directory
@@ -113,7 +113,7 @@ def test_a_reload_that_cannot_store_everything_forgets_nothing(
     with RunningServer(JournalStore(tmp_path, Settings())) as running:
         client = running.connect()
         client.call("XADD", "s", "1-1", "f", "v")
-        monkeypatch.setattr("felixresp.storage.records.encode_node", _no_space)
+        monkeypatch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
 
         for words in (["DEBUG", "RELOAD"], ["SAVE"]):
             with pytest.raises(Refused, match="No space left on device"):
@@ -136,7 +136,7 @@ def test_a_claim_before_a_reload_that_failed_is_not_doubled_by_a_crash(
         running.until_blocked(1)
         for words in ("MULTI", "XADD s 1-1 f v", "DEBUG RELOAD"):
             client.call(*words.split())
-        monkeypatch.setattr("felixresp.storage.records.encode_node", _no_space)
+        monkeypatch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
 
         with pytest.raises(Refused, match="No space left on device"):
             client.call("EXEC")  # the reader is served before everything is stored

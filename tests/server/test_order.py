@@ -10,7 +10,7 @@ from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.server.committer import hash_slot
 from felixresp.server.server import Server
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import STORES, Peer, RunningServer
 from tests.state import describe

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from felixresp.commands.doors import Door
+from felixresp.commands.ports import Door
 from felixresp.config import Settings
 from felixresp.protocol.probe import PROBE, STANDING_BY
-from felixresp.server.relay import Relay
-from felixresp.server.relayed import GREETING, introduce
+from felixresp.server.cluster.relay import Relay
+from felixresp.server.cluster.relayed_connection import GREETING, introduce
 from felixresp.storage.shared import Owner
 from tests.server.running import WAIT_S
 from tests.server_process import HOST

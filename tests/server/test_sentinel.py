@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from conformance.servers import authority
-from felixresp.server.listening import Listening
+from felixresp.server.cluster.sentinel_subscribers import Listening
 from tests.needs import REFERENCE_REDIS, require
 from tests.postgresql import store_flags
 from tests.server.running import read_to_end, until

@@ -13,10 +13,10 @@ import pytest
 import redis
 
 from felixresp.config import SETTINGS, Settings
-from felixresp.server.hosts import hosts
-from felixresp.server.settings_file import BadFile, SettingsFile
-from felixresp.server.settings_rewrite import rewrite
-from felixresp.server.users_file import UsersFileError, open_users
+from felixresp.server.config_files.acl_file import UsersFileError, open_users
+from felixresp.server.config_files.settings_file import BadFile, SettingsFile
+from felixresp.server.config_files.settings_rewrite import rewrite
+from felixresp.server.net.hosts import hosts
 from tests.server_process import SETTINGS as VARIABLES
 from tests.server_process import ServerProcess
 
@@ -334,7 +334,7 @@ def test_a_process_that_begins_anew_finds_its_standard_input_again(
     script = (
         "import os, sys\n"
         f"vars(os).pop({missing!r}, None)\n"
-        "from felixresp.flags import read\n"
+        "from felixresp.cli.flags import read\n"
         "print(read(['-'], {}).timeout, flush=True)\n"
         "sys.argv[1:] and os.execv(sys.executable, sys.orig_argv[:-1])\n"
     )

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from felixresp.config import MiB, Settings
-from felixresp.storage.checkpoint_file import CheckpointFile
-from felixresp.storage.disk import Disk
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.lmdb_file import CheckpointFile
+from felixresp.storage.local.store import JournalStore
 from tests.server.running import Peer, RunningServer
 from tests.wire import Refused
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from felixresp.config import Settings
-from felixresp.server import loop
+from felixresp.server.net import event_loop
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 from tests.wire import entry_ids
@@ -22,7 +22,7 @@ READ = ("XREADGROUP", "GROUP", "g")
 def running(
     request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[RunningServer]:
-    monkeypatch.setattr(loop, "AVAILABLE", request.param == "epoll")
+    monkeypatch.setattr(event_loop, "AVAILABLE", request.param == "epoll")
     with RunningServer(MemoryStore(Settings())) as server:
         yield server
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from felixresp.config import Settings
-from felixresp.server.schedule import Timer
+from felixresp.server.timers import Timer
 from felixresp.server.turn import Turn
 from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from felixresp.server.usage import Usage
+from felixresp.server.info.usage import Usage
 from tests.server.running import RunningServer
 from tests.wire import Wire
 

@@ -10,7 +10,7 @@ import pytest
 
 from conformance import servers, wire
 from felixresp.config import Settings
-from felixresp.server.users_file import UsersFile, UsersFileError, open_users
+from felixresp.server.config_files.acl_file import UsersFile, UsersFileError, open_users
 from tests.memory_store import MemoryStore
 from tests.needs import REFERENCE_REDIS, require
 from tests.server.running import Peer, RunningServer, read_to_end

@@ -19,9 +19,9 @@ import pytest
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.stream import Stream
-from felixresp.server.connection import Connection
+from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.store import JournalStore
 from tests.server.running import RunningServer
 from tests.state import describe
 from tests.storage.house import copy_directory

@@ -17,7 +17,7 @@ from felixresp.config import Settings
 from felixresp.engine.changes import Change
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups import following, members, poll
+from felixresp.engine.groups import liveness, members, poll
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import HandOut, Member
 from felixresp.engine.groups.idle import longest_idle
@@ -25,7 +25,7 @@ from felixresp.engine.groups.poll import Polled
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, Slice
 from felixresp.engine.streams.stream import Stream
-from felixresp.storage.codec import Decoder, encode_changes
+from felixresp.storage.formats.codec import Decoder, encode_changes
 from tests.simulation import invariants, model_polls, model_settles
 from tests.simulation import model as naive
 from tests.simulation.promises import Promise, require, same
@@ -184,7 +184,7 @@ class EngineAndModel(RuleBasedStateMachine):
             claim_ms, group = ask.claim_ms, self.group(name)
             self.run(lambda: self.member(name, ask))
             self.run(
-                lambda: following.learn(
+                lambda: liveness.learn(
                     group, self.member(name, ask), claim_ms, self.now
                 )
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from felixresp.engine.groups import following, takeover
+from felixresp.engine.groups import liveness, takeover
 from tests.simulation import model_polls, model_settles
 from tests.simulation.machine import USERS, WAITED, EngineAndModel
 from tests.simulation.promises import Promise, same
@@ -210,7 +210,7 @@ class PollRules(EngineAndModel):
 
         def learn() -> None:  # what it learned stays, also if more must be read
             member = self.member(name, ask)
-            following.learn(self.group(name), member, min_idle, self.now)
+            liveness.learn(self.group(name), member, min_idle, self.now)
 
         def verb() -> takeover.AutoClaimed:
             return takeover.autoclaim(

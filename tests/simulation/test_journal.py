@@ -16,8 +16,8 @@ from hypothesis.strategies import integers
 
 from felixresp.engine.streams.nodes import Node
 from felixresp.storage.base import Batch
-from felixresp.storage.disk import Disk
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.store import JournalStore
 from tests.simulation.promises import Promise, same
 from tests.simulation.test_machine import RUNS as ALL_RUNS
 from tests.simulation.test_machine import GroupMachine, run_settings

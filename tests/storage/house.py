@@ -20,7 +20,7 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups import (
     admin,
     dead_letters,
-    following,
+    liveness,
     members,
     poll,
     settle,
@@ -37,9 +37,9 @@ from felixresp.engine.streams import producers, trimming
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim, trim
 from felixresp.storage.base import Batch, Recovered
-from felixresp.storage.disk import Disk
-from felixresp.storage.journal import JournalStore
-from felixresp.storage.segments import READY_MIN
+from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.segments import READY_MIN
+from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.state import describe
 
@@ -271,7 +271,7 @@ class House:
     def learn(self, min_idle_ms: int) -> None:
         """From alice, who takes over what is idle for so long."""
         group, member = self.group(), self.member(b"alice")
-        self.run(lambda: following.learn(group, member, min_idle_ms, self.now_ms))
+        self.run(lambda: liveness.learn(group, member, min_idle_ms, self.now_ms))
 
     def lapse(self) -> None:
         """Every claim's time is over."""

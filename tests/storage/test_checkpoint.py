@@ -21,8 +21,8 @@ from felixresp.engine.streams.nodes import Slice
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim
 from felixresp.storage.base import Corrupt, StoreError, Unreadable
-from felixresp.storage.checkpoint_file import CheckpointFile, database_path
-from felixresp.storage.records import RECORD_VERSION
+from felixresp.storage.formats.records import RECORD_VERSION
+from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
 from tests.storage.house import JournalHouse, small
 
 LATER_MS = 40_000  # more than checkpoint-seconds
@@ -344,7 +344,7 @@ def test_a_reply_on_its_way_can_still_read_what_was_deleted(
 def test_a_large_deletion_is_spread_over_checkpoints(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("felixresp.storage.checkpoint_file._GARBAGE_MAX", 10)
+    monkeypatch.setattr("felixresp.storage.local.lmdb_file._GARBAGE_MAX", 10)
     house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
     house.open()
     house.append(120)
@@ -370,7 +370,7 @@ def test_a_large_deletion_is_spread_over_checkpoints(
 def test_nothing_of_a_dropped_stream_is_found_by_the_next_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("felixresp.storage.checkpoint_file._GARBAGE_MAX", 1)
+    monkeypatch.setattr("felixresp.storage.local.lmdb_file._GARBAGE_MAX", 1)
     house = JournalHouse(tmp_path, small())
     house.open()
     house.append(30)
@@ -406,7 +406,7 @@ def test_a_failed_checkpoint_is_tried_again_and_loses_nothing(
         raise error
 
     with monkeypatch.context() as patch:
-        patch.setattr("felixresp.storage.records.encode_node", fail)
+        patch.setattr("felixresp.storage.formats.records.encode_node", fail)
         begin(house)
         while not (statistics.checkpoints or statistics.checkpoint_failures):
             house.tick()
@@ -430,7 +430,7 @@ def test_a_full_database_is_a_failed_checkpoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr("felixresp.storage.checkpoint_file._MAP_BYTES", 256 * 1024)
+        patch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 256 * 1024)
         house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
         house.open()
         house.append(100, size=4000)
@@ -457,7 +457,7 @@ def test_a_crash_while_a_checkpoint_fails_replays_the_whole_tail(
     house.open()
     house.everything()
     with monkeypatch.context() as patch:
-        patch.setattr("felixresp.storage.records.encode_node", _no_space)
+        patch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
         begin(house)
         while house.store.writable():
             house.tick()
@@ -480,7 +480,7 @@ def test_a_store_whose_last_checkpoint_failed_can_be_opened_again(
     house.commit()
     before = house.describe()
     with monkeypatch.context() as patch:
-        patch.setattr("felixresp.storage.records.encode_node", _no_space)
+        patch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
         assert not house.store.checkpoint(wait=True)
         assert "No space left" in house.store.trouble()
         house.store.close()
@@ -498,7 +498,7 @@ def test_a_store_whose_last_checkpoint_failed_can_be_opened_again(
 def test_what_a_failed_checkpoint_had_and_is_gone_needs_no_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("felixresp.storage.checkpoint_file._MAP_BYTES", 2**20)
+    monkeypatch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 2**20)
     house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
     house.open()
     text = house.keyspace.set_string(1, b"text", bytes(200_000))

@@ -23,7 +23,7 @@ from felixresp.engine.keys.payload import write_value
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.producers import History, Tracked
 from felixresp.engine.streams.stream import Stream
-from felixresp.storage.codec import FORMS, Decoder, Undecodable, encode_changes
+from felixresp.storage.formats.codec import FORMS, Decoder, Undecodable, encode_changes
 
 EVERY = typing.get_args(Change)
 # A Flushed is written as what it stands for.

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from felixresp.storage.base import StoreError
-from felixresp.storage.frames import BLOCK_BYTES, segment_numbers, segment_path
+from felixresp.storage.formats.frames import BLOCK_BYTES, segment_numbers, segment_path
 from tests.storage.house import JournalHouse, copy_directory, small
 
 FRAMES = 5
@@ -68,7 +68,7 @@ def test_a_segment_may_be_the_last_thing_that_is_mapped(tmp_path: Path) -> None:
     segment.write_bytes(bytes(64 * 1024))
     program = f"""
 from mmap import ACCESS_READ, mmap
-from felixresp.storage.frames import find_frame
+from felixresp.storage.formats.frames import find_frame
 with open({str(segment)!r}, "rb") as file:
     for _ in range(50):
         above, data = (mmap(file.fileno(), 0, access=ACCESS_READ) for _ in range(2))

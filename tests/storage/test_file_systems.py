@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from felixresp.storage.file_systems import describe_risk, find_kind
+from felixresp.storage.local.file_systems import describe_risk, find_kind
 
 MOUNTS = b"""\
 22 1 0:21 / /proc rw,relatime - proc proc rw

@@ -14,10 +14,15 @@ import pytest
 
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import Batch, Corrupt, Locked, StoreError
-from felixresp.storage.disk import Disk
-from felixresp.storage.frames import BLOCK_BYTES, FRAME_BYTES, align, encode_segment
-from felixresp.storage.journal import JournalStore
-from felixresp.storage.segments import READY_MIN
+from felixresp.storage.formats.frames import (
+    BLOCK_BYTES,
+    FRAME_BYTES,
+    align,
+    encode_segment,
+)
+from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.segments import READY_MIN
+from felixresp.storage.local.store import JournalStore
 from tests.storage.house import JournalHouse, copy_directory, small
 
 FRAME_SEQ = 10  # offset in a frame of its number
@@ -288,7 +293,7 @@ def test_an_unknown_version_is_refused_by_name(
 ) -> None:
     with monkeypatch.context() as patch:
         module = "records" if what == "RECORD" else "frames"
-        patch.setattr(f"felixresp.storage.{module}.{what}_VERSION", version)
+        patch.setattr(f"felixresp.storage.formats.{module}.{what}_VERSION", version)
         other = JournalHouse(tmp_path / "other", small())
         other.open()
         other.append()

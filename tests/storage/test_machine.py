@@ -274,7 +274,9 @@ class StoreMachine(RuleBasedStateMachine):
         """What it had, and what changed since, is for the next one."""
         self.commit()
         store = self.house.store
-        with patch("felixresp.storage.records.encode_state", side_effect=OSError):
+        with patch(
+            "felixresp.storage.formats.records.encode_state", side_effect=OSError
+        ):
             assert not store.checkpoint(wait=True)
 
     @rule(clean=st.booleans())

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from felixresp.storage.base import Corrupt
-from felixresp.storage.frames import segment_numbers, segment_path
-from felixresp.storage.segments import READY_MIN
+from felixresp.storage.formats.frames import segment_numbers, segment_path
+from felixresp.storage.local.segments import READY_MIN
 from tests.crash.damages import cut
 from tests.storage.house import JournalHouse, small
 from tests.storage.test_journal import (

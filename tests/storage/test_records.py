@@ -14,8 +14,8 @@ from felixresp.engine.groups.dead_letters import DeadLetter
 from felixresp.engine.groups.handouts import Attempt
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.snapshots import Claim, PendingRecord
-from felixresp.storage import records
-from felixresp.storage.codec import Decoder, encode_changes
+from felixresp.storage.formats import records
+from felixresp.storage.formats.codec import Decoder, encode_changes
 from tests.storage.test_codec import (
     Targets,
     counts,

@@ -10,7 +10,7 @@ import pytest
 
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.overview import Figures
-from felixresp.storage.records import decode_group, encode_group
+from felixresp.storage.formats.records import decode_group, encode_group
 from tests.storage.house import JournalHouse
 from tests.storage.test_eviction import busy_past, look_twice
 

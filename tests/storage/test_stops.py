@@ -7,7 +7,7 @@ from mmap import ACCESS_READ, mmap
 import pytest
 
 from felixresp.engine.groups import settle
-from felixresp.storage.frames import encode_frame, read_salt, segment_path
+from felixresp.storage.formats.frames import encode_frame, read_salt, segment_path
 from tests.storage.house import JournalHouse
 from tests.storage.test_journal import commit, overwrite
 

@@ -11,7 +11,7 @@ import pytest
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import StoreError
-from felixresp.storage.journal import JournalStore
+from felixresp.storage.local.store import JournalStore
 from felixresp.storage.stores import choose_store
 from tests.server_process import DidNotStart, ServerProcess
 

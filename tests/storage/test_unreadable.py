@@ -11,8 +11,8 @@ import lmdb
 import pytest
 
 from felixresp.storage.base import Corrupt
-from felixresp.storage.checkpoint_file import database_path
-from felixresp.storage.cut_off import refuse_cut_off
+from felixresp.storage.local.lmdb_file import database_path
+from felixresp.storage.local.lmdb_truncation import refuse_cut_off
 from tests.storage.house import JournalHouse, small
 from tests.storage.test_journal import commit, overwrite, reopened
 
@@ -155,7 +155,7 @@ def test_where_address_space_is_short_the_database_gets_less(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No system gives a process as much as this."""
-    monkeypatch.setattr("felixresp.storage.checkpoint_file._MAP_BYTES", 2**60)
+    monkeypatch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 2**60)
     house = JournalHouse(tmp_path, small())
 
     house.open()

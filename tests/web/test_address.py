@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.web.address import Address
+from felixresp.web.public_url import Address
 
 PROXIED = Address.read("https://Ops.example:8443/queues/")
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from redis import Redis
 
-from felixresp.web.asking import Server
+from felixresp.web.backend import Server
 from tests.server_process import HOST, ServerProcess
 from tests.web.reader import Reader
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from redis import Redis
 
-from felixresp.web import answers
+from felixresp.web import responses
 from tests.web.jobs import bury
 from tests.web.reader import Reader
 
@@ -145,5 +145,5 @@ def test_what_was_done_is_told_for_a_while(
     done = reader.send(ask.forms["do"])
 
     assert "It is paused." in reader.get(done.path).text
-    monkeypatch.setattr(answers, "_NOTE_S", -1)
+    monkeypatch.setattr(responses, "_NOTE_S", -1)
     assert "It is paused." not in reader.send(ask.forms["do"]).text

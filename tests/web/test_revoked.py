@@ -8,7 +8,7 @@ import pytest
 from redis import Redis
 
 from felixresp.clock import seconds
-from felixresp.web import answers
+from felixresp.web import responses
 from tests.server_process import HOST, ServerProcess
 from tests.web.jobs import bury
 from tests.web.reader import Reader
@@ -83,7 +83,7 @@ def test_only_an_open_page_keeps_its_figures_while_the_server_is_away(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def is_shown_after(delay_s: int) -> bool:
-        monkeypatch.setattr(answers, "seconds", lambda: seconds() + delay_s)
+        monkeypatch.setattr(responses, "seconds", lambda: seconds() + delay_s)
         return "mail" in reader.get("/").links
 
     with ServerProcess.start(tmp_path) as server, Reader(server.url) as reader:

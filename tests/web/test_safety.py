@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from redis import Redis
 
-from felixresp.tools.reply_maps import named
-from felixresp.web.address import Address
+from felixresp.client.reply_maps import named
+from felixresp.web.public_url import Address
 from tests.server_process import HOST, ServerProcess
 from tests.web.jobs import bury
 from tests.web.reader import Fields, Form, Reader

@@ -10,8 +10,8 @@ import pytest
 from redis import Redis
 
 from felixresp.clock import SystemClock
-from felixresp.web.address import Address
-from felixresp.web.tries import TRIES
+from felixresp.web.public_url import Address
+from felixresp.web.rate_limit import TRIES
 from tests.server_process import ServerProcess
 from tests.web.jobs import bury, is_connected
 from tests.web.reader import Reader

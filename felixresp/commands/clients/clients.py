@@ -21,7 +21,6 @@ from felixresp.commands.context import (
     ResumeClients,
     ends,
 )
-from felixresp.commands.doors import Door
 from felixresp.commands.error_texts import (
     BAD_CLIENT_ID,
     BAD_CLIENT_NAME,
@@ -47,6 +46,7 @@ from felixresp.commands.error_texts import (
     wrong_arity,
 )
 from felixresp.commands.lookup import database, refuse_in_cluster
+from felixresp.commands.ports import Door
 from felixresp.commands.users.permission import log_refusal
 from felixresp.commands.users.user import DEFAULT_USER
 from felixresp.protocol.reply import OK, PONG, Map, Reply, Simple, Verbatim

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from felixresp.collector import no_search
 from felixresp.commands.command import Command
 from felixresp.commands.context import (
     After,
@@ -23,10 +22,11 @@ from felixresp.commands.context import (
     Uncommon,
     Unfinished,
 )
-from felixresp.commands.short_ways import SHORT_WAYS
+from felixresp.commands.fast_path import SHORT_WAYS
 from felixresp.commands.users.permission import still_refused
 from felixresp.engine.errors import NotResident
 from felixresp.protocol.reply import NIL_ARRAY, OK, Reply
+from felixresp.system.gc_tuning import no_search
 
 
 def run_queued(ctx: Context, queued: Sequence[Queued]) -> Answer:

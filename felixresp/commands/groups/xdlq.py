@@ -13,17 +13,10 @@ from felixresp.commands.error_texts import (
     LIMIT_NEGATIVE,
     CommandError,
 )
-from felixresp.commands.groups.letter_filters import OPTIONS, Filters
-from felixresp.commands.groups.letter_reasons import SAMPLE, Reasons
-from felixresp.commands.groups.letter_walk import (
-    MOST,
-    STEP,
-    Look,
-    by_death,
-    by_id,
-    named,
-)
-from felixresp.commands.groups.turns import step_by_step
+from felixresp.commands.groups.xdlq_filters import OPTIONS, Filters
+from felixresp.commands.groups.xdlq_reasons import SAMPLE, Reasons
+from felixresp.commands.groups.xdlq_scan import MOST, STEP, Look, by_death, by_id, named
+from felixresp.commands.incremental import step_by_step
 from felixresp.commands.lookup import existing_group
 from felixresp.engine.groups.dead_letters import TOO_LATE_MS, DeadLetter, ids_of
 from felixresp.engine.groups.dead_letters import discard as discard_letters

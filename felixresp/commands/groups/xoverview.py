@@ -15,9 +15,9 @@ from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.glob import Match, matcher, only_match
-from felixresp.commands.groups.overview_sums import Hours, Row, Sums
-from felixresp.commands.groups.pages import read_count, read_skip
-from felixresp.commands.groups.turns import Steps, in_turns
+from felixresp.commands.groups.paging import read_count, read_skip
+from felixresp.commands.groups.xoverview_totals import Hours, Row, Sums
+from felixresp.commands.incremental import Steps, in_turns
 from felixresp.engine.groups.overview import STATES, Figures
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES

@@ -21,7 +21,7 @@ from felixresp.commands.error_texts import (
     no_group,
 )
 from felixresp.commands.lookup import member_of, receipt
-from felixresp.commands.streams.handing_out import fair_share
+from felixresp.commands.streams.delivery import fair_share
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.members import reclaim
 from felixresp.engine.groups.modes import MODES

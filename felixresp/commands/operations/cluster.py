@@ -14,7 +14,6 @@ from typing import NamedTuple
 from felixresp.commands.args import Args
 from felixresp.commands.command import Command
 from felixresp.commands.context import Context
-from felixresp.commands.doors import Door, own_host
 from felixresp.commands.error_texts import (
     CLUSTER_DISABLED,
     CROSS_SLOT,
@@ -25,6 +24,7 @@ from felixresp.commands.error_texts import (
     moved,
     unknown_node,
 )
+from felixresp.commands.ports import Door, own_host
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
 
 _SLOTS = 16384

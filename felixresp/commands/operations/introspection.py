@@ -28,8 +28,8 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.glob import matches
 from felixresp.commands.key_uses import uses_of
-from felixresp.commands.operations.facts import DEPRECATED, FACTS
-from felixresp.commands.operations.tips import NOTES, TIPS
+from felixresp.commands.operations.command_docs import DEPRECATED, FACTS
+from felixresp.commands.operations.command_tips import NOTES, TIPS
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply, Set, Simple
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping
 
-from felixresp import memory
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
@@ -18,6 +17,7 @@ from felixresp.engine.keys.databases import Database
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
+from felixresp.system import memory
 
 _SAMPLES = 5  # Without SAMPLES, so many nodes of a stream are measured.
 _KEY_BYTES = 96  # A key costs so much besides its own bytes.

@@ -16,10 +16,10 @@ from typing import Final
 from felixresp.commands.args import Args
 from felixresp.commands.command import Command, Flags
 from felixresp.commands.context import Answer, Context, Handler, Unfinished
-from felixresp.commands.doors import own_host
 from felixresp.commands.error_texts import NO_AUTH, CommandError
+from felixresp.commands.operations.admin import container, show_sections
 from felixresp.commands.operations.introspection import Introspection
-from felixresp.commands.operations.operation import container, show_sections
+from felixresp.commands.ports import own_host
 from felixresp.protocol.reply import NIL_ARRAY, Error, Map, Reply, Simple
 
 # There is one, so it has the name that examples for Sentinel use. Any other is refused:

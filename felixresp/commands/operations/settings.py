@@ -11,7 +11,6 @@ from collections.abc import Callable, Mapping
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.doors import Door
 from felixresp.commands.error_texts import (
     SYNTAX,
     CommandError,
@@ -19,9 +18,10 @@ from felixresp.commands.error_texts import (
     config_unknown,
 )
 from felixresp.commands.glob import matches
+from felixresp.commands.ports import Door
 from felixresp.config import SETTINGS, InvalidSetting
-from felixresp.files import room_for_clients
 from felixresp.protocol.reply import OK, Map, Reply, Simple
+from felixresp.system.file_limit import room_for_clients
 
 _FACTS = {
     "activedefrag": "no",

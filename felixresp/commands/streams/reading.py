@@ -30,7 +30,7 @@ from felixresp.commands.error_texts import (
     only_xreadgroup,
 )
 from felixresp.commands.lookup import member_of
-from felixresp.commands.streams.handing_out import hand_out, read_after, wait
+from felixresp.commands.streams.delivery import hand_out, read_after, wait
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.poll import idle_since
 from felixresp.engine.groups.takeover import history

@@ -14,8 +14,8 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Died, Discarded, Finished, Redriven, Tally
-from felixresp.engine.groups.deaths import NO_DEATHS, Deaths
-from felixresp.engine.groups.letter_order import LetterOrder
+from felixresp.engine.groups.dead_letter_index import LetterOrder
+from felixresp.engine.groups.dead_letter_rate import NO_DEATHS, Deaths
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import gone_among, note_skips

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Change, Ready, Tally
 from felixresp.engine.groups.applying import GROUP_CHANGES
-from felixresp.engine.groups.cuts import Cut, cut_of_all
 from felixresp.engine.groups.dead_letters import DeadLetters
+from felixresp.engine.groups.dirty import Cut, cut_of_all
 from felixresp.engine.groups.handouts import (
     Attempt,
     Consumer,

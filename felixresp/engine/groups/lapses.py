@@ -21,9 +21,9 @@ from felixresp.engine.groups.claims import (
     standing_from,
 )
 from felixresp.engine.groups.dead_letters import letters_for, record_losses
-from felixresp.engine.groups.following import end_departed, goes_on_until
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import HandOut, is_armed
+from felixresp.engine.groups.liveness import end_departed, goes_on_until
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import gone_among
 

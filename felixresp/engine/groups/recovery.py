@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from felixresp.engine.changes import Extended, Lapsed
 from felixresp.engine.groups.claims import extend_to
-from felixresp.engine.groups.following import goes_on_until
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import HandOut
+from felixresp.engine.groups.liveness import goes_on_until
 from felixresp.engine.groups.members import begin_sweeps
 from felixresp.engine.groups.overview import Remains
 from felixresp.engine.ids import EntryID

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 
 from felixresp.engine.changes import COUNT_MAX, Tally
 from felixresp.engine.errors import BadPayload
-from felixresp.engine.groups.cuts import read_pending
 from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.dirty import read_pending
 from felixresp.engine.groups.group import ATTEMPTS_KEPT, Group
 from felixresp.engine.groups.handouts import Attempt, Consumer
 from felixresp.engine.ids import EntryID

@@ -19,8 +19,8 @@ from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
+from felixresp.build_info import COMPILED
 from felixresp.config import Settings
-from felixresp.core import COMPILED
 from felixresp.engine.ids import SEQ_MAX, EntryID
 
 if COMPILED:

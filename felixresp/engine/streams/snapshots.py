@@ -17,8 +17,8 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.nodes import Node, encode_content
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.cuts import Reading
     from felixresp.engine.groups.dead_letters import DeadLetter
+    from felixresp.engine.groups.dirty import Reading
     from felixresp.engine.groups.group import Group
     from felixresp.engine.groups.handouts import Attempt
     from felixresp.engine.streams.producers import History, Tracked

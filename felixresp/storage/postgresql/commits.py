@@ -16,13 +16,13 @@ from functools import partial
 from typing import Final
 
 from felixresp.config import MiB
-from felixresp.storage import records
+from felixresp.storage.formats import records
 from felixresp.storage.postgresql.connecting import DiskFull, Unsuitable
+from felixresp.storage.postgresql.io_thread import Worker
 from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.ownership import Owned, read_owner, take
 from felixresp.storage.postgresql.record_table import LOST_CHECKPOINT
 from felixresp.storage.postgresql.reserve import Reserve
-from felixresp.storage.postgresql.worker import Worker
 
 # Writes nothing unless the row is as our last commit left it. The row is found by its
 # ctid: the index leads through every version that a long transaction keeps alive.

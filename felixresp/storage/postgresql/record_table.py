@@ -21,18 +21,19 @@ from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import StreamSnapshot
-from felixresp.storage import image, records
 from felixresp.storage.base import NoAnswer, StoreError
-from felixresp.storage.image import Reader, Rows, WriteFailed, open_record
+from felixresp.storage.checkpoint import image
+from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
+from felixresp.storage.formats import records
+from felixresp.storage.formats.records import State
 from felixresp.storage.postgresql.connecting import (
     IDLE_TRANSACTION_S,
     TROUBLE,
     DiskFull,
 )
+from felixresp.storage.postgresql.io_thread import Worker
 from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.reserve import Reserve
-from felixresp.storage.postgresql.worker import Worker
-from felixresp.storage.records import State
 
 LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"
 _STATE: Final = b"state"

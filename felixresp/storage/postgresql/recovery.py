@@ -11,17 +11,17 @@ from contextlib import suppress
 from threading import Thread
 from typing import Final
 
-from felixresp.collector import no_search
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
-from felixresp.storage import records
 from felixresp.storage.base import Corrupt, Recovered, StoreError
-from felixresp.storage.frames import Position
+from felixresp.storage.formats import records
+from felixresp.storage.formats.frames import Position
+from felixresp.storage.formats.records import State
 from felixresp.storage.postgresql.commits import frame_key
 from felixresp.storage.postgresql.record_table import RecordTable
-from felixresp.storage.records import State
 from felixresp.storage.replay import Damaged, Replay
+from felixresp.system.gc_tuning import no_search
 
 _FRAMES: Final = 20  # This many are fetched at once: one can be large.
 _NEW: Final = State(Position(1, 0, 0), 1, 0, clean=True)

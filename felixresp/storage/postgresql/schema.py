@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from secrets import token_hex
 
-from felixresp.storage import records
-from felixresp.storage.frames import refuse_unknown
+from felixresp.storage.formats import records
+from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.postgresql.link import Link
 
 FORMAT = 1

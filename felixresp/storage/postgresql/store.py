@@ -16,7 +16,6 @@ from functools import partial
 from typing import Final
 
 from felixresp.clock import boot_seconds
-from felixresp.collector import no_search
 from felixresp.config import MiB, Settings
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.recovery import evict_idle_groups
@@ -34,8 +33,10 @@ from felixresp.storage.base import (
     TakenOver,
     new_keyspace,
 )
-from felixresp.storage.codec import encode_changes
-from felixresp.storage.frames import Position
+from felixresp.storage.checkpoint.checkpointer import Saving
+from felixresp.storage.formats.codec import encode_changes
+from felixresp.storage.formats.frames import Position
+from felixresp.storage.formats.records import State
 from felixresp.storage.postgresql.commits import Commits, Fenced, Lost
 from felixresp.storage.postgresql.connecting import (
     MISCONFIGURED,
@@ -43,6 +44,7 @@ from felixresp.storage.postgresql.connecting import (
     Address,
     Unsuitable,
 )
+from felixresp.storage.postgresql.io_thread import Worker
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.ownership import Owned, Ownership
 from felixresp.storage.postgresql.record_table import RecordTable
@@ -50,10 +52,8 @@ from felixresp.storage.postgresql.recovery import Ahead, Recovery
 from felixresp.storage.postgresql.reserve import Reserve
 from felixresp.storage.postgresql.schema import make_tables, read_secret
 from felixresp.storage.postgresql.setting_table import SettingTable
-from felixresp.storage.postgresql.worker import Worker
-from felixresp.storage.records import State
-from felixresp.storage.saving import Saving
 from felixresp.storage.shared import Kept, Owner, Peer, SharedStore
+from felixresp.system.gc_tuning import no_search
 
 _LOG = logging.getLogger(__name__)
 _TAKEN_OVER: Final = "another server has taken over"

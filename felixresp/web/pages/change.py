@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from felixresp.tools.client import Refused
-from felixresp.tools.figures import number
-from felixresp.web.asking import Away, NotAllowed
+from felixresp.client.connection import Refused
+from felixresp.display.formatting import number
+from felixresp.web.backend import Away, NotAllowed
 from felixresp.web.plan import Plan
 from felixresp.web.visit import GoTo, Note, Visit
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from felixresp.tools.client import Refused
-from felixresp.tools.details import Attempt, Description, EntryStory, Letter
-from felixresp.tools.plain_text import whole_characters
-from felixresp.tools.reply_maps import read_map
-from felixresp.tools.stories import entry_state
-from felixresp.web.texts import Value, read_value
+from felixresp.client.connection import Refused
+from felixresp.client.details import Attempt, Description, EntryStory, Letter
+from felixresp.client.reply_maps import read_map
+from felixresp.display.escaping import whole_characters
+from felixresp.display.explanations import entry_state
+from felixresp.web.field_values import Value, read_value
 from felixresp.web.visit import Page, Visit
 
 _FIELDS_MAX, _NAME_BYTES = 200, 1024

@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from felixresp.client.details import REASONS_MAX, Description, Letter, Reason
+from felixresp.client.reply_maps import read_map
 from felixresp.clock import seconds
-from felixresp.tools.details import REASONS_MAX, Description, Letter, Reason
-from felixresp.tools.reply_maps import read_map
 from felixresp.web.letter_filter import AGES, CAUSES, LetterFilter
 from felixresp.web.search import ROWS, Search
 from felixresp.web.visit import Page, Visit

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from felixresp.tools.client import Refused, Word
-from felixresp.tools.details import Description, Reason
-from felixresp.tools.findings import Finding, Step, findings, headline, sentence
-from felixresp.tools.overview import Overview, exactly, read_overview
-from felixresp.tools.plain_text import shown
-from felixresp.tools.reply_maps import read_map
+from felixresp.client.connection import Refused, Word
+from felixresp.client.details import Description, Reason
+from felixresp.client.overview import Overview, exactly, read_overview
+from felixresp.client.reply_maps import read_map
+from felixresp.display.diagnosis import Finding, Step, findings, headline, sentence
+from felixresp.display.escaping import shown
 from felixresp.web.visit import SKIP_MAX, Page, Visit
 
 ROWS = 20

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from felixresp.tools.details import Claim, Description, Hour, Position, Worker
-from felixresp.tools.figures import age, moment, number
-from felixresp.tools.findings import needs_look, sentence
-from felixresp.tools.overview import Stream, exactly, read_overview
-from felixresp.tools.plain_text import shown
-from felixresp.tools.reply_maps import named, read_map
-from felixresp.tools.stories import entry_state
+from felixresp.client.details import Claim, Description, Hour, Position, Worker
+from felixresp.client.overview import Stream, exactly, read_overview
+from felixresp.client.reply_maps import named, read_map
+from felixresp.display.diagnosis import needs_look, sentence
+from felixresp.display.escaping import shown
+from felixresp.display.explanations import entry_state
+from felixresp.display.formatting import age, moment, number
 from felixresp.web.pages.overview import EVERY_S
 from felixresp.web.visit import Message, Page, Visit
 

@@ -10,7 +10,7 @@ import pytest
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Block, Context, Monitor, Outcome
-from felixresp.commands.short_ways import SHORT_WAYS
+from felixresp.commands.fast_path import SHORT_WAYS
 from felixresp.commands.table import COMMANDS
 from felixresp.engine.errors import NotResident
 from felixresp.engine.streams.stream import Stream

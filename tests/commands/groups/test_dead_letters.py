@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from felixresp.commands.groups import letter_walk
+from felixresp.commands.groups import xdlq_scan
 from felixresp.engine.changes import Died, Discarded, Redriven
 from felixresp.engine.groups.dead_letters import DeadLetter
 from tests.commands.driver import NOW_MS, Driver
@@ -24,7 +24,7 @@ def dead(
 ) -> Driver:
     """Entries 1 to 4: 1 and 2 died of their attempts, 3 was given up for a reason. One
     step is enough for one letter, or for all of them."""
-    monkeypatch.setattr(letter_walk, "STEP", request.param)
+    monkeypatch.setattr(xdlq_scan, "STEP", request.param)
     driver.script("SET str x\n CONFIG SET group-max-attempts 1")
     for number in (1, 2, 3, 4):
         driver.script(f"XADD s {number}-1 f {number}")

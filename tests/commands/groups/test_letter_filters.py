@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from felixresp.commands.groups import letter_reasons, letter_walk, xdlq
+from felixresp.commands.groups import xdlq, xdlq_reasons, xdlq_scan
 from felixresp.engine.changes import Died
 from felixresp.engine.groups.dead_letters import DeadLetter
 from tests.commands.driver import Driver
@@ -128,9 +128,9 @@ def pairs(row: Sequence[Any]) -> Mapping[str, Any]:
 def in_steps_of(count: int) -> Iterator[None]:
     """Letters in a step; with few, it reads one node in each, too."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(letter_walk, "STEP", count)
+        patch.setattr(xdlq_scan, "STEP", count)
         if count < ENTRIES:
-            patch.setattr(letter_walk, "_STEP_BYTES", 1)
+            patch.setattr(xdlq_scan, "_STEP_BYTES", 1)
         yield
 
 
@@ -204,7 +204,7 @@ NUMBERED = [
 def test_frequent_reasons_are_counted_whole_where_there_are_too_many(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(letter_reasons, "_KNOWN_MAX", 4)
+    monkeypatch.setattr(xdlq_reasons, "_KNOWN_MAX", 4)
     with in_steps_of(1):
         rows = Group(NUMBERED).ask("REASONS", "COUNT", 1)
 
@@ -216,7 +216,7 @@ def test_frequent_reasons_are_counted_whole_where_there_are_too_many(
 def test_a_frequent_reason_is_found_behind_too_many_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(letter_reasons, "_KNOWN_MAX", 4)
+    monkeypatch.setattr(xdlq_reasons, "_KNOWN_MAX", 4)
     monkeypatch.setattr(xdlq, "SAMPLE", 3)
     dead = [
         Dead(n, f"job {n}" if n > 15 else "often", "attempts", n, ("f", "v"))
@@ -315,4 +315,4 @@ def test_a_step_reads_a_few_large_entries_and_no_more(command: str) -> None:
         for missing in group.driver.server.loaded
     ]
     assert sum(read) >= len(large) * size
-    assert max(read) < letter_walk._STEP_BYTES + 2 * size
+    assert max(read) < xdlq_scan._STEP_BYTES + 2 * size

@@ -10,7 +10,7 @@ import pytest
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.groups import xoverview
-from felixresp.commands.groups.overview_sums import Hours
+from felixresp.commands.groups.xoverview_totals import Hours
 from felixresp.engine.groups import overview as overview_module
 from felixresp.engine.groups.overview import Figures
 from felixresp.engine.rates import MINUTE_MS

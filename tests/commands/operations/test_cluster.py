@@ -13,8 +13,8 @@ from typing import NamedTuple
 import pytest
 
 from conformance import servers, wire
-from felixresp.commands.doors import Door
 from felixresp.commands.operations.cluster import slot_of
+from felixresp.commands.ports import Door
 from felixresp.commands.table import COMMANDS
 from felixresp.protocol.reply import Error
 from tests.commands.driver import Driver

@@ -9,7 +9,7 @@ from threading import Event
 
 import pytest
 
-from felixresp.storage import records
+from felixresp.storage.formats import records
 from tests.postgresql import DISCONNECT_OTHERS, Postgres, execute, store_flags
 from tests.server_process import ServerProcess
 from tests.storage.house import small

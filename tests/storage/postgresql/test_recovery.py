@@ -8,11 +8,11 @@ import pytest
 
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.io_thread import Worker
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.record_table import RecordTable
 from felixresp.storage.postgresql.recovery import Ahead
 from felixresp.storage.postgresql.reserve import Reserve
-from felixresp.storage.postgresql.worker import Worker
 from tests.postgresql import DISCONNECT_OTHERS, execute
 from tests.state import describe
 from tests.storage.house import small

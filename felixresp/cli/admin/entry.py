@@ -1,0 +1,134 @@
+"""One entry: what became of it, each attempt, and its fields."""
+
+from __future__ import annotations
+
+import os
+from argparse import Namespace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from felixresp.cli.admin.dead_search import server_time
+from felixresp.cli.admin.invocation import Subparsers, describe
+from felixresp.cli.output.json_text import json_line
+from felixresp.cli.output.table import Column
+from felixresp.cli.output.terminal import BOLD, GREY, Terminal
+from felixresp.client.connection import Client, checked
+from felixresp.client.details import Description, EntryStory, Letter
+from felixresp.client.reply_maps import read_map
+from felixresp.display.escaping import shown, shown_whole, typed
+from felixresp.display.explanations import attempt_end, entry_state
+from felixresp.display.formatting import age, moment
+
+_DESCRIPTION = "Shows an entry: what became of it, each attempt, and its fields."
+_MORE = """
+examples:
+  felixresp dead show mail senders 1797906491730-0
+  felixresp dead show mail senders 1797906491730-0 --json
+"""
+_INDENT = "  "
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    story: EntryStory
+    letter: Letter | None
+    fields: Sequence[tuple[bytes, bytes]] | None  # Without them it is gone.
+    attempts_max: int
+    now: int
+    blocked_by: Sequence[str] = ()  # Why its group hands out nothing.
+
+
+def add_parser(commands: Subparsers) -> None:
+    made = commands.add_parser("show", help="what became of one, and its fields")
+    describe(made, _DESCRIPTION, _MORE)
+    made.add_argument("key", help="the queue")
+    made.add_argument("group")
+    made.add_argument("id", help="the entry's")
+    made.set_defaults(act=show_entry)
+
+
+def show_entry(server: Client, given: Namespace) -> int:
+    """The exit status."""
+    key, group, id_ = map(os.fsencode, (given.key, given.group, given.id))
+    entry = _ask(server, key, group, id_)
+    if given.json:
+        print(json_line(entry))
+        return 0
+    terminal = Terminal()
+    for line in _lines(terminal, entry, f"{shown(key)} {shown(group)}"):
+        print(line)
+    if entry.story.state == "dead":
+        place = f"{typed(key)} {typed(group)} {typed(id_)}"
+        print(f"\nPut it back: felixresp dead redrive {place}")
+    return 0
+
+
+def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
+    replies = server.ask_all(
+        [
+            ("XEXPLAIN", key, group, id_),
+            ("XDLQ", "LIST", key, group, id_, id_),
+            ("XRANGE", key, id_, id_),
+            ("XGROUP", "DESCRIBE", key, group),
+        ]
+    )
+    story, letters, entries, described = checked(replies)
+    fields = entries[0][1] if entries else None
+    facts = read_map(Description, described)
+    return Entry(
+        read_map(EntryStory, story),
+        read_map(Letter, letters[0]) if letters else None,
+        fields and list(zip(fields[::2], fields[1::2], strict=True)),
+        int(facts.settings.get("max-attempts", 0)),
+        server_time(server),
+        facts.blocked_by,
+    )
+
+
+def _lines(terminal: Terminal, entry: Entry, place: str) -> Iterator[str]:
+    story = entry.story
+    word, why = entry_state(
+        story, entry.letter, entry.attempts_max, entry.now, entry.blocked_by
+    )
+    yield f"{terminal.paint(word, BOLD)}  {shown(story.id)} of {place}"
+    yield from terminal.paragraph(why)
+    if story.history:
+        yield ""
+        yield from _history(terminal, entry)
+    if entry.fields:
+        yield ""
+        yield from _fields(terminal, entry.fields)
+
+
+def _history(terminal: Terminal, entry: Entry) -> Iterator[str]:
+    columns = (
+        Column("Attempt"),
+        Column("Worker", is_name=True),
+        Column("Began"),
+        Column("Held"),
+        Column("How it ended", is_name=True),
+    )
+    first = entry.story.attempts - len(entry.story.history) + 1
+    rows = [
+        (
+            str(number),
+            shown(attempt.consumer),
+            moment(attempt.began, entry.now),
+            age(attempt.lasted),
+            attempt_end(attempt),
+        )
+        for number, attempt in enumerate(entry.story.history, max(first, 1))
+    ]
+    yield from terminal.table(columns, rows)
+
+
+def _fields(terminal: Terminal, fields: Sequence[tuple[bytes, bytes]]) -> Iterator[str]:
+    """Values are not cut: who wants to see one wants to see all of it."""
+    for name, value in fields:
+        lines = shown_whole(value)
+        label = terminal.paint(shown(name), GREY)
+        if len(lines) == 1:
+            yield f"{label}  {lines[0]}"
+        else:
+            yield label
+            yield from (f"{_INDENT}{line}" for line in lines)

@@ -1,0 +1,121 @@
+"""What ``felixresp queues`` shows, as lines."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from felixresp.cli.output.table import Column
+from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
+from felixresp.client.overview import Group, Overview, Stream
+from felixresp.display.diagnosis import Finding, Tone, headline, look
+from felixresp.display.escaping import shown, typed
+from felixresp.display.formatting import age, counted, moment, number, rate
+
+_NOTHING = "-"
+_BAD = look("full").sign
+
+
+def lines(
+    terminal: Terminal, overview: Overview, found: Sequence[Finding], *, is_all: bool
+) -> Iterator[str]:
+    """``found`` is what needs a look first. ``is_all``: no more rows can be had."""
+    as_of = f"{moment(overview.now, overview.now)} UTC"
+    yield f"{terminal.paint(headline(overview), BOLD)}  {terminal.paint(as_of, GREY)}"
+    if found:
+        yield ""
+        for one in found:
+            yield from group_lines(terminal, one)
+        yield from _what_to_do(found[0], overview.to_look_at - len(found))
+    if overview.rows:
+        yield ""
+        yield from _table(terminal, overview)
+    if len(overview.rows) < overview.matching:
+        some = f"{number(len(overview.rows))} of {number(overview.matching)}"
+        yield ""
+        yield f"These are {some}{'.' if is_all else '; --all shows them.'}"
+
+
+def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator[str]:
+    """Its state, and what that is about."""
+    style = RED if found.look.tone is Tone.BAD else ""
+    state = terminal.paint(f"{found.look.sign} {found.look.word}", style)
+    name = f"{shown(found.stream.key)} {shown(found.group.name)}"
+    yield f"{state}  {terminal.paint(name, BOLD)}{terminal.paint(since, GREY)}"
+    yield from terminal.paragraph(found.sentence)
+
+
+def _what_to_do(first: Finding, more: int) -> Iterator[str]:
+    if more > 0:
+        yield f"and {number(more)} more: felixresp queues --state look --all"
+    place = f"{typed(first.stream.key)} {typed(first.group.name)}"
+    yield f"What to do: felixresp explain {place}"
+
+
+def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
+    def figure(cell: str) -> str:
+        return terminal.paint(cell, GREY if cell.strip() in ("0", _NOTHING) else "")
+
+    def sign(cell: str) -> str:
+        return terminal.paint(cell, RED if cell == _BAD else "")
+
+    columns = (
+        Column("", is_name=True, paint=sign),
+        Column("Queue", is_name=True),
+        Column("Group", is_name=True),
+        Column("State", is_name=True, leaves=7),
+        Column("Waiting", paint=figure),
+        Column("In work", leaves=4, paint=figure),
+        Column("Delayed", leaves=5, paint=figure),
+        Column("Dead", paint=figure),
+        Column("Oldest", leaves=1, paint=figure),
+        Column("In/s", leaves=3, paint=figure),
+        Column("Done/s", leaves=2, paint=figure),
+        Column("Workers", leaves=6, paint=figure),
+    )
+    rows = [row for stream in overview.rows for row in _rows(stream)]
+    if overview.streams > 1:
+        rows.append(_sums(overview))
+    yield from terminal.table(columns, rows)
+
+
+def _rows(stream: Stream) -> Iterator[Sequence[str]]:
+    """One for each group that is known."""
+    name, added = shown(stream.key), rate(stream.added_rate)
+    for group in stream.groups:
+        seen = look(group.state)
+        yield (seen.sign, name, shown(group.name), seen.word, *_figures(group, added))
+    if not stream.groups:
+        figures = [_NOTHING] * 5
+        yield ("", name, _NOTHING, "No group", *figures, added, _NOTHING, _NOTHING)
+    elif more := stream.group_count - len(stream.groups):
+        yield ("", name, f"and {number(more)} more", *[""] * 9)
+
+
+def _figures(group: Group, added: str) -> Sequence[str]:
+    return (
+        number(group.waiting),
+        number(group.in_work),
+        number(group.delayed),
+        number(group.dead_letters),
+        age(group.oldest, 1) if group.oldest else _NOTHING,
+        added,
+        rate(group.finished_rate),
+        number(group.workers),
+    )
+
+
+def _sums(overview: Overview) -> Sequence[str]:
+    return (
+        "",
+        f"all {counted(overview.streams, 'queue')}",
+        "",
+        "",
+        number(overview.waiting),
+        number(overview.in_work),
+        "",
+        number(overview.dead_letters),
+        age(overview.oldest, 1) if overview.oldest else _NOTHING,
+        rate(overview.added_rate),
+        rate(overview.finished_rate),
+        "",
+    )

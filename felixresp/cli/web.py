@@ -1,0 +1,79 @@
+"""``felixresp web``: pages about the queues of a running server."""
+
+from __future__ import annotations
+
+import argparse
+import os
+from collections.abc import Sequence
+
+from felixresp.cli.failures import Parser, fail
+from felixresp.client.url import own_url
+from felixresp.redaction import may_hold_password
+
+_DESCRIPTION = (
+    "Serves pages that show the queues of a running felixresp, what holds them up, and"
+    " their dead letters. People sign in as users of that server. See docs/web.md."
+)
+_EXAMPLES = """\
+examples:
+  felixresp web
+  felixresp web rediss://10.0.0.5:6379 --url https://ops.example/queues
+"""
+_NO_LIBRARY = "this needs more packages: pip install 'felixresp[web]'"
+
+
+def run(words: Sequence[str]) -> int:
+    """The exit status."""
+    given = parser().parse_args(words)
+    try:
+        from felixresp.web import serving  # noqa: PLC0415  # --help needs no package.
+    except ModuleNotFoundError as error:
+        if (error.name or "").startswith("felixresp"):
+            raise
+        return fail(_NO_LIBRARY)
+    if may_hold_password(given.listen):
+        return fail("--listen takes an address, such as 127.0.0.1")
+    server = given.server or own_url(os.environ)
+    try:
+        serving.run(server, given.listen, given.port, given.url, given.metrics_match)
+    except ValueError as error:
+        return fail(str(error))
+    except OSError as error:
+        place = f"{given.listen}:{given.port}"
+        reason = str(error.strerror).rpartition(": ")[2]  # It names the place, too.
+        return fail(f"cannot listen on {place}: {reason}")
+    return 0
+
+
+def parser() -> argparse.ArgumentParser:
+    made = Parser(
+        prog="felixresp web",
+        description=_DESCRIPTION,
+        epilog=_EXAMPLES,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    made.add_argument(
+        "server",
+        nargs="?",
+        help="redis://HOST:PORT/DATABASE, rediss:// or unix://PATH; without it, this"
+        " machine's",
+    )
+    made.add_argument(
+        "--listen",
+        default="127.0.0.1",
+        metavar="ADDRESS",
+        help="whose browsers may come: 127.0.0.1 is this machine's (the default)",
+    )
+    made.add_argument("--port", type=int, default=8379, help="8379 if not given")
+    made.add_argument(
+        "--url",
+        default="",
+        help="the address of the pages, if a proxy is in front or they have a name",
+    )
+    made.add_argument(
+        "--metrics-match",
+        default="",
+        metavar="PATTERN",
+        help="queues like this always have metrics of their own, as 'mail*'",
+    )
+    return made

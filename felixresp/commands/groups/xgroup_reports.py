@@ -1,0 +1,154 @@
+"""XGROUP WORKERS, CLAIMS and HOUR: who works for a group and on what, and how much got
+done."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import NamedTuple
+
+from felixresp.commands.args import Args
+from felixresp.commands.context import Answer, Context, Unfinished
+from felixresp.commands.error_texts import SYNTAX, CommandError
+from felixresp.commands.groups.paging import read_count, read_skip
+from felixresp.commands.incremental import Steps, in_turns
+from felixresp.commands.lookup import managed_group
+from felixresp.engine.groups.admin import end_what_is_due
+from felixresp.engine.groups.claims import standing
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.handouts import Consumer, HandOut
+from felixresp.engine.ids import EntryID, format_id
+from felixresp.protocol.reply import Map, Reply
+
+_COUNT = 100  # Without COUNT.
+_IDS = 100  # To look whether so many entries are still held costs as much as a group.
+
+
+class _Worker(NamedTuple):
+    """A consumer, and what it holds for longest."""
+
+    consumer: Consumer
+    holds: int
+    oldest: EntryID
+    handout: HandOut | None
+
+    def order(self) -> tuple[bool, int, bytes]:
+        handout = self.handout
+        began_ms = handout.began_ms if handout else 0
+        return handout is None, began_ms, self.consumer.name
+
+
+def workers(ctx: Context, args: Args) -> Answer | Unfinished:
+    """XGROUP WORKERS key group [SKIP count] [COUNT count]"""
+    if ctx.unfinished is not None:
+        return ctx.unfinished.go_on(ctx)
+    key, name = args.bytes(), args.bytes()
+    skip, count = 0, _COUNT
+    while args:
+        option = args.token()
+        if option == b"SKIP":
+            skip = read_skip(args)
+        elif option == b"COUNT":
+            count = read_count(args)
+        else:
+            raise CommandError(SYNTAX)
+    group = _present_group(ctx, key, name)
+    return in_turns(_list_workers(ctx, group, skip, count))
+
+
+def claims(ctx: Context, args: Args) -> Reply:
+    """XGROUP CLAIMS key group consumer [COUNT count]"""
+    key, name, consumer_name = args.bytes(), args.bytes(), args.bytes()
+    count = _COUNT
+    if args:
+        if args.token() != b"COUNT":
+            raise CommandError(SYNTAX)
+        count = read_count(args)
+        if args:
+            raise CommandError(SYNTAX)
+    group = _present_group(ctx, key, name)
+    consumer = group.consumers.get(consumer_name)
+    handouts = sorted(consumer.handouts, key=_ends) if consumer else []
+    shown: list[Reply] = []
+    for handout in handouts:
+        ids = sorted(standing(group, handout))[: count - len(shown)]
+        shown += [_claim(ctx, group, handout, id_) for id_ in ids]
+        if len(shown) == count:
+            break
+    return shown
+
+
+def hour(ctx: Context, args: Args) -> Reply:
+    """XGROUP HOUR key group"""
+    group = managed_group(ctx, args.bytes(), args.bytes())
+    rates = group.ledger.rates
+    return Map(
+        (
+            (b"until", ctx.on_the_wall(rates.end_ms)),
+            (b"added", rates.hour(group.stream.number)),
+            (b"finished", rates.hour(group.number)),
+        )
+    )
+
+
+def _present_group(ctx: Context, key: bytes, name: bytes) -> Group:
+    """As it is now: claims whose time is over have ended."""
+    group = managed_group(ctx, key, name)
+    ctx.at_once(partial(end_what_is_due, group, ctx.now_ms))
+    return group
+
+
+def _ends(handout: HandOut) -> tuple[int, int]:
+    return handout.deadline_ms, handout.began_ms
+
+
+def _list_workers(ctx: Context, group: Group, skip: int, count: int) -> Steps:
+    found: list[_Worker] = []
+    for consumer in list(group.consumers.values()):
+        holds, looked, oldest, longest = 0, 0, 0, None
+        for handout in consumer.handouts:
+            ids = standing(group, handout)
+            holds += len(ids)
+            looked += len(handout.ids)
+            if ids and (longest is None or handout.began_ms < longest.began_ms):
+                oldest, longest = min(ids), handout
+            if looked >= _IDS:
+                yield looked // _IDS
+                looked = 0
+        found.append(_Worker(consumer, holds, oldest, longest))
+        yield 1
+    page = sorted(found, key=_Worker.order)[skip : skip + count]
+    return [Map(tuple(_show(ctx, group, worker))) for worker in page]
+
+
+def _show(ctx: Context, group: Group, worker: _Worker) -> Sequence[tuple[bytes, Reply]]:
+    consumer, handout, id_ = worker.consumer, worker.handout, worker.oldest
+    seen_ms = consumer.seen_ms
+    held = handout is not None and group.pending.get(id_) is handout
+    attempts = group.tally(id_).attempts if held else 0
+    return [
+        (b"name", consumer.name),
+        (b"holds", worker.holds),
+        (b"oldest", format_id(id_) if handout else None),
+        (b"attempts", attempts),
+        (b"since", ctx.on_the_wall(handout.began_ms) if handout else 0),
+        (b"until", _until(ctx, handout) if handout else 0),
+        (b"last-poll", seen_ms and ctx.on_the_wall(seen_ms)),
+        (b"connected", int(consumer.is_connected)),
+    ]
+
+
+def _claim(ctx: Context, group: Group, handout: HandOut, id_: EntryID) -> Reply:
+    return Map(
+        (
+            (b"id", format_id(id_)),
+            (b"attempts", group.tally(id_).attempts),
+            (b"since", ctx.on_the_wall(handout.began_ms)),
+            (b"until", _until(ctx, handout)),
+        )
+    )
+
+
+def _until(ctx: Context, handout: HandOut) -> int:
+    """0 in mode redis, where claims do not lapse."""
+    return handout.deadline_ms and ctx.on_the_wall(handout.deadline_ms)

@@ -1,0 +1,105 @@
+"""What a reader gets, by ``>`` or after an ID, and how it waits for entries."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import chain, islice, repeat
+from typing import Final
+
+from felixresp.commands.args import NO_LIMIT
+from felixresp.commands.context import Answer, Block, Context
+from felixresp.commands.lookup import member_of
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.idle import longest_idle
+from felixresp.engine.groups.liveness import learn
+from felixresp.engine.groups.poll import Past, poll
+from felixresp.engine.ids import MAX_ID, EntryID
+from felixresp.engine.streams.stream import Stream
+from felixresp.protocol.reply import NIL_ARRAY, Entries
+
+_NO_PAST = Past(0, 0)  # New entries have none.
+_NO_ENTRIES: Final = Entries(0, ())
+
+
+def hand_out(  # noqa: PLR0913 - what XREADGROUP > asks for
+    ctx: Context,
+    group: Group,
+    consumer: bytes,
+    count: int,
+    bytes_max: int,
+    *,
+    no_ack: bool = False,
+    min_idle_ms: int | None = None,
+) -> Entries:
+    """Owed and new entries; with CLAIM also what is idle for long enough."""
+    member = member_of(ctx, group, consumer)
+    if bytes_max <= 0:
+        return _NO_ENTRIES
+    if min_idle_ms is not None:
+        learn(group, member, min_idle_ms, ctx.now_ms)
+    polled = poll(
+        group,
+        member,
+        ctx.now_ms,
+        count=fair_share(ctx, group, count, min_idle_ms),
+        client_id=ctx.client.id,
+        bytes_max=bytes_max,
+        no_ack=no_ack,
+        min_idle_ms=min_idle_ms,
+        joined=min_idle_ms is None,
+    )
+    entries = polled.entries
+    if not entries:
+        return _NO_ENTRIES
+    if min_idle_ms is not None:
+        pasts = chain(polled.pasts, repeat(_NO_PAST))
+        entries = [_with_past(*pair) for pair in zip(entries, pasts, strict=False)]
+    return Entries(len(polled.ids), entries)
+
+
+def read_after(stream: Stream, after: EntryID, count: int) -> Entries:
+    """What XREAD finds; a long answer is read as the socket drains."""
+    if stream.nodes and after >= stream.nodes[-1].first:  # This reader keeps up.
+        _, entries = stream.read_after(after, count, NO_LIMIT)
+        return Entries(len(entries), entries)
+    return Entries(*stream.range(after + 1, MAX_ID, count, reverse=False))
+
+
+def _with_past(entry: bytes, past: Past) -> bytes:
+    """A raw entry as CLAIM shows it: of four elements instead of two."""
+    return b"*4%b:%d\r\n:%d\r\n" % (entry[2:], *past)
+
+
+def fair_share(
+    ctx: Context, group: Group, count: int, min_idle_ms: int | None = None
+) -> int:
+    """How many of ``count`` a client that waited may have: something is left for
+    everyone who waits behind it."""
+    waiters = ctx.retry.waiters if ctx.retry is not None else 1
+    if waiters <= 1 or not group.mode.shares:
+        return count
+    available = len(group.owed) + group.unread
+    if min_idle_ms is not None:
+        enough = min(count, group.settings.group_max_poll_entries) * waiters
+        idle = longest_idle(group, ctx.now_ms - min_idle_ms)
+        available += sum(1 for _ in islice(idle, max(enough - available, 0)))
+    return min(count, -(-available // waiters))
+
+
+def wait(
+    ctx: Context,
+    keys: Sequence[bytes],
+    block_ms: int | None,
+    group: bytes | None = None,
+    *,
+    no_ack: bool = False,
+    frozen_ids: Sequence[EntryID] | None = None,
+) -> Answer:
+    """Nothing to read: wait, where the request may."""
+    if block_ms is None or ctx.in_multi:
+        return NIL_ARRAY
+    if ctx.retry is not None:  # It waits on, for no longer than it wanted.
+        deadline_ms = ctx.retry.deadline_ms
+    else:
+        deadline_ms = ctx.now_ms + block_ms if block_ms else None
+    return Block(keys, deadline_ms, frozen_ids, group, no_ack)

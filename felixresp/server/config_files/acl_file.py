@@ -1,0 +1,110 @@
+"""The ACL file: read when the server starts and at ACL LOAD, written at ACL SAVE.
+
+It is replaced in one piece and durable before ACL SAVE answers. Names without a
+leading slash are in the data directory.
+
+Editors save text in other ways than the server does. Where one merely says so, the
+users are the same. A line whose names would become others without a word is refused,
+unless ACL SAVE writes it just so: names and patterns may have any bytes.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from felixresp.commands.table import COMMANDS
+from felixresp.commands.users.acl_texts import USERS_FILE_UNCHANGED
+from felixresp.commands.users.user import digest
+from felixresp.commands.users.users import BadUsersFile, Users
+from felixresp.config import Settings
+from felixresp.log import say
+from felixresp.server.config_files.atomic_write import replace_file
+from felixresp.server.config_files.decoding import NoText, decoded, problem
+
+_MODE = 0o600  # A new file gets this mode.
+
+
+class UsersFileError(Exception):
+    """The server cannot start with this ACL file; the text says why."""
+
+
+class UsersFile:
+    def __init__(self, settings: Settings) -> None:
+        self._path = Path(settings.dir, settings.aclfile)
+        self._settings = settings
+
+    def read(self) -> bytes:
+        """UTF-8 with plain line ends. Raises OSError and BadUsersFile."""
+        try:
+            data = decoded(self._path.read_bytes())
+        except NoText as error:
+            raise self._mistake(1, str(error)) from None
+        data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+        for number, line in enumerate(data.split(b"\n"), 1):
+            deceit = problem(line)
+            if deceit and not self._is_saved(line):
+                raise self._mistake(number, deceit)
+        return data
+
+    def _is_saved(self, line: bytes) -> bool:
+        """Whether ACL SAVE writes the line just so."""
+        users = Users(COMMANDS, self._settings)
+        try:
+            users.load(line, b"")
+        except BadUsersFile:
+            return False
+        return line in map(bytes, users.all())
+
+    def _mistake(self, number: int, reason: str) -> BadUsersFile:
+        text = f"{self._settings.aclfile}:{number}: {reason}. "
+        return BadUsersFile(os.fsencode(text) + USERS_FILE_UNCHANGED)
+
+    def write(self, data: bytes) -> None:
+        try:
+            replace_file(self._path, data, _MODE)
+        except OSError as error:
+            say(f"ACL SAVE cannot write {self._path}: {error.strerror}")
+            raise
+
+
+def open_users(settings: Settings) -> tuple[Users, UsersFile]:
+    """The users that a server starts with. Raises UsersFileError."""
+    users, file = users_of(settings), UsersFile(settings)
+    if settings.aclfile:
+        if settings.users:
+            msg = (
+                f"users stand in {settings.file or 'flags'} and in the ACL file"
+                f" {settings.aclfile}; move all of them to one of the two"
+            )
+            raise UsersFileError(msg)
+        try:
+            users.load(file.read(), os.fsencode(settings.aclfile))
+        except OSError as error:
+            reason = error.strerror or str(error)
+            msg = f"cannot read the ACL file {settings.aclfile}: {reason}"
+            raise UsersFileError(msg) from None
+        except BadUsersFile as error:
+            text = os.fsdecode(error.log_text)
+            msg = f"cannot use the ACL file {settings.aclfile}: {text}"
+            raise UsersFileError(msg) from None
+    _warn_of_unused_password(settings, users)
+    return users, file
+
+
+def _warn_of_unused_password(settings: Settings, users: Users) -> None:
+    default, password = users.default, os.fsencode(settings.requirepass)
+    if password and digest(password) not in default.passwords:
+        place = settings.aclfile or "the settings"
+        effect = ", and clients need no password" if default.open else ""
+        say(
+            f'requirepass has no effect{effect}: the line "user default" in {place}'
+            " overrides it; put the password in that line, or delete the line"
+        )
+
+
+def users_of(settings: Settings) -> Users:
+    """Those that settings name, which were read without a mistake."""
+    users = Users(COMMANDS, settings)
+    users.load(b"\n".join(settings.users.values()), b"")
+    return users

@@ -1,0 +1,153 @@
+"""Replaces a user's file, and keeps what its owner chose for it: mode, owner, group,
+ACL and other extended attributes, and the symbolic links that lead to it.
+
+The new file is written beside the old one and renamed, so that a reader sees one of the
+two, also after a power cut. Where a rename would lose something, the complete new file
+is copied into the old one instead.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+from felixresp.storage.local.disk import Disk
+
+# The kernel derives these from the content.
+_NOT_COPIED = "security.ima", "security.evm"
+
+
+def replace_file(path: Path, data: bytes, mode: int) -> None:
+    """Durable when it returns, under each of its hard links. A file that did not exist
+    gets ``mode``. Raises OSError."""
+    with replacing(path, ".new", mode, follow_hard_links=True) as file:
+        file.write(data)
+
+
+@contextmanager
+def replacing(
+    path: Path, suffix: str, mode: int, *, follow_hard_links: bool
+) -> Iterator[BinaryIO]:
+    """The new file, whose name has ``suffix`` until the block ends without an error.
+    Without ``follow_hard_links`` other names of the old file keep the old content.
+    Raises OSError."""
+    path = Path(os.path.realpath(path))
+    old = _regular_file(path)
+    new = path.with_name(path.name + suffix)
+    new.unlink(missing_ok=True)  # Left by a process that was killed.
+    first_mode = mode if old is None else 0o600
+    file = open(new, "xb", opener=lambda name, how: os.open(name, how, first_mode))  # noqa: SIM115
+    try:
+        with file:
+            in_place = old is not None and _must_overwrite(
+                file.fileno(), path, old, follow_hard_links=follow_hard_links
+            )
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+        if not in_place and _renamed(new, path):
+            return
+        target = _opened_with_room(path, new.stat().st_size)
+    except BaseException:
+        new.unlink(missing_ok=True)
+        raise
+    _overwrite(target, new)
+
+
+def _regular_file(path: Path) -> os.stat_result | None:
+    try:
+        found = path.stat()
+    except FileNotFoundError:
+        return None
+    if not stat.S_ISREG(found.st_mode):
+        raise OSError(errno.EINVAL, "it is not a regular file")
+    return found
+
+
+def _must_overwrite(
+    new: int, path: Path, old: os.stat_result, *, follow_hard_links: bool
+) -> bool:
+    """Gives the new file the attributes of the old one, if this user may."""
+    is_linked = old.st_nlink > 1
+    try:
+        _copy_attributes(new, path, old)
+    except OSError:
+        os.fchmod(new, 0o600)
+        may_write = os.access(path, os.W_OK, effective_ids=True)
+        if not may_write or (is_linked and not follow_hard_links):
+            msg = "this user cannot keep its owner and permissions; use chown on it"
+            raise OSError(errno.EPERM, msg) from None
+        return True
+    return is_linked and follow_hard_links
+
+
+def _copy_attributes(new: int, path: Path, old: os.stat_result) -> None:
+    made = os.fstat(new)
+    if (made.st_uid, made.st_gid) != (old.st_uid, old.st_gid):
+        os.fchown(new, old.st_uid, old.st_gid)
+    wanted, inherited = _extended_attributes(path), _extended_attributes(new)
+    for name in inherited.keys() - wanted.keys():
+        os.removexattr(new, name)
+    # The ACL comes last: it may take away the right to set the others.
+    for name in sorted(wanted, key=lambda name: name.startswith("system.")):
+        if inherited.get(name) != wanted[name]:
+            os.setxattr(new, name, wanted[name])
+    if os.fstat(new).st_mode != old.st_mode:
+        os.fchmod(new, stat.S_IMODE(old.st_mode))
+
+
+def _extended_attributes(file: Path | int) -> dict[str, bytes]:
+    try:
+        names = os.listxattr(file)
+    except OSError as error:
+        if error.errno != errno.ENOTSUP:
+            raise
+        return {}
+    return {name: os.getxattr(file, name) for name in names if name not in _NOT_COPIED}
+
+
+def _renamed(new: Path, path: Path) -> bool:
+    """False for a mount point, such as a single file mounted into a container."""
+    disk = Disk()
+    try:
+        disk.rename(new, path)
+    except OSError as error:
+        if error.errno != errno.EBUSY:
+            raise
+        return False
+    disk.sync_directory(path.parent)
+    return True
+
+
+def _opened_with_room(path: Path, size: int) -> int:
+    """A full disk is noticed before the old content is touched."""
+    file = os.open(path, os.O_WRONLY)
+    old_size = os.fstat(file).st_size
+    try:
+        Disk().sync_directory(path.parent)  # The new file must survive a crash.
+        if size > old_size:
+            os.posix_fallocate(file, old_size, size - old_size)
+    except OSError:
+        os.ftruncate(file, old_size)
+        os.close(file)
+        raise
+    return file
+
+
+def _overwrite(file: int, new: Path) -> None:
+    """If this is interrupted, ``new`` stays as the complete copy."""
+    try:
+        with open(file, "wb") as target, new.open("rb") as source:
+            shutil.copyfileobj(source, target)
+            target.truncate()
+            os.fsync(file)
+    except OSError as error:
+        msg = f"{error.strerror}; the complete new content is in {new}"
+        raise OSError(error.errno, msg) from None
+    new.unlink()

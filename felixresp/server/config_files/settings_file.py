@@ -1,0 +1,326 @@
+"""A settings file in Redis's form: a name and its value in each line; the last one
+counts.
+
+Files come as people write them. What is read in another way than Redis reads it is only
+what Redis refuses: a comment behind a value, dashes before a name. All other mistakes
+are told together, each with its place, and never with a value: it may be a password.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Collection, Sequence
+from difflib import get_close_matches
+from functools import partial
+from glob import glob, has_magic
+from typing import Final, NamedTuple
+
+from felixresp.commands.error_texts import escaped
+from felixresp.commands.table import COMMANDS
+from felixresp.commands.users.acl_texts import USERS_FILE_UNCHANGED
+from felixresp.commands.users.users import BadUsersFile, Users
+from felixresp.config import SETTINGS, InvalidSetting, Setting, Settings
+from felixresp.protocol.parser import split_inline
+from felixresp.redaction import SECRET_SETTINGS, is_plain_name, may_hold_password
+from felixresp.server.config_files.decoding import NoText, decoded, problem
+from felixresp.server.config_files.redis_settings import in_own_words, is_known, refusal
+
+STANDARD_INPUT: Final = "-"
+_BYTES_MAX = 4 * 1024 * 1024  # Of all files together.
+_DEPTH_MAX = 16
+_MISTAKES_MAX = 20  # A file of another kind has one in each line.
+_NAME_LENGTH_MAX = 64
+_WORD = re.compile(rb"""(?:[^\s"']|"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+')++""")
+
+_ASSIGNED = re.compile(r"([\w-]{1,64})(=| =$|:)")
+# A list of ciphers has ":@", and the store's URL is checked where it is opened.
+_MAY_LOOK_SECRET = (*SECRET_SETTINGS, "store", "tls-ciphers")
+_MISPLACED = (
+    "it seems to hold a password, so it is not shown; give each setting by itself: a"
+    " password goes to --requirepass, and a URL goes to --store"
+)
+
+
+class BadFile(Exception):
+    """Has a sentence for each mistake."""
+
+    def __init__(self, mistakes: Sequence[str]) -> None:
+        super().__init__(*mistakes[:_MISTAKES_MAX])
+        self.mistakes = list(mistakes[:_MISTAKES_MAX])
+        if len(mistakes) > _MISTAKES_MAX:
+            self.mistakes.append(f"{len(mistakes) - _MISTAKES_MAX} more mistakes")
+
+
+class BadLine(ValueError):
+    pass
+
+
+class Line(NamedTuple):
+    """What a line says; ``comment`` is what stands behind it."""
+
+    name: str
+    words: Sequence[str]
+    comment: bytes
+
+
+def read_line(line: bytes) -> Line | None:
+    """None where it says nothing. Raises BadLine."""
+    if not line.strip() or line.lstrip().startswith(b"#"):
+        return None
+    comment = b""
+    parts = list(_WORD.finditer(line))
+    for found in parts[2:]:
+        # Among the rules of a user it is a password's hash.
+        if found[0].startswith(b"#") and parts[0][0].lower() != b"user":
+            line, comment = line[: found.start()], line[found.start() :]
+            break
+    if reason := problem(line):
+        raise BadLine(reason)
+    words = split_inline(line)
+    if words is None:
+        msg = "its quotes do not match; a quoted value ends with the same quote"
+        raise BadLine(msg)
+    name, *values = (word.decode("utf-8", "surrogateescape") for word in words)
+    name = name.removeprefix("--").lower()
+    if assigned := _ASSIGNED.match(" ".join([name, *values[:1]])):
+        shown = assigned[1] if assigned[1] in SETTINGS else "the first word"
+        msg = f"{shown}: write a space between name and value, and no sign"
+        raise BadLine(msg)
+    return Line(name, values, comment)
+
+
+class SettingsFile:
+    """Reads files into ``settings``, and notes what to tell of them."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._room = _BYTES_MAX
+        self._reading: list[str] = []  # Each of these includes the next one.
+        self._mistakes: list[str] = []
+        self._without_effect: dict[str, None] = {}  # It keeps their order.
+        self._lacks_password = False  # The next line may then be the password.
+        self.notices: list[str] = []
+
+    def read(self, path: str, data: bytes | None = None) -> None:
+        """``data`` is what to take for the file's. Raises BadFile."""
+        self._read_top(path, partial(self._read, path, data))
+        if path != STANDARD_INPUT:
+            self._settings.file = os.path.abspath(path)
+
+    def include(self, pattern: str) -> None:
+        """As the directive does: CONFIG REWRITE leaves these alone. Raises BadFile."""
+        self._read_top(pattern, partial(self._include, pattern))
+
+    def _read_top(self, path: str, read: Callable[[], None]) -> None:
+        if may_hold_password(path) and not os.path.exists(path):
+            raise BadFile([f"the name of the settings file: {_MISPLACED}"])
+        self._without_effect.clear()
+        try:
+            read()
+        except BadLine as error:
+            self._mistakes.append(str(error))
+        if self._mistakes:
+            raise BadFile(self._mistakes)
+        if self._without_effect:
+            names = ", ".join(self._without_effect)
+            self.notices.append(
+                f"{_shown(path)}: these settings of Redis have no effect: {names}"
+            )
+
+    def _read(self, path: str, data: bytes | None = None) -> None:
+        """Raises BadLine where it is no file of settings."""
+        shown = "standard input" if path == STANDARD_INPUT else _shown(path)
+        text = self._load(path, shown) if data is None else data
+        text = text.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+        if not text.strip():
+            self.notices.append(f"{shown} is empty and sets nothing")
+        self._reading.append(os.path.realpath(path))
+        for number, line in enumerate(text.split(b"\n"), 1):
+            try:
+                if found := read_line(line):
+                    self._take(found)
+            except BadLine as error:
+                self._mistakes.append(f"{shown}:{number}: {error}")
+        self._reading.pop()
+
+    def _load(self, path: str, shown: str) -> bytes:
+        try:
+            data = decoded(_bytes_of(path, self._room + 1))
+        except IsADirectoryError:
+            msg = (
+                f"{shown} is a directory; name the file in it, or pass --dir {shown} to"
+                " keep the data there"
+            )
+            raise BadLine(msg) from None
+        except OSError as error:
+            msg = f"cannot read {shown}: {error.strerror}"
+            raise BadLine(msg) from None
+        except NoText as error:
+            msg = f"cannot read {shown}: {error}"
+            raise BadLine(msg) from None
+        self._room -= len(data)
+        if self._room < 0:
+            msg = f"{shown} is too large: all settings together have at most 4 MiB"
+            raise BadLine(msg)
+        if b"\0" in data:  # Each line would have the same mistake.
+            msg = f"cannot read {shown}: {problem(data)}"
+            raise BadLine(msg)
+        return data
+
+    def _take(self, line: Line) -> None:
+        """Raises BadLine."""
+        name = line.name
+        may_be_password = self._lacks_password or not line.words
+        self._lacks_password = name in SECRET_SETTINGS and not line.words
+        if name == "user":
+            self._add_user(line)
+            return
+        if name == "include":
+            value = _only_word(line)
+        elif name in SETTINGS:
+            value = _value(SETTINGS[name], line)
+        elif is_known(name):
+            value = " ".join(line.words)
+        else:
+            raise BadLine(_unknown(name, may_be_password=may_be_password))
+        try:
+            own_name, value = translated(name, value, "line")
+        except BadLine as error:
+            msg = f"{name}: {error}"
+            raise BadLine(msg) from None
+        if name == "include":
+            self._include(value)
+        elif own_name in SETTINGS:
+            self._set(own_name, value)
+        else:
+            self._without_effect[name] = None
+
+    def _set(self, name: str, value: str) -> None:
+        if name == "requirepass" and not value and self._settings.requirepass:
+            msg = "requirepass: a line before this one sets a password; delete one"
+            raise BadLine(msg)
+        if name == "bind" and not value:
+            msg = "bind: there is no address; write * for all of this machine"
+            raise BadLine(msg)
+        try:
+            self._settings.set(name, value)
+        except InvalidSetting as error:
+            msg = f"{name}: {error}; correct the line"
+            raise BadLine(msg) from None
+
+    def _add_user(self, line: Line) -> None:
+        if not line.words:
+            msg = "user: write a name and rules behind it"
+            raise BadLine(msg)
+        users = self._settings.users
+        try:
+            rules = user_line(self._settings, line.words)
+        except BadLine as error:
+            msg = f"user: {error}"
+            raise BadLine(msg) from None
+        if line.words[0] in users:
+            msg = "user: a line before this one has the same user; delete one"
+            raise BadLine(msg)
+        users[line.words[0]] = rules
+
+    def _include(self, pattern: str) -> None:
+        if not has_magic(pattern):
+            paths = [pattern]
+        elif not (paths := sorted(glob(pattern))):
+            shown = _shown(os.path.abspath(pattern))
+            self.notices.append(f"include {shown}: there is no such file")
+        for path in paths:
+            if os.path.realpath(path) in self._reading:
+                msg = f"include: {_shown(path)} would include itself; delete the line"
+                raise BadLine(msg)
+            if len(self._reading) > _DEPTH_MAX:
+                msg = f"include: files are more than {_DEPTH_MAX} deep in each other"
+                raise BadLine(msg)
+            self._read(path)
+
+
+def _bytes_of(path: str, count: int) -> bytes:
+    """At most so many. Raises OSError."""
+    if path != STANDARD_INPUT:
+        with open(path, "rb") as file:
+            return file.read(count)
+    with open(0, "rb", closefd=False) as file:
+        data = file.read(count)
+    # The process may begin anew, with the same arguments, and reads it again then.
+    copy = _file_in_memory()
+    os.pwrite(copy, data, 0)
+    os.dup2(copy, 0)
+    os.close(copy)
+    return data
+
+
+def _file_in_memory() -> int:
+    """Passwords may be in it, so it never reaches a disk."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("settings")
+    # The Pythons of conda-forge are made for older systems.
+    return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)
+
+
+def check_no_password(name: str, value: str) -> None:
+    """Raises BadLine where the setting is not one for a password, and may have got one:
+    it would be logged, and the server would run without it."""
+    if name not in _MAY_LOOK_SECRET and may_hold_password(value):
+        raise BadLine(_MISPLACED)
+
+
+def translated(name: str, value: str, source: str) -> tuple[str, str]:
+    """A setting of ours or of Redis as one of ours, where there is one. ``source`` is
+    "line" or "flag". Raises BadLine."""
+    if name not in SETTINGS and (reason := refusal(name, value)):
+        raise BadLine(reason.format(source=source))
+    check_no_password(name, value)
+    return in_own_words(name, value)
+
+
+def user_line(settings: Settings, words: Sequence[str]) -> bytes:
+    """A name and its rules as a line of an ACL file. Raises BadLine."""
+    line = " ".join(["user", *words]).encode("utf-8", "surrogateescape")
+    try:
+        Users(COMMANDS, settings).parse(line, b"")
+    except BadUsersFile as error:
+        text = error.log_text.removesuffix(USERS_FILE_UNCHANGED).decode()
+        msg = f"{text.removeprefix(':1:').strip(' .')}; correct its rules"
+        raise BadLine(msg) from None
+    return line
+
+
+def nearest(name: str, known: Collection[str]) -> str:
+    return get_close_matches(name[:_NAME_LENGTH_MAX], known, n=1, cutoff=0)[0]
+
+
+def _value(setting: Setting, line: Line) -> str:
+    if setting.words and line.words:
+        return " ".join(line.words)
+    if setting.kind == "text" and line.comment[1:2].strip(b" \t#"):
+        msg = f"{line.name}: put the value in quotes, or a space behind the #"
+        raise BadLine(msg)
+    return _only_word(line)
+
+
+def _only_word(line: Line) -> str:
+    if not line.words:
+        msg = f'{line.name} has no value; an empty one is written as ""'
+        raise BadLine(msg)
+    if len(line.words) > 1:
+        msg = f"{line.name} takes one value; put one that has spaces in quotes"
+        raise BadLine(msg)
+    return line.words[0]
+
+
+def _unknown(name: str, *, may_be_password: bool) -> str:
+    shown = name if is_plain_name(name) and not may_be_password else "the first word"
+    return (
+        f"{shown} is no setting; correct or delete the line"
+        f" (the nearest is {nearest(name, SETTINGS)})"
+    )
+
+
+def _shown(text: str) -> str:
+    return escaped(os.fsencode(text)).decode() or "''"

@@ -1,0 +1,143 @@
+"""The addresses that the settings name, taken before anybody is listened to.
+
+The first socket is the one at which other servers, and the clients that Sentinel tells
+of it, reach this one: that for TLS, if there is one.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import stat
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+from felixresp.commands.ports import port_in
+from felixresp.config import InvalidSetting, Settings
+from felixresp.log import say
+from felixresp.server.net.epoll import AVAILABLE
+from felixresp.server.net.event_loop import backlog, bind
+
+_PORTS: Final = ("tls-port", "port", "redirect-port", "sentinel-port")
+_NOBODY: Final = 0o777
+
+
+async def take_addresses(settings: Settings) -> list[socket.socket]:
+    """Raises InvalidSetting, which says what to do."""
+    if settings.tls_port and not AVAILABLE:  # Else asyncio would serve it in the clear.
+        msg = "tls-port needs Linux; elsewhere put a proxy for TLS before the --port"
+        raise InvalidSetting(msg)
+    sockets: list[socket.socket] = []
+    with ExitStack() as taken:
+        for flag in _PORTS:
+            port = int(settings.get(flag))
+            if port and port in {port_in(sock.getsockname()) for sock in sockets}:
+                msg = f"port {port} is named twice; pass another --{flag}"
+                raise InvalidSetting(msg)
+            if port or (flag == "port" and _picks_port(settings)):
+                bound = await _take_port(settings, flag, port)
+                sockets += map(taken.enter_context, bound)
+        if settings.store and not sockets:
+            msg = "other servers have to reach this one; pass a --port or a --tls-port"
+            raise InvalidSetting(msg)
+        if settings.unixsocket:
+            sockets.append(_take_path(settings))
+        taken.pop_all()  # They stay open.
+    _check_backlog(settings.tcp_backlog)
+    return sockets
+
+
+def _check_backlog(wanted: int) -> None:
+    with suppress(OSError):
+        limit = int(Path("/proc/sys/net/core/somaxconn").read_text())
+        if limit < wanted:
+            say(
+                f"tcp-backlog is {wanted}, but the kernel allows only {limit}:"
+                f" raise it with sysctl net.core.somaxconn={wanted}"
+            )
+
+
+def leave_path(settings: Settings) -> None:
+    """The file of the Unix socket goes while somebody still listens there. Later it
+    may be another server's, which had taken it for that of a dead one."""
+    if settings.unixsocket:
+        with suppress(OSError):
+            os.unlink(settings.unixsocket)
+
+
+def _picks_port(settings: Settings) -> bool:
+    """0 is a free port only where clients could not come otherwise."""
+    return not (settings.tls_port or settings.unixsocket)
+
+
+async def _take_port(settings: Settings, flag: str, port: int) -> list[socket.socket]:
+    try:
+        return await bind(settings, port)
+    except OSError as error:
+        msg = _port_problem(f"{settings.bind}:{port}", flag, error)
+        raise InvalidSetting(msg) from None
+
+
+def _port_problem(address: str, flag: str, error: OSError) -> str:
+    if error.errno == errno.EADDRINUSE:
+        return f"{address} is in use; stop what listens there or pass another --{flag}"
+    if error.errno == errno.EACCES:
+        return f"{address} needs more rights; pass a --{flag} above 1023"
+    reason = error.strerror or str(error)
+    return f"cannot listen on {address}: {reason}; pass another --bind or --{flag}"
+
+
+def _take_path(settings: Settings) -> socket.socket:
+    """The path is a whole one from now on: it is how its clients are shown."""
+    path = settings.unixsocket = os.path.abspath(settings.unixsocket)
+    try:
+        _clear_path(path)
+        return _bind_path(path, int(settings.unixsocketperm, 8), backlog(settings))
+    except OSError as error:
+        reason = error.strerror or str(error)
+        msg = f"cannot listen on {path}: {reason}; pass another --unixsocket"
+        raise InvalidSetting(msg) from None
+
+
+def _clear_path(path: str) -> None:
+    """Remove the socket that a dead server left, and nothing else."""
+    with suppress(FileNotFoundError):
+        if not stat.S_ISSOCK(Path(path).lstat().st_mode):
+            msg = f"{path} is another file, which stays; pass another --unixsocket"
+            raise InvalidSetting(msg)
+        if _is_alive(path):
+            remedy = "stop what listens there or pass another --unixsocket"
+            msg = f"{path} is in use; {remedy}"
+            raise InvalidSetting(msg)
+        os.unlink(path)
+
+
+def _is_alive(path: str) -> bool:
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)
+        try:
+            probe.connect(path)
+        except ConnectionRefusedError:
+            return False
+        except BlockingIOError:  # So many clients wait there.
+            pass
+        return True
+
+
+def _bind_path(path: str, permissions: int, queue_length: int) -> socket.socket:
+    """The file is never open to more than these, not even for a moment. Clients wait
+    there from now on: else another server would take this one for dead."""
+    sock = socket.socket(socket.AF_UNIX)
+    umask = os.umask(_NOBODY & ~permissions) if permissions else None
+    try:
+        sock.bind(path)
+        sock.listen(queue_length)
+    except OSError:
+        sock.close()
+        raise
+    finally:
+        if umask is not None:
+            os.umask(umask)
+    return sock

@@ -1,0 +1,604 @@
+"""One client: its input, its turn, its place in CLIENT LIST.
+
+A turn is at most 128 commands or one millisecond, in which bytes count that ask for
+nothing; what is left takes its next turn after the others. While a request is parked
+the ones behind it wait. Bytes that cannot be taken yet are kept as they came, and
+parsed when it is their turn. Who has not signed in may leave little of both.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from felixresp.commands.channels import Kind, Subscriptions
+from felixresp.commands.context import Client, Context, Unfinished
+from felixresp.commands.error_texts import escaped
+from felixresp.commands.ports import door_at, is_local, is_path
+from felixresp.config import MiB
+from felixresp.engine.due import NEVER
+from felixresp.engine.groups.handouts import HandOut
+from felixresp.engine.streams.nodes import Slice
+from felixresp.log import say, say_traceback
+from felixresp.protocol.encoder import WHOLE_BYTES, encode_parts, encode_short
+from felixresp.protocol.parser import Parser, ProtocolError
+from felixresp.protocol.reply import Error, Replies, Reply
+from felixresp.server.net.output import Output, Transport
+from felixresp.server.net.output_limits import FREE_BYTES
+
+if TYPE_CHECKING:
+    from felixresp.server.blocking import Waiter
+    from felixresp.server.server import Server
+
+
+NO_ROOM: Final = b"-ERR max number of clients reached\r\n"
+PROTECTED: Final = (
+    b"-DENIED protected-mode is on, and as the default user has no password, only"
+    b" clients on the server's own machine are served. Set a password with"
+    b" --requirepass, or there with CONFIG SET requirepass; or start the server with"
+    b" --protected-mode no\r\n"
+)
+_TURN_COMMANDS_MAX: Final = 128
+_TURN_MS_MAX: Final = 1
+_CLOCK_COMMANDS: Final = 16  # The clock is read again after this many.
+_PARSED_BYTES: Final = 16 * 1024  # Small requests are made of so much at once.
+_BACKLOG_BYTES_MAX: Final = MiB  # Beyond this, only a parked client's input is read on.
+_STRANGER_BACKLOG_BYTES_MAX: Final = 16 * 1024
+
+
+class Connection(Client):
+    """The transport's protocol, and the Client that handlers see."""
+
+    output: Output
+    _transport: Transport
+
+    def __init__(self, server: Server) -> None:
+        user = server.users.newcomer()
+        super().__init__(server.next_client_id(), user, server.clock.now_ms())
+        self._server = server
+        self._parser = Parser(server.settings)
+        # The next one is the last: compiled, a list gives that away soonest.
+        self._requests: list[list[bytes]] = []
+        self._backlog: deque[bytes] = deque()  # These bytes are not parsed yet.
+        self._backlog_bytes = 0
+        self.received_bytes = 0  # They are all that ever came.
+        self._fed_bytes = 0  # The newest requests were made of so many.
+        self._requests_begun = 0  # So many were parsed; some may still wait.
+        self._reading = True
+        self._at_rest = False  # The next bytes may be taken at once.
+        self._ended = False  # The peer will send no more.
+        self.closing = False
+        self.scheduled = False  # It stands in the server's ready queue.
+        self.monitoring = False
+        self.waiter: Waiter | None = None  # It is set while a request is parked.
+        self.last_waiter: Waiter | None = None
+        self.ends_ms = NEVER  # Then it is looked whether its wait is over.
+        self.swollen_ms = 0  # Since then more waits for it than the soft limit allows.
+        self.last_calls = server.statistics.find((b"",))
+        keyspace = server.partition.keyspace
+        self.context = Context(keyspace, server.settings, server, self, server.room)
+
+    # --- the transport's calls
+
+    def connection_made(self, made: object) -> None:
+        transport = made if isinstance(made, Transport) else Transport(made)
+        self._transport = transport
+        server = self._server
+        partition = server.partition
+        self.output = Output(
+            transport, partition.committer, partition.read_slice, self._output_left
+        )
+        self.address, self.local_address = ends_of(transport.get_extra_info)
+        port = int(self.local_address.rpartition(b":")[2])
+        self.door = door_at(server.settings, port)
+        self.choose_way()
+        sock = transport.get_extra_info("socket")
+        if port and server.settings.tcp_keepalive:  # A Unix socket has no port.
+            _keep_alive(sock, server.settings.tcp_keepalive)
+        if not server.accept(self, sock.fileno()):
+            self.output.put(NO_ROOM)
+            self.end()
+        else:
+            self.mind_protection()
+            self._rest()
+
+    def mind_protection(self) -> None:
+        """With protected-mode nobody comes from another machine without a password."""
+        server = self._server
+        if (
+            server.settings.protected_mode == "yes"
+            and server.users.default.open
+            and not is_local(self.address)
+        ):
+            self.output.put(PROTECTED)
+            self.end()
+
+    def data_received(self, data: bytes, began_ns: int = 0) -> None:
+        """``began_ns`` is the time now, where the clock was read just before."""
+        size_bytes = len(data)
+        self.received_bytes += size_bytes
+        if self._at_rest and size_bytes <= _PARSED_BYTES:
+            # Nothing stands before it: this is by far the most common.
+            requests = self._parser.feed(data)
+            self._fed_bytes = size_bytes
+            if len(requests) == 1 and self._parser.error is None:
+                self._requests_begun += 1
+                self._take_one(requests[0], began_ns)
+            else:
+                self._put_requests(requests)
+                self._server.give_turn(self)
+            return
+        if self.closing:
+            return
+        self._backlog.append(data)
+        self._backlog_bytes += size_bytes
+        if self.waiter is None and not self.scheduled and not self.output.full:
+            self._server.give_turn(self)
+        else:
+            self._bound_input()
+
+    def eof_received(self) -> bool:
+        """A wait ends at once: entries go to nobody who is gone, and a write that was
+        held back, or has more turns before it, is not made. Otherwise what was asked
+        before is answered."""
+        self._ended = True
+        unfinished = self.context.unfinished is not None
+        if self.blocked or unfinished or self.output.holds_claims:
+            self._server.forget(self)
+            return False
+        if not self.busy:
+            self.end()
+        return True
+
+    def connection_lost(self, _exc: Exception | None) -> None:
+        """None of its parts holds it afterwards, so it is freed without a search."""
+        self._server.forget(self)
+        self.context.client = Client(self.id, self.user, self.created_ms)
+        self.output.on_room = _do_nothing
+        if self.last_waiter is not None:
+            self.last_waiter.clear()
+            self.last_waiter = None
+
+    def pause_writing(self) -> None:
+        self.output.pause()
+        if not self.output.draining:
+            self._mind_limits()
+
+    def resume_writing(self) -> None:
+        self.output.resume()
+        if self.swollen_ms:  # This sees whether it still is.
+            self._server.unread.is_over(self, self.output.size_bytes())
+        if self.output.full:
+            self._output_left()
+
+    # --- turns
+
+    @property
+    def busy(self) -> bool:
+        """There is input to go on with."""
+        parser = self._parser
+        return not self.closing and bool(
+            self._requests or self._backlog_bytes or parser.more or parser.error
+        )
+
+    def has_served(self, received_bytes: int) -> bool:
+        """Whether all that it sent up to there was run, or has to wait for something
+        else than a turn."""
+        if self.closing or self.blocked or self.output.full or self._ended:
+            return True
+        served_bytes = self.received_bytes
+        if self.busy:
+            served_bytes -= self._backlog_bytes + self._fed_bytes
+        return served_bytes >= received_bytes
+
+    @property
+    def stranger(self) -> bool:
+        """It has to sign in first."""
+        return self._server.users.in_force(self) is None
+
+    def take_turn(self) -> None:
+        """Run what the turn allows; the rest stands in line again."""
+        if self.waiter is not None:
+            return  # It parked while in line: its answer gives it a turn.
+        self._at_rest = self._server.turn.alone = False
+        try:
+            self._run()
+        except Exception:  # A bug here must not take the other clients' turns.
+            say_traceback()
+            self.kill()
+            return
+        self._bound_input()
+        if self._ended and not (self.blocked or self.output.full or self.busy):
+            self.end()
+        self._rest()
+
+    def _take_one(self, request: list[bytes], began_ns: int) -> None:
+        """A turn of one command, with nothing before or behind it."""
+        server, output = self._server, self.output
+        if not server.turn.running:
+            server.read_clock(self.context)
+        elif self.context.now_ms != server.now_ms:
+            server.give_time(self.context)
+        self.active_ms = server.now_ms
+        try:
+            ended_ns = server.execute(self, request, began_ns)
+            if output.queued_bytes <= FREE_BYTES:  # Otherwise it may be sent first.
+                server.turn.ended_ns = ended_ns
+            if output.may_leave:
+                self._send_soon()
+        except Exception:  # This is as in take_turn().
+            say_traceback()
+            self.kill()
+            return
+        if output.queued_bytes > FREE_BYTES:
+            self._mind_limits()
+            if output.queued_bytes > server.settings.client_output_buffer_bytes:
+                output.full = True
+                self._bound_input()
+        if output.full or self.waiter is not None or self.closing:
+            self._at_rest = False
+
+    def _send_soon(self) -> None:
+        """Commands run faster where no send comes between them. What is large goes at
+        once, for the limits count what the client did not take."""
+        turn, output = self._server.turn, self.output
+        if turn.alone or not turn.running or output.queued_bytes > FREE_BYTES:
+            output.flush()
+        else:
+            turn.unsent.append(output)
+
+    def _rest(self) -> None:
+        """Nothing is left to do: the next bytes may be taken at once."""
+        self._at_rest = not (
+            self._requests
+            or self._backlog_bytes
+            or self.closing
+            or self.scheduled
+            or self.output.full
+            or self.waiter is not None
+            or self.user is self._server.users.guest
+            or self._parser.error
+            or self._server.pause
+        )
+        if self._at_rest:  # It may have signed in since it was parsed for last.
+            self._parser.trusted = True
+
+    def _run(self) -> None:
+        server, output = self._server, self.output
+        requests = self._requests
+        left, began_ns = _TURN_COMMANDS_MAX, 0
+        started_ms = server.read_clock(self.context)
+        self.active_ms = started_ms
+        self.blocked = False
+        output_bytes_max = self._output_bytes_max
+        while not self.closing and (requests or self.busy):
+            if not requests or left % _CLOCK_COMMANDS == 0:
+                server.read_clock(self.context)
+                began_ns = 0  # What expires or is parsed now is no command's time.
+            elif self.context.now_ms != server.now_ms:  # The clock was read since.
+                server.give_time(self.context)
+            if not left or self.context.now_ms - started_ms > _TURN_MS_MAX:
+                server.ready(self)
+                break
+            if not requests:
+                self._parse()
+                output_bytes_max = self._output_bytes_max
+                continue
+            if server.pause and server.pause.holds(self, requests[-1]):
+                self.blocked = True
+                self.last_calls = server.statistics.find(requests[-1])
+                break
+            left -= 1
+            began_ns = server.execute(self, requests.pop(), began_ns)
+            if self.waiter is not None or self.scheduled:
+                break
+            if output.size_bytes() > output_bytes_max:
+                output.full = True
+                break
+        output.flush()
+        if output.size_bytes() > FREE_BYTES:
+            self._mind_limits()
+
+    @property
+    def _output_bytes_max(self) -> int:
+        """While more than this waits to leave, no request is taken."""
+        if self.stranger:
+            return FREE_BYTES
+        return self._server.settings.client_output_buffer_bytes
+
+    def go_on_later(self, request: list[bytes], unfinished: Unfinished) -> None:
+        """The request has its next turn after the others; what is behind it waits."""
+        self.context.unfinished = unfinished
+        self._requests.append(request)
+        self.distrust()
+        self._server.ready(self)
+
+    def park(self, waiter: Waiter) -> None:
+        self.waiter = self.last_waiter = waiter
+        self.blocked = True
+
+    def resume(self) -> None:
+        """The parked request was answered: send it, and go on behind it."""
+        self.waiter = None
+        self.blocked = False
+        self._send_soon()
+        if self.busy:
+            self._server.ready(self)
+        self._rest()
+
+    def _output_left(self) -> None:
+        """Output was sent: input that stood still because of it goes on."""
+        if self.output.size_bytes() <= self._output_bytes_max:
+            self.output.full = False
+            if self.waiter is None:
+                self._server.ready(self)
+            else:
+                self._bound_input()
+
+    def _parse(self) -> None:
+        """Make requests of the next bytes that came, if they complete any."""
+        parser = self._parser
+        if parser.error:
+            self._refuse(parser.error)
+            return
+        parser.trusted = not self.stranger
+        data = b""
+        if not parser.more:
+            data = self._next_bytes()
+            self._fed_bytes = len(data)
+        self._put_requests(parser.feed(data))
+
+    def _put_requests(self, requests: list[list[bytes]]) -> None:
+        """None is left of those before."""
+        self._requests_begun += len(requests)
+        requests.reverse()
+        self._requests.extend(requests)
+
+    def _next_bytes(self) -> bytes:
+        """A large argument is taken as it came, small requests some at a time."""
+        data = self._backlog.popleft()
+        size_bytes = max(_PARSED_BYTES, self._parser.missing_bytes)
+        if len(data) > size_bytes:
+            self._backlog.appendleft(data[size_bytes:])
+            data = data[:size_bytes]
+        self._backlog_bytes -= len(data)
+        return data
+
+    def _refuse(self, error: ProtocolError) -> None:
+        if error.text:
+            self.reply(Error(error.text))
+        else:  # A request was longer than client-query-buffer-limit.
+            self._server.traffic.overfed += 1
+        self.end()
+
+    def _bound_input(self) -> None:
+        """Stop reading while there is enough to do; a parked client's end must
+        be seen, so its input is bounded by its limit instead."""
+        settings = self._server.settings
+        if self._backlog_bytes > settings.client_query_buffer_limit:
+            say(
+                f"client {self.id} at {self.address.decode()} is closed:"
+                f" {self._backlog_bytes} bytes of its requests wait, too many for"
+                f" client-query-buffer-limit"
+            )
+            self._server.traffic.overfed += 1
+            self.kill()
+            return
+        backlog_bytes_max = _BACKLOG_BYTES_MAX
+        if self.stranger:
+            backlog_bytes_max = _STRANGER_BACKLOG_BYTES_MAX
+        reading = self._backlog_bytes <= backlog_bytes_max or self.waiter is not None
+        if self.output.full:
+            reading = False
+        if reading != self._reading and not self._transport.is_closing():
+            self._reading = reading
+            if reading:
+                self._transport.resume_reading()
+            else:
+                self._transport.pause_reading()
+
+    # --- output
+
+    def reply(self, reply: Reply, claims: Sequence[HandOut] = ()) -> None:
+        """Queue a reply, encoded now, under the newest change's number."""
+        if self.unanswered:
+            self.unanswered -= self.unanswered > 0
+            if type(reply) is not Replies:  # What SUBSCRIBE says is sent all the same.
+                self._forgo(reply)
+                return
+        if type(reply) is int or (type(reply) is bytes and len(reply) < WHOLE_BYTES):
+            self.output.put(encode_short(reply))
+            return
+        parts: list[object] = []
+        encode_parts(reply, self.resp, parts)
+        if len(parts) == 1 and not claims and type(parts[0]) is bytes:
+            self.output.put(parts[0])
+        elif parts:
+            self.output.put_parts(parts, claims)
+
+    def _forgo(self, reply: Reply) -> None:
+        """CLIENT REPLY: what it would have needed may leave memory."""
+        parts: list[object] = []
+        encode_parts(reply, self.resp, parts)
+        for part in parts:
+            if isinstance(part, Slice):
+                part.release()
+
+    def push(self, message: bytes) -> bool:
+        """Queue a message. False: the client reads too slowly, and is closed."""
+        if self.closing:
+            return True
+        output, unread = self.output, self._server.unread
+        size_bytes = output.size_bytes() + len(message)
+        if size_bytes == len(message):
+            self.swollen_ms = 0
+        if size_bytes > FREE_BYTES and unread.is_over(self, size_bytes):
+            output.flush()
+            size_bytes = output.size_bytes() + len(message)
+            if unread.is_over(self, size_bytes):
+                unread.close(self, size_bytes)
+                return False
+        output.put(message)
+        return True
+
+    def _mind_limits(self) -> None:
+        """Much waits to be read. Whose replies wait may be closed for them; who listens
+        is closed for a message, and waits with requests until there is room."""
+        if self.closing or self.subscriptions is not None:
+            return
+        unread, size_bytes = self._server.unread, self.output.size_bytes()
+        if unread.is_over(self, size_bytes):
+            unread.close(self, size_bytes)
+
+    def mind_lines(self) -> None:
+        """It has got lines of MONITOR, whose reader cannot be made to wait."""
+        size_bytes = self.output.size_bytes()
+        if size_bytes > self._server.settings.client_output_buffer_bytes:
+            self._server.unread.tell(self, size_bytes, "client-output-buffer-bytes")
+            self.kill()
+
+    def cut_off(self) -> None:
+        """Close now. The server forgets it later, when the others were served."""
+        self.closing, self._at_rest = True, False
+        self._transport.abort()
+
+    def end(self) -> None:
+        """Close after what is queued has left; nothing more is read."""
+        self.closing, self._at_rest = True, False
+        self._requests.clear()
+        self._backlog.clear()
+        self.output.close()
+
+    def distrust(self) -> None:
+        """The next bytes may have to wait, or to sign in again: they are not taken at
+        once."""
+        self._at_rest = False
+
+    def kill(self) -> None:
+        """Close now; what is queued is dropped."""
+        self._server.forget(self)
+        self._transport.abort()
+
+    def drop(self) -> list[HandOut]:
+        """The connection is gone: the claims that never left with it."""
+        self.closing, self._at_rest = True, False
+        self._requests.clear()
+        self._backlog.clear()
+        # What these held is free at once.
+        self._parser = Parser(self._server.settings)
+        self.context.unfinished = None
+        self.queued, self.queued_bytes = None, 0
+        return self.output.drop()
+
+    # --- what CLIENT and INFO show
+
+    @property
+    def sent_bytes(self) -> int:
+        return self._transport.sent_bytes()
+
+    def query_bytes(self, *, running: bool) -> int:
+        """They came, and are not done with. As in Redis, what came together with a
+        request counts until the last of it was run."""
+        if running or self._requests:
+            return self._backlog_bytes + self._fed_bytes
+        return self._backlog_bytes + self._parser.unread_bytes
+
+    def memory_bytes(self, request: Sequence[bytes] = ()) -> int:
+        """What it takes, with the request that it has run now."""
+        parts = (
+            self,
+            self.context,
+            self.output,
+            self._transport,
+            self._parser,
+            self._requests,
+            self._backlog,
+        )
+        return (
+            sum(map(sys.getsizeof, parts))
+            + self.query_bytes(running=bool(request))
+            + sum(map(len, self._current(request)))
+            + self.queued_bytes
+            + self.output.size_bytes()
+        )
+
+    def _current(self, request: Sequence[bytes]) -> Sequence[bytes]:
+        """The words of what it has run now, or waits with, or has sent in part."""
+        if self.waiter is not None:
+            return self.waiter.request
+        return request or self._parser.arguments
+
+    def describe(self, now_ms: int, request: Sequence[bytes] = ()) -> bytes:
+        """``request`` is what it has run now."""
+        flags = "U" if is_path(self.address) else ""
+        flags += "O" if self.monitoring else ""
+        flags += "P" if self.subscriptions is not None else ""
+        flags += "x" if self.queued is not None else ""
+        flags += "b" if self.blocked else ""
+        flags += self.tracking.letters if self.tracking is not None else ""
+        flags += "e" if self.no_evict else ""
+        flags += "T" if self.no_touch else ""
+        flags += "r" if self.reads_anywhere else ""
+        sock = self._transport.get_extra_info("socket")
+        name = self.name.decode("latin-1")
+        lib_name = self.lib_name.decode("latin-1")
+        lib_version = self.lib_version.decode("latin-1")
+        user = escaped(self.user.name).decode("latin-1")
+        redirected_to = self.tracking.target if self.tracking is not None else -1
+        listens_to = self.subscriptions or Subscriptions()
+        sub, psub, ssub = map(listens_to.count, Kind)
+        begun = len(self._requests) + bool(request or self.waiter)
+        size_bytes = self.memory_bytes(request)
+        return (
+            f"id={self.id} addr={self.address.decode()}"
+            f" laddr={self.local_address.decode()} fd={sock.fileno()} name={name}"
+            f" age={(now_ms - self.created_ms) // 1000}"
+            f" idle={max(0, now_ms - self.active_ms) // 1000}"
+            f" flags={flags or 'N'} db={self.db} sub={sub} psub={psub} ssub={ssub}"
+            f" multi={-1 if self.queued is None else len(self.queued)}"
+            f" watch={len(self.watched)}"
+            f" qbuf={self.query_bytes(running=bool(request))} qbuf-free=0"
+            f" argv-mem={sum(map(len, self._current(request)))}"
+            f" multi-mem={self.queued_bytes} rbs=0 rbp=0 obl=0 oll=0"
+            f" omem={self.output.size_bytes()} tot-mem={size_bytes} events=r"
+            f" cmd={self.last_calls.name.decode()}"
+            f" user={user} redir={redirected_to} resp={self.resp}"
+            f" lib-name={lib_name} lib-ver={lib_version} io-thread=0"
+            f" tot-net-in={self.received_bytes} tot-net-out={self.sent_bytes}"
+            f" tot-cmds={self._requests_begun - begun}"
+        ).encode("latin-1")
+
+
+def _do_nothing() -> None:
+    pass
+
+
+def ends_of(info: Callable[[str], object]) -> tuple[bytes, bytes]:
+    """The client's address, and the one that it came to. As in Redis both are the path
+    of a Unix socket, whose clients have no names."""
+    here, there = info("sockname"), info("peername")
+    return address_of(here if isinstance(here, str) else there), address_of(here)
+
+
+def address_of(name: object) -> bytes:
+    if isinstance(name, str):
+        return escaped(os.fsencode(name)).replace(b" ", b"\\x20") + b":0"
+    if isinstance(name, tuple):
+        host, port = name[:2]
+        return (f"[{host}]:{port}" if ":" in host else f"{host}:{port}").encode()
+    return b"?:0"
+
+
+def _keep_alive(sock: socket.socket, seconds: int) -> None:
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (
+        ("TCP_KEEPIDLE", seconds),
+        ("TCP_KEEPINTVL", max(1, seconds // 3)),
+        ("TCP_KEEPCNT", 3),
+    ):
+        if hasattr(socket, name):
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

@@ -1,0 +1,210 @@
+"""The server's one timer: what is due when, and what is done then.
+
+A timer that fires too early only looks again, so it is moved when something
+comes to be due earlier, never for what went away.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.due import NEVER
+from felixresp.engine.groups.rate_sampler import Minutes
+from felixresp.engine.rates import next_minute
+from felixresp.log import say, say_traceback
+from felixresp.server.effects import end_pause
+from felixresp.server.heap_trimmer import Heap
+from felixresp.server.turn import Turn
+from felixresp.storage.base import NoAnswer
+
+if TYPE_CHECKING:
+    from felixresp.server.server import Server
+
+
+_IDLE_CHECK_MS: Final = 1000
+_EVICTION_MS: Final = 60_000  # Groups that nobody uses are looked for this often.
+
+
+class Schedule:
+    """Lapses, expiries, ends of waits, lazy changes, the store, idle clients."""
+
+    def __init__(
+        self,
+        server: Server,
+        loop: asyncio.AbstractEventLoop,
+        turn: Turn,
+        fatal: Callable[[str], None],
+    ) -> None:
+        self._server = server
+        self._fatal = fatal
+        started_ms = server.usage.started_ms
+        self._idle_check_ms = started_ms
+        self._eviction_ms = started_ms + _EVICTION_MS
+        self._minutes = Minutes()
+        self._minute_ms = next_minute(started_ms)
+        self._upkeep_ms = started_ms
+        partition = server.partition
+        self._heap = Heap(
+            started_ms,
+            lambda: partition.keyspace.ledger.cache.bytes,
+            partition.store.rest,
+        )
+        now_ms = server.clock.now_ms
+        self.timer = Timer(loop, turn, now_ms, self.soonest_ms, self._ring)
+
+    def _ring(self) -> None:
+        try:
+            self._on_time()
+        except NoAnswer as silence:  # What was due still is, and is tried again.
+            say(str(silence))
+        except Exception:  # It would fail again at once, and for ever.
+            say_traceback()
+            self._fatal("work that was due failed")
+            raise
+
+    def _on_time(self) -> None:
+        server = self._server
+        if server.tenure is not None and server.tenure.in_doubt():
+            return
+        server.read_clocks()
+        now_ms, partition = server.now_ms, server.partition
+        # What a start changed is taken before a checkpoint looks.
+        partition.take_changes(now_ms)
+        next_end_ms = self._next_end_ms()
+        if next_end_ms <= now_ms:
+            heard_ms = server.catch_up(now_ms)
+            if next_end_ms <= heard_ms:  # Otherwise the timer rings again at once.
+                self._end(heard_ms)
+        lazy_due_ms = partition.committer.lazy_due_ms
+        if lazy_due_ms is not None and lazy_due_ms <= now_ms:
+            partition.committer.commit()
+        if partition.tick_due_ms <= now_ms:
+            partition.tick(now_ms)
+            server.look_for_room()
+        partition.note_checkpoints()
+        partition.backups.look(now_ms)
+        if server.pause and server.pause.until_ms <= now_ms:
+            end_pause(server)
+        if self._eviction_ms <= now_ms and partition.evict_groups(now_ms):
+            self._eviction_ms = now_ms + _EVICTION_MS
+        if self._minute_ms <= now_ms:
+            ledger = partition.keyspace.ledger
+            self._minute_ms = self._minutes.look(ledger, now_ms)
+        self._upkeep_ms = min(self._eviction_ms, self._minute_ms)
+        if not partition.store.saving:
+            self._upkeep_ms = min(self._upkeep_ms, self._heap.look(now_ms))
+
+    def _end(self, now_ms: int) -> None:
+        """What ends by its time does: all that had arrived by then was served."""
+        server, partition = self._server, self._server.partition
+        deadline_ms = partition.keyspace.ledger.next_deadline()
+        if deadline_ms is not None and deadline_ms <= now_ms:
+            partition.end_claims(now_ms)
+            server.serving.serve()
+        server.serving.serve_claims(now_ms)
+        while waiter := server.waiters.pop_due(now_ms):
+            waiter.connection.reply(waiter.timeout)
+            waiter.connection.resume()
+        if server.settings.timeout and self._idle_check_ms <= now_ms:
+            self._close_idle(now_ms)
+
+    def soonest_ms(self) -> int:
+        """Nothing is due before it. Every turn asks, so it is cheap: what was due then
+        may have gone away, and what is next is looked at when the time comes."""
+        server = self._server
+        if server.tenure is not None and server.tenure.look_ms:
+            return server.tenure.look_ms
+        partition, waiters = server.partition, server.waiters
+        keyspace = partition.keyspace
+        soonest_ms = min(self._upkeep_ms, partition.tick_due_ms)
+        soonest_ms = min(soonest_ms, keyspace.ledger.deadlines.soonest_ms)
+        soonest_ms = min(soonest_ms, keyspace.ledger.sweeps.soonest_ms)
+        soonest_ms = min(soonest_ms, waiters.deadlines.soonest_ms)
+        soonest_ms = min(soonest_ms, waiters.claims_due.soonest_ms)
+        expiry_ms = keyspace.expiries.soonest_ms
+        # Expiries are times of the system's clock.
+        if expiry_ms != NEVER and server.active_expiry and server.pause is None:
+            soonest_ms = min(soonest_ms, expiry_ms - server.wall_ms + server.now_ms)
+        lazy_due_ms = partition.committer.lazy_due_ms
+        if lazy_due_ms is not None:
+            soonest_ms = min(soonest_ms, lazy_due_ms)
+        if server.pause is not None:
+            soonest_ms = min(soonest_ms, server.pause.until_ms)
+        if server.settings.timeout:
+            soonest_ms = min(soonest_ms, self._idle_check_ms)
+        return soonest_ms
+
+    def _next_end_ms(self) -> int:
+        """When a claim, a wait or an idle client may come to its end. The process may
+        have stood still until after it, so what a client had sent is served first."""
+        ledger, waiters = self._server.partition.keyspace.ledger, self._server.waiters
+        return min(
+            ledger.deadlines.soonest_ms,
+            ledger.sweeps.soonest_ms,
+            waiters.deadlines.soonest_ms,
+            waiters.claims_due.soonest_ms,
+            self._idle_check_ms if self._server.settings.timeout else NEVER,
+        )
+
+    def _close_idle(self, now_ms: int) -> None:
+        self._idle_check_ms = now_ms + _IDLE_CHECK_MS
+        latest_ms = now_ms - self._server.settings.timeout * 1000
+        for connection in self._server.connections():
+            if connection.active_ms < latest_ms and not (
+                connection.blocked or connection.monitoring or connection.subscriptions
+            ):
+                connection.end()
+
+
+class Timer:
+    """Calls ``fire`` at ``next_ms``, on the clock of ``now_ms``."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        turn: Turn,
+        now_ms: Callable[[], int],
+        next_ms: Callable[[], int],
+        fire: Callable[[], None],
+    ) -> None:
+        self._loop = loop
+        self._turn = turn
+        self._now_ms = now_ms
+        self._next_ms = next_ms
+        self._fire = fire
+        self.due_ms = NEVER
+        self._cancelled = False
+        self._handle: asyncio.Handle | None = None
+
+    def touch(self) -> None:
+        """Something may be due earlier now. The end of each turn looks anyway."""
+        if not self._turn.running:
+            self._turn.at_end(self.look)
+
+    def cancel(self) -> None:
+        self._cancelled = True
+        if self._handle is not None:
+            self._handle.cancel()
+
+    def look(self) -> None:
+        due_ms = self._next_ms()
+        if self._cancelled or self.due_ms <= due_ms:
+            return
+        if self._handle is not None:
+            self._handle.cancel()
+        self.due_ms = due_ms
+        delay_ms = max(0, due_ms - self._now_ms())
+        self._handle = self._loop.call_later(delay_ms / 1000, self._ring)
+
+    def _ring(self) -> None:
+        if self._handle is not None:
+            self._handle.cancel()
+            self._handle = None
+        self.due_ms = 0  # Turns that are had meanwhile need not look.
+        try:
+            self._fire()
+        finally:
+            self.due_ms = NEVER
+        self.look()

@@ -1,0 +1,283 @@
+"""The records of a checkpoint as a whole: a keyspace out of them, and into them.
+
+It knows which records there are and in which order they are read and written, not
+where they are kept: in LMDB, or in another database.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Protocol
+
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import EntryID
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.keys.packing import pack_id
+from felixresp.engine.keys.string_value import String
+from felixresp.engine.streams.cache import NodeCache
+from felixresp.engine.streams.nodes import Node
+from felixresp.engine.streams.snapshots import (
+    GroupSnapshot,
+    PendingRecord,
+    ProducersSnapshot,
+    StreamSnapshot,
+)
+from felixresp.engine.streams.stream import Stream
+from felixresp.storage.base import Unreadable
+from felixresp.storage.formats import records
+from felixresp.storage.formats.frames import refuse_unknown
+
+_OF_GROUP = ("consumers", "pending", "dead")
+_OF_STREAM = ("nodes", "payloads", "producers", "iids", "groups", *_OF_GROUP)
+# The tables of every database that keeps records.
+NAMES = ("state", "values", *_OF_STREAM, "garbage")
+
+Rows = Iterator[tuple[bytes, bytes]]
+
+
+def names_under(prefix: bytes) -> Sequence[str]:
+    """The tables that have records of this stream or group."""
+    return _OF_STREAM if len(prefix) == 8 else _OF_GROUP
+
+
+class WriteFailed(Exception):
+    """The transaction was not committed, or PostgreSQL's answer did not come. So the
+    next checkpoint deletes what this one may have written and is gone by then."""
+
+    next_step = "free some space and start again"
+
+
+class Writer(Protocol):
+    """What takes the records of a checkpoint."""
+
+    def put(self, name: str, key: bytes, data: bytes, *, grows: bool = False) -> None:
+        """``grows``: it is likely to be replaced by the next checkpoint."""
+        ...
+
+    def delete(self, name: str, key: bytes) -> None: ...
+
+    def mark_garbage(self, prefix: bytes) -> None:
+        """Everything under this stream or group is to be deleted by and by."""
+        ...
+
+
+class Reader:
+    """``fetch`` gives the rows of a table whose keys have a prefix, in order."""
+
+    def __init__(self, fetch: Callable[[str, bytes], Rows], place: str) -> None:
+        self._fetch = fetch
+        self.place = place
+        self.key = b""  # It says which record was read, should it not make sense.
+
+    def rows(self, name: str, prefix: bytes = b"") -> Rows:
+        for key, data in self._fetch(name, prefix):
+            self.key = key
+            yield key, open_record(self.place, key, data)
+
+    def prefetch(self, names: Iterable[str], prefix: bytes) -> Reader:
+        """A reader of these rows that cannot fail halfway for lack of an answer."""
+        rows = {name: list(self._fetch(name, prefix)) for name in names}
+        return Reader(lambda name, _: iter(rows[name]), self.place)
+
+
+def open_record(place: str, key: bytes, data: bytes) -> bytes:
+    """A record without its checksum. Raises Corrupt, or StoreError for an unknown
+    version."""
+    if data and not records.is_known(data[0]):
+        where = f"{place}, key {key.hex()}"
+        refuse_unknown(data[0], records.RECORD_VERSION, where)
+    if not records.is_sound(key, data):
+        raise records.damaged(place, key)
+    return data[: -records.CHECK_BYTES]
+
+
+# --- reading
+
+
+def load(reader: Reader, keyspace: Keyspace) -> None:
+    """All that is always in memory. Raises Corrupt, or StoreError for an unknown
+    version."""
+    try:
+        streams: dict[bytes, Stream] = {}
+        for key, data in reader.rows("values"):
+            value = records.decode_value(keyspace.ledger, key, data)
+            keyspace.restore(value)
+            if isinstance(value, Stream):
+                streams[key] = value
+        _load_nodes(reader, streams)
+        _load_producers(reader, streams)
+        _fill_groups(reader, _load_groups(reader, streams), b"")
+    except (struct.error, LookupError, TypeError, ValueError) as exc:
+        raise records.damaged(reader.place, reader.key) from exc
+
+
+def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
+    """Fill groups that left memory. Raises Corrupt."""
+    for group in groups:
+        key = records.group_key(group.stream.number, group.number)
+        rows = reader.prefetch(_OF_GROUP, key)
+        try:
+            _fill_groups(rows, {key: group}, key)
+            group.bring_back()
+        except (struct.error, LookupError, TypeError, ValueError) as exc:
+            raise records.damaged(rows.place, rows.key) from exc
+
+
+def load_node(
+    place: str,
+    key: bytes,
+    data: bytes | memoryview | None,
+    node: Node,
+    cache: NodeCache,
+) -> None:
+    """A node's payload and index, into memory. Raises Unreadable."""
+    try:
+        if data is None or not records.is_sound(key, data):
+            raise ValueError
+        payload, index = records.decode_payload(node, data)
+    except ValueError:
+        raise Unreadable(records.describe_damage(place, key), node) from None
+    cache.load(node, payload, index)
+
+
+def _load_nodes(reader: Reader, streams: dict[bytes, Stream]) -> None:
+    prefix, stream = b"", None
+    decode = records.decode_node
+    nodes: list[Node] = []
+    for key, data in reader.rows("nodes"):
+        if key[:8] != prefix:
+            prefix = key[:8]
+            stream = streams.get(prefix)
+            nodes = stream.nodes if stream is not None else []
+        node = decode(key[8:], data)
+        nodes.append(node)
+    for stream in streams.values():
+        stream.length = sum([node.live for node in stream.nodes])
+
+
+def _load_producers(reader: Reader, streams: dict[bytes, Stream]) -> None:
+    for key, data in reader.rows("producers"):
+        if (stream := streams.get(key)) is not None:
+            stream.producers = records.decode_producers(stream, data)
+    for key, data in reader.rows("iids"):
+        stream = streams.get(key[:8])
+        if stream is not None and stream.producers is not None:
+            stream.producers.load(*records.decode_iid(key[8:], data))
+
+
+def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Group]:
+    groups: dict[bytes, Group] = {}
+    for key, data in reader.rows("groups"):
+        stream = streams.get(key[:8])
+        if stream is not None:
+            number = int.from_bytes(key[8:], "big")
+            group = records.decode_group(stream, number, data)
+            stream.groups[group.name] = groups[key] = group
+    return groups
+
+
+def _fill_groups(reader: Reader, groups: dict[bytes, Group], prefix: bytes) -> None:
+    """Consumers, dead letters and pending entries, of keys with this prefix."""
+    for key, data in reader.rows("consumers", prefix):
+        if (group := groups.get(key[:16])) is not None:
+            group.restore_consumer(records.decode_consumer(key[16:], data))
+    for key, data in reader.rows("dead", prefix):
+        if (group := groups.get(key[:16])) is not None:
+            letter, story, listed = records.decode_dead(data)
+            group.restore_letter(letter, story, listed=listed)
+    found: dict[bytes, dict[EntryID, PendingRecord]] = {key: {} for key in groups}
+    for key, data in reader.rows("pending", prefix):
+        if (pending := found.get(key[:16])) is not None:
+            id_, record = records.decode_pending(key[16:], data)
+            pending[id_] = record
+    for key, group in groups.items():
+        group.restore_pending(found[key])
+
+
+# --- writing
+
+
+def write(
+    writer: Writer,
+    values: Iterable[StreamSnapshot | String],
+    dropped: Iterable[tuple[int, bool]],
+) -> None:
+    """``dropped`` are numbers, and whether of a stream."""
+    for number, is_stream in dropped:
+        writer.delete("values", records.stream_key(number))
+        if is_stream:
+            writer.mark_garbage(records.stream_key(number))
+    for value in values:
+        if isinstance(value, String):
+            key = records.stream_key(value.number)
+            writer.put("values", key, records.encode_value(value))
+        else:
+            _write_stream(writer, value)
+
+
+def copy(reader: Reader, writer: Writer) -> None:
+    """All records but the state, which says where a journal is."""
+    for name in NAMES:
+        if name != "state":
+            for key, data in reader.rows(name):
+                writer.put(name, key, data)
+
+
+def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
+    number = stream.number
+    own_key = records.stream_key(number)
+    writer.put("values", own_key, records.encode_value(stream))
+    # Dropped nodes go first: a new one may start at the same ID. The keys are those
+    # that node_key() makes, in less time.
+    for dropped in stream.dropped_nodes:
+        key = own_key + pack_id(dropped.first)
+        writer.delete("nodes", key)
+        writer.delete("payloads", key)
+    for node in stream.nodes:
+        key = own_key + pack_id(node.first)
+        writer.put("nodes", key, records.encode_node(node))
+        content = node.content()
+        if content is not None:
+            data = records.encode_payload(*content)
+            writer.put("payloads", key, data, grows=node.ids is not None)
+    if stream.producers is not None:
+        _write_producers(writer, number, stream.producers)
+    for gone in stream.dropped_groups:
+        key = records.group_key(number, gone)
+        writer.delete("groups", key)
+        writer.mark_garbage(key)
+    for group in stream.groups:
+        _write_group(writer, number, group)
+
+
+def _write_producers(writer: Writer, stream: int, producers: ProducersSnapshot) -> None:
+    data = records.encode_producers(producers.history)
+    writer.put("producers", records.stream_key(stream), data)
+    for gone in producers.dropped:
+        writer.delete("iids", records.tracked_key(stream, gone))
+    for number, tracked in producers.tracked.items():
+        key = records.tracked_key(stream, number)
+        writer.put("iids", key, records.encode_iid(tracked))
+
+
+def _write_group(writer: Writer, stream: int, group: GroupSnapshot) -> None:
+    number = group.number
+    writer.put("groups", records.group_key(stream, number), records.encode_group(group))
+    for gone in group.dropped_consumers:
+        writer.delete("consumers", records.consumer_key(stream, number, gone))
+    for consumer, name, seen_ms, active_ms in group.consumers:
+        key = records.consumer_key(stream, number, consumer)
+        writer.put("consumers", key, records.encode_consumer(name, seen_ms, active_ms))
+    for id_ in group.dropped_pending:
+        writer.delete("pending", records.entry_key(stream, number, id_))
+    for id_, record in group.pending.items():
+        key = records.entry_key(stream, number, id_)
+        writer.put("pending", key, records.encode_pending(record))
+    for id_ in group.dropped_dead:
+        writer.delete("dead", records.entry_key(stream, number, id_))
+    for listed, letters in ((True, group.dead), (False, group.redriven)):
+        for id_, letter in letters.items():
+            key = records.entry_key(stream, number, id_)
+            story = group.stories.get(id_, ())
+            writer.put("dead", key, records.encode_dead(letter, story, listed=listed))

@@ -1,0 +1,85 @@
+"""Changes to bytes and back: what a journal frame holds.
+
+The form of each kind stands in key_codec.py, stream_codec.py or group_codec.py, and
+what many of them share in fields.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from felixresp.engine.changes import (
+    Appended,
+    Change,
+    Created,
+    Delivered,
+    Finished,
+    StringSet,
+)
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.storage.formats.fields import Forms, Read, Targets, Write
+from felixresp.storage.formats.group_codec import (
+    GROUP_FORMS,
+    write_delivered,
+    write_finished,
+)
+from felixresp.storage.formats.key_codec import (
+    KEY_FORMS,
+    write_created,
+    write_string_set,
+)
+from felixresp.storage.formats.stream_codec import STREAM_FORMS, write_appended
+
+FORMS: Final[Forms] = {**KEY_FORMS, **STREAM_FORMS, **GROUP_FORMS}
+_WRITE: Final[dict[type[Change], Write]] = {of: FORMS[of][0] for of in FORMS}
+_READ: Final[dict[int, Read]] = {of.KIND: FORMS[of][1] for of in FORMS}
+
+
+class Undecodable(Exception):
+    """These bytes are no change, or speak of something that is not there."""
+
+
+def encode_changes(changes: Iterable[Change], before: Sequence[bytes] = ()) -> bytes:
+    """The changes back to back, behind those that were encoded ``before``; those that
+    are not durable are left out."""
+    parts = list(before)
+    for change in changes:
+        if type(change) is Appended:  # It is by far the most common.
+            parts.append(write_appended(change))
+        elif type(change) is StringSet:  # A transaction may have thousands.
+            parts.append(write_string_set(change))
+        elif type(change) is Created:
+            parts.append(write_created(change))
+        elif type(change) is Delivered:
+            parts.append(write_delivered(change))
+        elif type(change) is Finished:
+            parts.append(write_finished(change))
+        elif change.DURABLE:
+            parts.append(_WRITE[type(change)](change))
+    return b"".join(parts)
+
+
+class Decoder:
+    """Turns bytes into changes of one keyspace's live objects.
+
+    Numbers become the objects of the keyspace that is being recovered: decode a
+    change only after the one before it was applied.
+    """
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._targets = Targets(keyspace)
+
+    def changes(self, data: bytes) -> Iterator[Change]:
+        """Raises Undecodable."""
+        at, end = 0, len(data)
+        while at < end:
+            try:
+                change, at = _READ[data[at]](self._targets, data, at)
+            except Exception as exc:
+                msg = f"byte {at} of the batch: {exc!r}"
+                raise Undecodable(msg) from exc
+            if at > end:
+                msg = "a change goes on past the end of the batch"
+                raise Undecodable(msg)
+            yield change

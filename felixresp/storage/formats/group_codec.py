@@ -1,0 +1,477 @@
+"""Changes of groups as bytes: consumers, claims, dead letters, settings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from struct import Struct
+from typing import Final
+
+from felixresp.build_info import COMPILED
+from felixresp.engine.changes import (
+    Change,
+    Claimed,
+    Configured,
+    ConsumerCreated,
+    ConsumerDeleted,
+    Delivered,
+    Died,
+    Discarded,
+    Extended,
+    Finished,
+    Forced,
+    GroupCreated,
+    GroupDestroyed,
+    GroupMoved,
+    HandedBack,
+    Lapsed,
+    Passed,
+    Redriven,
+    Sought,
+    Tally,
+)
+from felixresp.engine.groups.dead_letters import DeadLetter, shared
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.handouts import Consumer
+from felixresp.engine.ids import EntryID
+from felixresp.engine.keys.packing import pack_id, unpack_id
+from felixresp.storage.formats.fields import (
+    TARGET,
+    Forms,
+    Targets,
+    pack_ids,
+    pack_listed,
+    read_ids,
+    read_texts,
+    unpack_ids,
+    within,
+    within_time,
+    write_ids,
+    write_target,
+)
+
+if COMPILED:
+    from felixresp import native
+
+
+def _known(count: int | None) -> int:
+    """How ``entries_read`` is written: 0 where it is not known."""
+    return 0 if count is None else count + 1
+
+
+def _unknown(count: int) -> int | None:
+    return count - 1 if count else None
+
+
+# --- the group and its head
+
+# The fields are the kind, group, stream, head, entries read, passed and name length.
+_CREATED: Final = Struct("<BQQ16sQQQ")
+
+
+def _write_group_created(c: GroupCreated) -> bytes:
+    group = c.target
+    counts = _known(c.entries_read), c.passed, len(group.name)
+    numbers = group.number, group.stream.number
+    return _CREATED.pack(c.KIND, *numbers, pack_id(c.head), *counts) + group.name
+
+
+def _read_group_created(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    fields = _CREATED.unpack_from(data, at)
+    _, number, stream, head, read, passed, length = fields
+    at += _CREATED.size
+    group = Group(targets.stream(stream), number, data[at : at + length])
+    targets.groups[number] = group
+    change = GroupCreated(group, unpack_id(head), _unknown(read), passed)
+    return change, at + length
+
+
+def _read_group_destroyed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number = TARGET.unpack_from(data, at)
+    return GroupDestroyed(targets.groups.pop(number)), at + TARGET.size
+
+
+# The fields are the kind, group, head, entries read and passed.
+_MOVED: Final = Struct("<BQ16sQQ")
+
+
+def _write_moved(c: GroupMoved | Passed) -> bytes:
+    read = _known(c.entries_read)
+    return _MOVED.pack(c.KIND, c.target.number, pack_id(c.head), read, c.passed)
+
+
+def _read_group_moved(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, head, read, passed = _MOVED.unpack_from(data, at)
+    counts = unpack_id(head), _unknown(read), passed
+    return GroupMoved(targets.groups[number], *counts), at + _MOVED.size
+
+
+def _read_passed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, head, read, passed = _MOVED.unpack_from(data, at)
+    counts = unpack_id(head), _unknown(read), passed
+    return Passed(targets.groups[number], *counts), at + _MOVED.size
+
+
+# The fields are the kind, group, head, entries read, passed and now.
+_SOUGHT: Final = Struct("<BQ16sQQq")
+
+
+def _write_sought(c: Sought) -> bytes:
+    counts = _known(c.entries_read), c.passed
+    return _SOUGHT.pack(c.KIND, c.target.number, pack_id(c.head), *counts, c.now_ms)
+
+
+def _read_sought(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, head, read, passed, now_ms = _SOUGHT.unpack_from(data, at)
+    counts = unpack_id(head), _unknown(read), passed
+    return Sought(targets.groups[number], *counts, now_ms), at + _SOUGHT.size
+
+
+# --- its settings; records.py writes them too
+
+# The fields are the kind, group, paused, learned ms, deadline and number of settings.
+_CONFIGURED: Final = Struct("<BQ?qqI")
+_SETTING: Final = Struct("<II")  # The fields are the lengths of name and value.
+
+
+def encode_settings(settings: Mapping[str, str]) -> bytes:
+    parts: list[bytes] = []
+    for words in settings.items():
+        name, value = [word.encode(errors="surrogateescape") for word in words]
+        parts += (_SETTING.pack(len(name), len(value)), name, value)
+    return b"".join(parts)
+
+
+def decode_settings(data: bytes, at: int, count: int) -> tuple[dict[str, str], int]:
+    """The settings that start at ``at``, and where they end."""
+    settings = {}
+    for _ in range(count):
+        lengths = _SETTING.unpack_from(data, at)
+        words, at = read_texts(data, at + _SETTING.size, lengths)
+        name, value = [word.decode(errors="surrogateescape") for word in words]
+        settings[name] = value
+    return settings, at
+
+
+def _write_configured(c: Configured) -> bytes:
+    times = within_time(c.learned_visibility_ms), within_time(c.deadline_ms)
+    head = _CONFIGURED.pack(c.KIND, c.target.number, c.paused, *times, len(c.own))
+    return head + encode_settings(c.own)
+
+
+def _read_configured(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, paused, *times, count = _CONFIGURED.unpack_from(data, at)
+    own, end = decode_settings(data, at + _CONFIGURED.size, count)
+    return Configured(targets.groups[number], own, paused, *times), end
+
+
+# --- consumers
+
+# The fields are the kind, group, consumer, seen ms, active ms and name length.
+_CONSUMER: Final = Struct("<BQQqqQ")
+
+
+def _write_consumer_created(c: ConsumerCreated) -> bytes:
+    consumer = c.consumer
+    times, name = (consumer.seen_ms, consumer.active_ms), consumer.name
+    numbers = c.target.number, consumer.number
+    return _CONSUMER.pack(c.KIND, *numbers, *times, len(name)) + name
+
+
+def _read_consumer_created(
+    targets: Targets, data: bytes, at: int
+) -> tuple[Change, int]:
+    _, group, number, seen_ms, active_ms, length = _CONSUMER.unpack_from(data, at)
+    at += _CONSUMER.size
+    consumer = Consumer(number, data[at : at + length])
+    consumer.seen_ms, consumer.active_ms = seen_ms, active_ms
+    targets.consumers[group, number] = consumer
+    return ConsumerCreated(targets.groups[group], consumer), at + length
+
+
+_CONSUMER_GONE: Final = Struct("<BQQ")  # The fields are the kind, group and consumer.
+
+
+def _write_consumer_deleted(c: ConsumerDeleted) -> bytes:
+    return _CONSUMER_GONE.pack(c.KIND, c.target.number, c.consumer.number)
+
+
+def _read_consumer_deleted(
+    targets: Targets, data: bytes, at: int
+) -> tuple[Change, int]:
+    _, group, number = _CONSUMER_GONE.unpack_from(data, at)
+    consumer = targets.consumers.pop((group, number))
+    return ConsumerDeleted(targets.groups[group], consumer), at + _CONSUMER_GONE.size
+
+
+# --- claims
+
+# The fields are the kind, group, consumer, head, entries read, passed, now, deadline,
+# nonce, user length and number of ids.
+_DELIVERED: Final = Struct("<BQQ16sQQqqQII")
+_DELIVERED_KIND: Final = Delivered.KIND  # To look it up in the class takes its time.
+
+
+def _pack_delivered(  # noqa: PLR0913, PLR0917 - the fields
+    kind: int,
+    group: int,
+    consumer: int,
+    head: EntryID,
+    read: int,
+    passed: int,
+    now_ms: int,
+    deadline_ms: int,
+    nonce: int,
+    ids: list[EntryID],
+    user: bytes,
+) -> bytes:
+    numbers = read, passed, now_ms, deadline_ms, nonce, len(user), len(ids)
+    fixed = _DELIVERED.pack(kind, group, consumer, pack_id(head), *numbers)
+    return b"".join((fixed, pack_ids(ids), user))
+
+
+pack_delivered: Final[Callable[..., bytes]] = (
+    native.pack_delivered if COMPILED else _pack_delivered
+)
+
+
+def write_delivered(c: Delivered) -> bytes:
+    member = c.member
+    return pack_delivered(
+        _DELIVERED_KIND,
+        c.target.number,
+        member.consumer.number,
+        c.head,
+        _known(c.entries_read),
+        c.passed,
+        c.now_ms,
+        c.deadline_ms,
+        c.nonce,
+        c.ids,
+        member.user,
+    )
+
+
+def _read_delivered(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    fields = _DELIVERED.unpack_from(data, at)
+    _, number, consumer, head, read, passed, *claim, user, count = fields
+    ids, at = unpack_ids(data, at + _DELIVERED.size, count)
+    member = targets.member(number, consumer, data[at : at + user])
+    counts = unpack_id(head), _unknown(read), passed
+    change = Delivered(targets.groups[number], member, ids, *counts, *claim)
+    return change, at + user
+
+
+# The fields are the id, attempts, deliveries and first ms.
+_TALLY: Final = Struct("<16sQQq")
+
+
+def within_tally(tally: Tally) -> tuple[int, int, int]:
+    attempts, deliveries, first_ms = tally
+    return within(attempts), within(deliveries), within_time(first_ms)
+
+
+def _pack_tallies(tallies: Mapping[EntryID, Tally]) -> list[bytes]:
+    return [
+        _TALLY.pack(id_.to_bytes(16, "big"), *within_tally(tally))
+        for id_, tally in tallies.items()
+    ]
+
+
+def _read_tallies(data: bytes, at: int, count: int) -> tuple[dict[EntryID, Tally], int]:
+    end = at + count * _TALLY.size
+    found = _TALLY.iter_unpack(data[at:end])
+    return {unpack_id(id_): Tally(*tally) for id_, *tally in found}, end
+
+
+# The fields are the kind, group, consumer, handed, began, deadline, nonce, lengths of
+# user and how, and number of tallies.
+_CLAIMED: Final = Struct("<BQQqqqQIII")
+
+
+def _write_claimed(c: Claimed) -> bytes:
+    user = c.member.user
+    head = _CLAIMED.pack(
+        c.KIND,
+        c.target.number,
+        c.member.consumer.number,
+        within_time(c.handed_ms),
+        within_time(c.began_ms),
+        within_time(c.deadline_ms),
+        c.nonce,
+        len(user),
+        len(c.how),
+        len(c.tallies),
+    )
+    return b"".join((head, *_pack_tallies(c.tallies), user, c.how))
+
+
+def _read_claimed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    fields = _CLAIMED.unpack_from(data, at)
+    _, number, consumer, handed_ms, began_ms, deadline_ms, nonce, *lengths = fields
+    user, how, count = lengths
+    tallies, at = _read_tallies(data, at + _CLAIMED.size, count)
+    (named, ended), at = read_texts(data, at, (user, how))
+    group, member = targets.groups[number], targets.member(number, consumer, named)
+    times = handed_ms, began_ms, deadline_ms
+    return Claimed(group, member, tallies, *times, nonce, ended), at
+
+
+# The fields are the kind, group, handed, deadline and number of ids.
+_EXTENDED: Final = Struct("<BQqqI")
+
+
+def _write_extended(c: Extended) -> bytes:
+    times = within_time(c.handed_ms), within_time(c.deadline_ms)
+    head = _EXTENDED.pack(c.KIND, c.target.number, *times, len(c.ids))
+    return head + pack_ids(c.ids)
+
+
+def _read_extended(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, *times, count = _EXTENDED.unpack_from(data, at)
+    ids, end = unpack_ids(data, at + _EXTENDED.size, count)
+    return Extended(targets.groups[number], tuple(ids), *times), end
+
+
+# The fields are the kind, group, now, length of how and number of ids.
+_LAPSED: Final = Struct("<BQqII")
+
+
+def _write_lapsed(c: Lapsed) -> bytes:
+    head = _LAPSED.pack(c.KIND, c.target.number, c.now_ms, len(c.how), len(c.ids))
+    return b"".join((head, pack_ids(c.ids), c.how))
+
+
+def _read_lapsed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, now_ms, length, count = _LAPSED.unpack_from(data, at)
+    ids, at = unpack_ids(data, at + _LAPSED.size, count)
+    how = data[at : at + length]
+    return Lapsed(targets.groups[number], tuple(ids), now_ms, how), at + length
+
+
+# The fields are the kind, group, now, lengths of how and reason, and numbers of untils
+# and tallies.
+_HANDED_BACK: Final = Struct("<BQqIIII")
+_UNTIL: Final = Struct("<16sq")  # The fields are the id and unix ms.
+
+
+def _write_handed_back(c: HandedBack) -> bytes:
+    lengths = len(c.how), len(c.reason), len(c.untils), len(c.tallies)
+    head = _HANDED_BACK.pack(c.KIND, c.target.number, c.now_ms, *lengths)
+    untils = [
+        _UNTIL.pack(pack_id(id_), within_time(at)) for id_, at in c.untils.items()
+    ]
+    return b"".join((head, *untils, *_pack_tallies(c.tallies), c.how, c.reason))
+
+
+def _read_handed_back(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    fields = _HANDED_BACK.unpack_from(data, at)
+    _, number, now_ms, how, reason, count, counted = fields
+    at += _HANDED_BACK.size
+    end = at + count * _UNTIL.size
+    found = _UNTIL.iter_unpack(data[at:end])
+    untils = {unpack_id(id_): until_ms for id_, until_ms in found}
+    tallies, at = _read_tallies(data, end, counted)
+    texts, at = read_texts(data, at, (how, reason))
+    group = targets.groups[number]
+    return HandedBack(group, untils, tallies, now_ms, *texts), at
+
+
+# --- entries that are done, and dead letters
+
+
+_FINISHED_KIND: Final = Finished.KIND
+
+
+def write_finished(c: Finished) -> bytes:
+    """As write_ids(), which would look up each name of a compiled class."""
+    return pack_listed(_FINISHED_KIND, c.target.number, c.ids)
+
+
+def _read_finished(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    number, ids, end = read_ids(data, at)
+    return Finished(targets.groups[number], ids), end
+
+
+def _read_forced(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    number, ids, end = read_ids(data, at)
+    return Forced(targets.groups[number], tuple(ids)), end
+
+
+def _read_redriven(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    number, ids, end = read_ids(data, at)
+    return Redriven(targets.groups[number], tuple(ids)), end
+
+
+def _read_discarded(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    number, ids, end = read_ids(data, at)
+    return Discarded(targets.groups[number], tuple(ids)), end
+
+
+# The fields are the kind, group, length of how and number of letters.
+_DIED: Final = Struct("<BQII")
+# The fields are the id, attempts, first, dead, redriven, and the lengths of cause,
+# reason and consumer; records.py writes letters too.
+_LETTER: Final = Struct("<16sQqqQQQQ")
+
+
+def encode_letter(letter: DeadLetter) -> bytes:
+    texts = letter.cause, letter.reason, letter.consumer
+    fixed = _LETTER.pack(
+        pack_id(letter.id),
+        within(letter.attempts),
+        within_time(letter.first_delivered_ms),
+        within_time(letter.dead_ms),
+        letter.redriven,
+        *map(len, texts),
+    )
+    return fixed + b"".join(texts)
+
+
+def decode_letter(data: bytes, at: int) -> tuple[DeadLetter, int]:
+    """The letter that starts at ``at``, and where it ends."""
+    fields = _LETTER.unpack_from(data, at)
+    id_, attempts, first_ms, dead_ms, redriven, *lengths = fields
+    (cause, reason, consumer), end = read_texts(data, at + _LETTER.size, lengths)
+    cause, reason = shared(cause), shared(reason)
+    letter = DeadLetter(
+        unpack_id(id_), attempts, cause, reason, consumer, first_ms, dead_ms, redriven
+    )
+    return letter, end
+
+
+def _write_died(c: Died) -> bytes:
+    head = _DIED.pack(c.KIND, c.target.number, len(c.how), len(c.letters))
+    return b"".join((head, *map(encode_letter, c.letters), c.how))
+
+
+def _read_died(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, length, count = _DIED.unpack_from(data, at)
+    at += _DIED.size
+    letters = []
+    for _ in range(count):
+        letter, at = decode_letter(data, at)
+        letters.append(letter)
+    how = data[at : at + length]
+    return Died(targets.groups[number], tuple(letters), how), at + length
+
+
+GROUP_FORMS: Forms = {
+    GroupCreated: (_write_group_created, _read_group_created),
+    GroupDestroyed: (write_target, _read_group_destroyed),
+    GroupMoved: (_write_moved, _read_group_moved),
+    Passed: (_write_moved, _read_passed),
+    Sought: (_write_sought, _read_sought),
+    Configured: (_write_configured, _read_configured),
+    ConsumerCreated: (_write_consumer_created, _read_consumer_created),
+    ConsumerDeleted: (_write_consumer_deleted, _read_consumer_deleted),
+    Delivered: (write_delivered, _read_delivered),
+    Claimed: (_write_claimed, _read_claimed),
+    Extended: (_write_extended, _read_extended),
+    Lapsed: (_write_lapsed, _read_lapsed),
+    HandedBack: (_write_handed_back, _read_handed_back),
+    Finished: (write_finished, _read_finished),
+    Forced: (write_ids, _read_forced),
+    Redriven: (write_ids, _read_redriven),
+    Discarded: (write_ids, _read_discarded),
+    Died: (_write_died, _read_died),
+}

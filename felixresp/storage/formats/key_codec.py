@@ -1,0 +1,188 @@
+"""Changes of keys as bytes: made, dropped, renamed, expiry, strings."""
+
+from __future__ import annotations
+
+import sys
+from array import array
+from struct import Struct
+from typing import Final
+
+from felixresp.engine.changes import (
+    Change,
+    Created,
+    Dropped,
+    ExpirySet,
+    Flushed,
+    Renamed,
+    Restored,
+    StringSet,
+    StringWritten,
+    Swapped,
+)
+from felixresp.engine.keys.payload import read_value
+from felixresp.engine.keys.string_value import String
+from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
+from felixresp.storage.formats.fields import (
+    TARGET,
+    Forms,
+    Targets,
+    read_texts,
+    within_time,
+    write_target,
+)
+
+# The fields are the kind, number, whether it is a stream, db and key length.
+_CREATED: Final = Struct("<BQ?IQ")
+# Compiled code looks up other names in a dict each time.
+_pack_created: Final = _CREATED.pack
+
+
+def write_created(c: Created) -> bytes:
+    is_stream = isinstance(c.target, Stream)
+    key = c.key
+    return _pack_created(c.KIND, c.target.number, is_stream, c.db, len(key)) + key
+
+
+def _read_created(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, is_stream, db, length = _CREATED.unpack_from(data, at)
+    at += _CREATED.size
+    key = data[at : at + length]
+    value: Value = (
+        Stream(targets.keyspace.ledger, number, db, key)
+        if is_stream
+        else String(targets.keyspace.ledger, number, db, key)
+    )
+    targets.values[number] = value
+    return Created(value, db, key), at + length
+
+
+def _read_dropped(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number = TARGET.unpack_from(data, at)
+    value = targets.values.pop(number)
+    if isinstance(value, Stream):
+        for group in value.groups.values():
+            targets.groups.pop(group.number)
+    return Dropped(value), at + TARGET.size
+
+
+def _write_flushed(c: Flushed) -> bytes:
+    """As write_target() for each value, but written column by column: it may be a
+    million of them."""
+    numbers = array("Q", [value.number for value in c.gone.values()])
+    if sys.byteorder == "big":
+        numbers.byteswap()
+    columns = numbers.tobytes()
+    written = bytearray(len(numbers) * TARGET.size)
+    written[:: TARGET.size] = bytes((c.KIND,)) * len(numbers)
+    for place in range(numbers.itemsize):
+        written[place + 1 :: TARGET.size] = columns[place :: numbers.itemsize]
+    return bytes(written)
+
+
+# The fields are the kind, number, old db, old key length, db and key length.
+_RENAMED: Final = Struct("<BQIQIQ")
+
+
+def _write_renamed(c: Renamed) -> bytes:
+    lengths = c.old_db, len(c.old_key), c.db, len(c.key)
+    return _RENAMED.pack(c.KIND, c.target.number, *lengths) + c.old_key + c.key
+
+
+def _read_renamed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, old_db, old_length, db, length = _RENAMED.unpack_from(data, at)
+    (old_key, key), end = read_texts(data, at + _RENAMED.size, (old_length, length))
+    return Renamed(targets.values[number], old_db, old_key, db, key), end
+
+
+# The fields are the kind, number, db, whether it expires, when, now, and the lengths of
+# key and payload.
+_RESTORED: Final = Struct("<BQI?qqQQ")
+
+
+def _write_restored(c: Restored) -> bytes:
+    has, expire_ms = c.expire_ms is not None, within_time(c.expire_ms or 0)
+    lengths = len(c.key), len(c.payload)
+    head = _RESTORED.pack(
+        c.KIND, c.target.number, c.db, has, expire_ms, c.now_ms, *lengths
+    )
+    return b"".join((head, c.key, c.payload))
+
+
+def _read_restored(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    fields = _RESTORED.unpack_from(data, at)
+    _, number, db, has, expire_ms, now_ms, *lengths = fields
+    (key, payload), end = read_texts(data, at + _RESTORED.size, lengths)
+    value = read_value(targets.keyspace.ledger, number, db, key, payload, now_ms)
+    value.expire_ms = expire_ms if has else None
+    targets.learn(value)
+    return Restored(value, db, key, value.expire_ms, payload, now_ms), end
+
+
+_SWAPPED: Final = Struct("<BII")  # The fields are the kind and the two databases.
+
+
+def _write_swapped(c: Swapped) -> bytes:
+    return _SWAPPED.pack(c.KIND, c.first, c.second)
+
+
+def _read_swapped(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, first, second = _SWAPPED.unpack_from(data, at)
+    return Swapped(targets.keyspace, first, second), at + _SWAPPED.size
+
+
+# The fields are the kind, number, whether it expires, and when.
+_EXPIRY: Final = Struct("<BQ?q")
+
+
+def _write_expiry_set(c: ExpirySet) -> bytes:
+    has = c.expire_ms is not None
+    return _EXPIRY.pack(c.KIND, c.target.number, has, within_time(c.expire_ms or 0))
+
+
+def _read_expiry_set(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, has, expire_ms = _EXPIRY.unpack_from(data, at)
+    value = targets.values[number]
+    return ExpirySet(value, expire_ms if has else None), at + _EXPIRY.size
+
+
+_STRING: Final = Struct("<BQQ")  # The fields are the kind, number and length.
+_pack_string: Final = _STRING.pack
+
+
+def write_string_set(c: StringSet) -> bytes:
+    data = c.data
+    return _pack_string(c.KIND, c.target.number, len(data)) + data
+
+
+def _read_string_set(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, length = _STRING.unpack_from(data, at)
+    at += _STRING.size
+    return StringSet(targets.string(number), data[at : at + length]), at + length
+
+
+_WRITTEN: Final = Struct("<BQQQ")  # The fields are the kind, number, offset and length.
+
+
+def _write_string_written(c: StringWritten) -> bytes:
+    return _WRITTEN.pack(c.KIND, c.target.number, c.offset, len(c.data)) + c.data
+
+
+def _read_string_written(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, offset, length = _WRITTEN.unpack_from(data, at)
+    at += _WRITTEN.size
+    part = data[at : at + length]
+    return StringWritten(targets.string(number), offset, part), at + length
+
+
+KEY_FORMS: Forms = {
+    Created: (write_created, _read_created),
+    Dropped: (write_target, _read_dropped),
+    Renamed: (_write_renamed, _read_renamed),
+    Restored: (_write_restored, _read_restored),
+    Swapped: (_write_swapped, _read_swapped),
+    Flushed: (_write_flushed, _read_dropped),
+    ExpirySet: (_write_expiry_set, _read_expiry_set),
+    StringSet: (write_string_set, _read_string_set),
+    StringWritten: (_write_string_written, _read_string_written),
+}

@@ -1,0 +1,376 @@
+"""The records of a checkpoint: what stands under each key, byte for byte.
+
+Keys sort by number: a stream's records stand together, a group's within them.
+Every value starts with the version of its format; docs/storage.md has the table.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from struct import Struct
+from typing import NamedTuple
+from zlib import crc32
+
+from felixresp.engine.changes import Tally
+from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.handouts import Attempt, Consumer
+from felixresp.engine.ids import SEQ_MAX, EntryID
+from felixresp.engine.keys.packing import ID_BYTES, pack_id, unpack_id
+from felixresp.engine.keys.string_value import String
+from felixresp.engine.ledger import Ledger
+from felixresp.engine.streams.nodes import INDEX_BYTES, Node
+from felixresp.engine.streams.producers import History, Producers, Tracked
+from felixresp.engine.streams.snapshots import (
+    CLAIMED,
+    DELAYED,
+    Claim,
+    GroupSnapshot,
+    NodeSnapshot,
+    PendingRecord,
+    StreamSnapshot,
+)
+from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
+from felixresp.storage.base import Corrupt
+from felixresp.storage.formats.fields import read_texts, within_time
+from felixresp.storage.formats.frames import Position
+from felixresp.storage.formats.group_codec import (
+    decode_letter,
+    decode_settings,
+    encode_letter,
+    encode_settings,
+    within_tally,
+)
+from felixresp.storage.formats.stream_codec import (
+    decode_history,
+    decode_tracked,
+    encode_history,
+    encode_tracked,
+)
+
+RECORD_VERSION = 6
+OLDEST_VERSION = 5  # Its records are the same, but LMDB held each payload whole.
+_VERSION = bytes((RECORD_VERSION,))
+CHECK_BYTES = 4
+_SOUND = 0x2144DF1C  # Anything with its own crc32 behind it has this crc32.
+
+_NUMBER = Struct(">Q")
+_STREAM_PLACE = Struct(">QQQ")  # The fields are the stream and id.
+# The fields are the stream, and the group or an idempotent ID's number.
+_GROUP = Struct(">QQ")
+_GROUP_PLACE = Struct(">QQQQ")  # The fields are the stream, group and id.
+_CONSUMER_PLACE = Struct(">QQQ")  # The fields are the stream, group and consumer.
+
+# The fields are the version, frame, segment, offset, next number, epoch and clean.
+_STATE = Struct("<BQQQQQ?")
+# The fields are the version, kind, db, whether it expires, when, and key length.
+_VALUE = Struct("<BBI?qI")
+# The fields are the last id, entries added and max deleted id.
+_STREAM = Struct("<16sQ16s")
+# The fields are version, last id, entries and listpack bytes; the dead mask follows.
+_NODE = Struct("<B16sIQ")
+# The fields are the version, head, cursor, read, passed, next consumer, paused, learned
+# ms, and the lengths of the name, the ids ahead and the settings, which follow.
+_GROUP_RECORD = Struct("<B16s16sQQQ?qIII")
+# These may follow: the first ID above the head, and since when it is paused.
+_GROUP_END = Struct("<16sq")
+# The fields are the version, seen ms and active ms; the name follows.
+_CONSUMER = Struct("<Bqq")
+# The fields are the version, state, until, attempts, deliveries, first ms, consumer,
+# handed, began, deadline, nonce and user length; the user and the story follow.
+_PENDING = Struct("<BBqQQqQqqqQI")
+_STORY = Struct("<B")  # The field is the number of attempts.
+# The fields are began, ended, and the lengths of consumer, how and reason.
+_ATTEMPT = Struct("<qqIII")
+_STORY_BYTES_MAX = 1024 * 1024  # Consumer names can be long, LMDB's values cannot.
+_IS_STREAM, _IS_STRING = 1, 2
+_LISTED, _REDRIVEN = 1, 2
+
+
+class State(NamedTuple):
+    """What the store is as a whole."""
+
+    position: Position  # The checkpoint has all frames before this one.
+    next_number: int
+    epoch: int
+    clean: bool  # The store was closed after it, with nothing more in the journal.
+
+
+def is_known(version: int) -> bool:
+    return OLDEST_VERSION <= version <= RECORD_VERSION
+
+
+def seal(key: bytes, data: bytes) -> bytes:
+    """A record ends with the checksum of its key and of what is before it."""
+    return data + crc32(data, crc32(key)).to_bytes(CHECK_BYTES, "little")
+
+
+def is_sound(key: bytes, data: bytes | memoryview) -> bool:
+    return crc32(data, crc32(key)) == _SOUND
+
+
+def stream_key(stream: int) -> bytes:
+    return _NUMBER.pack(stream)
+
+
+def node_key(stream: int, first: EntryID) -> bytes:
+    return _STREAM_PLACE.pack(stream, first >> 64, first & SEQ_MAX)
+
+
+def group_key(stream: int, group: int) -> bytes:
+    return _GROUP.pack(stream, group)
+
+
+def consumer_key(stream: int, group: int, consumer: int) -> bytes:
+    return _CONSUMER_PLACE.pack(stream, group, consumer)
+
+
+def entry_key(stream: int, group: int, id_: EntryID) -> bytes:
+    return _GROUP_PLACE.pack(stream, group, id_ >> 64, id_ & SEQ_MAX)
+
+
+# --- the store
+
+
+def encode_state(state: State) -> bytes:
+    numbers = *state.position, state.next_number, state.epoch
+    return _STATE.pack(RECORD_VERSION, *numbers, state.clean)
+
+
+def decode_state(data: bytes) -> State:
+    _, seq, segment, offset, next_number, epoch, clean = _STATE.unpack(data)
+    return State(Position(seq, segment, offset), next_number, epoch, clean)
+
+
+# --- streams and strings
+
+
+def encode_value(value: StreamSnapshot | String) -> bytes:
+    kind = _IS_STRING if isinstance(value, String) else _IS_STREAM
+    expire_ms = value.expire_ms
+    has = expire_ms is not None
+    key = value.key
+    head = (
+        _VALUE.pack(RECORD_VERSION, kind, value.db, has, expire_ms or 0, len(key)) + key
+    )
+    if isinstance(value, String):
+        return head + value.data
+    last, deleted = pack_id(value.last_id), pack_id(value.max_deleted_id)
+    return head + _STREAM.pack(last, value.entries_added, deleted)
+
+
+def decode_value(ledger: Ledger, key: bytes, data: bytes) -> Value:
+    number = _NUMBER.unpack(key)[0]
+    _, kind, db, has, expire_ms, length = _VALUE.unpack_from(data)
+    at = _VALUE.size
+    name = data[at : at + length]
+    at += length
+    value: Value
+    if kind == _IS_STRING:
+        value = String(ledger, number, db, name)
+        value.data = data[at:]
+    elif kind == _IS_STREAM:
+        value = Stream(ledger, number, db, name)
+        last, value.entries_added, deleted = _STREAM.unpack_from(data, at)
+        value.last_id, value.max_deleted_id = unpack_id(last), unpack_id(deleted)
+    else:
+        raise ValueError(kind)
+    value.expire_ms = expire_ms if has else None
+    return value
+
+
+# --- idempotent producers
+
+
+def encode_producers(history: History) -> bytes:
+    return bytes((RECORD_VERSION,)) + encode_history(history)
+
+
+def decode_producers(stream: Stream, data: bytes) -> Producers:
+    return Producers(stream, decode_history(data, 1)[0])
+
+
+def tracked_key(stream: int, number: int) -> bytes:
+    return _GROUP.pack(stream, number)
+
+
+def encode_iid(tracked: Tracked) -> bytes:
+    return bytes((RECORD_VERSION,)) + encode_tracked(tracked)
+
+
+def decode_iid(number: bytes, data: bytes) -> tuple[int, Tracked]:
+    return _NUMBER.unpack(number)[0], decode_tracked(data, 1)[0]
+
+
+# --- nodes
+
+
+def encode_node(node: NodeSnapshot) -> bytes:
+    fixed = _NODE.pack(
+        RECORD_VERSION, pack_id(node.last), node.count, node.listpack_bytes
+    )
+    dead = node.dead
+    if not dead:
+        return fixed
+    return fixed + dead.to_bytes((dead.bit_length() + 7) // 8, "little")
+
+
+def decode_node(first: bytes, data: bytes) -> Node:
+    node = Node(unpack_id(first))
+    _, last, count, node.listpack_bytes = _NODE.unpack_from(data)
+    node.last = unpack_id(last)
+    node.count = node.live = count
+    if len(data) > _NODE.size:
+        node.dead = int.from_bytes(data[_NODE.size :], "little")
+        node.live = count - node.dead.bit_count()
+    node.ids = node.entries = None
+    node.stored = True
+    return node
+
+
+def encode_payload(index: bytes, payload: bytes) -> bytes:
+    return b"".join((_VERSION, index, payload))
+
+
+def decode_payload(node: Node, data: bytes | memoryview) -> tuple[bytes, bytes]:
+    """(payload, index) of a sound record."""
+    split = 1 + node.count * INDEX_BYTES
+    if len(data) < split + CHECK_BYTES or not is_known(data[0]):
+        raise ValueError(len(data))
+    return bytes(data[split:-CHECK_BYTES]), bytes(data[1:split])
+
+
+# --- groups
+
+
+def encode_group(group: GroupSnapshot) -> bytes:
+    read = group.entries_read
+    fixed = _GROUP_RECORD.pack(
+        RECORD_VERSION,
+        pack_id(group.head),
+        pack_id(group.cursor),
+        0 if read is None else read + 1,
+        group.passed,
+        group.next_consumer,
+        group.paused,
+        within_time(group.learned_visibility_ms),
+        len(group.name),
+        len(group.ahead),
+        len(group.own_settings),
+    )
+    settings = encode_settings(group.own_settings)
+    end = b""
+    if group.new_from or group.paused_ms:
+        end = _GROUP_END.pack(pack_id(group.new_from), within_time(group.paused_ms))
+    return b"".join((fixed, group.name, *map(pack_id, group.ahead), settings, end))
+
+
+def decode_group(stream: Stream, number: int, data: bytes) -> Group:
+    fields = _GROUP_RECORD.unpack_from(data)
+    _, head, cursor, read, passed, next_consumer, *rest = fields
+    paused, learned_ms, length, ahead, settings = rest
+    at = _GROUP_RECORD.size + length
+    group = Group(stream, number, data[_GROUP_RECORD.size : at])
+    end = at + ahead * ID_BYTES
+    own, last = decode_settings(data, end, settings)
+    new_from, paused_ms = bytes(ID_BYTES), 0
+    if len(data) > last:
+        new_from, paused_ms = _GROUP_END.unpack_from(data, last)
+    group.restore(
+        unpack_id(head),
+        unpack_id(cursor),
+        read - 1 if read else None,
+        [unpack_id(data[i : i + ID_BYTES]) for i in range(at, end, ID_BYTES)],
+        own,
+        paused=paused,
+        learned_visibility_ms=learned_ms,
+        passed=passed,
+        next_consumer=next_consumer,
+        new_from=unpack_id(new_from),
+        paused_ms=paused_ms,
+    )
+    return group
+
+
+def encode_consumer(name: bytes, seen_ms: int, active_ms: int) -> bytes:
+    return _CONSUMER.pack(RECORD_VERSION, seen_ms, active_ms) + name
+
+
+def decode_consumer(number: bytes, data: bytes) -> Consumer:
+    consumer = Consumer(_NUMBER.unpack(number)[0], data[_CONSUMER.size :])
+    _, consumer.seen_ms, consumer.active_ms = _CONSUMER.unpack_from(data)
+    return consumer
+
+
+def encode_pending(record: PendingRecord) -> bytes:
+    claim, state, until_ms, tally, story = record
+    consumer, user, *times, nonce = claim
+    try:
+        head = RECORD_VERSION, state, until_ms, *tally
+        fixed = _PENDING.pack(*head, consumer, *times, nonce, len(user))
+    except struct.error:  # A client set something beyond 64 bits.
+        head = RECORD_VERSION, state, within_time(until_ms), *within_tally(tally)
+        times = list(map(within_time, times))
+        fixed = _PENDING.pack(*head, consumer, *times, nonce, len(user))
+    return fixed + user + _encode_story(story)
+
+
+def decode_pending(id_: bytes, data: bytes) -> tuple[EntryID, PendingRecord]:
+    fields = _PENDING.unpack_from(data)
+    _, state, until_ms, attempts, deliveries, first_ms, consumer, *times, user = fields
+    if not CLAIMED <= state <= DELAYED:
+        raise ValueError(state)
+    at = _PENDING.size + user
+    claim = Claim(consumer, data[_PENDING.size : at], *times)
+    tally, story = Tally(attempts, deliveries, first_ms), _decode_story(data, at)
+    return unpack_id(id_), PendingRecord(claim, state, until_ms, tally, story)
+
+
+def encode_dead(letter: DeadLetter, story: Sequence[Attempt], *, listed: bool) -> bytes:
+    head = bytes((RECORD_VERSION, _LISTED if listed else _REDRIVEN))
+    return head + encode_letter(letter) + _encode_story(story)
+
+
+def decode_dead(data: bytes) -> tuple[DeadLetter, Sequence[Attempt], bool]:
+    """The letter, its story, and whether it is on the list."""
+    letter, at = decode_letter(data, 2)
+    return letter, _decode_story(data, at), data[1] == _LISTED
+
+
+def _encode_story(story: Sequence[Attempt]) -> bytes:
+    """The newest attempts, as many as a record has room for."""
+    if not story:
+        return _STORY.pack(0)
+    parts: list[bytes] = []
+    room = _STORY_BYTES_MAX
+    for attempt in reversed(story):
+        texts = attempt.consumer, attempt.how, attempt.reason
+        room -= sum(map(len, texts))
+        if room < 0:
+            break
+        times = within_time(attempt.began_ms), within_time(attempt.ended_ms)
+        parts.append(b"".join((_ATTEMPT.pack(*times, *map(len, texts)), *texts)))
+    return _STORY.pack(len(parts)) + b"".join(reversed(parts))
+
+
+def _decode_story(data: bytes, at: int) -> Sequence[Attempt]:
+    (count,) = _STORY.unpack_from(data, at)
+    if not count:
+        return ()
+    at += _STORY.size
+    story = []
+    for _ in range(count):
+        began_ms, ended_ms, *lengths = _ATTEMPT.unpack_from(data, at)
+        (consumer, *texts), at = read_texts(data, at + _ATTEMPT.size, lengths)
+        story.append(Attempt(consumer, began_ms, ended_ms, *texts))
+    return story
+
+
+def damaged(place: str, key: bytes) -> Corrupt:
+    return Corrupt(f"{describe_damage(place, key)}: restore a backup")
+
+
+def describe_damage(place: str, key: bytes) -> str:
+    return f"{place}: the record under key {key.hex()} is damaged"

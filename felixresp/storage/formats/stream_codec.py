@@ -1,0 +1,188 @@
+"""Changes of streams as bytes, and of what they know of idempotent producers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from struct import Struct
+from typing import Final
+
+from felixresp.build_info import COMPILED
+from felixresp.engine.changes import (
+    Appended,
+    Change,
+    Deleted,
+    Lost,
+    ProducersSet,
+    Remembered,
+    Repeated,
+    StreamSet,
+    Thinned,
+    Trimmed,
+)
+from felixresp.engine.ids import EntryID
+from felixresp.engine.keys.packing import pack_id, unpack_id
+from felixresp.engine.streams.producers import History, Tracked
+from felixresp.storage.formats.fields import (
+    TARGET,
+    Forms,
+    Targets,
+    read_ids,
+    read_texts,
+    within_time,
+    write_ids,
+    write_target,
+)
+
+if COMPILED:
+    from felixresp import native
+
+_KIND: Final = Appended.KIND  # To look it up in the class takes as long as to pack it.
+# The fields are the kind, stream, id, listpack bytes, opens and entry length.
+_APPENDED: Final = Struct("<BQ16sQ?Q")
+
+
+def _pack_appended(
+    kind: int, stream: int, id_: EntryID, size: int, opens: bool, entry: bytes
+) -> bytes:
+    return _APPENDED.pack(kind, stream, pack_id(id_), size, opens, len(entry)) + entry
+
+
+pack_appended: Final[Callable[[int, int, EntryID, int, bool, bytes], bytes]] = (
+    native.pack_appended if COMPILED else _pack_appended
+)
+
+
+def write_appended(c: Appended) -> bytes:
+    return pack_appended(_KIND, c.target.number, c.id, c.size, c.opens, c.entry)
+
+
+def _read_appended(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, id_, size, opens, length = _APPENDED.unpack_from(data, at)
+    at += _APPENDED.size
+    end = at + length
+    entry = data[at:end]
+    stream = targets.stream(number)
+    return Appended(stream, unpack_id(id_), entry, size, opens), end
+
+
+def _read_deleted(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    number, ids, end = read_ids(data, at)
+    return Deleted(targets.stream(number), tuple(ids)), end
+
+
+def _read_thinned(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    number, ids, end = read_ids(data, at)
+    return Thinned(targets.stream(number), tuple(ids)), end
+
+
+_PLACE: Final = Struct("<BQ16s")  # The fields are the kind, stream and one id.
+
+
+def _write_trimmed(c: Trimmed) -> bytes:
+    return _PLACE.pack(c.KIND, c.target.number, pack_id(c.before))
+
+
+def _read_trimmed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, before = _PLACE.unpack_from(data, at)
+    return Trimmed(targets.stream(number), unpack_id(before)), at + _PLACE.size
+
+
+def _write_lost(c: Lost) -> bytes:
+    return _PLACE.pack(c.KIND, c.target.number, pack_id(c.first))
+
+
+def _read_lost(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, first = _PLACE.unpack_from(data, at)
+    return Lost(targets.stream(number), unpack_id(first)), at + _PLACE.size
+
+
+# The fields are the kind, stream, last id, entries added and max deleted id.
+_STREAM_SET: Final = Struct("<BQ16sQ16s")
+
+
+def _write_stream_set(c: StreamSet) -> bytes:
+    last, deleted = pack_id(c.last_id), pack_id(c.max_deleted_id)
+    return _STREAM_SET.pack(c.KIND, c.target.number, last, c.entries_added, deleted)
+
+
+def _read_stream_set(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, last, added, deleted = _STREAM_SET.unpack_from(data, at)
+    stream = targets.stream(number)
+    change = StreamSet(stream, unpack_id(last), added, unpack_id(deleted))
+    return change, at + _STREAM_SET.size
+
+
+# --- idempotent producers; records.py writes these parts too
+
+# The fields are the id, since ms, and the lengths of producer and ID.
+_TRACKED: Final = Struct("<16sqQQ")
+# The fields are seconds, IDs per producer, added, duplicates and how many IDs follow.
+_HISTORY: Final = Struct("<IIQQI")
+
+
+def encode_tracked(tracked: Tracked) -> bytes:
+    pid, iid, id_, since_ms = tracked
+    fixed = _TRACKED.pack(pack_id(id_), within_time(since_ms), len(pid), len(iid))
+    return b"".join((fixed, pid, iid))
+
+
+def decode_tracked(data: bytes, at: int) -> tuple[Tracked, int]:
+    """The idempotent ID that starts at ``at``, and where it ends."""
+    id_, since_ms, *lengths = _TRACKED.unpack_from(data, at)
+    (pid, iid), end = read_texts(data, at + _TRACKED.size, lengths)
+    return Tracked(pid, iid, unpack_id(id_), since_ms), end
+
+
+def encode_history(history: History) -> bytes:
+    own = history.duration_s, history.iids_max, history.added, history.duplicates
+    head = _HISTORY.pack(*own, len(history.tracked))
+    return b"".join((head, *map(encode_tracked, history.tracked)))
+
+
+def decode_history(data: bytes, at: int) -> tuple[History, int]:
+    """The history that starts at ``at``, and where it ends."""
+    duration_s, iids_max, added, duplicates, count = _HISTORY.unpack_from(data, at)
+    at += _HISTORY.size
+    tracked = []
+    for _ in range(count):
+        one, at = decode_tracked(data, at)
+        tracked.append(one)
+    return History(duration_s, iids_max, added, duplicates, tracked), at
+
+
+def _write_remembered(c: Remembered) -> bytes:
+    return TARGET.pack(c.KIND, c.target.number) + encode_tracked(c.tracked)
+
+
+def _read_remembered(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number = TARGET.unpack_from(data, at)
+    tracked, end = decode_tracked(data, at + TARGET.size)
+    return Remembered(targets.stream(number), tracked), end
+
+
+def _read_repeated(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number = TARGET.unpack_from(data, at)
+    return Repeated(targets.stream(number)), at + TARGET.size
+
+
+def _write_producers_set(c: ProducersSet) -> bytes:
+    return TARGET.pack(c.KIND, c.target.number) + encode_history(c.history)
+
+
+def _read_producers_set(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number = TARGET.unpack_from(data, at)
+    history, end = decode_history(data, at + TARGET.size)
+    return ProducersSet(targets.stream(number), history), end
+
+
+STREAM_FORMS: Forms = {
+    Appended: (write_appended, _read_appended),
+    Deleted: (write_ids, _read_deleted),
+    Thinned: (write_ids, _read_thinned),
+    Trimmed: (_write_trimmed, _read_trimmed),
+    Lost: (_write_lost, _read_lost),
+    StreamSet: (_write_stream_set, _read_stream_set),
+    Remembered: (_write_remembered, _read_remembered),
+    Repeated: (write_target, _read_repeated),
+    ProducersSet: (_write_producers_set, _read_producers_set),
+}

@@ -1,0 +1,113 @@
+"""Before something changes: what it is, how many, and what follows."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from felixresp.client.connection import Word
+from felixresp.client.details import Description
+from felixresp.client.reply_maps import read_map
+from felixresp.display.escaping import shown, typed
+from felixresp.display.formatting import counted
+from felixresp.web.plan import Plan
+from felixresp.web.visit import GoTo, Message, Note, Page, Visit
+
+TRIAL = 10  # So many one may put back first, to see how they fare.
+_Rows = Sequence[tuple[str, str]]
+
+
+async def question(visit: Visit) -> Page | GoTo | Message:
+    now = await visit.now()
+    plan = Plan.read(visit, now)
+    if visit.text("which") == "chosen" and not plan.ids:
+        values = {**plan.place(), **plan.wanted.values()}
+        text = "Tick some, or take all that match."
+        return GoTo("dead", values, Note("Nothing was chosen.", text))
+    place = plan.key, plan.group
+    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *place))
+    if plan.deed.right not in group.allowed:
+        right = "@consume" if plan.do == "give-up" else "@manage"
+        user = visit.session.user or "default"
+        return Message(403, "You may look", f"User {user} needs the right {right}.")
+    if plan.may_grow:
+        wanted = plan.wanted.fixed(now)
+        count = int(await visit.ask(*replace(plan, wanted=wanted).dry_run()))
+        plan = replace(plan, wanted=wanted, count=count)
+    if not plan.amount and plan.is_for_letters:
+        text = "Somebody else was quicker, or their entries are gone."
+        return GoTo("dead", plan.place(), Note("None of them is there.", text))
+    words = plan.words(visit.session.user, plan.count)
+    facts = {
+        "plan": plan,
+        "title": _title(plan),
+        "rows": [
+            ("Group", f"{shown(plan.group)} on {shown(plan.key)}"),
+            *_rows(plan, group, now),
+        ],
+        "trial": TRIAL if plan.do == "redrive" and plan.count > TRIAL else 0,
+        "by_hand": " ".join(map(_typed, words)),
+    }
+    return Page("question.html", facts, now)
+
+
+def _title(plan: Plan) -> str:
+    if plan.is_for_letters:
+        return f"{plan.deed.ask} {counted(plan.amount, 'dead letter')}?"
+    return f"{plan.deed.ask} {shown(plan.ids[0] if plan.ids else plan.group)}?"
+
+
+def _rows(plan: Plan, group: Description, now: int) -> _Rows:
+    if plan.is_for_letters:
+        return _letter_rows(plan, group, now)
+    if plan.do == "give-up":
+        then = (
+            "It is a dead letter at once, whatever attempts are left. What the worker"
+            " still says of it does not count. It can be put back later."
+        )
+        return [("Which", shown(plan.ids[0])), ("Then", then)]
+    then = "It hands out again at once."
+    if plan.do == "pause":
+        then = (
+            "It hands out nothing until somebody resumes it. Workers may finish what"
+            " they hold."
+        )
+    return [("Then", then), ("Waiting", counted(group.lag, "entry", "entries"))]
+
+
+def _letter_rows(plan: Plan, group: Description, now: int) -> _Rows:
+    which = ", ".join(map(shown, plan.ids)) or plan.wanted.told(now)
+    then = _put_back(plan, group) if plan.do == "redrive" else _discarded(plan)
+    rows = [("Which", which), ("Then", then)]
+    if not plan.ids:
+        rows.append(("Not touched", "What dies from now on, and what is not like this"))
+    return rows
+
+
+def _put_back(plan: Plan, group: Description) -> str:
+    attempts = int(group.settings.get("max-attempts", 0))
+    fresh = f", each with {attempts} fresh attempts" if attempts else ""
+    told = f"They are handed out again before new ones{fresh}."
+    if plan.amount == 1:
+        told = f"It is handed out again before new ones{fresh.replace(' each', '')}."
+    if "dead-letters" in group.blocked_by:
+        left = counted(group.dead_letters - plan.amount, "dead letter")
+        told += f" {shown(plan.group)} goes on at once, with {left} left."
+    return told
+
+
+def _discarded(plan: Plan) -> str:
+    name = shown(plan.group)
+    if plan.amount == 1:
+        return (
+            "It leaves the list for good. The entry stays in the stream, and"
+            f" {name} never gets it again."
+        )
+    return (
+        "They leave the list for good. The entries stay in the stream, and"
+        f" {name} never gets them again."
+    )
+
+
+def _typed(word: Word) -> str:
+    return typed(word if isinstance(word, bytes) else str(word).encode())

@@ -1,0 +1,75 @@
+"""``felixresp completion``, as bash uses it, and what --help lists."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from felixresp import cli
+from felixresp.cli import completion
+from felixresp.cli.flags import COMMANDS
+from felixresp.config import SETTINGS
+from tests.needs import require
+
+# What bash sets when somebody presses the tab key behind the last word.
+COMPLETE = """
+COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
+_shtab_felixresp felixresp "${@: -1}" "${@: -2:1}"
+printf '%s\\n' "${COMPREPLY[@]}"
+"""
+
+
+@pytest.fixture(scope="module")
+def script() -> str:
+    return subprocess.run(
+        [sys.executable, "-m", "felixresp", "completion", "bash"],
+        capture_output=True,
+        text=True,
+        check=True,
+    ).stdout
+
+
+@pytest.mark.parametrize(
+    ("typed", "offered"),
+    [
+        (["de"], ["dead"]),
+        ([""], sorted(COMMANDS)),
+        (["--group-max-att"], ["--group-max-attempts"]),
+        (["dead", ""], ["list", "show", "redrive", "discard"]),
+        (["dead", "redrive", "--re"], ["--reason", "--reason-is"]),
+        (["queues", "--sort", "d"], ["done", "dead"]),
+        (["completion", ""], ["bash", "zsh", "fish"]),
+    ],
+)
+def test_bash_completes_commands_and_flags(
+    script: str, typed: list[str], offered: list[str]
+) -> None:
+    require("bash")
+    words = ["bash", "-c", script + COMPLETE, "bash", "felixresp", *typed]
+
+    said = subprocess.run(words, capture_output=True, text=True, check=True)
+
+    assert sorted(said.stdout.split()) == sorted(offered)
+
+
+def test_without_the_library_it_says_what_to_install(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setitem(sys.modules, "shtab", None)
+
+    assert completion.run(["zsh"]) == 1
+
+    assert capsys.readouterr().err == (
+        "felixresp: this needs shtab: pip install 'felixresp[tools]'\n"
+    )
+
+
+def test_help_completion_and_program_know_the_same_commands() -> None:
+    whole = completion.whole_parser()
+
+    (commands,) = (set(one.choices) for one in whole._actions if one.choices)
+    assert commands == set(COMMANDS) == {*cli._SUBCOMMANDS, *cli._MODULES}
+    assert all(f"--{name}" in whole.format_help() for name in SETTINGS)
+    assert all(f"\n  {name} " in whole.format_help() for name in COMMANDS)

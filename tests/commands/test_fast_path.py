@@ -1,0 +1,118 @@
+"""The short way of the busiest requests: nobody can tell that it was taken."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from felixresp.commands.context import Block, Uncommon
+from felixresp.commands.fast_path import SHORT_WAYS
+from tests.commands.driver import Driver
+
+SETUP = """
+XGROUP CREATE s g 0 MKSTREAM
+XADD s * f 1
+XADD s * f 2
+XADD s * f 3
+XREADGROUP GROUP g a COUNT 1 STREAMS s >
+SET text x
+"""
+SHORT = [
+    "XADD s * field value",
+    "xadd s * a 1 b 2 c 3",
+    "XREADGROUP GROUP g a COUNT 1 BLOCK 50 STREAMS s >",
+    "XREADGROUP GROUP g a BLOCK 50 COUNT 9 STREAMS s >",
+    "xreadgroup group g b count 0 block 0 streams s >",
+    "XREADGROUP GROUP g b COUNT 1 STREAMS s >",
+    "XREADGROUP GROUP g b BLOCK 7 STREAMS s >",
+    "XREADGROUP GROUP g b STREAMS s >",
+    "XREAD STREAMS s 0",
+    "XREAD COUNT 2 STREAMS s 0-0",
+    "xread block 7 count 0 streams s $",
+    "XREAD BLOCK 0 STREAMS s 99999999999999",
+    "XACK s g 1-1 5-5",
+]
+SHORT_WITHOUT_STREAM = ["PING", "ping", "GET text", "get text", "SET text y"]
+GENERAL = [
+    "PING text",
+    "PING text more",
+    "GET none",
+    "GET s",
+    "GET",
+    "GET text more",
+    "XADD none * f v",
+    "XADD text * f v",
+    "XADD s * f",
+    "XADD s * f v f",
+    "XADD s 99999999999999-1 f v",
+    "XADD s MAXLEN 2 * f v",
+    "XREADGROUP GROUP g a COUNT 01 BLOCK 50 STREAMS s >",
+    "XREADGROUP GROUP g a COUNT -1 BLOCK 50 STREAMS s >",
+    "XREADGROUP GROUP g a COUNT STREAMS s >",
+    "XREADGROUP GROUP g a COUNT 1 NOACK STREAMS s >",
+    "XREADGROUP GROUP g a CLAIM 5 STREAMS s >",
+    "XREADGROUP GROUP g a STREAMS s t > >",
+    "XREADGROUP GROUP g a STREAMS s 0",
+    "XREADGROUP GROUP none a STREAMS s >",
+    "XREADGROUP GROUP g a STREAMS text >",
+    "XREADGROUP GROUP g STREAMS s >",
+    "XREAD STREAMS none 0",
+    "XREAD STREAMS text 0",
+    "XREAD STREAMS s x",
+    "XREAD STREAMS s +",
+    "XREAD STREAMS s >",
+    "XREAD STREAMS s t 0 0",
+    "XREAD COUNT 1 MAXCOUNT 1 STREAMS s 0",
+    "XREAD BLOCK -1 STREAMS s $",
+    "XREAD STREAMS s",
+    "XREAD STREAMS",
+    "XACK none g 1-1",
+    "XACK s none 1-1",
+    "XACK s g x",
+]
+
+
+def words(line: str) -> list[bytes]:
+    return [word.encode() for word in shlex.split(line)]
+
+
+def after_setup() -> Driver:
+    driver = Driver()
+    driver.script(SETUP)
+    return driver
+
+
+@pytest.mark.parametrize("line", SHORT + SHORT_WITHOUT_STREAM)
+def test_a_plain_request_takes_the_short_way(line: str) -> None:
+    driver, request = after_setup(), words(line)
+
+    answer = SHORT_WAYS[request[0]](driver.context(), request)
+
+    assert not isinstance(answer, Uncommon)
+
+
+@pytest.mark.parametrize("line", SHORT + SHORT_WITHOUT_STREAM + GENERAL)
+def test_both_ways_answer_alike_and_leave_the_same_behind(line: str) -> None:
+    short, general = after_setup(), after_setup()
+
+    answers = short.run(words(line)), general.run(tuple(words(line)))
+
+    for answer in answers:
+        if isinstance(answer, Block):
+            answer.keys = tuple(answer.keys)
+    assert answers[0] == answers[1]
+    for state in ("XINFO STREAM s FULL", "OBJECT IDLETIME text", "GET text"):
+        assert short.show(state) == general.show(state)
+
+
+@pytest.mark.parametrize("line", SHORT)
+def test_the_short_way_is_a_use_of_the_key(line: str) -> None:
+    driver = after_setup()
+    driver.now_ms += 5000
+    before = driver.show("OBJECT IDLETIME s")
+
+    driver.run(line)
+
+    assert before == 5
+    assert driver.show("OBJECT IDLETIME s") == 0

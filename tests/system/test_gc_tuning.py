@@ -1,0 +1,70 @@
+"""How many objects Python's search for lost ones looks at: nobody is served then."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Iterator, Mapping
+from weakref import ref
+
+import pytest
+
+from felixresp.system.gc_tuning import Collector
+
+
+class Ring:
+    """It holds itself, so only a search finds that it is lost."""
+
+    def __init__(self) -> None:
+        self.itself = self
+
+
+class Searches:
+    """What each search beyond the youngest would have looked at."""
+
+    def __init__(self) -> None:
+        self.litter = 0
+        self.looked_at: list[int] = []
+
+    def note(self, phase: str, info: Mapping[str, int]) -> None:
+        if phase == "start" and info["generation"]:
+            ages = range(3)
+            self.looked_at.append(sum(len(gc.get_objects(age)) for age in ages))
+
+
+@pytest.fixture
+def searches() -> Iterator[Searches]:
+    thresholds = gc.get_threshold()
+    found = Searches()
+    collector = Collector(lambda: found.litter)
+    collector.start()
+    gc.callbacks.append(found.note)
+    yield found
+    gc.callbacks.remove(found.note)
+    collector.stop()
+    gc.set_threshold(*thresholds)
+
+
+def test_a_search_looks_at_what_is_new_however_much_there_is(
+    searches: Searches,
+) -> None:
+    kept = [[number] for number in range(1_000_000)]
+
+    assert len(searches.looked_at) > 5
+    assert max(searches.looked_at) < len(kept) // 5
+
+
+def test_what_was_kept_for_long_is_found_once_enough_was_let_go(
+    searches: Searches,
+) -> None:
+    ring = Ring()
+    lost = ref(ring)
+    gc.collect()
+    del ring
+    gc.collect()
+    assert lost() is not None
+
+    searches.litter += 1_000_000
+    kept = [[number] for number in range(1_000_000)]
+
+    assert lost() is None
+    assert searches.looked_at[-1] < len(kept) // 5
