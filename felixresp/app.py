@@ -21,11 +21,11 @@ from felixresp.commands.ports import is_local, port_in, speaks_tls
 from felixresp.config import InvalidSetting, Settings
 from felixresp.log import (
     RESTARTED,
-    Records,
-    begin_anew,
+    LogHandler,
+    log_line,
     note_stop_request,
     reopen_log,
-    say,
+    restart_process,
 )
 from felixresp.server.cluster.relay import Relay
 from felixresp.server.config_files.acl_file import UsersFileError
@@ -37,8 +37,8 @@ from felixresp.server.tls.certificates import Certificates
 from felixresp.storage.base import NoAnswer, Recovered, Store, StoreError, TakenOver
 from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import choose_store
-from felixresp.system.file_limit import room_for_clients
-from felixresp.system.gc_tuning import Collector, no_search
+from felixresp.system.file_limit import raise_file_limit
+from felixresp.system.gc_tuning import GCTuner, gc_paused
 from felixresp.system.systemd import beat, tell_loading, tell_ready, tell_stopping
 from felixresp.system.time_slice import shorten_slices
 
@@ -52,7 +52,7 @@ class StartError(Exception):
 
 def run(settings: Settings, announce: Callable[[str], object]) -> None:
     """Serve until SIGTERM, SIGINT or SHUTDOWN. Raises StartError."""
-    logging.getLogger().addHandler(Records())
+    logging.getLogger().addHandler(LogHandler())
     with asyncio.Runner(loop_factory=Loop) as runner:
         runner.run(_serve(settings, announce))
 
@@ -77,7 +77,7 @@ async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
         _ignore_signals(loop)
         return
     tell_loading()
-    with no_search():
+    with gc_paused():
         server = _open(settings, store, clock, certificates)
         gc.freeze()
     _make_room(settings)  # Another server's machine may have had more.
@@ -85,7 +85,7 @@ async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
     await server.listen(sockets)
     for number in _ENDING:
         loop.add_signal_handler(number, _end, server.stopped.set, number)
-    collector = Collector(partial(_litter, server))
+    collector = GCTuner(partial(_garbage, server))
     collector.start()
     ready = _ready_line(server, clock.now_ms() - began_ms)
     announce(ready)
@@ -98,7 +98,7 @@ async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
     leave_path(settings)
     await server.stop()
     collector.stop()
-    say(f"stopped in {(clock.now_ms() - began_ms) / 1000:.2f} s", "info")
+    log_line(f"stopped in {(clock.now_ms() - began_ms) / 1000:.2f} s", "info")
     _ignore_signals(loop)
 
 
@@ -109,9 +109,9 @@ def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
-def _litter(server: Server) -> int:
+def _garbage(server: Server) -> int:
     closed = server.connections_received - len(server.connections())
-    return server.partition.keyspace.ledger.litter + closed * _CONNECTION_OBJECTS
+    return server.partition.keyspace.ledger.garbage + closed * _CONNECTION_OBJECTS
 
 
 def _open_again(settings: Settings, certificates: Certificates | None) -> None:
@@ -122,16 +122,16 @@ def _open_again(settings: Settings, certificates: Certificates | None) -> None:
 
 
 def _end(stop: Callable[[], object], number: signal.Signals) -> None:
-    say(f"{number.name} asks for a stop", "info")
+    log_line(f"{number.name} asks for a stop", "info")
     note_stop_request()
     stop()
 
 
 def _make_room(settings: Settings) -> None:
-    possible = room_for_clients(settings.maxclients)
+    possible = raise_file_limit(settings.maxclients)
     if possible < settings.maxclients:
         settings.maxclients = possible
-        say(
+        log_line(
             f"maxclients is {possible}, because the system lets a process open only so"
             f" many files (ulimit -n)"
         )
@@ -145,7 +145,7 @@ async def _choose_store(
         store = choose_store(settings)
         if isinstance(store, SharedStore):
             # Each client that is passed on takes two connections.
-            clients = room_for_clients(2 * settings.maxclients) // 2
+            clients = raise_file_limit(2 * settings.maxclients) // 2
             relay = Relay(store, settings, clients, certificates)
             await relay.open(sockets)
             try:
@@ -177,7 +177,7 @@ def _open(
     try:
         return Server(settings, store, clock, certificates=certificates)
     except (NoAnswer, TakenOver) as error:
-        begin_anew(str(error))
+        restart_process(str(error))
     except (StoreError, UsersFileError) as error:
         raise StartError(str(error)) from None
     except OSError as error:
@@ -219,7 +219,7 @@ def warn_of_strangers(server: Server, sockets: Sequence[socket]) -> None:
                 certified and speaks_tls(settings, port_in(name))
             ):
                 continue
-            say(
+            log_line(
                 f"whoever reaches {address_of(name).decode()} can do everything: pass"
                 f" --requirepass, or --protected-mode yes"
             )

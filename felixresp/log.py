@@ -62,7 +62,9 @@ def reopen_log() -> None:
     try:
         open_log(_Log.settings)
     except OSError as error:
-        say(f"the log cannot be opened again and stays where it is: {error.strerror}")
+        log_line(
+            f"the log cannot be opened again and stays where it is: {error.strerror}"
+        )
 
 
 def announce(line: str) -> None:
@@ -70,10 +72,10 @@ def announce(line: str) -> None:
     is_json = _Log.settings.log_format == "json"
     put(sys.stdout, _formatted(line, "info") if is_json else line)
     if _Log.file is not None:
-        say(line, "info")
+        log_line(line, "info")
 
 
-def say(text: str, level: str = "warning") -> None:
+def log_line(text: str, level: str = "warning") -> None:
     """Each line of the text is a line of the log; as JSON, all of it is one."""
     settings = _Log.settings
     if level in _HIDDEN[settings.loglevel]:
@@ -84,14 +86,14 @@ def say(text: str, level: str = "warning") -> None:
         _Log.lost += not _say(line, level)
 
 
-def say_traceback() -> None:
+def log_exception() -> None:
     """The exception that is being handled, which is a bug."""
-    say(traceback.format_exc(), "error")
+    log_line(traceback.format_exc(), "error")
 
 
-def end_process(line: str) -> None:
+def fatal_exit(line: str) -> None:
     """Memory and disk may disagree: end before a reply says so."""
-    say(line, "error")
+    log_line(line, "error")
     os._exit(1)
 
 
@@ -99,22 +101,22 @@ def note_stop_request() -> None:
     _Log.stopping = True
 
 
-def begin_anew(line: str) -> NoReturn:
+def restart_process(line: str) -> NoReturn:
     """As the same process, with the same arguments: its memory is worth nothing."""
     if _Log.stopping:
-        say(line)
+        log_line(line)
         os._exit(0)
-    say(f"{line}: starting anew")
+    log_line(f"{line}: starting anew")
     os.environ[RESTARTED] = "1"
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A handler would not outlive this.
     os.execv(sys.executable, sys.orig_argv)
 
 
-class Records(logging.Handler):
+class LogHandler(logging.Handler):
     """What asyncio logs becomes lines like all others."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        say(self.format(record), record.levelname.lower())
+        log_line(self.format(record), record.levelname.lower())
 
 
 def put(stream: TextIO | None, line: str) -> bool:

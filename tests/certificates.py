@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
-from felixresp.server.tls.session import Tunnel
+from felixresp.server.tls.session import TLSSession
 from tests.needs import require
 from tests.server_process import HOST
 
@@ -72,10 +72,10 @@ class Authority:
         return context
 
 
-def shake_hands(sock: socket.socket, context: ssl.SSLContext) -> Tunnel:
+def shake_hands(sock: socket.socket, context: ssl.SSLContext) -> TLSSession:
     """For what ssl.SSLSocket cannot do: to end one way only."""
     context.check_hostname = False
-    tunnel = Tunnel(context, at_server=False)
+    tunnel = TLSSession(context, at_server=False)
     done = tunnel.shake(b"")
     while not done:
         sock.sendall(tunnel.seal(b""))

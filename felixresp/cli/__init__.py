@@ -33,7 +33,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
         return guarded(lambda: _run_subcommand(words[0], words[1:]))
     from felixresp.cli import flags  # noqa: PLC0415  # Ctrl-C may come while it is loaded.
-    from felixresp.log import announce, put, say  # noqa: PLC0415
+    from felixresp.log import announce, log_line, put  # noqa: PLC0415
 
     settings = flags.read(words, os.environ)
     if settings is None:
@@ -47,7 +47,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         app.run(settings, announce)
     except app.StartError as error:
-        say(str(error), "error")
+        log_line(str(error), "error")
         if settings.logfile:  # Whoever started it looks here first.
             put(sys.stderr, f"felixresp: {error}")
         return 1

@@ -15,7 +15,7 @@ from typing import BinaryIO
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.gradual_delete import freed_in_steps
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import Refused, Stopped
+from felixresp.client.connection import FatalError, ReplyError
 from felixresp.client.endpoint import Endpoint
 from felixresp.clock import SystemClock
 from felixresp.server.config_files.atomic_write import replacing
@@ -53,7 +53,7 @@ def run(words: Sequence[str]) -> int:
     try:
         with closing(Endpoint(given.server, _PASSWORD)) as server:
             size, is_streamed = _back_up(server, given.file)
-    except (Stopped, Refused, StoreError) as error:
+    except (FatalError, ReplyError, StoreError) as error:
         return fail(error)
     except OSError as error:
         return fail(f"cannot write {given.file}: {error.strerror}")
@@ -68,7 +68,7 @@ def _back_up(server: Endpoint, name: str) -> tuple[int, bool]:
     """Its size, and whether it went into a stream."""
     if not server.is_felixresp:
         msg = f"{server.name} is no felixresp: its own tools make its backups"
-        raise Stopped(msg)
+        raise FatalError(msg)
     stream = _open_stream(name)
     if stream is None:
         size = _replace(server, Path(name))
@@ -97,7 +97,7 @@ def _open_stream(name: str) -> BinaryIO | None:
 def _send(server: Endpoint, stream: BinaryIO) -> int:
     if stream.isatty():
         msg = "a backup is not written to a terminal: name a file, or use a pipe"
-        raise Stopped(msg)
+        raise FatalError(msg)
     server.ask("BACKUP", "START")
     size = sum(map(stream.write, _pieces(server)))
     stream.flush()

@@ -15,7 +15,7 @@ from felixresp import __version__, build_info
 from felixresp.cli.command_line import CommandLine, Flag
 from felixresp.commands.users.user import digest
 from felixresp.config import SETTINGS, VARIABLES, InvalidSetting, Settings
-from felixresp.log import open_log, say
+from felixresp.log import log_line, open_log
 from felixresp.redaction import is_plain_name
 from felixresp.server.config_files.settings_file import (
     BadFile,
@@ -97,12 +97,12 @@ def read(argv: Sequence[str] | None, environment: Mapping[str, str]) -> Settings
         reason = f"cannot open the log {settings.logfile}: {error.strerror}"
         mistakes = [f"{reason}; pass another --logfile"]
     for line in (*unknown_variables(environment), *overrides.warnings):
-        say(line)
+        log_line(line)
     for line in file.notices:
-        say(line, "info")
+        log_line(line, "info")
     if overrides.without_effect:
         names = ", ".join(overrides.without_effect)
-        say(f"these flags of Redis have no effect: {names}", "info")
+        log_line(f"these flags of Redis have no effect: {names}", "info")
     if mistakes:
         _refuse(mistakes)
     return settings
@@ -119,7 +119,7 @@ def _read_files(file: SettingsFile, given: CommandLine) -> None:
 
 def _refuse(mistakes: Sequence[str]) -> NoReturn:
     for line in mistakes:
-        say(line, "error")
+        log_line(line, "error")
     sys.exit(_BAD_USAGE)
 
 

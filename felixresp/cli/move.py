@@ -15,7 +15,7 @@ from felixresp.storage.base import StoreError, TakenOver
 from felixresp.storage.checkpoint.backup_file import BackupFile
 from felixresp.storage.checkpoint.image import Reader, WriteFailed
 from felixresp.storage.shared import SharedStore
-from felixresp.storage.stores import Kept, choose_store, is_url
+from felixresp.storage.stores import CheckpointedStore, choose_store, is_url
 
 _MOVE = "Copies all data of a stopped server to another store, which is empty."
 _RESTORE = "Puts all data of a backup into a store that is empty. Then start a server."
@@ -86,7 +86,7 @@ async def _restore(path: Path, target: str, allowed: str) -> str:
 
 def _open(
     place: str, allowed: str, *, must_exist: bool = False
-) -> tuple[Kept, Keyspace]:
+) -> tuple[CheckpointedStore, Keyspace]:
     name = "store" if is_url(place) else "dir"
     if must_exist and name == "dir" and not Path(place).is_dir():
         msg = f"there is no directory {place}"
@@ -101,7 +101,12 @@ def _open(
     return store, keyspace
 
 
-def _copy(old: Kept, old_keys: Keyspace, new: Kept, new_keys: Keyspace) -> None:
+def _copy(
+    old: CheckpointedStore,
+    old_keys: Keyspace,
+    new: CheckpointedStore,
+    new_keys: Keyspace,
+) -> None:
     if not any(old_keys.databases):
         msg = f"{old.place} has no data"
         raise StoreError(msg)
@@ -111,13 +116,15 @@ def _copy(old: Kept, old_keys: Keyspace, new: Kept, new_keys: Keyspace) -> None:
         _fill(new, new_keys, records, old_keys.ledger.next_number)
 
 
-def _refuse_data(store: Kept, keys: Keyspace) -> None:
+def _refuse_data(store: CheckpointedStore, keys: Keyspace) -> None:
     if any(keys.databases):
         msg = f"{store.place} has data already: name an empty store"
         raise StoreError(msg)
 
 
-def _fill(store: Kept, keys: Keyspace, records: Reader, next_number: int) -> None:
+def _fill(
+    store: CheckpointedStore, keys: Keyspace, records: Reader, next_number: int
+) -> None:
     """``next_number`` is the lowest that no record has."""
     _refuse_data(store, keys)
     # Keys that were deleted there may have the same numbers as the new ones: all that
@@ -133,11 +140,11 @@ def _fill(store: Kept, keys: Keyspace, records: Reader, next_number: int) -> Non
     _save(store)
 
 
-def _has_garbage(store: Kept) -> bool:
+def _has_garbage(store: CheckpointedStore) -> bool:
     with store.image.reader() as records:
         return any(records.rows("garbage"))
 
 
-def _save(store: Kept) -> None:
+def _save(store: CheckpointedStore) -> None:
     if not store.checkpoint(wait=True):
         raise StoreError(store.trouble())

@@ -32,11 +32,11 @@ _OTHER = "it speaks another protocol"
 _NO_PASSWORD = "NOAUTH", "WRONGPASS"
 
 
-class Stopped(Exception):
+class FatalError(Exception):
     """Nothing more can be done; the text says why, and the next step."""
 
 
-class Refused(Exception):
+class ReplyError(Exception):
     """A server's error reply. As a value it stands in the place of that reply."""
 
 
@@ -49,7 +49,7 @@ class Client:
         try:
             self.url = ServerUrl.parse(url)
         except BadUrl as error:
-            raise Stopped(str(error)) from None
+            raise FatalError(str(error)) from None
         self.name = self.url.name
         self._variable = variable
         self._password = self.url.password or os.environ.get(variable) or None
@@ -92,11 +92,11 @@ class Client:
             yield
         except BadUrl as error:
             msg = f"{self.name}: {error}"
-            raise Stopped(msg) from None
+            raise FatalError(msg) from None
         except OSError as error:
             self.close()
             msg = f"{self.name} does not answer: {error.strerror or error}"
-            raise Stopped(msg) from None
+            raise FatalError(msg) from None
 
     def _raise_last_error(self) -> None:
         """A server says why it hangs up, for instance on a value that is too large."""
@@ -104,12 +104,12 @@ class Client:
         with suppress(OSError):
             while True:
                 reply = self._read()
-        if isinstance(reply, Refused):
+        if isinstance(reply, ReplyError):
             self.close()
             msg = f"{self.name} closed the connection: {reply}"
             if "bulk length" in msg:
                 msg += "; raise its proto-max-bulk-len"
-            raise Stopped(msg)
+            raise FatalError(msg)
 
     def _sign_in(self) -> None:
         """A password that is missing is asked for where somebody can type it."""
@@ -127,20 +127,20 @@ class Client:
         *must_do, heard = self.ask_all(requests)
         if str(heard).startswith(("NOAUTH", "DENIED")):
             must_do.append(heard)
-        refused = next((one for one in must_do if isinstance(one, Refused)), None)
+        refused = next((one for one in must_do if isinstance(one, ReplyError)), None)
         if refused is None:
             return
         self.close()
         # A server that does not know AUTH quotes its arguments.
         msg = f"{self.name}: {str(refused).partition(', with args')[0]}"
         if not str(refused).startswith(_NO_PASSWORD):
-            raise Stopped(msg)
+            raise FatalError(msg)
         if self._password is None and sys.stdin.isatty():
             with suppress(EOFError):
                 self._password = getpass(f"password for {self.name}: ")
                 return
         msg = f"{msg.rstrip('.')}: put the password into {self._variable}"
-        raise Stopped(msg)
+        raise FatalError(msg)
 
     def _read(self, depth: int = 0) -> Any:
         """One reply of RESP2. Raises OSError for what is none."""
@@ -157,7 +157,7 @@ class Client:
             count = _number(rest, -1, _PARTS)
             return None if count < 0 else [self._read(depth + 1) for _ in range(count)]
         if kind == b"-":
-            return Refused(rest.decode("utf-8", "replace").removeprefix("ERR "))
+            return ReplyError(rest.decode("utf-8", "replace").removeprefix("ERR "))
         if kind == b"+":
             return rest
         raise OSError(_OTHER)
@@ -172,7 +172,7 @@ class Client:
 def checked(replies: list[Any]) -> list[Any]:
     """Raises the first of them that is a Refused."""
     for reply in replies:
-        if isinstance(reply, Refused):
+        if isinstance(reply, ReplyError):
             raise reply
     return replies
 

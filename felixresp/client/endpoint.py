@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Any
 
-from felixresp.client.connection import Client, Refused, Request, Stopped, packed
+from felixresp.client.connection import Client, FatalError, ReplyError, Request, packed
 
 _OLDEST = 7
 _GONE = "no such key", "WRONGTYPE", "NOGROUP", "The XGROUP subcommand requires the key"
@@ -37,11 +37,11 @@ class Endpoint(Client):
             version, self._mode = hello[b"version"].decode(), hello[b"mode"].decode()
         if self._mode == "sentinel":
             msg = f"{self.name} is a Sentinel: name the server that has the data"
-            raise Stopped(msg)
+            raise FatalError(msg)
         major = version.partition(".")[0]
         if major.isdecimal() and int(major) < _OLDEST:
             msg = f"{self.name} is Redis {version}: update it to 7.0 or later first"
-            raise Stopped(msg)
+            raise FatalError(msg)
 
     @cached_property
     def has_nack(self) -> bool:
@@ -90,7 +90,7 @@ def ask_each(
 
 def is_gone(reply: object) -> bool:
     """The key or group was deleted or replaced since it was listed."""
-    return isinstance(reply, Refused) and str(reply).startswith(_GONE)
+    return isinstance(reply, ReplyError) and str(reply).startswith(_GONE)
 
 
 def pairs(reply: Sequence[Any]) -> dict[bytes, Any]:

@@ -8,7 +8,7 @@ from functools import cache
 from types import UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
-from felixresp.client.connection import Refused
+from felixresp.client.connection import ReplyError
 
 _Data = TypeVar("_Data")
 
@@ -20,7 +20,7 @@ def read_map(kind: type[_Data], reply: Any) -> _Data:
         return _read_map(kind, reply)
     except (AttributeError, TypeError, ValueError):
         msg = "the answer is not like one of felixresp"
-        raise Refused(msg) from None
+        raise ReplyError(msg) from None
 
 
 def _read_map(kind: type[_Data], reply: Any) -> _Data:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import Flag, auto
 
 from felixresp.commands.args import Args, integer
-from felixresp.commands.context import Answer, Context, Handler, Room, Unfinished
+from felixresp.commands.context import Answer, Context, Handler, StoreSpace, Unfinished
 from felixresp.commands.error_texts import (
     NO_SPACE,
     NO_SPACE_AT_ALL,
@@ -164,7 +164,7 @@ class Command:
         ):
             object.__setattr__(self, name, value)
 
-    def check_room(self, room: Room) -> None:
+    def check_room(self, room: StoreSpace) -> None:
         """Raises CommandError where the disk has no room for what it writes."""
         if self.writes and room.full:
             if room.exhausted:

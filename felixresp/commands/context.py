@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar, final
 
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.config import Settings
 from felixresp.engine.changes import Deleted
 from felixresp.engine.errors import NotResident
@@ -42,7 +42,7 @@ class Client:
         self.name = self.lib_name = self.lib_version = b""
         self.no_evict = self.no_touch = False
         self.address = self.local_address = b"?:0"
-        self.door = Door.PLAIN
+        self.port_kind = PortKind.PLAIN
         self.relayed = ""  # The ID of the server that passes it on to this one.
         self.redirected = False  # Where its keys are, it is told to go there itself.
         self.reads_anywhere = False  # READONLY: but reads are answered here too.
@@ -57,18 +57,20 @@ class Client:
         self.unanswered = 0
         self.subscriptions: Subscriptions | None = None  # It is never an empty one.
         self.tracking: Tracking | None = None  # It is set while it keeps a cache.
-        self.long_way = False  # What it does with keys is noted, or must not be.
+        self.slow_path = False  # What it does with keys is noted, or must not be.
         self.attachment: Attachment | None = None  # It was this member last.
 
-    def choose_way(self) -> None:
+    def choose_path(self) -> None:
         """Call it when one of these has changed: the fast paths ignore all three."""
-        self.long_way = (
-            self.no_touch or self.tracking is not None or self.door is Door.SENTINEL
+        self.slow_path = (
+            self.no_touch
+            or self.tracking is not None
+            or self.port_kind is PortKind.SENTINEL
         )
 
 
 @final
-class Room:
+class StoreSpace:
     """Whether the store takes more data. All contexts have the server's."""
 
     def __init__(self) -> None:
@@ -141,7 +143,9 @@ class Server(Protocol):
         """Those that stand by."""
         ...
 
-    def info(self, door: Door) -> Mapping[str, Callable[[], Mapping[str, object]]]:
+    def info(
+        self, port_kind: PortKind
+    ) -> Mapping[str, Callable[[], Mapping[str, object]]]:
         """INFO's sections, in order, each to be called for its fields."""
         ...
 
@@ -231,7 +235,7 @@ class Context:
         settings: Settings,
         server: Server,
         client: Client,
-        room: Room,
+        room: StoreSpace,
     ) -> None:
         self.keyspace = keyspace
         self.settings = settings
@@ -459,14 +463,14 @@ class Outcome:
     effects: Sequence[Effect] = field(default=())
 
 
-class Uncommon:
+class Fallback:
     """The request has not the shape that its short way is for."""
 
 
-UNCOMMON = Uncommon()
+FALLBACK = Fallback()
 
 Answer = Reply | Block | Outcome
-ShortWay = Callable[[Context, list[bytes]], Answer | Uncommon]
+FastPath = Callable[[Context, list[bytes]], Answer | Fallback]
 Queued = tuple["Command", list[bytes]]  # This is a request, and the command it names.
 Handler = Callable[[Context, "Args"], Answer | Unfinished]
 

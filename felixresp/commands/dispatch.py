@@ -19,9 +19,9 @@ from felixresp.commands.context import (
     Block,
     Client,
     Context,
+    Fallback,
     HangUp,
     Outcome,
-    Uncommon,
     Unfinished,
 )
 from felixresp.commands.error_texts import (
@@ -34,17 +34,17 @@ from felixresp.commands.error_texts import (
     only_for_subscribers,
     unknown_command,
 )
-from felixresp.commands.fast_path import SHORT_WAYS
+from felixresp.commands.fast_path import FAST_PATHS
 from felixresp.commands.operations.cluster import check_keys
 from felixresp.commands.operations.sentinel import sentinel_commands
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.permission import check_rights
 from felixresp.engine.errors import WrongType
 from felixresp.protocol.reply import QUEUED, Error, Reply
 
-_CLUSTER = Door.CLUSTER  # To look it up there takes as long as a small check.
-_SENTINEL: Final = Door.SENTINEL
+_CLUSTER = PortKind.CLUSTER  # To look it up there takes as long as a small check.
+_SENTINEL: Final = PortKind.SENTINEL
 _WORD_BYTES = 56  # A queued word costs so much besides its bytes.
 _COMMAND_BYTES = 152  # A queued command costs so much besides its words.
 _SPELLINGS_MAX = 4096
@@ -61,23 +61,23 @@ _SENTINEL_COMMANDS = sentinel_commands(COMMANDS)
 def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
     """Run one request to completion. Never waits; raises NotResident only."""
     client = ctx.client
-    short_way = SHORT_WAYS.get(request[0]) if isinstance(request, list) else None
+    fast_path = FAST_PATHS.get(request[0]) if isinstance(request, list) else None
     if (
-        short_way is not None
+        fast_path is not None
         and isinstance(request, list)
         and client.user.all_rights
         and client.queued is None
-        and not client.long_way
+        and not client.slow_path
         and not client.redirected
         and (client.subscriptions is None or client.resp == 3)
         and not ctx.room.full
     ):
-        answer = short_way(ctx, request)
-        if not isinstance(answer, Uncommon):
+        answer = fast_path(ctx, request)
+        if not isinstance(answer, Fallback):
             return answer
     command = (
         _SENTINEL_COMMANDS.get(request[0].lower())
-        if client.door is _SENTINEL
+        if client.port_kind is _SENTINEL
         else _SPELLINGS.get(request[0]) or _look_up(request[0])
     )
     try:
@@ -90,7 +90,7 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
             command = _narrow(command, request)
         if command.names_channel or not (client.user.all_rights or command.no_auth):
             check_rights(ctx, command, request)
-        if client.door is _CLUSTER:
+        if client.port_kind is _CLUSTER:
             check_keys(ctx, command, request)
         if command.writes and ctx.room.full:
             command.check_room(ctx.room)
@@ -106,8 +106,8 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
         return _refuse(ctx, command, request, exc)
     try:
         return (
-            _run_long(ctx, command, request)
-            if client.long_way
+            _run_slow_path(ctx, command, request)
+            if client.slow_path
             else command.handler(ctx, Args(request, command.place))
         )
     except CommandError as exc:
@@ -116,7 +116,7 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
         return Error(WRONG_TYPE)
 
 
-def _run_long(
+def _run_slow_path(
     ctx: Context, command: Command, request: Sequence[bytes]
 ) -> Answer | Unfinished:
     """For a client that keeps a cache, or whose reads are no use of a key."""

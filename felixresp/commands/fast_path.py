@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.commands.args import NO_LIMIT, entry_id, short_number
-from felixresp.commands.context import UNCOMMON, Answer, Context, ShortWay, Uncommon
+from felixresp.commands.context import FALLBACK, Answer, Context, Fallback, FastPath
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.streams.delivery import hand_out, read_after, wait
 from felixresp.engine.errors import IDsExhausted
@@ -28,56 +28,56 @@ _ACK_WORDS_MIN: Final = 4
 _SHORT_BYTES: Final = 1024 * 1024  # So short an entry needs no look at its size.
 
 
-def ping(ctx: Context, words: list[bytes]) -> Reply | Uncommon:
+def ping(ctx: Context, words: list[bytes]) -> Reply | Fallback:
     """PING, of a client that listens to nothing."""
     if len(words) > 1 or ctx.client.subscriptions is not None:
-        return UNCOMMON
+        return FALLBACK
     return PONG
 
 
-def get(ctx: Context, words: list[bytes]) -> Reply | Uncommon:
+def get(ctx: Context, words: list[bytes]) -> Reply | Fallback:
     """GET key, which holds a string."""
     if len(words) != _GET_WORDS:
-        return UNCOMMON
+        return FALLBACK
     value = ctx.keyspace.get(ctx.client.db, words[1])
     if type(value) is not String:
-        return UNCOMMON
+        return FALLBACK
     ctx.keyspace.hits += 1
     value.used_ms = ctx.now_ms
     return value.data
 
 
-def set_(ctx: Context, words: list[bytes]) -> Reply | Uncommon:
+def set_(ctx: Context, words: list[bytes]) -> Reply | Fallback:
     """SET key value"""
     if len(words) != _SET_WORDS:
-        return UNCOMMON
+        return FALLBACK
     ctx.keyspace.set_string(ctx.client.db, words[1], words[2])
     return OK
 
 
-def xadd(ctx: Context, words: list[bytes]) -> Reply | Uncommon:
+def xadd(ctx: Context, words: list[bytes]) -> Reply | Fallback:
     """XADD key * field value [field value ...], to a stream that is there."""
     size = len(words)
     if size < _ADD_WORDS_MIN or not size & 1 or words[2] != b"*":
-        return UNCOMMON
+        return FALLBACK
     entry_bytes = len(words[3]) + len(words[4])
     if size > _ADD_WORDS_MIN:
         entry_bytes = total_bytes(words)
     stream = _stream(ctx, words[1])
     if stream is None or entry_bytes > _SHORT_BYTES:
-        return UNCOMMON
+        return FALLBACK
     try:
         return stream.append_next(ctx.wall_ms, words[3:])
     except IDsExhausted:
-        return UNCOMMON
+        return FALLBACK
 
 
-def xread(ctx: Context, words: list[bytes]) -> Answer | Uncommon:
+def xread(ctx: Context, words: list[bytes]) -> Answer | Fallback:
     """XREAD [COUNT count] [BLOCK ms] STREAMS key <id | $>"""
     options = _options(words, 1)
     stream = _stream(ctx, words[-2]) if options else None
     if options is None or stream is None:
-        return UNCOMMON
+        return FALLBACK
     count, block_ms = options
     retry = ctx.retry
     if retry is not None and retry.frozen_ids and words[-1] != b"+":
@@ -88,7 +88,7 @@ def xread(ctx: Context, words: list[bytes]) -> Answer | Uncommon:
         try:
             after = entry_id(words[-1])
         except CommandError:
-            return UNCOMMON
+            return FALLBACK
     ctx.keyspace.hits += 1
     if after < stream.last_id:
         entries = read_after(stream, after, count)
@@ -97,17 +97,17 @@ def xread(ctx: Context, words: list[bytes]) -> Answer | Uncommon:
     return wait(ctx, [words[-2]], block_ms, frozen_ids=[after])
 
 
-def xreadgroup(ctx: Context, words: list[bytes]) -> Answer | Uncommon:
+def xreadgroup(ctx: Context, words: list[bytes]) -> Answer | Fallback:
     """XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] STREAMS key >"""
     options = _options(words, 4)
     if options is None or words[-1] != b">" or words[1] not in (b"GROUP", b"group"):
-        return UNCOMMON
+        return FALLBACK
     count, block_ms = options
     name, key = words[2], words[-2]
     stream = _stream(ctx, key)
     group = stream.group(name) if stream else None
     if group is None:
-        return UNCOMMON
+        return FALLBACK
     bytes_max = group.settings.group_max_poll_bytes
     entries = hand_out(ctx, group, words[3], count, bytes_max)
     ctx.keyspace.hits += 1
@@ -116,18 +116,18 @@ def xreadgroup(ctx: Context, words: list[bytes]) -> Answer | Uncommon:
     return wait(ctx, [key], block_ms, name)
 
 
-def xack(ctx: Context, words: list[bytes]) -> Reply | Uncommon:
+def xack(ctx: Context, words: list[bytes]) -> Reply | Fallback:
     """XACK key group id [id ...], of a group that is there."""
     if len(words) < _ACK_WORDS_MIN:
-        return UNCOMMON
+        return FALLBACK
     stream = _stream(ctx, words[1])
     group = stream.group(words[2]) if stream else None
     if group is None:
-        return UNCOMMON
+        return FALLBACK
     try:
         ids = parse_ids(words[3:])
     except InvalidID:
-        return UNCOMMON
+        return FALLBACK
     ctx.keyspace.hits += 1
     return ack(group, ids)
 
@@ -161,7 +161,7 @@ def _stream(ctx: Context, key: bytes) -> Stream | None:
     return value
 
 
-_WAYS: Final[dict[bytes, ShortWay]] = {
+_PATHS: Final[dict[bytes, FastPath]] = {
     b"PING": ping,
     b"GET": get,
     b"SET": set_,
@@ -170,6 +170,6 @@ _WAYS: Final[dict[bytes, ShortWay]] = {
     b"XREADGROUP": xreadgroup,
     b"XACK": xack,
 }
-SHORT_WAYS: Final[dict[bytes, ShortWay]] = {
-    as_taken(name): way for word, way in _WAYS.items() for name in (word, word.lower())
+FAST_PATHS: Final[dict[bytes, FastPath]] = {
+    as_taken(name): way for word, way in _PATHS.items() for name in (word, word.lower())
 }

@@ -16,7 +16,7 @@ _TURN: Final = 200
 Steps = Generator[int, None, Reply]
 
 
-def in_turns(steps: Steps) -> Reply | Unfinished:
+def run_incrementally(steps: Steps) -> Reply | Unfinished:
     """What the steps return, when they are all done."""
     left = _TURN
     while left > 0:
@@ -25,7 +25,7 @@ def in_turns(steps: Steps) -> Reply | Unfinished:
         except StopIteration as end:
             reply: Reply = end.value
             return reply
-    return Unfinished(lambda _: in_turns(steps))
+    return Unfinished(lambda _: run_incrementally(steps))
 
 
 def step_by_step(

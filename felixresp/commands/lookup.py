@@ -19,7 +19,7 @@ from felixresp.commands.error_texts import (
     no_group_for_key,
     not_in_cluster,
 )
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.members import member_named
@@ -36,7 +36,7 @@ def database(ctx: Context, index: int) -> int:
     """The index, which must be one of a database."""
     if not -(2**31) <= index < 2**31:
         raise CommandError(DB_NOT_A_C_INT)
-    count = 1 if ctx.client.door is Door.CLUSTER else ctx.settings.databases
+    count = 1 if ctx.client.port_kind is PortKind.CLUSTER else ctx.settings.databases
     if not 0 <= index < count:
         raise CommandError(DB_OUT_OF_RANGE)
     return index
@@ -44,7 +44,7 @@ def database(ctx: Context, index: int) -> int:
 
 def refuse_in_cluster(ctx: Context, name: bytes) -> None:
     """Redis Cluster has one database."""
-    if ctx.client.door is Door.CLUSTER:
+    if ctx.client.port_kind is PortKind.CLUSTER:
         raise not_in_cluster(name)
 
 

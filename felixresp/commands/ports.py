@@ -14,17 +14,19 @@ from ipaddress import ip_address
 from felixresp.config import Settings
 
 
-class Door(Enum):
+class PortKind(Enum):
     PLAIN = "plain"
     CLUSTER = "cluster"
     SENTINEL = "sentinel"
 
 
-def door_at(settings: Settings, port: int) -> Door:
+def port_kind_at(settings: Settings, port: int) -> PortKind:
     """A setting of 0 is no port."""
     if port and port == settings.redirect_port:
-        return Door.CLUSTER
-    return Door.SENTINEL if port and port == settings.sentinel_port else Door.PLAIN
+        return PortKind.CLUSTER
+    return (
+        PortKind.SENTINEL if port and port == settings.sentinel_port else PortKind.PLAIN
+    )
 
 
 def own_host(settings: Settings, reached: bytes) -> bytes:

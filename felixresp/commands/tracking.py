@@ -102,13 +102,13 @@ class Tracker:
     def start(self, tracking: Tracking) -> None:
         client = tracking.client
         client.tracking = self.clients[client.id] = tracking
-        client.choose_way()
+        client.choose_path()
         if tracking.prefixes:
             self._broadcasts[client.id] = tracking
 
     def stop(self, client: Client) -> None:
         client.tracking = None
-        client.choose_way()
+        client.choose_path()
         self.clients.pop(client.id, None)
         self._broadcasts.pop(client.id, None)
         if not self.clients:  # Nobody will ask what changed until now.

@@ -18,7 +18,7 @@ NEVER: Final = 2**62 - 1
 _SPARE_MAX = 64
 
 
-class Due(Generic[T]):
+class DeadlineQueue(Generic[T]):
     """``stands`` says whether an item is still due at the time it was pushed for.
 
     Nothing is due before ``soonest_ms``. next_ms() knows better: it looks at what is

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any
 
 from felixresp.config import Settings
-from felixresp.engine.due import NEVER, Due
+from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.rates import Rates
 
 if TYPE_CHECKING:
@@ -53,15 +53,15 @@ class Ledger:
         self.counts: Counter[str] = Counter()  # INFO shows them.
         # About so many objects were let go that hold each other: they stay in memory
         # until Python looks for them.
-        self.litter = 0
+        self.garbage = 0
         self.full: list[Stream] = []  # A node before their last one is still open.
         # Claims and delays end at a deadline; a sweep drops unused consumers, and
         # producers' IDs whose time is over.
-        self.deadlines: Due[Group] = Due(_is_armed)
-        self.sweeps: Due[Group | Producers] = Due(_is_swept)
+        self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed)
+        self.sweeps: DeadlineQueue[Group | Producers] = DeadlineQueue(_is_swept)
         # What is due later than this stands: an ack that arrived before that may not
         # have been read yet. The server moves it on.
-        self.heard_ms = NEVER
+        self.caught_up_ms = NEVER
         self._rank = 0
         self.next_number = 1  # Values and groups share them; none is reused.
         # It counts the cuts and the minutes. A value of another one is unchanged since.

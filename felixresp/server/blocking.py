@@ -29,7 +29,7 @@ from felixresp.engine.changes import (
     Renamed,
     Swapped,
 )
-from felixresp.engine.due import NEVER, Due
+from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.poll import has_nothing
@@ -74,7 +74,7 @@ class Waiter:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.request: Sequence[bytes] = ()
-        self.place: Place | None = None  # It leads to those of its other keys.
+        self.place: WaitNode | None = None  # It leads to those of its other keys.
         self.order = 0
         self.deadline_ms = NEVER
         self.frozen_ids: Sequence[int] | None = None
@@ -94,10 +94,10 @@ class Waiter:
         self.timeout = block.timeout
         self.parked = True
 
-    def stand_in(self, line: Line, group: Group | None) -> None:
+    def stand_in(self, line: WaitQueue, group: Group | None) -> None:
         place = self.place
         if place is None or not self.kept:
-            place = self.place = Place(self, line)
+            place = self.place = WaitNode(self, line)
         place.line, place.group = line, group
         line.append(place)
 
@@ -112,11 +112,11 @@ class Waiters:
     """Every parked request: by key and group, and by deadline."""
 
     def __init__(self) -> None:
-        self.awaited: dict[Key, Awaited] = {}
+        self.awaited: dict[Key, BlockedKey] = {}
         # A connection stands here once, at its ``ends_ms``, however often it waits: by
         # then it may wait for something else, and longer.
-        self.deadlines: Due[Connection] = Due(_is_next_end)
-        self.claims_due: Due[Line] = Due(_is_next_claim)
+        self.deadlines: DeadlineQueue[Connection] = DeadlineQueue(_is_next_end)
+        self.claims_due: DeadlineQueue[WaitQueue] = DeadlineQueue(_is_next_claim)
         self._order = 0
         self.count = 0
         self.must_wait = 0  # This many of them have Waiter.must_wait.
@@ -151,22 +151,22 @@ class Waiters:
         self.stay(waiter, block)
         return waiter
 
-    def _line(self, db: int, key: bytes, block: Block) -> Line:
+    def _line(self, db: int, key: bytes, block: Block) -> WaitQueue:
         """It is opened if nobody waits in that way yet."""
         awaited = self.awaited.get((db, key))
         if awaited is None:
-            awaited = self.awaited[db, key] = Awaited(db, key)
+            awaited = self.awaited[db, key] = BlockedKey(db, key)
         lines = awaited.lines.get(block.group)
         if lines is None:
             lines = awaited.lines[block.group] = []
         for line in lines:
             if line.no_ack == block.no_ack and line.min_idle_ms == block.min_idle_ms:
                 return line
-        lines.append(Line(awaited, block))
+        lines.append(WaitQueue(awaited, block))
         self._claiming += block.min_idle_ms is not None
         return lines[-1]
 
-    def _close(self, line: Line) -> None:
+    def _close(self, line: WaitQueue) -> None:
         """Nobody stands in it any more."""
         line.claim_ms = NEVER
         self._claiming -= line.min_idle_ms is not None
@@ -196,7 +196,7 @@ class Waiters:
                 self._try_by(place.line, block.idle_since_ms + block.min_idle_ms)
             place = place.other
 
-    def note(self, changes: list[Change], touched: dict[Awaited, None]) -> None:
+    def note(self, changes: list[Change], touched: dict[BlockedKey, None]) -> None:
         """The keys whose waiters are to be tried now are added to ``touched``."""
         for change in changes:
             if type(change) is Appended:  # The most common is known by its name.
@@ -208,7 +208,7 @@ class Waiters:
             elif self._claiming and isinstance(change, Claimed):
                 self._note_claim(change.target, change.handed_ms)
 
-    def _wake(self, change: Change, touched: dict[Awaited, None]) -> None:
+    def _wake(self, change: Change, touched: dict[BlockedKey, None]) -> None:
         """The keys it touched on which someone waits."""
         if isinstance(change, Swapped):
             for awaited in self.awaited.values():
@@ -225,7 +225,7 @@ class Waiters:
             if isinstance(change, Renamed):
                 self._touch(change.old_db, change.old_key, touched)
 
-    def _touch(self, db: int, key: bytes, touched: dict[Awaited, None]) -> None:
+    def _touch(self, db: int, key: bytes, touched: dict[BlockedKey, None]) -> None:
         awaited = self.awaited.get((db, key))
         if awaited is not None:
             touched[awaited] = None
@@ -238,7 +238,7 @@ class Waiters:
                 if line.min_idle_ms is not None:
                     self._try_by(line, since_ms + line.min_idle_ms)
 
-    def _try_by(self, line: Line, due_ms: int) -> None:
+    def _try_by(self, line: WaitQueue, due_ms: int) -> None:
         if due_ms < line.claim_ms:
             line.claim_ms = due_ms
             self.claims_due.push(due_ms, line)
@@ -256,7 +256,7 @@ class Waiters:
         if not waiter.kept:
             waiter.clear()
 
-    def pop_claim(self, now_ms: int) -> Awaited | None:
+    def pop_claim(self, now_ms: int) -> BlockedKey | None:
         """A key where a claim is idle for as long as a line with CLAIM wants."""
         line = self.claims_due.pop(now_ms)
         if line is None:
@@ -286,11 +286,11 @@ def _is_next_end(due_ms: int, connection: Connection) -> bool:
     return connection.ends_ms == due_ms
 
 
-def _is_next_claim(due_ms: int, line: Line) -> bool:
+def _is_next_claim(due_ms: int, line: WaitQueue) -> bool:
     return line.claim_ms == due_ms
 
 
-class Awaited:
+class BlockedKey:
     """A key that somebody waits for."""
 
     __slots__ = ("db", "key", "lines")
@@ -299,9 +299,9 @@ class Awaited:
         self.db = db
         self.key = key
         # They are kept by the group's name, which is None for XREAD.
-        self.lines: dict[bytes | None, list[Line]] = {}
+        self.lines: dict[bytes | None, list[WaitQueue]] = {}
 
-    def in_turn(self) -> Iterable[Place]:
+    def in_turn(self) -> Iterable[WaitNode]:
         """Those to try now, if they are parked still."""
         turns = [line.in_turn() for lines in self.lines.values() for line in lines]
         if len(turns) == 1:
@@ -313,21 +313,21 @@ class Awaited:
         return sum(line.length for line in self.lines[group_name])
 
 
-class Place:
+class WaitNode:
     """Where someone stands who waits for a key."""
 
     __slots__ = ("after", "before", "group", "line", "other", "waiter")
 
-    def __init__(self, waiter: Waiter, line: Line) -> None:
+    def __init__(self, waiter: Waiter, line: WaitQueue) -> None:
         self.waiter = waiter
         self.line = line
         self.group: Group | None = None  # It asked this one last.
         self.other = waiter.place  # The same waiter stands there for another key.
-        self.before: Place | None = None
-        self.after: Place | None = None
+        self.before: WaitNode | None = None
+        self.after: WaitNode | None = None
 
 
-class Line:
+class WaitQueue:
     """Those who wait for one key in the same way."""
 
     __slots__ = (
@@ -335,14 +335,14 @@ class Line:
         "no_ack",
     )  # fmt: skip
 
-    def __init__(self, awaited: Awaited, block: Block) -> None:
+    def __init__(self, awaited: BlockedKey, block: Block) -> None:
         self.awaited = awaited
         self.group_name = block.group
         self.no_ack = block.no_ack
         self.min_idle_ms = block.min_idle_ms
         self.claim_ms = NEVER  # With CLAIM it is tried again at this time.
-        self.first: Place | None = None
-        self.last: Place | None = None
+        self.first: WaitNode | None = None
+        self.last: WaitNode | None = None
         self.length = 0
 
     def group_in(self, value: Value | None) -> Group | None:
@@ -350,7 +350,7 @@ class Line:
             return None
         return value.groups.get(self.group_name)
 
-    def append(self, place: Place) -> None:
+    def append(self, place: WaitNode) -> None:
         last = self.last
         if last is None:
             self.first = place
@@ -359,7 +359,7 @@ class Line:
         self.last = place
         self.length += 1
 
-    def remove(self, place: Place) -> None:
+    def remove(self, place: WaitNode) -> None:
         before, after = place.before, place.after
         if before is None:
             self.first = after
@@ -372,7 +372,7 @@ class Line:
         place.before = place.after = place.group = None
         self.length -= 1
 
-    def in_turn(self) -> Iterable[Place]:
+    def in_turn(self) -> Iterable[WaitNode]:
         """A waiter that stays ends the turn of a group's line."""
         if self.group_name is not None and self.length > 1:
             return self._while_served()
@@ -383,7 +383,7 @@ class Line:
             place = place.after
         return found
 
-    def _while_served(self) -> Iterator[Place]:
+    def _while_served(self) -> Iterator[WaitNode]:
         while (place := self.first) is not None:
             yield place
             if place.waiter.parked:
@@ -392,7 +392,7 @@ class Line:
                 _prefetch(self.first)
 
 
-def _prefetch(first: Place) -> None:
+def _prefetch(first: WaitNode) -> None:
     """Who waits in a long line has left the processor's caches. With each of the last
     steps to the front more of it is called back, by way of what came a step before.
     The numbers are lines of cache."""
@@ -411,19 +411,19 @@ def _prefetch(first: Place) -> None:
         fetch(member.consumer, 1)
 
 
-def _member_at(place: Place) -> Member | None:
+def _member_at(place: WaitNode) -> Member | None:
     attachment = place.waiter.connection.attachment
     return attachment.member if attachment is not None else None
 
 
-class Serving:
+class Unblocker:
     """``touched`` are the keys whose waiters have not looked yet."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._waiters = server.waiters
         self._busy = False
-        self.touched: dict[Awaited, None] = {}
+        self.touched: dict[BlockedKey, None] = {}
 
     def note_all(self) -> None:
         """Everyone looks again."""
@@ -451,7 +451,7 @@ class Serving:
         finally:
             self._busy = False
 
-    def _try(self, place: Place) -> None:
+    def _try(self, place: WaitNode) -> None:
         waiter = place.waiter
         server, connection, request = self._server, waiter.connection, waiter.request
         partition = server.partition
@@ -481,7 +481,7 @@ class Serving:
             return
         if isinstance(answer, Block):
             self._waiters.stay(waiter, answer)
-            server.schedule.timer.touch()
+            server.timers.timer.touch()
             return
         assert not isinstance(answer, Unfinished)  # What waits for a key is short.
         self._waiters.remove(waiter)
@@ -491,7 +491,7 @@ class Serving:
         connection.resume()
 
 
-def _may_get(place: Place, keyspace: Keyspace, now_ms: int) -> bool:
+def _may_get(place: WaitNode, keyspace: Keyspace, now_ms: int) -> bool:
     """Whether to run its request again."""
     line = place.line
     value = keyspace.get(line.awaited.db, line.awaited.key)

@@ -93,7 +93,7 @@ class Committer:
         self._begun_s = 0.0  # The store began with the next one then.
         self._under_way: deque[tuple[int, float]] = deque()  # These go on, since then.
         self._scheduled = False
-        self._gather = Gather()
+        self._commit_delay = CommitDelay()
         self._waits = False  # The commit was put off for clients that will be back.
         # It ends the time between two commits, or the wait for clients.
         self._timer: asyncio.TimerHandle | None = None
@@ -161,7 +161,7 @@ class Committer:
 
     def hold(self, seq: int, output: Output) -> None:
         """Flush ``output`` when ``seq`` is durable."""
-        self._gather.came(output)
+        self._commit_delay.came(output)
         if seq != self._newest_seq:
             if self._newest:
                 self._holding.append((self._newest_seq, self._newest))
@@ -171,7 +171,7 @@ class Committer:
 
     def begin(self) -> None:
         """The disk starts on what was gathered, while the server does other work."""
-        if self.watermark == self.open_seq and self._gather.enough:
+        if self.watermark == self.open_seq and self._commit_delay.enough:
             batches, began_s = self._batches(), self._loop.time()
             try:
                 self._begun = self._store.begin(batches)
@@ -209,7 +209,7 @@ class Committer:
         finally:
             self._submitting = False
         self._committed_s = self._loop.time()
-        self._gather.committed(self._committed_s - began_s, waited=waited)
+        self._commit_delay.committed(self._committed_s - began_s, waited=waited)
         self._blocks = self.durable >= self.open_seq - 1
         if self._blocks:
             self._count(since_s, self._committed_s)
@@ -271,9 +271,9 @@ class Committer:
         """Commit, or wait for more."""
         self.due = False
         if self._waits:
-            if self._gather.enough:
+            if self._commit_delay.enough:
                 self.commit(everything=False)
-        elif wait_s := self._gather.wait_s():
+        elif wait_s := self._commit_delay.wait_s():
             self._waits = True
             self._timer = self._loop.call_later(wait_s, self.commit)
         else:
@@ -310,7 +310,7 @@ class Committer:
     def _answer(self, outputs: list[Output]) -> None:
         """Workers get their entries first: they work while the others are answered. The
         newest of those is next, so a reader hears of an entry before its producer."""
-        self._gather.answered(outputs)
+        self._commit_delay.answered(outputs)
         others = []
         for output in outputs:
             if output.claims:
@@ -365,7 +365,7 @@ def hash_slot(key: bytes) -> int:
     return crc_hqx(key, 0) % _SLOTS
 
 
-class Gather:
+class CommitDelay:
     """Told of every commit; says how long the next one waits."""
 
     def __init__(self) -> None:

@@ -34,7 +34,7 @@ from felixresp.commands.context import (
 )
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.table import COMMANDS
-from felixresp.log import say
+from felixresp.log import log_line
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Replies, Reply
 
@@ -83,7 +83,7 @@ def _complete(effect: After, server: Server, connection: Connection) -> Reply:
         case Save():
             return server.partition.save()
         case Reload():
-            server.serving.serve()  # Earlier changes of the same EXEC come first.
+            server.unblocker.serve()  # Earlier changes of the same EXEC come first.
             return server.partition.reload()
         case Sleep(seconds):
             server.clock.sleep(seconds)
@@ -117,12 +117,12 @@ def apply(effect: Effect, server: Server, connection: Connection) -> None:
         case Reset():
             connection.monitoring = False
             server.monitors.pop(connection.id, None)
-            connection.distrust()
+            connection.defer_input()
         case Kill():
             _kill(effect, server, connection)
         case Shutdown():
             who = connection.address.decode("latin-1")
-            say(f"SHUTDOWN from {who} asks for a stop", "info")
+            log_line(f"SHUTDOWN from {who} asks for a stop", "info")
             server.stopped.set()
         case PauseClients(until_ms, everything):
             begin_pause(server, Pause(until_ms, everything=everything))
@@ -170,16 +170,16 @@ class Pause:
 def begin_pause(server: Server, pause: Pause) -> None:
     server.pause = pause.join(server.pause)
     for connection in server.connections():
-        connection.distrust()
-    server.schedule.timer.touch()
+        connection.defer_input()
+    server.timers.timer.touch()
 
 
 def end_pause(server: Server) -> None:
     """Who was held back goes on."""
     server.pause = None
     server.read_clocks()  # What expired meanwhile is gone before anyone writes.
-    server.serving.note_all()
-    server.serving.serve()
+    server.unblocker.note_all()
+    server.unblocker.serve()
     for connection in server.connections():
         if connection.busy and connection.waiter is None:
             connection.blocked = False

@@ -22,7 +22,7 @@ _WORTH_BYTES: Final = 32 * MiB
 _TRY_MS: Final = 600_000  # Deleted strings are not noticed, so it is tried this often.
 
 
-class Heap:
+class HeapTrimmer:
     """``node_bytes`` tells how much the entries in memory take; ``let_go`` frees what
     is only there for work."""
 

@@ -30,7 +30,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, Slice
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import lose
-from felixresp.log import begin_anew, say
+from felixresp.log import log_line, restart_process
 from felixresp.protocol.reply import Error
 from felixresp.server.backups import Backups
 from felixresp.server.committer import Committer
@@ -95,7 +95,7 @@ class Partition:
         recovered = self.store.open(keyspace)
         keyspace.take()
         keyspace.resume(self._clock.now_ms(), crashed=not recovered.clean)
-        keyspace.ledger.heard_ms = 0
+        keyspace.ledger.caught_up_ms = 0
         return keyspace, recovered
 
     def _loaded_ahead(self) -> Keyspace | None:
@@ -113,7 +113,7 @@ class Partition:
         try:
             self.keyspace, _ = self._open()
         except (NoAnswer, TakenOver) as failure:
-            begin_anew(str(failure))
+            restart_process(str(failure))
         except (StoreError, OSError) as failure:
             self._fatal(f"the store cannot be opened again: {failure}")
             raise
@@ -125,7 +125,7 @@ class Partition:
         what was done since may rest on them."""
         word = "may not have been" if failure.unknown else "were not"
         partitions = ", ".join(map(str, failure.partitions))
-        say(f"changes of {partitions} {word} written", "error")
+        log_line(f"changes of {partitions} {word} written", "error")
         self._open_again()
         self.on_reopen(True)
 
@@ -142,7 +142,7 @@ class Partition:
         keyspace = self.keyspace
         changes = keyspace.take()
         while keyspace.ledger.notices:
-            say(keyspace.ledger.notices.pop(0))
+            log_line(keyspace.ledger.notices.pop(0))
         if not changes:
             return True
         self.committer.add(changes, now_ms)
@@ -170,7 +170,7 @@ class Partition:
 
     def end_claims(self, now_ms: int) -> None:
         """Claims whose deadline has come lapse. What arrived by then was served."""
-        self.keyspace.ledger.heard_ms = now_ms
+        self.keyspace.ledger.caught_up_ms = now_ms
         while True:
             try:
                 self.keyspace.expire_claims(now_ms)
@@ -257,7 +257,7 @@ class Partition:
                 f"; {node.live} entries of {key!r} in database {stream.db},"
                 f" from {first.decode()} to {last.decode()}, are lost and skipped"
             )
-        say(line, "error")
+        log_line(line, "error")
 
     # --- saving on request
 

@@ -82,7 +82,7 @@ def show(monitor: Connection, lines: Sequence[Simple]) -> None:
     for line in lines:
         monitor.reply(line)
     monitor.output.flush()
-    monitor.mind_lines()
+    monitor.check_monitor_limit()
 
 
 def _lines(ctx: Context, request: Sequence[bytes]) -> Iterator[Simple]:

@@ -25,14 +25,14 @@ from felixresp.commands.context import (
     HangUp,
     Outcome,
     Peer,
-    Room,
     Shutdown,
+    StoreSpace,
     Unfinished,
 )
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.error_texts import STORE_AWAY, UNBLOCKED
 from felixresp.commands.operations.statistics import Statistics, is_done
-from felixresp.commands.ports import Door, port_in
+from felixresp.commands.ports import PortKind, port_in
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.tracking import Tracker
 from felixresp.config import Settings
@@ -40,13 +40,13 @@ from felixresp.engine.changes import Change
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.handouts import HandOut
-from felixresp.log import begin_anew, end_process, say, say_traceback
+from felixresp.log import fatal_exit, log_exception, log_line, restart_process
 from felixresp.protocol.reply import QUEUED, Error, Reply
 from felixresp.server import effects, pushes
-from felixresp.server.blocking import Serving, Waiters
-from felixresp.server.cluster.owner_lease import Tenure
+from felixresp.server.blocking import Unblocker, Waiters
+from felixresp.server.cluster.owner_lease import OwnerLease
 from felixresp.server.cluster.relayed_connection import RelayedConnection
-from felixresp.server.cluster.shared_settings import take_up
+from felixresp.server.cluster.shared_settings import load_shared_settings
 from felixresp.server.config_files.acl_file import open_users
 from felixresp.server.config_files.settings_rewrite import rewrite
 from felixresp.server.effects import Pause
@@ -55,15 +55,15 @@ from felixresp.server.info.traffic import Traffic
 from felixresp.server.info.usage import Usage
 from felixresp.server.net.connection import Connection
 from felixresp.server.net.event_loop import Listener
-from felixresp.server.net.output_limits import Unread
+from felixresp.server.net.output_limits import OutputLimits
 from felixresp.server.partition import Partition
 from felixresp.server.pushes import Pushes
-from felixresp.server.timers import Schedule
+from felixresp.server.timers import Timers
 from felixresp.server.tls.certificates import Certificates, read_contexts
 from felixresp.server.turn import Turn
 from felixresp.storage.base import NoAnswer, Store
 from felixresp.storage.shared import SharedStore
-from felixresp.system.file_limit import leaves_room
+from felixresp.system.file_limit import has_spare_fds
 
 _DISPATCHES_MAX = 1000  # The store is read for one request this often at most.
 _LONG_NS: Final = 1_000_000  # The turn's time is old after a command this long.
@@ -81,7 +81,7 @@ class Server:
         settings: Settings,
         store: Store,
         clock: SystemClock,
-        fatal: Callable[[str], None] = end_process,
+        fatal: Callable[[str], None] = fatal_exit,
         certificates: Certificates | None = None,
     ) -> None:
         loop = asyncio.get_running_loop()
@@ -89,7 +89,7 @@ class Server:
         # There are certificates where TLS is on.
         self.settings, self.certificates = settings, certificates
         self.users, self.users_file = open_users(settings)
-        self.keep_settings = take_up(store, settings, self.users)
+        self.keep_settings = load_shared_settings(store, settings, self.users)
         self.random_bytes = secrets.token_bytes
         self.run_id = secrets.token_hex(20)
         self.clock = clock
@@ -99,18 +99,18 @@ class Server:
         self.turn = Turn(loop)
         self.partition = Partition(store, settings, clock, loop, self.turn, fatal)
         self._secret = ""
-        self.tenure: Tenure | None = None
+        self.owner_lease: OwnerLease | None = None
         if isinstance(store, SharedStore):  # It may come to be another server's.
             self._secret, self.run_id = store.secret, store.node
-            self.tenure = Tenure(self, store)
+            self.owner_lease = OwnerLease(self, store)
         self.waiters = Waiters()
-        self.serving = Serving(self)
-        self._touched = self.serving.touched
+        self.unblocker = Unblocker(self)
+        self._touched = self.unblocker.touched
         self.stopped = asyncio.Event()
         self.port = settings.port
         self.connections_received = self.connections_rejected = 0
         self._crowd_told_ms = 0
-        self.room = Room()
+        self.room = StoreSpace()
         self.active_expiry = True
         self.pause: Pause | None = None
         self.monitors: dict[int, Connection] = {}
@@ -125,14 +125,14 @@ class Server:
         self.tracker = Tracker(self.channels.outbox, self._connections)
         self._outbox, self._caching = self.channels.outbox, self.tracker.clients
         self.pushes = Pushes(self.channels, self._connections, self.turn)
-        self.unread = Unread(settings, clock, loop)
+        self.output_limits = OutputLimits(settings, clock, loop)
         self._client_id = 0
         self._ready: deque[Connection] = deque()
         # When the loop is free, the ready ones have their turns.
         self._lined_up = self._stopping = False
         self._listener = Listener(self)
-        self.schedule = Schedule(self, loop, self.turn, fatal)
-        self._timer = self.schedule.timer
+        self.timers = Timers(self, loop, self.turn, fatal)
+        self._timer = self.timers.timer
         self.partition.on_changes = self._follow
         self.partition.on_due = self._timer.touch
         self.partition.on_reopen = self._begin_anew
@@ -189,18 +189,18 @@ class Server:
 
     def accept(self, connection: Connection, descriptor: int) -> bool:
         connected = len(self._connections)
-        if connected >= self.settings.maxclients or not leaves_room(descriptor):
+        if connected >= self.settings.maxclients or not has_spare_fds(descriptor):
             self.connections_rejected += 1
-            self._tell_crowd(self.clock.now_ms())
+            self._log_rejections(self.clock.now_ms())
             return False
         self.connections_received += 1
         self._connections[connection.id] = connection
         return True
 
-    def _tell_crowd(self, now_ms: int) -> None:
+    def _log_rejections(self, now_ms: int) -> None:
         if now_ms >= self._crowd_told_ms + _CROWD_TOLD_MS:
             self._crowd_told_ms = now_ms
-            say(f"clients are refused: {len(self._connections)} are connected")
+            log_line(f"clients are refused: {len(self._connections)} are connected")
 
     def forget(self, connection: Connection) -> None:
         """The client is gone: its wait, its watches, what it was never sent."""
@@ -224,7 +224,7 @@ class Server:
         if not self._stopping:  # Whoever goes on afterwards keeps its claims.
             keyspace.detach(connection.id, now_ms)
         self.partition.take_changes(now_ms)
-        self.serving.serve()
+        self.unblocker.serve()
         self._timer.touch()
 
     def ready(self, connection: Connection) -> None:
@@ -237,7 +237,7 @@ class Server:
     def give_turn(self, connection: Connection) -> None:
         """At once, or after the others where the server's turn is long already."""
         if self.turn.running and self.turn_is_long:
-            connection.distrust()
+            connection.defer_input()
             self.ready(connection)
         else:
             connection.take_turn()
@@ -255,18 +255,18 @@ class Server:
     def renew_turn(self) -> None:
         """No request runs under a time, or a tenure, from before it came."""
         self.turn.ended_ns = 0
-        if self.tenure is not None:
-            self.tenure.in_doubt()
+        if self.owner_lease is not None:
+            self.owner_lease.in_doubt()
         self.read_clocks()
 
     def end_turn(self) -> None:
         self.turn.end()
         self.partition.end_turn()
-        if self.schedule.soonest_ms() < self._timer.due_ms:
+        if self.timers.soonest_ms() < self._timer.due_ms:
             self._timer.look()
-        self.look_for_room()
+        self.check_disk_space()
 
-    def look_for_room(self) -> None:
+    def check_disk_space(self) -> None:
         """Whether commands that need memory are taken; said when it changes."""
         store, room = self.partition.store, self.room
         full = not store.writable()
@@ -275,9 +275,13 @@ class Server:
         if full != room.full:
             room.full = full
             if full:
-                say(f"{store.trouble()}: commands that add data are refused", "error")
+                log_line(
+                    f"{store.trouble()}: commands that add data are refused", "error"
+                )
             else:
-                say("there is room again: commands that add data are taken", "info")
+                log_line(
+                    "there is room again: commands that add data are taken", "info"
+                )
 
     def _line_up(self) -> None:
         if self._ready and not self._lined_up:
@@ -341,7 +345,7 @@ class Server:
                 active=self.active_expiry,
                 paused=self.pause is not None,
             )
-            self.serving.serve()
+            self.unblocker.serve()
 
     def execute(
         self, connection: Connection, request: list[bytes], began_ns: int
@@ -397,7 +401,7 @@ class Server:
         if lines and connection.monitoring:  # Its own lines come after their replies.
             pushes.show(connection, lines)
         if self._touched or self._outbox:
-            self.serving.serve()
+            self.unblocker.serve()
             next_ns = 0
         if took_ns >= _LONG_NS:  # A time that others ask for starts now.
             self.read_clocks()
@@ -457,13 +461,13 @@ class Server:
         name, changed = request[0][:32], bool(self.partition.keyspace.ledger.changes)
         if isinstance(error, NoAnswer):
             if changed:
-                begin_anew(f"{error}, and {name!r} is undone")
-            say(f"{name!r} failed, as {error}; nothing changed", "error")
+                restart_process(f"{error}, and {name!r} is undone")
+            log_line(f"{name!r} failed, as {error}; nothing changed", "error")
             return Error(STORE_AWAY)
-        say_traceback()
+        log_exception()
         if changed:
             self._fatal(f"{name!r} failed after it had changed something")
-        say(f"{name!r} failed; nothing changed", "error")
+        log_line(f"{name!r} failed; nothing changed", "error")
         return _INTERNAL_ERROR
 
     def answer(
@@ -498,7 +502,7 @@ class Server:
             connection.context.keyspace = self.partition.keyspace
             connection.attachment = None
         if not lost:
-            self.serving.note_all()
+            self.unblocker.note_all()
             return
         for connection in self.connections():
             if (
@@ -542,8 +546,10 @@ class Server:
     def load(self, missing: NotResident) -> None:
         self.partition.load(missing)
 
-    def info(self, door: Door) -> Mapping[str, Callable[[], Mapping[str, object]]]:
-        return describe_server(self, door)
+    def info(
+        self, port_kind: PortKind
+    ) -> Mapping[str, Callable[[], Mapping[str, object]]]:
+        return describe_server(self, port_kind)
 
     @property
     def idle_ms(self) -> int | None:
@@ -574,7 +580,7 @@ class Server:
     def reset_statistics(self) -> None:
         self.statistics.clear()
         self.connections_received = self.connections_rejected = 0
-        self.unread.closed = 0
+        self.output_limits.closed = 0
         self.traffic.clear()
         self.turn.count = 0
         self.usage.clear(self.clock.now_ms(), self.idle_ms or 0)

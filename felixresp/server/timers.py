@@ -11,11 +11,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.due import NEVER
-from felixresp.engine.groups.rate_sampler import Minutes
+from felixresp.engine.groups.rate_sampler import RateSampler
 from felixresp.engine.rates import next_minute
-from felixresp.log import say, say_traceback
+from felixresp.log import log_exception, log_line
 from felixresp.server.effects import end_pause
-from felixresp.server.heap_trimmer import Heap
+from felixresp.server.heap_trimmer import HeapTrimmer
 from felixresp.server.turn import Turn
 from felixresp.storage.base import NoAnswer
 
@@ -27,7 +27,7 @@ _IDLE_CHECK_MS: Final = 1000
 _EVICTION_MS: Final = 60_000  # Groups that nobody uses are looked for this often.
 
 
-class Schedule:
+class Timers:
     """Lapses, expiries, ends of waits, lazy changes, the store, idle clients."""
 
     def __init__(
@@ -42,11 +42,11 @@ class Schedule:
         started_ms = server.usage.started_ms
         self._idle_check_ms = started_ms
         self._eviction_ms = started_ms + _EVICTION_MS
-        self._minutes = Minutes()
+        self._minutes = RateSampler()
         self._minute_ms = next_minute(started_ms)
         self._upkeep_ms = started_ms
         partition = server.partition
-        self._heap = Heap(
+        self._heap = HeapTrimmer(
             started_ms,
             lambda: partition.keyspace.ledger.cache.bytes,
             partition.store.rest,
@@ -58,15 +58,15 @@ class Schedule:
         try:
             self._on_time()
         except NoAnswer as silence:  # What was due still is, and is tried again.
-            say(str(silence))
+            log_line(str(silence))
         except Exception:  # It would fail again at once, and for ever.
-            say_traceback()
+            log_exception()
             self._fatal("work that was due failed")
             raise
 
     def _on_time(self) -> None:
         server = self._server
-        if server.tenure is not None and server.tenure.in_doubt():
+        if server.owner_lease is not None and server.owner_lease.in_doubt():
             return
         server.read_clocks()
         now_ms, partition = server.now_ms, server.partition
@@ -74,15 +74,15 @@ class Schedule:
         partition.take_changes(now_ms)
         next_end_ms = self._next_end_ms()
         if next_end_ms <= now_ms:
-            heard_ms = server.catch_up(now_ms)
-            if next_end_ms <= heard_ms:  # Otherwise the timer rings again at once.
-                self._end(heard_ms)
+            caught_up_ms = server.catch_up(now_ms)
+            if next_end_ms <= caught_up_ms:  # Otherwise the timer rings again at once.
+                self._end(caught_up_ms)
         lazy_due_ms = partition.committer.lazy_due_ms
         if lazy_due_ms is not None and lazy_due_ms <= now_ms:
             partition.committer.commit()
         if partition.tick_due_ms <= now_ms:
             partition.tick(now_ms)
-            server.look_for_room()
+            server.check_disk_space()
         partition.note_checkpoints()
         partition.backups.look(now_ms)
         if server.pause and server.pause.until_ms <= now_ms:
@@ -102,8 +102,8 @@ class Schedule:
         deadline_ms = partition.keyspace.ledger.next_deadline()
         if deadline_ms is not None and deadline_ms <= now_ms:
             partition.end_claims(now_ms)
-            server.serving.serve()
-        server.serving.serve_claims(now_ms)
+            server.unblocker.serve()
+        server.unblocker.serve_claims(now_ms)
         while waiter := server.waiters.pop_due(now_ms):
             waiter.connection.reply(waiter.timeout)
             waiter.connection.resume()
@@ -114,8 +114,8 @@ class Schedule:
         """Nothing is due before it. Every turn asks, so it is cheap: what was due then
         may have gone away, and what is next is looked at when the time comes."""
         server = self._server
-        if server.tenure is not None and server.tenure.look_ms:
-            return server.tenure.look_ms
+        if server.owner_lease is not None and server.owner_lease.look_ms:
+            return server.owner_lease.look_ms
         partition, waiters = server.partition, server.waiters
         keyspace = partition.keyspace
         soonest_ms = min(self._upkeep_ms, partition.tick_due_ms)

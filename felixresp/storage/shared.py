@@ -28,7 +28,7 @@ class Peer(NamedTuple):
     sentinel_port: int
 
 
-class Kept(NamedTuple):
+class SharedSettings(NamedTuple):
     """A value that was set at run time. The server had started with the other one."""
 
     started: bytes
@@ -71,11 +71,11 @@ class SharedStore(ABC):
         """Until another server is ready to take over, or none will be soon."""
 
     @abstractmethod
-    def kept(self) -> Mapping[bytes, Kept]:
+    def kept(self) -> Mapping[bytes, SharedSettings]:
         """What owners of the data were set to at run time, by name. Raises
         StoreError."""
 
     @abstractmethod
-    def keep(self, changed: Mapping[bytes, Kept | None]) -> None:
+    def keep(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
         """For the next owner: all of it, or nothing where it raises StoreError. None is
         a value that is not kept any more."""

@@ -22,7 +22,7 @@ _MISTYPED = (
 )
 
 
-class Kept(Store, Protocol):
+class CheckpointedStore(Store, Protocol):
     """A store that outlives the process."""
 
     @property
@@ -31,7 +31,7 @@ class Kept(Store, Protocol):
         ...
 
 
-def _postgresql(settings: Settings) -> Kept:
+def _postgresql(settings: Settings) -> CheckpointedStore:
     try:
         # It is an extra, and takes a while to load.
         from felixresp.storage.postgresql import connecting, store  # noqa: PLC0415
@@ -45,7 +45,7 @@ def _postgresql(settings: Settings) -> Kept:
 
 
 # The keys are schemes in lower case.
-_STORES: Mapping[str, Callable[[Settings], Kept]] = {
+_STORES: Mapping[str, Callable[[Settings], CheckpointedStore]] = {
     "postgresql": _postgresql,
     "postgres": _postgresql,
 }
@@ -55,7 +55,7 @@ def is_url(place: str) -> bool:
     return _URL.match(place) is not None
 
 
-def choose_store(settings: Settings) -> Kept:
+def choose_store(settings: Settings) -> CheckpointedStore:
     """The store that ``store`` names, or else ``dir``; not opened yet. Raises
     StoreError."""
     if not settings.store:

@@ -11,7 +11,7 @@ _RESERVED: Final = 64
 _LAST: Final = 32
 
 
-def room_for_clients(wanted: int) -> int:
+def raise_file_limit(wanted: int) -> int:
     """So many of them can connect: clients must never take the descriptors that the
     journal needs. The limit is raised as far as it may be."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -23,7 +23,7 @@ def room_for_clients(wanted: int) -> int:
     return min(wanted, max(soft - _RESERVED, 1))
 
 
-def leaves_room(descriptor: int) -> bool:
+def has_spare_fds(descriptor: int) -> bool:
     """Whether the store has enough beside this one, which was the lowest free number
     when the client came."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)

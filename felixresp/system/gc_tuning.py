@@ -23,7 +23,7 @@ _LITTER_MAX: Final = 300_000
 
 
 @contextmanager
-def no_search() -> Iterator[None]:
+def gc_paused() -> Iterator[None]:
     """Who makes very many objects that stay need not have them looked at meanwhile."""
     searching = gc.isenabled()
     gc.disable()
@@ -34,13 +34,13 @@ def no_search() -> Iterator[None]:
             gc.enable()
 
 
-class Collector:
-    """``litter`` says about how many objects were let go so far that may still hold
+class GCTuner:
+    """``garbage`` says about how many objects were let go so far that may still hold
     each other; it may begin anew."""
 
-    def __init__(self, litter: Callable[[], int]) -> None:
-        self._litter = litter
-        self._cleared = litter()  # So many of them were gone at the last whole search.
+    def __init__(self, garbage: Callable[[], int]) -> None:
+        self._garbage = garbage
+        self._cleared = garbage()  # So many of them were gone at the last whole search.
 
     def start(self) -> None:
         """The data is loaded: what is there now stays."""
@@ -55,11 +55,11 @@ class Collector:
     def _on_search(self, phase: str, info: Mapping[str, int]) -> None:
         if info["generation"] == _YOUNGEST:
             return
-        litter = self._litter()
-        if self._cleared <= litter < self._cleared + _LITTER_MAX:
+        garbage = self._garbage()
+        if self._cleared <= garbage < self._cleared + _LITTER_MAX:
             if phase == "stop":
                 gc.freeze()  # Python counts anew then, so no search of all comes.
         elif phase == "start":
             gc.unfreeze()
             if info["generation"] == _ALL:
-                self._cleared = litter
+                self._cleared = garbage

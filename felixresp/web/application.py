@@ -8,22 +8,22 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from felixresp.client.connection import Refused
+from felixresp.client.connection import ReplyError
 from felixresp.client.url import ServerUrl
-from felixresp.web.backend import Away, Server, SignedOut
-from felixresp.web.login import Door, read_form
-from felixresp.web.metrics_endpoint import Scraping
+from felixresp.web.backend import Backend, SignedOut, Unreachable
+from felixresp.web.login import Login, read_form
+from felixresp.web.metrics_endpoint import MetricsEndpoint
 from felixresp.web.pages.change import change
 from felixresp.web.pages.confirm import question
 from felixresp.web.pages.entry import entry
 from felixresp.web.pages.letters import letters
 from felixresp.web.pages.overview import overview
 from felixresp.web.pages.queue import queue
-from felixresp.web.public_url import Address
+from felixresp.web.public_url import PublicURL
 from felixresp.web.rendering import HERE
-from felixresp.web.responses import Answers
+from felixresp.web.responses import Responses
 from felixresp.web.sessions import Sessions
-from felixresp.web.visit import GoTo, Message, Page, Visit, read_values
+from felixresp.web.visit import Message, Page, Redirect, Visit, read_values
 
 _HEADERS = {
     "Cache-Control": "no-store",
@@ -41,7 +41,7 @@ _FORM_BYTES = 64 * 1024
 _NO_PASSWORD = "leave the password out of the URL: people sign in on the page"
 _UNCHANGED = "Nothing was changed"
 
-_Look = Callable[[Visit], Awaitable[Page | Message | GoTo]]
+_Look = Callable[[Visit], Awaitable[Page | Message | Redirect]]
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 _PAGES: Mapping[str, _Look] = {
@@ -54,20 +54,20 @@ _PAGES: Mapping[str, _Look] = {
 
 
 class Application:
-    def __init__(self, url: str, address: Address, metrics_match: str = "") -> None:
+    def __init__(self, url: str, address: PublicURL, metrics_match: str = "") -> None:
         """The name of a user in ``url`` is what the form for signing in begins with.
         Raises ValueError if it is not the URL of a server."""
         server = ServerUrl.parse(url)
         if server.password:
             raise ValueError(_NO_PASSWORD)
         self._address = address
-        self._sessions = Sessions(lambda user, password: Server(url, user, password))
-        self._answers = Answers(
+        self._sessions = Sessions(lambda user, password: Backend(url, user, password))
+        self._answers = Responses(
             address.root, server.path or urlsplit(server.name).netloc
         )
         name = server.user or "default"
-        self._door = Door(self._sessions, address, self._answers, name)
-        self._scraping = Scraping(self._door, metrics_match)
+        self._login = Login(self._sessions, address, self._answers, name)
+        self._scraping = MetricsEndpoint(self._login, metrics_match)
 
     def build(self) -> web.Application:
         app = web.Application(middlewares=[self._guard], client_max_size=_FORM_BYTES)
@@ -76,9 +76,9 @@ class Application:
             app.router.add_get(f"{root}/{place}", self._looking(page))
         app.router.add_post(f"{root}/do", self._change)
         app.router.add_get(f"{root}/metrics", self._scraping.metrics)
-        app.router.add_get(f"{root}/sign-in", self._door.ask)
-        app.router.add_post(f"{root}/sign-in", self._door.enter)
-        app.router.add_post(f"{root}/sign-out", self._door.leave)
+        app.router.add_get(f"{root}/sign-in", self._login.ask)
+        app.router.add_post(f"{root}/sign-in", self._login.enter)
+        app.router.add_post(f"{root}/sign-out", self._login.leave)
         app.router.add_static(f"{root}/static", HERE / "static")
         app.on_response_prepare.append(_protect)
         app.on_cleanup.append(self._close)
@@ -102,21 +102,21 @@ class Application:
 
     def _looking(self, make: _Look) -> _Handler:
         async def look(request: web.Request) -> web.StreamResponse:
-            session = self._door.session(request)
+            session = self._login.session(request)
             session.server.expire_connections()
             try:
                 query = read_values(request.raw_path.partition("?")[2])
                 made = await make(Visit(session, query))
             except SignedOut:
-                return await self._door.send_to(request)
-            except (Away, Refused, ValueError) as error:
+                return await self._login.send_to(request)
+            except (Unreachable, ReplyError, ValueError) as error:
                 return self._answers.failed(request, session, error)
             return self._answers.give(request, session, made)
 
         return look
 
     async def _change(self, request: web.Request) -> web.StreamResponse:
-        session = self._door.session(request)
+        session = self._login.session(request)
         session.server.expire_connections()
         try:
             visit = Visit(session, await read_form(request))
@@ -125,8 +125,8 @@ class Application:
                 return self._say(request, 403, _UNCHANGED, text)
             return self._answers.give(request, session, await change(visit))
         except SignedOut:
-            return await self._door.send_to(request)
-        except (Away, Refused, ValueError) as error:
+            return await self._login.send_to(request)
+        except (Unreachable, ReplyError, ValueError) as error:
             return self._answers.failed(request, session, error)
 
     def _say(
@@ -137,7 +137,7 @@ class Application:
         text: str = "",
         code: str = "",
     ) -> web.Response:
-        session = self._door.session(request)
+        session = self._login.session(request)
         message = Message(status, title, text, code)
         return self._answers.say(request, session, message)
 

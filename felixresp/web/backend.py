@@ -23,7 +23,7 @@ from redis.exceptions import (
     ResponseError,
 )
 
-from felixresp.client.connection import Refused, Word
+from felixresp.client.connection import ReplyError, Word
 from felixresp.client.url import ServerUrl
 
 _AT_ONCE = 4  # So many pages of one user are made at the same time.
@@ -31,7 +31,7 @@ _CONNECT_S = 3
 _ANSWER_S = 10
 
 
-class Away(Exception):
+class Unreachable(Exception):
     """The server does not answer."""
 
 
@@ -39,7 +39,7 @@ class SignedOut(Exception):
     """The server does not know this user, or wants a password."""
 
 
-class NotAllowed(Refused):
+class NotAllowed(ReplyError):
     """The user lacks the right."""
 
 
@@ -76,7 +76,7 @@ class _Connection:
         self.is_expired = False
 
 
-class Server:
+class Backend:
     """The connections of one user. They are made when they are needed."""
 
     def __init__(self, url: str, user: str = "", password: str = "") -> None:
@@ -111,15 +111,15 @@ class Server:
         except NoPermissionError as error:
             raise NotAllowed(str(error)) from None
         except ResponseError as error:
-            raise Refused(str(error)) from None
+            raise ReplyError(str(error)) from None
         except (RedisError, OSError) as error:  # TimeoutError is an OSError.
-            raise Away(str(error)) from None
+            raise Unreachable(str(error)) from None
 
     async def greet(self) -> None:
         """Raises SignedOut if the server does not take the user."""
         try:
             await self.ask("PING")
-        except Refused:
+        except ReplyError:
             return  # Not everybody may do that, but it was heard.
 
     async def close(self) -> None:

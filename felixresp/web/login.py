@@ -12,26 +12,26 @@ from aiohttp import web
 
 from felixresp.clock import SystemClock
 from felixresp.display.formatting import age
-from felixresp.web.backend import Away, Server, SignedOut
-from felixresp.web.public_url import Address
-from felixresp.web.rate_limit import Tries
-from felixresp.web.responses import Answers
+from felixresp.web.backend import Backend, SignedOut, Unreachable
+from felixresp.web.public_url import PublicURL
+from felixresp.web.rate_limit import LoginRateLimiter
+from felixresp.web.responses import Responses
 from felixresp.web.sessions import AGE_S, Session, Sessions
 from felixresp.web.visit import Message, Page, read_values
 
 _WRONG = "User and password do not match."
 
 
-class Door:
+class Login:
     def __init__(
-        self, sessions: Sessions, address: Address, answers: Answers, user: str
+        self, sessions: Sessions, address: PublicURL, answers: Responses, user: str
     ) -> None:
         """``user`` is who signs in if nobody types another name."""
         self._sessions = sessions
         self._address = address
         self._answers = answers
         self._user = user
-        self._tries = Tries()
+        self._rate_limiter = LoginRateLimiter()
         self._clock = SystemClock()
 
     def session(self, request: web.Request) -> Session:
@@ -62,17 +62,17 @@ class Door:
         if not user:  # It would be a visitor.
             return self._form(request, wanted, user, _WRONG, 403)
         source = self._source(request)
-        if wait_s := ceil(self._tries.wait_s(source)):
+        if wait_s := ceil(self._rate_limiter.wait_s(source)):
             wrong = (
                 f"Too many wrong passwords. The next try is in {age(wait_s * 1000)}."
             )
             return self._form(request, wanted, user, wrong, 429)
-        was_right = self._tries.begin(source)
+        was_right = self._rate_limiter.begin(source)
         try:
             secret = await self._sessions.start(user, password)
         except SignedOut:
             return self._form(request, wanted, user, _WRONG, 403)
-        except Away:
+        except Unreachable:
             was_right()
             return self._form(request, wanted, user, "The server does not answer.", 503)
         was_right()
@@ -84,21 +84,21 @@ class Door:
         return self._set(request, "", f"{self._address.root}/sign-in")
 
     @asynccontextmanager
-    async def program(self, request: web.Request) -> AsyncIterator[Server]:
+    async def program(self, request: web.Request) -> AsyncIterator[Backend]:
         """It signs in with each request, as HTTP has it. Raises SignedOut, Away."""
         header, source = request.headers.get("Authorization"), self._source(request)
         if header is None:
             self._sessions.visitor.server.expire_connections()
             yield self._sessions.visitor.server
             return
-        if self._tries.wait_s(source):
+        if self._rate_limiter.wait_s(source):
             raise SignedOut
         server = self._sessions.connect(*_basic(header))
         try:
-            was_right = self._tries.begin(source)
+            was_right = self._rate_limiter.begin(source)
             try:
                 await server.greet()
-            except Away:
+            except Unreachable:
                 was_right()
                 raise
             was_right()

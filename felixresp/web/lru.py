@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 _Value = TypeVar("_Value")
 
 
-class Recent(OrderedDict[str, _Value], Generic[_Value]):
+class LRUCache(OrderedDict[str, _Value], Generic[_Value]):
     """It has what was kept or used last."""
 
     def __init__(self, most: int) -> None:

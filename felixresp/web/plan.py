@@ -12,7 +12,7 @@ from felixresp.web.visit import Visit
 
 
 @dataclass(frozen=True, slots=True)
-class Deed:
+class Action:
     """How one speaks of it: “Put back 3 dead letters?”, “3 put back.”"""
 
     ask: str
@@ -22,12 +22,12 @@ class Deed:
     ends: bool = False  # Something is over then.
 
 
-DEEDS: Mapping[str, Deed] = {
-    "redrive": Deed("Put back", "put back", "redrive", "dead"),
-    "discard": Deed("Discard", "discarded", "discard", "dead", ends=True),
-    "give-up": Deed("Give up on", "given up", "nack", "entry", ends=True),
-    "pause": Deed("Pause", "paused", "pause", "queue"),
-    "resume": Deed("Resume", "resumed", "pause", "queue"),
+ACTIONS: Mapping[str, Action] = {
+    "redrive": Action("Put back", "put back", "redrive", "dead"),
+    "discard": Action("Discard", "discarded", "discard", "dead", ends=True),
+    "give-up": Action("Give up on", "given up", "nack", "entry", ends=True),
+    "pause": Action("Pause", "paused", "pause", "queue"),
+    "resume": Action("Resume", "resumed", "pause", "queue"),
 }
 
 
@@ -46,10 +46,10 @@ class Plan:
     def read(cls, visit: Visit, now: int) -> Plan:
         """Raises ValueError for what no page of ours asks."""
         do = visit.text("do")
-        if do not in DEEDS:
+        if do not in ACTIONS:
             raise ValueError(do)
         ids = visit.names("id") if visit.text("which") != "match" else ()
-        if DEEDS[do].place == "entry" and not ids:
+        if ACTIONS[do].place == "entry" and not ids:
             raise ValueError(do)
         return cls(
             do,
@@ -61,8 +61,8 @@ class Plan:
         )
 
     @property
-    def deed(self) -> Deed:
-        return DEEDS[self.do]
+    def deed(self) -> Action:
+        return ACTIONS[self.do]
 
     @property
     def is_for_letters(self) -> bool:

@@ -10,7 +10,7 @@ _HERE = "localhost"
 
 
 @dataclass(frozen=True, slots=True)
-class Address:
+class PublicURL:
     """Without ``host`` no proxy is in front, and people name this machine by its IP
     address or as localhost."""
 
@@ -19,7 +19,7 @@ class Address:
     is_secure: bool = False
 
     @classmethod
-    def read(cls, url: str) -> Address:
+    def read(cls, url: str) -> PublicURL:
         """Of the pages, as people type it. Raises ValueError."""
         msg = "--url is not like https://HOST/PATH"
         try:

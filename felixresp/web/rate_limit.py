@@ -6,28 +6,28 @@ from collections.abc import Callable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from felixresp.clock import seconds
-from felixresp.web.lru import Recent
+from felixresp.web.lru import LRUCache
 
 TRIES = 10  # So many wrong passwords are taken from one address in TRIES_S.
 TRIES_S = 600
 _ADDRESSES_MAX = 10_000
-_HOUSE_BITS = 64  # Who has one address of IPv6 has all that begin with these bits.
+_PREFIX_BITS = 64  # Who has one address of IPv6 has all that begin with these bits.
 
 
-class Tries:
+class LoginRateLimiter:
     def __init__(self, clock: Callable[[], float] = seconds) -> None:
         self._clock = clock
-        self._wrong: Recent[list[float]] = Recent(_ADDRESSES_MAX)
+        self._wrong: LRUCache[list[float]] = LRUCache(_ADDRESSES_MAX)
 
     def wait_s(self, address: str) -> float:
         """Until the next one is taken."""
-        times = self._recent(_house(address))
+        times = self._recent(_network(address))
         return times[0] + TRIES_S - self._clock() if len(times) >= TRIES else 0
 
     def begin(self, address: str) -> Callable[[], None]:
         """Counts as wrong until it was right: call then what this returns. So it does
         not help to try many at once."""
-        house, now = _house(address), self._clock()
+        house, now = _network(address), self._clock()
         times = self._recent(house)
         times.append(now)
         self._wrong.keep(house, times)
@@ -39,7 +39,7 @@ class Tries:
         return times
 
 
-def _house(address: str) -> str:
+def _network(address: str) -> str:
     """Some proxies name the port too, which is another one each time. Whoever has no
     address is in one house with all others like that."""
     host = address.rpartition(":")[0].strip("[]")
@@ -47,7 +47,7 @@ def _house(address: str) -> str:
     if isinstance(found, IPv6Address):
         if found.ipv4_mapped:
             return str(found.ipv4_mapped)
-        return f"{int(found) >> _HOUSE_BITS:x}"
+        return f"{int(found) >> _PREFIX_BITS:x}"
     return str(found or "")
 
 

@@ -7,14 +7,14 @@ from secrets import token_urlsafe
 
 from aiohttp import web
 
-from felixresp.client.connection import Refused
+from felixresp.client.connection import ReplyError
 from felixresp.clock import SystemClock, seconds
 from felixresp.display.escaping import shown
-from felixresp.web.backend import Away, NotAllowed
+from felixresp.web.backend import NotAllowed, Unreachable
 from felixresp.web.links import link, name_from_url
 from felixresp.web.rendering import Rendering
 from felixresp.web.sessions import Session
-from felixresp.web.visit import GoTo, Message, Note, Page, read_values
+from felixresp.web.visit import Flash, Message, Page, Redirect, read_values
 
 _AGAIN_S = 5
 _GROUP = "This"  # Where a link names a group, that stands there.
@@ -31,12 +31,12 @@ _UNKNOWN = "unknown "  # So begins what a server says of a command that it has n
 class _Kept:
     """A note or a page that may be shown again, but not for long."""
 
-    def __init__(self, value: Note | Page, for_s: float) -> None:
+    def __init__(self, value: Flash | Page, for_s: float) -> None:
         self.value = value
         self.until_s = seconds() + for_s
 
 
-class Answers:
+class Responses:
     def __init__(self, root: str, server: str) -> None:
         self._root = root
         self._server = server
@@ -44,11 +44,11 @@ class Answers:
         self._rendering = Rendering(root, server)
 
     def give(
-        self, request: web.Request, session: Session, made: Page | Message | GoTo
+        self, request: web.Request, session: Session, made: Page | Message | Redirect
     ) -> web.Response:
         if isinstance(made, Message):
             return self.say(request, session, made)
-        if isinstance(made, GoTo):
+        if isinstance(made, Redirect):
             return self._go(session, made)
         answer = self.show(request, session, made)
         if len(answer.text or "") <= _KEPT_MAX:
@@ -64,11 +64,11 @@ class Answers:
         if isinstance(error, NotAllowed):
             session.memory.clear()
         page = _recall(session, request.raw_path)
-        if isinstance(error, Away) and isinstance(page, Page):
+        if isinstance(error, Unreachable) and isinstance(page, Page):
             session.memory.keep(request.raw_path, _Kept(page, _PAGE_S))
             return self.show(request, session, page, is_old=True)
         message = self._in_words(error, session.user)
-        if isinstance(error, Refused) and (name := _group(request)):
+        if isinstance(error, ReplyError) and (name := _group(request)):
             title = message.title.replace(_GROUP, name)
             message = replace(message, title=title)
         if request.method == "POST":
@@ -108,7 +108,7 @@ class Answers:
         page = Page("message.html", facts, now, message.status, again_s=again_s)
         return self.show(request, session, page)
 
-    def _go(self, session: Session, to: GoTo) -> web.Response:
+    def _go(self, session: Session, to: Redirect) -> web.Response:
         """The note is kept for that page, which may be loaded again."""
         told = token_urlsafe(8) if to.note else ""
         if to.note:
@@ -118,14 +118,14 @@ class Answers:
 
     def _in_words(self, error: Exception, user: str) -> Message:
         code = str(error)
-        if isinstance(error, Away):
+        if isinstance(error, Unreachable):
             title = f"No answer from {self._server}"
             text = f"The next try is in {_AGAIN_S} seconds."
             return Message(503, title, text, again_s=_AGAIN_S)
         if isinstance(error, NotAllowed):
             text = f"User {user or 'default'} may not see this."
             return Message(403, f"{_GROUP} is not open to you", text, code)
-        if not isinstance(error, Refused):
+        if not isinstance(error, ReplyError):
             return Message(400, "These pages have no such link")
         if code.startswith(_MISSING):
             text = "It was removed or renamed."
@@ -136,7 +136,7 @@ class Answers:
         return Message(502, "The server refused", code=code)
 
 
-def _recall(session: Session, name: str) -> Note | Page | None:
+def _recall(session: Session, name: str) -> Flash | Page | None:
     kept = session.memory.get(name)
     return kept.value if isinstance(kept, _Kept) and seconds() < kept.until_s else None
 

@@ -8,7 +8,7 @@ import signal
 from aiohttp import web
 
 from felixresp.web.application import Application
-from felixresp.web.public_url import Address
+from felixresp.web.public_url import PublicURL
 
 _LINE_BYTES = 64 * 1024  # Keys stand in URLs, and may be long.
 _LAST_ANSWERS_S = 3
@@ -16,7 +16,7 @@ _LAST_ANSWERS_S = 3
 
 def run(server: str, listen: str, port: int, url: str, metrics_match: str) -> None:
     """Raises ValueError for a URL that is none, OSError if it cannot listen."""
-    address = Address.read(url) if url else Address()
+    address = PublicURL.read(url) if url else PublicURL()
     application = Application(server, address, metrics_match)
     asyncio.run(_serve(application, listen, port, address.root))
 

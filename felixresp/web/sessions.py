@@ -11,8 +11,8 @@ import asyncio
 import secrets
 from collections.abc import Callable
 
-from felixresp.web.backend import Server
-from felixresp.web.lru import Recent
+from felixresp.web.backend import Backend
+from felixresp.web.lru import LRUCache
 
 AGE_S = 12 * 3600
 SESSIONS_MAX = 100
@@ -22,19 +22,19 @@ _MEMORY = 50
 class Session:
     """Somebody who looks, and what his next page must know of the last ones."""
 
-    def __init__(self, server: Server, user: str) -> None:
+    def __init__(self, server: Backend, user: str) -> None:
         self.server = server
         self.user = user  # It is empty where the server asks for no password.
         # Every form that changes something has it.
         self.token = secrets.token_urlsafe()
-        self.memory: Recent[object] = Recent(_MEMORY)
+        self.memory: LRUCache[object] = LRUCache(_MEMORY)
 
 
 class Sessions:
-    def __init__(self, connect: Callable[[str, str], Server]) -> None:
+    def __init__(self, connect: Callable[[str, str], Backend]) -> None:
         """``connect`` gets the name and the password of a user, or empty texts."""
         self.connect = connect
-        self._signed_in: Recent[Session] = Recent(SESSIONS_MAX)
+        self._signed_in: LRUCache[Session] = LRUCache(SESSIONS_MAX)
         self._ending: set[asyncio.Task[None]] = set()
         self.visitor = Session(connect("", ""), "")
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl
 
-from felixresp.client.connection import Refused, Word
+from felixresp.client.connection import ReplyError, Word
 from felixresp.client.overview import NOW, read_overview
 from felixresp.clock import SystemClock
 from felixresp.web.links import name_from_url
@@ -41,7 +41,7 @@ class Message:
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class Flash:
     """What is said above a page, once."""
 
     title: str
@@ -51,12 +51,12 @@ class Note:
 
 
 @dataclass(frozen=True, slots=True)
-class GoTo:
+class Redirect:
     """Another page, as the answer to a change."""
 
     place: str
     values: Mapping[str, Any]
-    note: Note | None = None
+    note: Flash | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +92,7 @@ class Visit:
         """The server's time, in unix milliseconds."""
         try:
             return read_overview(await self.ask(*NOW)).now
-        except Refused:
+        except ReplyError:
             return _CLOCK.wall_ms()
 
 

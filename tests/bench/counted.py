@@ -147,8 +147,8 @@ async def main(directory: Path) -> None:
     store = JournalStore(directory, settings)
     server = Server(settings, store, _steady_clock())
     await server.listen(await bind(settings, settings.port))
-    store._filler.tick(0)
-    while store._filler.ready < 2:  # its thread would be counted
+    store._preallocator.tick(0)
+    while store._preallocator.ready < 2:  # its thread would be counted
         await asyncio.sleep(0.01)
     Script(server).run()
 

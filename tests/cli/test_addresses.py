@@ -14,7 +14,7 @@ from redis import Redis
 from felixresp.cli import backup
 from felixresp.cli.copy import command as copying
 from felixresp.storage.checkpoint.backup_file import BackupFile
-from felixresp.web.backend import Server
+from felixresp.web.backend import Backend
 from tests.certificates import Authority
 from tests.cli.calls import Calls
 from tests.needs import require
@@ -84,7 +84,7 @@ def test_the_url_of_an_application_works_in_every_tool(
     call = Calls(url)
 
     async def ask_as_the_pages_do() -> object:
-        server = Server(bare, "default", "secret")
+        server = Backend(bare, "default", "secret")
         try:
             return await server.ask("KEYS", "*")
         finally:

@@ -10,7 +10,7 @@ from threading import Thread
 
 import pytest
 
-from felixresp.client.connection import Client, Refused, Stopped
+from felixresp.client.connection import Client, FatalError, ReplyError
 from felixresp.client.overview import read_overview
 
 HOST = "127.0.0.1"
@@ -59,7 +59,7 @@ def answering(*answers: bytes) -> Iterator[str]:
 def test_what_is_no_reply_ends_the_command(answer: bytes, reason: str) -> None:
     tracemalloc.start()
     try:
-        with answering(answer) as url, pytest.raises(Stopped) as stopped:
+        with answering(answer) as url, pytest.raises(FatalError) as stopped:
             Client(url, "NO_PASSWORD")
         peak = tracemalloc.get_traced_memory()[1]
     finally:
@@ -85,5 +85,5 @@ def test_a_reply_of_another_form_is_refused(answer: bytes) -> None:
         reply = client.ask("XOVERVIEW")
         client.close()
 
-    with pytest.raises(Refused, match="not like one of felixresp"):
+    with pytest.raises(ReplyError, match="not like one of felixresp"):
         read_overview(reply)

@@ -14,7 +14,7 @@ import pytest
 
 from conformance import servers
 from felixresp.cli.copy import stream_copy
-from felixresp.client.connection import Refused
+from felixresp.client.connection import ReplyError
 from felixresp.client.endpoint import Endpoint
 from tests.cli.test_copying import Copier, describe, pairs, raw
 from tests.needs import REFERENCE_REDIS, require
@@ -176,7 +176,7 @@ def test_an_entry_that_the_target_refused_leaves_no_gap(
         if len(requests) != 3 or requests[0][0] != "XADD":
             return ask_all(end, requests)
         first, last = ask_all(end, requests[::2])
-        return [first, Refused("OOM"), last]
+        return [first, ReplyError("OOM"), last]
 
     with monkeypatch.context() as patch:
         patch.setattr(Endpoint, "ask_all", refusing)

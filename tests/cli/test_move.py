@@ -8,7 +8,7 @@ import pytest
 
 from felixresp.cli import main
 from felixresp.config import Settings
-from felixresp.storage.shared import Kept
+from felixresp.storage.shared import SharedSettings
 from tests.postgresql import ALONE, store_flags
 from tests.server_process import ServerProcess, free_port
 from tests.storage.house import JournalHouse, small
@@ -35,7 +35,12 @@ def test_data_goes_to_postgresql_and_back(
     shared.everything()  # Work goes on.
     shared.commit()
     later = shared.describe()
-    shared.store.keep({b"timeout": Kept(b"0", b"5"), b"user a": Kept(b"", b"user a")})
+    shared.store.keep(
+        {
+            b"timeout": SharedSettings(b"0", b"5"),
+            b"user a": SharedSettings(b"", b"user a"),
+        }
+    )
     shared.close()
     back = JournalHouse(tmp_path / "back", small())
     assert main(["move", database, str(back.directory), ALLOW]) == 0

@@ -20,13 +20,13 @@ from felixresp.commands.context import (
     Context,
     Peer,
     Retry,
-    Room,
+    StoreSpace,
     Unfinished,
 )
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.error_texts import NO_CONFIG_FILE, CommandError
 from felixresp.commands.operations.statistics import Statistics
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.tracking import Tracker
 from felixresp.commands.users.users import Users
@@ -71,7 +71,7 @@ class FakeServer:
     unblocked: list[tuple[int, bool]] = field(default_factory=list)
     loaded: list[NotResident] = field(default_factory=list)
     resets: int = 0
-    room: Room = field(default_factory=Room)
+    room: StoreSpace = field(default_factory=StoreSpace)
     active_expiry: bool = True
     saving: bool = False
     saved_s: int = WALL_MS // 1000
@@ -84,7 +84,7 @@ class FakeServer:
     peers: Sequence[Peer] = ()
     memory: Mapping[str, object] = field(default_factory=dict)
 
-    def info(self, _: Door) -> Mapping[str, Callable[[], Mapping[str, object]]]:
+    def info(self, _: PortKind) -> Mapping[str, Callable[[], Mapping[str, object]]]:
         memory = {"Memory": lambda: self.memory} if self.memory else {}
         return {
             "Server": lambda: {"redis_version": "8.10.0", "tcp_port": 6379},
@@ -142,7 +142,7 @@ class Driver:
 
     def connect(self) -> Client:
         number = len(self.server.connected) + 1
-        client = Client(number, self.server.users.newcomer(), NOW_MS)
+        client = Client(number, self.server.users.initial_user(), NOW_MS)
         client.address = b"127.0.0.1:%d" % (50000 + number)
         client.local_address = b"127.0.0.1:6379"
         self.server.connected.append(client)
@@ -152,7 +152,7 @@ class Driver:
         """From the start, so that the client has not signed in."""
         self.settings.requirepass = password
         self.server.users.require_password()
-        self.client.user = self.server.users.newcomer()
+        self.client.user = self.server.users.initial_user()
 
     def context(self, client: Client | None = None) -> Context:
         context = Context(

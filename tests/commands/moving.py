@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.engine.groups.rate_sampler import Minutes
+from felixresp.engine.groups.rate_sampler import RateSampler
 from felixresp.engine.rates import next_minute
 
 from .driver import WALL_MS, Driver
@@ -14,7 +14,7 @@ class Moving:
     def __init__(self) -> None:
         self.driver = Driver()
         self.began_ms = self.driver.now_ms = self.driver.wall_ms = WALL_MS
-        self._minutes = Minutes()
+        self._minutes = RateSampler()
         self.driver.keyspace.ledger.start_counting(WALL_MS)
         self._due_ms = next_minute(WALL_MS)
 
@@ -33,6 +33,6 @@ class Moving:
     def _be(self, now_ms: int) -> None:
         self.driver.now_ms = self.driver.wall_ms = now_ms
         keyspace = self.driver.keyspace
-        keyspace.ledger.heard_ms = now_ms
+        keyspace.ledger.caught_up_ms = now_ms
         while (due_ms := keyspace.ledger.next_deadline()) and due_ms <= now_ms:
             keyspace.expire_claims(now_ms)

@@ -6,8 +6,8 @@ import shlex
 
 import pytest
 
-from felixresp.commands.context import Block, Uncommon
-from felixresp.commands.fast_path import SHORT_WAYS
+from felixresp.commands.context import Block, Fallback
+from felixresp.commands.fast_path import FAST_PATHS
 from tests.commands.driver import Driver
 
 SETUP = """
@@ -87,9 +87,9 @@ def after_setup() -> Driver:
 def test_a_plain_request_takes_the_short_way(line: str) -> None:
     driver, request = after_setup(), words(line)
 
-    answer = SHORT_WAYS[request[0]](driver.context(), request)
+    answer = FAST_PATHS[request[0]](driver.context(), request)
 
-    assert not isinstance(answer, Uncommon)
+    assert not isinstance(answer, Fallback)
 
 
 @pytest.mark.parametrize("line", SHORT + SHORT_WITHOUT_STREAM + GENERAL)

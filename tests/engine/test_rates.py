@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from felixresp.config import Settings
-from felixresp.engine.groups.rate_sampler import Minutes
+from felixresp.engine.groups.rate_sampler import RateSampler
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.rates import MINUTE_MS, MINUTES, Rates
 from felixresp.engine.streams.stream import Stream
@@ -64,7 +64,7 @@ def test_only_streams_that_changed_are_looked_at() -> None:
     made[7].append_next(1, [b"f", b"v"])
 
     assert rates.moved == {made[7]: 1}
-    Minutes().look(keyspace.ledger, MINUTE_MS)
+    RateSampler().look(keyspace.ledger, MINUTE_MS)
     assert rates.last(made[7].number) == 2
     assert rates.moved == {}
 
@@ -73,7 +73,7 @@ def test_a_look_goes_in_slices() -> None:
     keyspace, made = streams(1200)
     for stream in made:
         stream.append_next(1, [b"f", b"v"])
-    minutes, ledger = Minutes(), keyspace.ledger
+    minutes, ledger = RateSampler(), keyspace.ledger
 
     assert [minutes.look(ledger, MINUTE_MS) for _ in range(3)] == [
         MINUTE_MS,

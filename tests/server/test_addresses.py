@@ -14,7 +14,7 @@ import pytest
 import redis
 
 from felixresp.app import warn_of_strangers
-from felixresp.commands.ports import Door, port_in
+from felixresp.commands.ports import PortKind, port_in
 from felixresp.config import InvalidSetting, Settings, Value
 from felixresp.server.cluster.relayed_connection import GREETING, introduce
 from felixresp.server.net import addresses
@@ -168,7 +168,7 @@ def test_a_path_that_is_too_long_is_named(tmp_path: Path) -> None:
 def ask_from(address: bytes, running: RunningServer) -> bytes:
     """What a client gets that comes from there: a server that stands by can tell."""
     running.look(lambda server: setattr(server, "_secret", SECRET))
-    line = introduce(SECRET, address, Door.PLAIN, b"10.0.0.2:6379", NODE)
+    line = introduce(SECRET, address, PortKind.PLAIN, b"10.0.0.2:6379", NODE)
     with closing(running.connect_raw()) as sock:
         sock.sendall(line + b"PING\r\nQUIT\r\n")
         return read_to_end(sock).removeprefix(GREETING)

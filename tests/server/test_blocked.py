@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from felixresp.config import Settings
-from felixresp.server.blocking import Place, Waiter
+from felixresp.server.blocking import Waiter, WaitNode
 from felixresp.server.server import Server
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
@@ -95,7 +95,7 @@ def test_who_was_served_keeps_one_short_request_at_most(
         things = gc.get_objects()
         waiters = [thing for thing in things if isinstance(thing, Waiter)]
         (waiter,) = [w for w in waiters if w.connection.context.server is server]
-        places = [p for p in things if isinstance(p, Place) and p.waiter is waiter]
+        places = [p for p in things if isinstance(p, WaitNode) and p.waiter is waiter]
         return len(places), bool(waiter.request)
 
     assert running.look(left) == (kept, kept)

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.server.committer import Gather
+from felixresp.server.committer import CommitDelay
 
 CLIENTS = [object() for _ in range(40)]
 SLOW_S, FAST_S = 0.004, 0.0002
 
 
-def after(commit_s: float) -> Gather:
+def after(commit_s: float) -> CommitDelay:
     """The disk is known, and the last commit has answered every client."""
-    gather = Gather()
+    gather = CommitDelay()
     for _ in range(50):
         gather.committed(commit_s, waited=False)
     gather.answered(CLIENTS)
     return gather
 
 
-def come(gather: Gather, clients: list[object]) -> None:
+def come(gather: CommitDelay, clients: list[object]) -> None:
     for client in clients:
         gather.came(client)
 

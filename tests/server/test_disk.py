@@ -49,8 +49,8 @@ def store(directory: Path, disk: Bad) -> JournalStore:
 def fill(disk: Bad, running: RunningServer, journal: JournalStore) -> None:
     """There is no room for segments, nor for anything else, and the server knows. As
     long as it does not, it writes on, past those that it has."""
-    running.look(lambda _: journal._filler.tick(0))
-    running.until(lambda _: journal._filler.ready >= READY_MIN)
+    running.look(lambda _: journal._preallocator.tick(0))
+    running.until(lambda _: journal._preallocator.ready >= READY_MIN)
     disk.failing = "segment"
     with running.connect() as client, pytest.raises(Refused, match="MISCONF"):
         add_until_refused(client)

@@ -328,7 +328,7 @@ class WatchingDisk(Disk):
     """Notes what was so at each call of the thread that serves, once it is known."""
 
     def __init__(self) -> None:
-        self.serving = 0  # that thread
+        self.unblocker = 0  # that thread
         self.look: Callable[[], object] = lambda: None
         self.seen: list[tuple[str, object]] = []
 
@@ -346,7 +346,7 @@ class WatchingDisk(Disk):
         super().sync(file)
 
     def _note(self, call: str) -> None:
-        if get_ident() == self.serving:
+        if get_ident() == self.unblocker:
             self.seen.append((call, self.look()))
 
 
@@ -372,7 +372,7 @@ def test_the_disk_writes_the_entry_that_woke_a_reader(
             server.waiters.count,
             reader.has_reply() or writer.has_reply(),
         )
-        disk.serving = running.look(lambda _: get_ident())
+        disk.unblocker = running.look(lambda _: get_ident())
 
         writer.send("XADD", "s", "1-1", "f", "v")
         until(lambda: disk.seen)
@@ -479,7 +479,7 @@ def test_the_replies_leave_before_the_journals_end_is_noted(tmp_path: Path) -> N
         reader.send("XREAD", "BLOCK", 0, "STREAMS", "s", "0")
         running.until_blocked(1)
         disk.look = lambda: (reader.has_reply(), writer.has_reply())
-        disk.serving = running.look(lambda _: get_ident())
+        disk.unblocker = running.look(lambda _: get_ident())
 
         writer.send("XADD", "s", "1-1", "f", "v")
         running.until(lambda _: len(disk.seen) >= 3)

@@ -12,7 +12,7 @@ import pytest
 
 from felixresp.config import MiB, Settings
 from felixresp.server.server import Server
-from felixresp.system.file_limit import leaves_room
+from felixresp.system.file_limit import has_spare_fds
 from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import RunningServer, read_to_end, until
 
@@ -77,7 +77,7 @@ def test_a_stranger_who_does_not_read_is_closed(
         for number in (1, 2):
             stranger = running.connect_raw(received_bytes=4096)
             with suppress(OSError):  # It is closed.
-                while running.look(lambda server: server.unread.closed) < number:
+                while running.look(lambda server: server.output_limits.closed) < number:
                     stranger.sendall(b"GET k\r\n" * 1000)
                     held.append(running.look(buffered))
 
@@ -106,8 +106,8 @@ def test_clients_leave_the_last_descriptors_to_the_store(
     limits: Callable[[int], tuple[int, int]] = lambda _: (150, 150)  # noqa: E731
     monkeypatch.setattr(resource, "getrlimit", limits)
 
-    assert leaves_room(117)
-    assert not leaves_room(118)
+    assert has_spare_fds(117)
+    assert not has_spare_fds(118)
 
 
 def test_a_refused_client_frees_its_descriptor_before_the_next_comes() -> None:
@@ -165,12 +165,12 @@ def test_many_small_replies_leave_some_at_a_time() -> None:
         client.sendall(b"GET k\r\n" * 2000)
         running.until_processed(done + 1000)
 
-        unread: list[int] = []
+        output_limits: list[int] = []
         left = 2000 * len(b"$10000\r\n\r\n" + b"v" * 10_000)
         while left:
             left -= len(client.recv(min(left, MiB)))
-            unread.append(
+            output_limits.append(
                 running.look(lambda s: s.connections()[-1].output.unread_bytes)
             )
 
-        assert max(unread) < 2 * MiB
+        assert max(output_limits) < 2 * MiB

@@ -11,7 +11,7 @@ import pytest
 from felixresp.config import MiB
 from felixresp.engine.due import NEVER
 from felixresp.server import heap_trimmer
-from felixresp.server.heap_trimmer import Heap
+from felixresp.server.heap_trimmer import HeapTrimmer
 from tests.needs import needs
 from tests.server_process import ServerProcess
 from tests.wire import Wire
@@ -35,7 +35,7 @@ class Machine:
         monkeypatch.setattr(heap_trimmer, "processor_seconds", lambda: self.worked_s)
         monkeypatch.setattr(heap_trimmer, "Thread", AtOnce)
         monkeypatch.setattr(heap_trimmer, "give_back", self.trim)
-        self.heap = Heap(0, lambda: self.node_bytes, self.let_go)
+        self.heap = HeapTrimmer(0, lambda: self.node_bytes, self.let_go)
 
     def let_go(self) -> None:
         self.free_bytes += self.spare_bytes

@@ -18,8 +18,8 @@ from redis.retry import Retry
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.users import Users
 from felixresp.config import Settings, Value
-from felixresp.server.cluster.shared_settings import take_up
-from felixresp.storage.shared import Kept
+from felixresp.server.cluster.shared_settings import load_shared_settings
+from felixresp.storage.shared import SharedSettings
 from tests.postgresql import store_flags
 from tests.server_process import ServerProcess, free_port
 from tests.storage.house import small
@@ -200,10 +200,10 @@ def test_what_postgresql_does_not_answer_is_refused_and_changes_nothing(
 def test_what_this_release_does_not_know_is_left_to_one_that_does(
     house: PostgresHouse, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    newer: dict[bytes, Kept | None] = {
-        b"colour": Kept(b"red", b"blue"),
-        b"timeout": Kept(b"0", b"never"),
-        b"user worker": Kept(b"", b"user worker on +paint"),
+    newer: dict[bytes, SharedSettings | None] = {
+        b"colour": SharedSettings(b"red", b"blue"),
+        b"timeout": SharedSettings(b"0", b"never"),
+        b"user worker": SharedSettings(b"", b"user worker on +paint"),
     }
     house.store.keep(newer)
     settings, users = begin(house)
@@ -218,7 +218,7 @@ def test_a_setting_that_changes_another_leaves_the_flag_of_that(
     house: PostgresHouse,
 ) -> None:
     settings = Settings()
-    keep = take_up(house.store, settings, Users(COMMANDS, settings))
+    keep = load_shared_settings(house.store, settings, Users(COMMANDS, settings))
     keep({"client-output-buffer-bytes": "1mb"})
 
     same, _ = begin(house)
@@ -232,7 +232,7 @@ def test_a_setting_that_changes_another_leaves_the_flag_of_that(
 def begin(house: PostgresHouse, **flags: Value) -> tuple[Settings, Users]:
     settings = Settings(**flags)
     users = Users(COMMANDS, settings)
-    take_up(house.store, settings, users)
+    load_shared_settings(house.store, settings, users)
     return settings, users
 
 

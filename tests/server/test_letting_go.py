@@ -11,7 +11,7 @@ from felixresp.config import Settings
 from felixresp.engine.groups.group import Group
 from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
-from felixresp.system.gc_tuning import no_search
+from felixresp.system.gc_tuning import gc_paused
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 
@@ -53,7 +53,7 @@ def test_a_closed_connection_is_freed_without_a_search(
         return sum(type(c) is Connection and c.context.server is server for c in things)
 
     call(running.connect(), CREATE)
-    with no_search():
+    with gc_paused():
         with running.connect_raw() as client:
             client.sendall(f"{sent}\r\n".encode())
         running.until(lambda server: server.connections_received == 2)

@@ -17,7 +17,7 @@ import pytest
 
 from felixresp.cli.flags import read
 from felixresp.config import Settings
-from felixresp.log import Records, _Log, open_log, put, say, say_traceback
+from felixresp.log import LogHandler, _Log, log_exception, log_line, open_log, put
 from tests.server_process import ServerProcess
 
 STAMP = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"
@@ -32,14 +32,14 @@ def pipe() -> Iterator[tuple[IO[bytes], IO[str]]]:
 
 
 def test_every_line_has_its_time_and_level(capfd: pytest.CaptureFixture[str]) -> None:
-    say("the disk is full\nand so is the log")
-    say("all is well", "info")
+    log_line("the disk is full\nand so is the log")
+    log_line("all is well", "info")
     try:
         raise KeyError(1)
     except KeyError:
-        say_traceback()
+        log_exception()
     logger = logging.Logger("asyncio")
-    logger.addHandler(Records())
+    logger.addHandler(LogHandler())
     logger.error("a task failed")
 
     lines = capfd.readouterr().err.splitlines()
@@ -77,11 +77,11 @@ def test_nobody_waits_for_a_reader_that_does_not_read(
     monkeypatch.setattr(sys, "stderr", ours)
     while put(ours, "x" * 999):
         pass
-    say("one")
-    say("two\nthree")
+    log_line("one")
+    log_line("two\nthree")
 
     theirs.read1(PIPE_BYTES)
-    say("four")
+    log_line("four")
 
     told = theirs.read1(PIPE_BYTES).decode().splitlines()
     assert [line.split(" ", 1)[1] for line in told] == [
@@ -118,7 +118,7 @@ def test_the_level_says_which_lines_are_told(
     open_log(Settings(loglevel=loglevel))
 
     for level in ("debug", "info", "warning", "error"):
-        say("x", level)
+        log_line("x", level)
 
     assert [line.split()[1] for line in capfd.readouterr().err.splitlines()] == told
 
@@ -128,7 +128,7 @@ def test_as_json_a_text_is_one_line_whatever_is_in_it(tmp_path: Path) -> None:
     open_log(Settings(dir=str(tmp_path), logfile="x.log", log_format="json"))
     text = 'a "key"\n\x1b[31m{"level": "info"} \u2028 \udcff'
 
-    say(text, "error")
+    log_line(text, "error")
 
     (line,) = (tmp_path / "x.log").read_bytes().splitlines()
     assert line.isascii()

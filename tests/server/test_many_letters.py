@@ -12,7 +12,7 @@ from felixresp.clock import SystemClock
 from felixresp.commands.groups import xdlq_scan
 from felixresp.config import Settings
 from felixresp.server.server import Server
-from felixresp.system.gc_tuning import no_search
+from felixresp.system.gc_tuning import gc_paused
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
 from tests.wire import Lost, Refused
@@ -203,7 +203,7 @@ def test_what_its_turns_needed_is_freed_without_a_search(
         return sum(type(each) is xdlq_scan.Walk for each in gc.get_objects())
 
     client = running.connect()
-    with no_search():
+    with gc_paused():
         before = running.look(count_walks)
 
         assert client.call("XDLQ", *words.split())

@@ -21,7 +21,7 @@ def running() -> Iterator[RunningServer]:
         yield server
 
 
-def unread(running: RunningServer, line: bytes) -> socket.socket:
+def output_limits(running: RunningServer, line: bytes) -> socket.socket:
     """A client that sends this line and has no room for the answer."""
     client = running.connect_raw(received_bytes=4096)
     done = running.look(lambda server: server.statistics.total)
@@ -32,7 +32,7 @@ def unread(running: RunningServer, line: bytes) -> socket.socket:
 
 def closed(running: RunningServer, capfd: pytest.CaptureFixture[str]) -> str:
     """What is said once one was closed."""
-    running.until(lambda server: server.unread.closed == 1)
+    running.until(lambda server: server.output_limits.closed == 1)
     said = [line for line in capfd.readouterr().err.splitlines() if "closed" in line]
     assert len(said) == 1
     return said[0]
@@ -69,10 +69,10 @@ def test_replies_wait_unless_their_clients_have_a_limit(
 ) -> None:
     other = running.connect()
     other.call("SET", "k", b"v" * (24 * MiB))
-    patient = unread(running, b"GET k\r\n")
+    patient = output_limits(running, b"GET k\r\n")
     assert other.call("CONFIG", "SET", LIMIT, "normal 20mb 0 0") == b"OK"
 
-    cut = unread(running, b"GET k\r\n")
+    cut = output_limits(running, b"GET k\r\n")
 
     assert f"{LIMIT} normal" in closed(running, capfd)
     assert len(read_to_end(cut)) < 20 * MiB
@@ -86,7 +86,7 @@ def test_small_replies_that_nobody_reads_add_up(running: RunningServer) -> None:
     other.call("SET", "k", b"v" * 10_000)
 
     with suppress(OSError):  # it is closed
-        while running.look(lambda server: server.unread.closed) == 0:
+        while running.look(lambda server: server.output_limits.closed) == 0:
             client.sendall(b"GET k\r\n")
 
     running.until(lambda server: len(server.connections()) == 1)
@@ -109,7 +109,7 @@ def test_the_soft_limit_leaves_time_to_read(
         quick.close()
 
     other.call("CONFIG", "SET", LIMIT, f"{kind} 0 1mb 0")
-    unread(running, b"GET k\r\n" if kind == "normal" else b"SUBSCRIBE c\r\n")
+    output_limits(running, b"GET k\r\n" if kind == "normal" else b"SUBSCRIBE c\r\n")
     if kind == "pubsub":
         other.call("PUBLISH", "c", value)
 
@@ -121,9 +121,9 @@ def test_who_does_not_read_the_lines_of_monitor_is_named(
 ) -> None:
     other = running.connect()
     other.call("CONFIG", "SET", "client-output-buffer-bytes", "64kb")
-    unread(running, b"MONITOR\r\n")
+    output_limits(running, b"MONITOR\r\n")
 
-    while running.look(lambda server: server.unread.closed) == 0:
+    while running.look(lambda server: server.output_limits.closed) == 0:
         other.call("ECHO", b"x" * 60_000)
 
     assert "client-output-buffer-bytes" in closed(running, capfd)

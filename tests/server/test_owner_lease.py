@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from felixresp.config import Settings
-from felixresp.server.cluster.owner_lease import _LOOK_MS, Tenure
+from felixresp.server.cluster.owner_lease import _LOOK_MS, OwnerLease
 from felixresp.server.server import Server
 from felixresp.storage.base import NoAnswer
 from tests.memory_store import MemoryStore
@@ -36,7 +36,7 @@ def test_in_doubt_it_looks_now_and_then_whatever_is_due() -> None:
     doubt: Any = Doubt()
 
     def begin(server: Server) -> None:
-        server.tenure = Tenure(server, doubt)
+        server.owner_lease = OwnerLease(server, doubt)
         server.partition.tick_soon()
 
     with RunningServer(MemoryStore(Settings())) as running:

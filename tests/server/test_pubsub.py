@@ -96,7 +96,7 @@ def test_a_listener_that_does_not_read_is_closed_and_the_others_go_on(
     quick, writer = listener(running, "c"), running.connect()
 
     sent = 0
-    while running.look(lambda server: server.unread.closed) == 0:
+    while running.look(lambda server: server.output_limits.closed) == 0:
         writer.call("PUBLISH", "c", MESSAGE)
         assert quick.read() == [b"message", b"c", MESSAGE]
         sent += 1

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from conformance.servers import authority
-from felixresp.server.cluster.sentinel_subscribers import Listening
+from felixresp.server.cluster.sentinel_subscribers import SentinelSubscribers
 from tests.needs import REFERENCE_REDIS, require
 from tests.postgresql import store_flags
 from tests.server.running import read_to_end, until
@@ -249,7 +249,7 @@ OLD, NEW = ("10.0.0.1", 6379), ("10.0.0.2", 6380)
 def test_a_listener_is_known_however_its_answers_are_cut() -> None:
     answers = b"+OK\r\n%1\r\n$1\r\na\r\n*1\r\n$-1\r\n" + CONFIRMED.replace(b"*", b">")
     for at in range(len(answers)):
-        listening = Listening()
+        listening = SentinelSubscribers()
         listening.read(answers[:at])
         assert not listening
 
@@ -274,7 +274,7 @@ def test_a_listener_is_known_however_its_answers_are_cut() -> None:
     ],
 )
 def test_nobody_else_is_taken_for_one(answers: bytes) -> None:
-    listening = Listening()
+    listening = SentinelSubscribers()
 
     listening.read(answers)
 

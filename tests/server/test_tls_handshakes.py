@@ -14,7 +14,7 @@ import pytest
 from felixresp.config import Settings
 from felixresp.server.tls import handshakes
 from felixresp.server.tls.certificates import Certificates
-from felixresp.server.tls.handshakes import Newcomers
+from felixresp.server.tls.handshakes import Handshakes
 from tests.certificates import Authority
 from tests.needs import needs
 
@@ -42,7 +42,7 @@ def run(
     admitted: list[object] = []
 
     async def main() -> None:
-        room = Newcomers(server, certificates, lambda *it: admitted.append(it))
+        room = Handshakes(server, certificates, lambda *it: admitted.append(it))
         clients: list[socket.socket] = []
 
         def come() -> socket.socket:

@@ -8,7 +8,7 @@ from typing import cast
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from felixresp.commands.context import Client, Context, Room, Server
+from felixresp.commands.context import Client, Context, Server, StoreSpace
 from felixresp.commands.streams.entries import Trimming
 from felixresp.commands.users.user import User
 from felixresp.engine.errors import NotResident
@@ -125,7 +125,7 @@ class DeletionRules(SettleRules):
         """As a command has it: nodes come back when it asks for them."""
         server = cast(Server, _Loader(self))
         client = Client(1, User(b"default"), now_ms=0)
-        return Context(self.keyspace, self.settings, server, client, Room())
+        return Context(self.keyspace, self.settings, server, client, StoreSpace())
 
 
 class _Loader:

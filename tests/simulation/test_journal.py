@@ -83,7 +83,7 @@ class JournalMachine(GroupMachine):
         self._start(self._directory, clean=True)
 
     def _let_the_thread_finish(self) -> None:
-        checkpoint = self.store._saving._checkpoint
+        checkpoint = self.store._checkpointer._checkpoint
         if checkpoint is not None and checkpoint.running:
             checkpoint.finish()
 

@@ -409,8 +409,8 @@ class JournalHouse(House):
 
     def make_segments(self) -> None:
         """Those that are kept ready; else they come with the first commits."""
-        while self.store._filler.ready < READY_MIN:
-            self.store._filler.tick(self.now_ms)
+        while self.store._preallocator.ready < READY_MIN:
+            self.store._preallocator.tick(self.now_ms)
             sleep(0.0005)
 
     def _start(self) -> Recovered:

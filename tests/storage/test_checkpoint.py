@@ -97,7 +97,7 @@ def test_the_end_of_many_values_is_noted_some_at_a_time(house: JournalHouse) -> 
     house.checkpoint()
     house.keyspace.flush(0)
     begin(house)
-    checkpoint = house.store._saving._checkpoint
+    checkpoint = house.store._checkpointer._checkpoint
     assert checkpoint is not None
 
     left = [len(checkpoint._gone)]
@@ -146,7 +146,7 @@ def test_no_checkpoint_starts_while_changes_wait_for_their_commit(
         house.store.tick(house.now_ms, all_submitted=False)
         house.now_ms += LATER_MS
 
-    assert house.store._saving._checkpoint is None
+    assert house.store._checkpointer._checkpoint is None
     house.commit()
     end(house)
 
@@ -170,12 +170,12 @@ def test_where_many_keys_change_a_checkpoint_comes_later(tmp_path: Path) -> None
         house = JournalHouse(tmp_path / str(keys), small(checkpoint_bytes=2**20))
         house.open()
         number = 0
-        while house.store._saving._checkpoint is None:
+        while house.store._checkpointer._checkpoint is None:
             for _ in range(100):
                 house.append(1, key=b"%d" % (number % keys))
                 number += 1
             house.commit()
-        lengths[keys] = house.store._saving._cut_bytes
+        lengths[keys] = house.store._checkpointer._cut_bytes
         end(house)
         house.store.close()
 
@@ -218,7 +218,7 @@ def test_commits_go_on_while_a_checkpoint_is_late_and_in_time_are_refused(
         return write(*args)
 
     monkeypatch.setattr(CheckpointFile, "write", stand_still)
-    while house.store._saving.tail_bytes < 3 * limit_bytes:
+    while house.store._checkpointer.tail_bytes < 3 * limit_bytes:
         house.append()
         house.commit()
         house.tick()
@@ -542,7 +542,10 @@ def test_a_database_that_lmdb_gave_up_is_opened_anew(
     fail_meta_pages(database_path(house.directory))
     house.append(5)
     begin(house)
-    while not (checkpoint := house.store._saving._checkpoint) or not checkpoint.started:
+    while (
+        not (checkpoint := house.store._checkpointer._checkpoint)
+        or not checkpoint.started
+    ):
         house.tick()
     while checkpoint.running:
         sleep(0.0005)

@@ -10,7 +10,7 @@ import pytest
 
 from felixresp.config import MiB, Settings
 from felixresp.storage.local.disk import Disk
-from felixresp.storage.local.disk_space import Room
+from felixresp.storage.local.disk_space import DiskSpace
 from tests.storage.house import JournalHouse
 from tests.storage.test_journal import wait_until
 
@@ -156,7 +156,7 @@ def test_an_empty_store_takes_next_to_nothing(tmp_path: Path) -> None:
 def test_segments_are_smaller_on_a_small_disk(
     free_bytes: int, segment_bytes: int, tmp_path: Path
 ) -> None:
-    room = Room(tmp_path, SmallDisk(tmp_path, free_bytes), Settings())
+    room = DiskSpace(tmp_path, SmallDisk(tmp_path, free_bytes), Settings())
 
     assert room.segment_bytes == segment_bytes
     assert room.checkpoint_bytes <= free_bytes / 8

@@ -112,7 +112,7 @@ def test_a_write_ends_with_a_page_or_with_its_segment(tmp_path: Path) -> None:
     house.open()
     for _ in range(200):
         commit(house, 1)
-        while not house.store._filler.ready:
+        while not house.store._preallocator.ready:
             house.tick()
     house.crash()
 
@@ -368,7 +368,7 @@ def test_a_steady_load_goes_on_in_the_segments_that_it_has(tmp_path: Path) -> No
     while house.store.statistics.checkpoints < 20:
         house.append(5, size=2000)
         house.commit()
-        while house.store.saving or house.store._filler.ready < READY_MIN:
+        while house.store.saving or house.store._preallocator.ready < READY_MIN:
             house.tick()
             sleep(0.0005)
 
@@ -440,7 +440,7 @@ class Failing(Disk):
 
 def wait_until(condition: Callable[[], bool], house: JournalHouse) -> None:
     while not condition():
-        assert house.store._filler._thread.is_alive()
+        assert house.store._preallocator._thread.is_alive()
         house.tick(500)
         sleep(0.001)
 
@@ -646,7 +646,7 @@ def test_a_kill_at_any_step_loses_nothing_that_was_answered(
         house.store.submit(batches)
         states.append(house.describe())
         disk.commits += 1
-        wait_until(lambda: house.store._saving._checkpoint is None, house)
+        wait_until(lambda: house.store._checkpointer._checkpoint is None, house)
     disk.directory = None
     house.store.close()
 

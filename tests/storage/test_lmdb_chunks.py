@@ -134,7 +134,7 @@ def test_a_new_payload_is_written_without_looking_for_an_old_one(
 
     sys.setprofile(count)
     try:
-        assert house.store._saving.save()
+        assert house.store._checkpointer.save()
     finally:
         sys.setprofile(None)
 

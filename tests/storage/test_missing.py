@@ -203,7 +203,7 @@ def test_a_segment_that_could_not_be_made_leaves_no_gap(tmp_path: Path) -> None:
     commit(house, 1)
     wait_until(lambda: not house.store.writable(), house)
     disk.full = False
-    wait_until(lambda: house.store._filler.ready >= READY_MIN, house)
+    wait_until(lambda: house.store._preallocator.ready >= READY_MIN, house)
 
     numbers = segment_numbers(house.directory)
 

@@ -8,7 +8,7 @@ from weakref import ref
 
 import pytest
 
-from felixresp.system.gc_tuning import Collector
+from felixresp.system.gc_tuning import GCTuner
 
 
 class Ring:
@@ -22,7 +22,7 @@ class Searches:
     """What each search beyond the youngest would have looked at."""
 
     def __init__(self) -> None:
-        self.litter = 0
+        self.garbage = 0
         self.looked_at: list[int] = []
 
     def note(self, phase: str, info: Mapping[str, int]) -> None:
@@ -35,7 +35,7 @@ class Searches:
 def searches() -> Iterator[Searches]:
     thresholds = gc.get_threshold()
     found = Searches()
-    collector = Collector(lambda: found.litter)
+    collector = GCTuner(lambda: found.garbage)
     collector.start()
     gc.callbacks.append(found.note)
     yield found
@@ -63,7 +63,7 @@ def test_what_was_kept_for_long_is_found_once_enough_was_let_go(
     gc.collect()
     assert lost() is not None
 
-    searches.litter += 1_000_000
+    searches.garbage += 1_000_000
     kept = [[number] for number in range(1_000_000)]
 
     assert lost() is None

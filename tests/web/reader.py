@@ -15,7 +15,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from yarl import URL
 
 from felixresp.web.application import Application
-from felixresp.web.public_url import Address
+from felixresp.web.public_url import PublicURL
 
 Fields = Sequence[tuple[str, str]]
 
@@ -80,9 +80,9 @@ def _is_sent(field: Mapping[str, str]) -> bool:
 class Reader:
     """With cookies of its own. It follows where it is sent."""
 
-    def __init__(self, url: str, address: Address | None = None) -> None:
+    def __init__(self, url: str, address: PublicURL | None = None) -> None:
         self._runner = asyncio.Runner()
-        app = Application(url, address or Address()).build()
+        app = Application(url, address or PublicURL()).build()
         self._runner.run(self._start(app))
 
     async def _start(self, app: object) -> None:

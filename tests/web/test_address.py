@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.web.public_url import Address
+from felixresp.web.public_url import PublicURL
 
-PROXIED = Address.read("https://Ops.example:8443/queues/")
+PROXIED = PublicURL.read("https://Ops.example:8443/queues/")
 
 
 @pytest.mark.parametrize(
     "host", ["127.0.0.1:8379", "localhost", "LOCALHOST:1", "[::1]:8379", "10.0.0.7"]
 )
 def test_addresses_are_no_names(host: str) -> None:
-    assert Address().is_ours(host)
+    assert PublicURL().is_ours(host)
     assert PROXIED.is_ours(host)
 
 
@@ -22,12 +22,12 @@ def test_addresses_are_no_names(host: str) -> None:
     ["", "evil.example", "localhost.evil.example", "127.0.0.1.evil.example", "["],
 )
 def test_other_names_are_not_ours(host: str) -> None:
-    assert not Address().is_ours(host)
+    assert not PublicURL().is_ours(host)
     assert not PROXIED.is_ours(host)
 
 
 def test_the_name_that_was_given_is_ours() -> None:
-    expected = Address("ops.example:8443", "/queues", is_secure=True)
+    expected = PublicURL("ops.example:8443", "/queues", is_secure=True)
     assert expected == PROXIED
     assert PROXIED.is_ours("ops.example:8443")
     assert not PROXIED.is_ours("ops.example")
@@ -36,11 +36,11 @@ def test_the_name_that_was_given_is_ours() -> None:
 def test_forms_come_from_these_pages() -> None:
     here = "127.0.0.1:8379"
 
-    assert Address().is_from_here("http://127.0.0.1:8379", here)
-    assert Address().is_from_here("", here)
-    assert not Address().is_from_here("http://127.0.0.1:9000", here)
-    assert not Address().is_from_here("null", here)
-    assert not Address().is_from_here("http://[", here)
+    assert PublicURL().is_from_here("http://127.0.0.1:8379", here)
+    assert PublicURL().is_from_here("", here)
+    assert not PublicURL().is_from_here("http://127.0.0.1:9000", here)
+    assert not PublicURL().is_from_here("null", here)
+    assert not PublicURL().is_from_here("http://[", here)
     assert PROXIED.is_from_here("https://ops.example:8443", here)
 
 
@@ -58,7 +58,7 @@ def test_forms_come_from_these_pages() -> None:
 )
 def test_what_is_no_address_of_pages_is_refused(url: str) -> None:
     with pytest.raises(ValueError, match=r"^--url is not like https://HOST/PATH$"):
-        Address.read(url)
+        PublicURL.read(url)
 
 
 @pytest.mark.parametrize(("scheme", "port"), [("https", 443), ("http", 80)])
@@ -67,7 +67,7 @@ def test_what_is_no_address_of_pages_is_refused(url: str) -> None:
 def test_the_default_port_may_be_named_or_left_out(
     scheme: str, port: int, given: str, sent: str
 ) -> None:
-    address = Address.read(f"{scheme}://{given.format(port)}/queues")
+    address = PublicURL.read(f"{scheme}://{given.format(port)}/queues")
 
     assert address.is_ours(sent.format(port))
     assert address.is_from_here(f"{scheme}://{sent.format(port)}", "127.0.0.1:8379")

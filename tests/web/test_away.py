@@ -7,7 +7,7 @@ from pathlib import Path
 
 from redis import Redis
 
-from felixresp.web.backend import Server
+from felixresp.web.backend import Backend
 from tests.server_process import HOST, ServerProcess
 from tests.web.reader import Reader
 
@@ -36,7 +36,7 @@ def test_an_answer_may_take_longer_than_redis_py_waits_by_itself(
 ) -> None:
     """As that to a redrive of a million dead letters."""
 
-    async def ask(server: Server) -> object:
+    async def ask(server: Backend) -> object:
         try:
             words = "XREAD", "BLOCK", 5500, "STREAMS", "mail", "$"
             return await server.ask(*words, patience_s=60)
@@ -44,7 +44,7 @@ def test_an_answer_may_take_longer_than_redis_py_waits_by_itself(
             await server.close()
 
     with ServerProcess.start(tmp_path) as running:
-        assert asyncio.run(ask(Server(running.url))) is None
+        assert asyncio.run(ask(Backend(running.url))) is None
 
 
 def visible(html: str) -> str:

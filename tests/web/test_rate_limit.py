@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.web.rate_limit import TRIES, TRIES_S, Tries
+from felixresp.web.rate_limit import TRIES, TRIES_S, LoginRateLimiter
 
 
 class Clock:
@@ -16,7 +16,7 @@ class Clock:
 
 def test_so_many_are_taken_and_then_one_waits() -> None:
     clock = Clock()
-    tries = Tries(clock)
+    tries = LoginRateLimiter(clock)
 
     for _ in range(TRIES):
         assert tries.wait_s("10.0.0.1") == 0
@@ -29,7 +29,7 @@ def test_so_many_are_taken_and_then_one_waits() -> None:
 
 
 def test_a_right_one_does_not_count() -> None:
-    tries = Tries(Clock())
+    tries = LoginRateLimiter(Clock())
 
     for _ in range(2 * TRIES):
         tries.begin("10.0.0.1")()
@@ -38,7 +38,7 @@ def test_a_right_one_does_not_count() -> None:
 
 
 def test_all_addresses_of_a_house_count_as_one() -> None:
-    tries = Tries(Clock())
+    tries = LoginRateLimiter(Clock())
 
     for number in range(TRIES):
         tries.begin(f"2001:db8::{number}")
@@ -53,7 +53,7 @@ def test_all_addresses_of_a_house_count_as_one() -> None:
 def test_an_address_is_the_same_in_any_form(form: str) -> None:
     """A socket for both kinds of IP has those of IPv4 in another form, and a proxy may
     tell the port."""
-    tries = Tries(Clock())
+    tries = LoginRateLimiter(Clock())
 
     for port in range(TRIES):
         tries.begin(form.format(1).replace("5555", str(5000 + port)))
@@ -63,7 +63,7 @@ def test_an_address_is_the_same_in_any_form(form: str) -> None:
 
 
 def test_who_has_no_address_is_no_new_one_each_time() -> None:
-    tries = Tries(Clock())
+    tries = LoginRateLimiter(Clock())
 
     for number in range(TRIES):
         tries.begin(f"unknown {number}")
@@ -72,7 +72,7 @@ def test_who_has_no_address_is_no_new_one_each_time() -> None:
 
 
 def test_it_does_not_remember_the_whole_internet() -> None:
-    tries = Tries(Clock())
+    tries = LoginRateLimiter(Clock())
     for number in range(30_000):
         tries.begin(f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}")
 

@@ -8,7 +8,7 @@ import pytest
 from redis import Redis
 
 from felixresp.client.reply_maps import named
-from felixresp.web.public_url import Address
+from felixresp.web.public_url import PublicURL
 from tests.server_process import HOST, ServerProcess
 from tests.web.jobs import bury
 from tests.web.reader import Fields, Form, Reader
@@ -56,7 +56,7 @@ def test_a_page_of_somebody_else_cannot_read_these(reader: Reader) -> None:
 
 
 def test_the_pages_answer_to_the_name_that_was_given(server: ServerProcess) -> None:
-    with Reader(server.url, Address("ops.example", "/queues")) as one:
+    with Reader(server.url, PublicURL("ops.example", "/queues")) as one:
         assert one.get("/queues/sign-in", Host="ops.example").status == 200
         assert one.get("/sign-in", Host="ops.example").status == 404
 

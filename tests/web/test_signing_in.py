@@ -10,7 +10,7 @@ import pytest
 from redis import Redis
 
 from felixresp.clock import SystemClock
-from felixresp.web.public_url import Address
+from felixresp.web.public_url import PublicURL
 from felixresp.web.rate_limit import TRIES
 from tests.server_process import ServerProcess
 from tests.web.jobs import bury, is_connected
@@ -180,7 +180,7 @@ def test_the_cookie_is_for_these_pages_only(
     server: ServerProcess,
     closed: Redis,  # noqa: ARG001
 ) -> None:
-    address = Address("ops.example", "/queues", is_secure=True)
+    address = PublicURL("ops.example", "/queues", is_secure=True)
     with Reader(server.url, address) as one:
         fields = ("user", "ops"), ("password", "SECRET")
         found = one.post("/queues/sign-in", fields, follow=False)

@@ -21,7 +21,7 @@ from felixresp.cli.admin.dead_tables import letter_lines, reason_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import BOLD, Terminal
-from felixresp.client.connection import Client, Request, Stopped
+from felixresp.client.connection import Client, FatalError, Request
 from felixresp.client.details import Letter, Reason
 from felixresp.client.reply_maps import read_map
 from felixresp.display.formatting import counted, number
@@ -97,7 +97,7 @@ def _run(server: Client, given: Namespace) -> int:
     wanted, change = search(server, given), given.change
     if bool(given.id) + bool(wanted.filters) + given.all != 1:
         msg = "which dead letters? Say their IDs, a filter or --all"
-        raise Stopped(msg)
+        raise FatalError(msg)
     terminal = Terminal()
     if given.id:
         plan = _one_by_one(wanted, change, _named(wanted, given.id))
@@ -173,7 +173,7 @@ def _preview(terminal: Terminal, plan: _Plan, now: int) -> Iterator[str]:
 def _agreed(change: _Change, count: int, given: Namespace) -> bool:
     if given.json or not sys.stdin.isatty():
         msg = "nobody can be asked: say --yes, or --dry-run"
-        raise Stopped(msg)
+        raise FatalError(msg)
     try:
         answer = input(f"\n{change.question} {number(count)}? [y/N] ")
     except EOFError:

@@ -19,7 +19,7 @@ from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
-from felixresp.client.connection import Client, Stopped
+from felixresp.client.connection import Client, FatalError
 from felixresp.client.details import REASONS_MAX, Letter, Reason
 from felixresp.client.overview import Overview, read_overview
 from felixresp.client.reply_maps import named
@@ -76,7 +76,7 @@ def _only_group(server: Client, key: bytes) -> str:
     names = [named(group)["name"] for group in server.ask("XINFO", "GROUPS", key)]
     if len(names) != 1:
         msg = f"which group? {shown(key)} has {', '.join(map(shown, names)) or 'none'}"
-        raise Stopped(msg)
+        raise FatalError(msg)
     return os.fsdecode(names[0])
 
 

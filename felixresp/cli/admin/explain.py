@@ -14,7 +14,7 @@ from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.connection import Client, Stopped, checked
+from felixresp.client.connection import Client, FatalError, checked
 from felixresp.client.details import Description, Position, Worker
 from felixresp.client.overview import Group, Stream, exactly, read_overview
 from felixresp.client.reply_maps import read_map
@@ -88,7 +88,7 @@ def _lines(server: Client, given: Namespace) -> Iterable[str]:
     overview = read_overview(server.ask("XOVERVIEW", "MATCH", exactly(key)))
     if not overview.rows:
         msg = f"there is no queue {shown(key)}"
-        raise Stopped(msg)
+        raise FatalError(msg)
     stream = overview.rows[0]
     if given.group is not None:
         name = os.fsencode(given.group)

@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import Any
 
 from felixresp.cli.failures import fail
-from felixresp.client.connection import Client, Refused, Stopped
+from felixresp.client.connection import Client, FatalError, ReplyError
 from felixresp.client.url import own_url
 from felixresp.display.escaping import shown
 
@@ -49,9 +49,9 @@ def perform(act: Callable[[Client, Namespace], int], given: Namespace) -> int:
     try:
         with closing(_connect(given)) as server:
             return act(server, given)
-    except Stopped as error:
+    except FatalError as error:
         reason = str(error)
-    except Refused as error:
+    except ReplyError as error:
         reason = shown(str(error).encode())
         if any(words in reason.lower() for words in _UNKNOWN):
             told = reason.partition(", with args")[0]

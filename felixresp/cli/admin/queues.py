@@ -11,7 +11,7 @@ from felixresp.cli.admin import invocation, queue_tables
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
-from felixresp.client.connection import Client, Refused, Stopped, Word
+from felixresp.client.connection import Client, FatalError, ReplyError, Word
 from felixresp.client.details import Reason
 from felixresp.client.overview import Overview, Stream, read_overview
 from felixresp.client.reply_maps import read_map
@@ -110,7 +110,7 @@ class _View:
         """Without an answer the last ones stay, and say how old they are."""
         try:
             self._last = self.lines()
-        except Stopped:
+        except FatalError:
             if not self._last or self._given.json:
                 raise
             since = moment(self._last_ms, self._last_ms)
@@ -165,7 +165,7 @@ class _View:
         words = "XDLQ", "REASONS", found.stream.key, found.group.name
         try:
             reasons = self._server.ask(*words, "SINCE", now - _HOUR_MS, "COUNT", 1)
-        except Refused:
+        except ReplyError:
             return found
         reason = read_map(Reason, reasons[0]).reason if reasons else b""
         text = cut(shown(reason), _REASON_COLUMNS)

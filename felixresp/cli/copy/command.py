@@ -22,7 +22,7 @@ from felixresp.cli.copy.unchanged import unchanged
 from felixresp.cli.copy.value_copy import CHANGED, ValueCopy, read_marks
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import Refused, Stopped, checked
+from felixresp.client.connection import FatalError, ReplyError, checked
 from felixresp.client.endpoint import Endpoint
 from felixresp.commands.glob import matches
 
@@ -51,7 +51,7 @@ def run(words: Sequence[str]) -> int:
             closing(Endpoint(given.target, _PASSWORDS[1])) as target,
         ):
             return _run(source, target, given)
-    except (Stopped, Refused) as error:
+    except (FatalError, ReplyError) as error:
         return fail(error)
     except KeyboardInterrupt:
         print("felixresp: stopped; the same command goes on from here", file=sys.stderr)
@@ -93,22 +93,22 @@ def _check(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> Non
             f"{source.name} is one node of a Redis Cluster, and has only some of its"
             " keys: copy from each primary with --node-only"
         )
-        raise Stopped(msg)
+        raise FatalError(msg)
     if target.is_shard:
         msg = (
             f"{target.name} is one node of a Redis Cluster, and takes only some keys:"
             " copy to a single Redis, then use redis-cli --cluster import"
         )
-        raise Stopped(msg)
+        raise FatalError(msg)
     if source.place is not None and source.place == target.place:
         msg = f"{source.name} and {target.name} are the same server: name another one"
-        raise Stopped(msg)
+        raise FatalError(msg)
     if given.replace and None in (source.place, target.place):
         msg = (
             "--replace needs the right to run INFO on both servers, to be sure that"
             " they are two: grant +info"
         )
-        raise Stopped(msg)
+        raise FatalError(msg)
 
 
 def _run(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> int:
@@ -118,12 +118,12 @@ def _run(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> int:
     try:
         copy = _Copy(source, target, notes, replace=given.replace)
         copy.run(given.match.encode("utf-8", "surrogateescape"))
-    except Stopped as error:
+    except FatalError as error:
         msg = f"{error}; the same command goes on from here"
-        raise Stopped(msg) from None
+        raise FatalError(msg) from None
     except sqlite3.Error as error:
         msg = f"cannot write the notes in {path}: {error}; mend that and run it again"
-        raise Stopped(msg) from None
+        raise FatalError(msg) from None
     finally:
         notes.close()
     report = copy.report
@@ -221,7 +221,7 @@ class _Copy:
         for key, facts in old.items():
             try:
                 self._copy_stream(key, facts, new.get(key), notes.get(key))
-            except Refused as error:
+            except ReplyError as error:
                 self.report.leave(key, str(error))
 
     def _copy_stream(
@@ -285,7 +285,7 @@ class _Copy:
         for key, kind in zip(
             keys, end.ask_all([("TYPE", k) for k in keys]), strict=True
         ):
-            if not isinstance(kind, Refused):
+            if not isinstance(kind, ReplyError):
                 kinds[key] = kind
             elif str(kind).startswith("NOPERM") and "key" in str(kind):
                 self.report.leave(key, f"the user of {end.name} has no right to it")

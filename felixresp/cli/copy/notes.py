@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from felixresp.client.connection import Stopped
+from felixresp.client.connection import FatalError
 
 _FORMAT = 1
 _TABLES = """
@@ -58,7 +58,7 @@ class Notes:
                 f"cannot use the notes in {path}: {error}; if no other run has them,"
                 " name another file with --notes"
             )
-            raise Stopped(msg) from None
+            raise FatalError(msg) from None
 
     def _begin(self, source: str, target: str) -> None:
         (version,) = self._file.execute("PRAGMA user_version").fetchone()
@@ -74,7 +74,7 @@ class Notes:
                 f"the notes in {self._path} are of a copy from {ends[0]} to {ends[1]}:"
                 " name another file with --notes"
             )
-            raise Stopped(msg)
+            raise FatalError(msg)
 
     def of(self, keys: Sequence[bytes]) -> Mapping[bytes, Note]:
         """The notes of those keys that have one."""

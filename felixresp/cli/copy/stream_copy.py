@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from felixresp.cli.copy.group_copy import GroupCopy
 from felixresp.cli.copy.stream_info import StreamFacts, digest, groups_in, idmp_settings
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import Refused, checked
+from felixresp.client.connection import ReplyError, checked
 from felixresp.client.endpoint import Endpoint, pairs
 from felixresp.engine.ids import parse_id
 
@@ -88,7 +88,7 @@ class StreamCopy:
             if payload is None or len(payload) > limit:
                 return False
             self._target.ask("RESTORE", key, 0, payload, "REPLACE")
-        except Refused:  # RESTORE, for one, is in @dangerous.
+        except ReplyError:  # RESTORE, for one, is in @dangerous.
             return False
         return True
 
@@ -130,7 +130,7 @@ class StreamCopy:
         replies = self._target.ask_all(
             [("XADD", key, id_, *fields) for id_, fields in page]
         )
-        refused = [isinstance(reply, Refused) for reply in replies]
+        refused = [isinstance(reply, ReplyError) for reply in replies]
         if refused != sorted(refused):
             # An entry was taken after a refused one, and no XADD can fill that gap.
             self._target.ask("DEL", key)

@@ -11,7 +11,7 @@ from collections.abc import Set as AbstractSet
 
 from felixresp.cli.copy.notes import Note
 from felixresp.cli.copy.stream_info import of_stream, read_facts
-from felixresp.client.connection import Refused, Request
+from felixresp.client.connection import ReplyError, Request
 from felixresp.client.endpoint import Endpoint, ask_each
 
 _LONG_BYTES = 8192  # Longer strings are compared elsewhere, a few at a time.
@@ -52,7 +52,7 @@ def _streams(
     """Those that nobody works on, and that are as the last run saw them."""
     try:
         old, new = read_facts(list(notes), source, target)
-    except Refused:
+    except ReplyError:
         return set()  # The copy names the keys that are refused.
     return {
         key

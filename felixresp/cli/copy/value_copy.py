@@ -13,7 +13,7 @@ from typing import Any, cast
 
 from felixresp.cli.copy.notes import Note, Notes
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import Refused, Request, checked
+from felixresp.client.connection import ReplyError, Request, checked
 from felixresp.client.endpoint import Endpoint, is_gone
 
 _BATCH_BYTES = 8 * 2**20
@@ -104,7 +104,7 @@ class ValueCopy:
             [value.request(key) for key, value in due.items()]
         )
         for key, reply in zip(list(due), replies, strict=True):
-            if isinstance(reply, Refused):
+            if isinstance(reply, ReplyError):
                 del due[key]
                 self._report.leave(key, f"the target refused it: {reply}")
         self._notes.write(self._as_left(due))
@@ -151,7 +151,7 @@ def _read_strings(endpoint: Endpoint, keys: Sequence[bytes]) -> Sequence[Any]:
     if not keys:
         return []
     (values,) = endpoint.ask_all([("MGET", *keys)])
-    if isinstance(values, Refused):
+    if isinstance(values, ReplyError):
         return endpoint.ask_all([("GET", key) for key in keys])
     return cast(Sequence[Any], values)
 

@@ -6,7 +6,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from felixresp.client.connection import Refused
+from felixresp.client.connection import ReplyError
 from felixresp.clock import seconds
 from felixresp.commands.error_texts import escaped
 
@@ -50,7 +50,7 @@ class Report:
         those that it refuses."""
         try:
             act(keys)
-        except Refused as error:
+        except ReplyError as error:
             for key in keys:
                 if len(keys) > 1:
                     self.leave_refused(act, [key])

@@ -46,7 +46,7 @@ from felixresp.commands.error_texts import (
     wrong_arity,
 )
 from felixresp.commands.lookup import database, refuse_in_cluster
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.commands.users.permission import log_refusal
 from felixresp.commands.users.user import DEFAULT_USER
 from felixresp.protocol.reply import OK, PONG, Map, Reply, Simple, Verbatim
@@ -55,9 +55,9 @@ _TYPES = frozenset((b"normal", b"master", b"replica", b"slave", b"pubsub"))
 _INFO_BYTES_MAX = 1024
 
 _MODES = {
-    Door.PLAIN: b"standalone",
-    Door.CLUSTER: b"cluster",
-    Door.SENTINEL: b"sentinel",
+    PortKind.PLAIN: b"standalone",
+    PortKind.CLUSTER: b"cluster",
+    PortKind.SENTINEL: b"sentinel",
 }
 _HELP = (
     b"CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -188,7 +188,7 @@ def no_evict(ctx: Context, args: Args) -> Reply:
 def no_touch(ctx: Context, args: Args) -> Reply:
     """CLIENT NO-TOUCH <ON | OFF>"""
     ctx.client.no_touch = _is_on(args)
-    ctx.client.choose_way()
+    ctx.client.choose_path()
     return OK
 
 
@@ -351,8 +351,8 @@ def hello(ctx: Context, args: Args) -> Reply:
             (b"version", REDIS_VERSION),
             (b"proto", protocol),
             (b"id", client.id),
-            (b"mode", _MODES[client.door]),
-            *(() if client.door is Door.SENTINEL else role),
+            (b"mode", _MODES[client.port_kind]),
+            *(() if client.port_kind is PortKind.SENTINEL else role),
             (b"modules", ()),
         )
     )
@@ -398,7 +398,7 @@ def reset(ctx: Context, _args: Args) -> Answer:
     client.resp = 2
     client.name = b""
     ctx.keyspace.detach(client.id, ctx.now_ms)
-    client.user = ctx.server.users.newcomer()
+    client.user = ctx.server.users.initial_user()
     client.no_evict = client.no_touch = client.reads_anywhere = False
     client.unanswered = 0
     ctx.server.channels.leave(client)

@@ -17,20 +17,20 @@ from felixresp.commands.context import (
     Block,
     Context,
     Effect,
+    Fallback,
     Outcome,
     Queued,
-    Uncommon,
     Unfinished,
 )
-from felixresp.commands.fast_path import SHORT_WAYS
+from felixresp.commands.fast_path import FAST_PATHS
 from felixresp.commands.users.permission import still_refused
 from felixresp.engine.errors import NotResident
 from felixresp.protocol.reply import NIL_ARRAY, OK, Reply
-from felixresp.system.gc_tuning import no_search
+from felixresp.system.gc_tuning import gc_paused
 
 
 def run_queued(ctx: Context, queued: Sequence[Queued]) -> Answer:
-    with no_search():
+    with gc_paused():
         return _run_all(ctx, queued)
 
 
@@ -47,7 +47,7 @@ def _run_all(ctx: Context, queued: Sequence[Queued]) -> Answer:
                 replies.append(refused)
                 began_ns = statistics.clock_ns()
                 continue
-        is_plain = all_rights and not client.long_way
+        is_plain = all_rights and not client.slow_path
         answer = _run(ctx, command, request, is_plain)
         own_ns = began_ns
         began_ns = statistics.count(ctx, command, request, answer, own_ns)
@@ -72,11 +72,11 @@ def _run(
     ctx: Context, command: Command, request: list[bytes], is_plain: bool
 ) -> Answer:
     """Nothing waits here: what is not in memory is loaded at once."""
-    short_way = SHORT_WAYS.get(request[0]) if is_plain else None
+    fast_path = FAST_PATHS.get(request[0]) if is_plain else None
     try:
-        if short_way is not None:
-            answer = short_way(ctx, request)
-            if not isinstance(answer, Uncommon):
+        if fast_path is not None:
+            answer = fast_path(ctx, request)
+            if not isinstance(answer, Fallback):
                 return answer
         done = command.run(ctx, request)
     except NotResident as missing:

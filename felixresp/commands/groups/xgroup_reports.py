@@ -11,7 +11,7 @@ from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.groups.paging import read_count, read_skip
-from felixresp.commands.incremental import Steps, in_turns
+from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.lookup import managed_group
 from felixresp.engine.groups.admin import end_what_is_due
 from felixresp.engine.groups.claims import standing
@@ -53,7 +53,7 @@ def workers(ctx: Context, args: Args) -> Answer | Unfinished:
         else:
             raise CommandError(SYNTAX)
     group = _present_group(ctx, key, name)
-    return in_turns(_list_workers(ctx, group, skip, count))
+    return run_incrementally(_list_workers(ctx, group, skip, count))
 
 
 def claims(ctx: Context, args: Args) -> Reply:

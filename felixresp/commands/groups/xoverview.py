@@ -17,7 +17,7 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.glob import Match, matcher, only_match
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.xoverview_totals import Hours, Row, Sums
-from felixresp.commands.incremental import Steps, in_turns
+from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.engine.groups.overview import STATES, Figures
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
@@ -102,7 +102,7 @@ def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
     wish = _Wish()
     while args:
         wish.read(args.token(), args)
-    return in_turns(_Overview(ctx, wish).make())
+    return run_incrementally(_Overview(ctx, wish).make())
 
 
 class _First:

@@ -110,7 +110,7 @@ _DEBUG_HELP = (
 
 def info(ctx: Context, args: Args) -> Reply:
     """INFO [section [section ...]]"""
-    return show_sections(ctx.server.info(ctx.client.door), args)
+    return show_sections(ctx.server.info(ctx.client.port_kind), args)
 
 
 def show_sections(
@@ -191,7 +191,7 @@ def shutdown(_ctx: Context, args: Args) -> Answer:
 
 def lolwut(ctx: Context, _args: Args) -> Reply:
     """LOLWUT [VERSION version]"""
-    version = ctx.server.info(ctx.client.door)["Server"]()["redis_version"]
+    version = ctx.server.info(ctx.client.port_kind)["Server"]()["redis_version"]
     return Verbatim(f"Redis ver. {version}\n".encode())
 
 

@@ -24,7 +24,7 @@ from felixresp.commands.error_texts import (
     moved,
     unknown_node,
 )
-from felixresp.commands.ports import Door, own_host
+from felixresp.commands.ports import PortKind, own_host
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
 
 _SLOTS = 16384
@@ -136,7 +136,7 @@ def _nodes(ctx: Context) -> tuple[Node, Sequence[Node]]:
 
 
 def _require_cluster(ctx: Context) -> None:
-    if ctx.client.door is not Door.CLUSTER:
+    if ctx.client.port_kind is not PortKind.CLUSTER:
         raise CommandError(CLUSTER_DISABLED)
 
 

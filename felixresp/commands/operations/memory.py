@@ -165,7 +165,7 @@ def help_(_ctx: Context, _args: Args) -> Reply:
 
 def _numbers(ctx: Context) -> Mapping[str, int]:
     """Of INFO memory."""
-    fields = ctx.server.info(ctx.client.door)["Memory"]()
+    fields = ctx.server.info(ctx.client.port_kind)["Memory"]()
     return {name: value for name, value in fields.items() if isinstance(value, int)}
 
 

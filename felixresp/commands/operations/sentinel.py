@@ -191,7 +191,7 @@ def publish(_ctx: Context, _args: Args) -> Reply:
 
 def info(ctx: Context, args: Args) -> Reply:
     """INFO [section [section ...]]"""
-    every = ctx.server.info(ctx.client.door)
+    every = ctx.server.info(ctx.client.port_kind)
     sections = {name: every[name] for name in ("Server", "Clients", "Stats", "CPU")}
     sections["Server"] = lambda: {**every["Server"](), "tcp_port": _asked(ctx)[1]}
     sections["Sentinel"] = lambda: _sentinel_section(ctx)

@@ -18,10 +18,10 @@ from felixresp.commands.error_texts import (
     config_unknown,
 )
 from felixresp.commands.glob import matches
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.config import SETTINGS, InvalidSetting
 from felixresp.protocol.reply import OK, Map, Reply, Simple
-from felixresp.system.file_limit import room_for_clients
+from felixresp.system.file_limit import raise_file_limit
 
 _FACTS = {
     "activedefrag": "no",
@@ -157,7 +157,7 @@ def _read_certificates(ctx: Context, values: Mapping[str, str]) -> Callable[[], 
 
 
 def _check_room(word: bytes, wanted: int) -> None:
-    possible = room_for_clients(wanted)
+    possible = raise_file_limit(wanted)
     if possible < wanted:
         reason = (
             b"The operating system is not able to handle the specified number of"
@@ -168,7 +168,7 @@ def _check_room(word: bytes, wanted: int) -> None:
 
 def _facts(ctx: Context) -> Mapping[str, str]:
     durability = ctx.settings.durability.partition(" ")[0]
-    enabled = "yes" if ctx.client.door is Door.CLUSTER else "no"
+    enabled = "yes" if ctx.client.port_kind is PortKind.CLUSTER else "no"
     return {
         **_FACTS,
         "appendfsync": _FSYNC[durability],

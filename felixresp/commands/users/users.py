@@ -77,7 +77,7 @@ class Users:
     def get(self, name: bytes) -> User | None:
         return self._users.get(name)
 
-    def newcomer(self) -> User:
+    def initial_user(self) -> User:
         """Who a connection is before it signs in."""
         return self.default if self.default.open else self.guest
 

@@ -112,7 +112,7 @@ def end_what_is_due(group: Group, now_ms: int) -> None:
     for _ in range(_ENDED_MAX):
         expire(group, now_ms)
         due_ms = group.next_deadline()
-        if due_ms is None or due_ms > min(now_ms, group.ledger.heard_ms):
+        if due_ms is None or due_ms > min(now_ms, group.ledger.caught_up_ms):
             return
 
 

@@ -55,7 +55,7 @@ def apply_group_destroyed(group: Group, _change: GroupDestroyed) -> None:
     group.release(MIN_ID)
     group.stream.drop_group(group)
     group.ledger.connections.forget_group(group)
-    group.ledger.litter += group.count_objects()
+    group.ledger.garbage += group.count_objects()
 
 
 def apply_delivered(group: Group, change: Delivered) -> HandOut:
@@ -69,11 +69,11 @@ def apply_delivered(group: Group, change: Delivered) -> HandOut:
         _take_again(group, ids)
     group.remember(ids)
     set_each(group.pending, ids, handout)
-    group.cut.hand_out(handout)
+    group.dirty.hand_out(handout)
     group.passed = change.passed
     group.move_head(change.head, change.entries_read)
     consumer.active_ms = consumer.seen_ms = change.now_ms
-    group.cut.note(consumer)
+    group.dirty.note(consumer)
     return handout
 
 
@@ -94,7 +94,7 @@ def apply_claimed(group: Group, change: Claimed) -> HandOut:
     group.tallies.update(change.tallies)
     if group.owed:
         group.disown(ids)
-    group.cut.pending.update(ids)
+    group.dirty.pending.update(ids)
     return handout
 
 
@@ -118,7 +118,7 @@ def apply_extended(group: Group, change: Extended) -> list[HandOut]:
         if is_moved and group.idle_order is not None:
             group.idle_order.add(handout)
         changed.append(handout)
-    group.cut.pending.update(change.ids)
+    group.dirty.pending.update(change.ids)
     return changed
 
 
@@ -127,7 +127,7 @@ def apply_lapsed(group: Group, change: Lapsed) -> None:
     if change.how:
         group.tell(change.ids, change.now_ms, change.how)
     group.owe(change.ids)
-    group.cut.pending.update(change.ids)
+    group.dirty.pending.update(change.ids)
 
 
 def apply_handed_back(group: Group, change: HandedBack) -> None:
@@ -178,7 +178,7 @@ def apply_moved(group: Group, change: GroupMoved) -> None:
         top = (*group.pending, *listed, *group.ahead, group.out_of_turn)
         group.out_of_turn = max(top)
         # A cut tells by the head what was handed out after it, but for these.
-        group.cut.pending.update([id_ for id_ in group.pending if id_ > change.head])
+        group.dirty.pending.update([id_ for id_ in group.pending if id_ > change.head])
     group.advance()
 
 
@@ -197,7 +197,7 @@ def apply_sought(group: Group, change: Sought) -> None:
     for handout in set(group.pending.values()):
         handout.live = 0
         handout.end()
-    group.cut.finish(void)
+    group.dirty.finish(void)
     for known in (group.pending, group.tallies, group.delayed, group.reserved):
         known.clear()
     for gone in (group.owed, group.ahead, group.deadlines, group.delays):
@@ -238,7 +238,7 @@ def apply_died(group: Group, change: Died) -> None:
     for letter in change.letters:
         if group.is_claimed(letter.id):
             group.tell([letter.id], letter.dead_ms, change.how, letter.reason)
-        group.cut.dead.add(letter.id)
+        group.dirty.dead.add(letter.id)
     group.dead_letters.add(*change.letters)
     group.finish(ids)
 
@@ -247,7 +247,7 @@ def apply_put_back(group: Group, change: Forced | Redriven) -> None:
     """In play again: dead letters leave their list."""
     group.touch(change.ids)
     group.dead_letters.redrive(change.ids)
-    group.cut.dead.update(change.ids)
+    group.dirty.dead.update(change.ids)
     if group.ahead:
         group.ahead.difference_update(change.ids)
     group.put_back(change.ids)
@@ -257,7 +257,7 @@ def apply_discarded(group: Group, change: Discarded) -> None:
     group.touch(change.ids)
     group.release(min(change.ids))
     group.dead_letters.remove(change.ids)
-    group.cut.dead.update(change.ids)
+    group.dirty.dead.update(change.ids)
     for id_ in change.ids:
         group.stories.pop(id_, None)
     if max(change.ids) > group.head:  # After SETID back they are still finished.
@@ -269,7 +269,7 @@ def apply_consumer_created(group: Group, change: ConsumerCreated) -> None:
     consumer = change.consumer
     group.consumers[consumer.name] = consumer
     group.next_consumer = max(group.next_consumer, consumer.number + 1)
-    group.cut.note(consumer)
+    group.dirty.note(consumer)
 
 
 def apply_consumer_deleted(group: Group, change: ConsumerDeleted) -> None:
@@ -281,7 +281,7 @@ def apply_consumer_deleted(group: Group, change: ConsumerDeleted) -> None:
     group.ledger.connections.forget(consumer)
     for member in consumer.members.values():
         group.departures.pop(member, None)
-    group.cut.delete(consumer)
+    group.dirty.delete(consumer)
     _let_go(group, held)
 
 
@@ -296,9 +296,9 @@ def _become_plain(group: Group) -> None:
     group.reserved.clear()
     for handout in set(group.pending.values()):
         handout.deadline_ms, handout.left = 0, False
-    group.cut.dead.update(group.dead_letters.redriven)
+    group.dirty.dead.update(group.dead_letters.redriven)
     group.dead_letters.redriven.clear()
-    group.cut.pending.update(group.pending)
+    group.dirty.pending.update(group.pending)
 
 
 def _become_leased(group: Group, deadline_ms: int) -> None:
@@ -313,14 +313,14 @@ def _become_leased(group: Group, deadline_ms: int) -> None:
     if group.pending:  # Redriven ones have lost their mark: the cursor waits for them.
         group.cursor = min(group.cursor, min(group.pending) - 1)
         group.reorder()
-    group.cut.pending.update(group.pending)
+    group.dirty.pending.update(group.pending)
 
 
 def _take_again(group: Group, ids: Iterable[EntryID]) -> None:
     """In mode redis what is pending above the head is new again."""
     again = [id_ for id_ in ids if id_ in group.pending]
     group.touch(again)
-    group.cut.finish(again)
+    group.dirty.finish(again)
     for id_ in again:
         group.pending.pop(id_).let_go()
         group.tallies.pop(id_, None)

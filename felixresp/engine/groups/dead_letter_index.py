@@ -14,7 +14,7 @@ _Place = Any  # It is what the key gives: no two letters have the same one.
 
 
 @final
-class LetterOrder:
+class DeadLetterIndex:
     """Letters ascend by a key. To add or remove some moves those of their runs only."""
 
     __slots__ = ("_key", "_runs", "_starts")

@@ -10,7 +10,7 @@ from felixresp.engine.rates import MINUTE_MS, MINUTES
 _SPARE: Final = 60  # So many minutes that are over may be kept besides.
 
 
-class Deaths:
+class DeadLetterRate:
     """Letters that left the list do not count. Times are unix ms."""
 
     __slots__ = ("_minutes", "newest_ms")
@@ -52,4 +52,4 @@ class Deaths:
         return [at for at in self._minutes if -MINUTES < at - minute < MINUTES]
 
 
-NO_DEATHS: Final = Deaths()  # All groups without dead letters share it.
+NO_DEATHS: Final = DeadLetterRate()  # All groups without dead letters share it.

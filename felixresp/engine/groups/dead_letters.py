@@ -14,8 +14,8 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Died, Discarded, Finished, Redriven, Tally
-from felixresp.engine.groups.dead_letter_index import LetterOrder
-from felixresp.engine.groups.dead_letter_rate import NO_DEATHS, Deaths
+from felixresp.engine.groups.dead_letter_index import DeadLetterIndex
+from felixresp.engine.groups.dead_letter_rate import NO_DEATHS, DeadLetterRate
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import gone_among, note_skips
@@ -31,7 +31,7 @@ _texts: Final[dict[bytes, bytes]] = {}
 _id = attrgetter("id")
 _death = attrgetter("dead_ms", "id")
 _dead_ms = attrgetter("dead_ms")
-_NO_LETTERS: Final = LetterOrder(_id)  # All groups without dead letters share it.
+_NO_LETTERS: Final = DeadLetterIndex(_id)  # All groups without dead letters share it.
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,8 +105,8 @@ class DeadLetters:
 
     def _begin(self) -> None:
         if self.by_id is _NO_LETTERS:
-            self.by_id, self.by_death = LetterOrder(_id), LetterOrder(_death)
-            self.deaths = Deaths()
+            self.by_id, self.by_death = DeadLetterIndex(_id), DeadLetterIndex(_death)
+            self.deaths = DeadLetterRate()
 
     def remove(self, ids: Iterable[EntryID]) -> list[DeadLetter]:
         """Those that were listed."""

@@ -1,7 +1,7 @@
 """Which small records of a group changed since the last checkpoint.
 
 A large group has more of them than can be read at once. So a cut only takes over what
-was gathered, and its ``Reading`` reads them by and by; what is about to change
+was gathered, and its ``SnapshotReader`` reads them by and by; what is about to change
 meanwhile is read first.
 """
 
@@ -32,7 +32,7 @@ _SPARE_MAX: Final = 16  # So many hand-outs may be over before they are thrown o
 _AT_ONCE: Final = 32  # A cut reads so many records of each group right away.
 
 
-class Cut:
+class DirtyRecords:
     """Gathers ids and numbers while the group changes."""
 
     __slots__ = (
@@ -50,7 +50,9 @@ class Cut:
         self.consumers: dict[int, Consumer] = {}  # Their numbers are the keys.
         self._mark = object()  # A consumer that has it is among them.
         self.deleted: list[int] = []  # These consumers are gone.
-        self.reading: Reading | None = None  # The cut before this one is not all read.
+        self.reading: SnapshotReader | None = (
+            None  # The cut before this one is not all read.
+        )
 
     def hand_out(self, handout: HandOut) -> None:
         """Its entries are pending. Most are finished long before the cut."""
@@ -119,7 +121,7 @@ class Cut:
             dropped_pending=tuple(self.gone),
         )
         if self.pending or self.handouts or self.dead:
-            reading = Reading(group, self, snapshot)
+            reading = SnapshotReader(group, self, snapshot)
             if reading.read_some(_AT_ONCE) == _AT_ONCE:
                 self.reading = snapshot.rest = reading
         self._clear()
@@ -135,17 +137,17 @@ class Cut:
         self.deleted.clear()
 
 
-class Reading:
+class SnapshotReader:
     """What a cut has not read yet of one group, in the state it had then."""
 
     __slots__ = ("_cut", "_dead", "_group", "_handouts", "_pending", "_place", "_to")
 
-    def __init__(self, group: Group, cut: Cut, to: GroupSnapshot) -> None:
+    def __init__(self, group: Group, dirty: DirtyRecords, to: GroupSnapshot) -> None:
         self._group = group
-        self._cut = cut
+        self._cut = dirty
         self._to = to
-        self._pending, self._dead = cut.pending, cut.dead
-        self._handouts = cut.handouts
+        self._pending, self._dead = dirty.pending, dirty.dead
+        self._handouts = dirty.handouts
         self._place = 0  # So much of the last hand-out is read.
 
     def read_some(self, count: int) -> int:
@@ -170,7 +172,7 @@ class Reading:
 
     def read_first(self, ids: Iterable[EntryID]) -> None:
         """These are about to change."""
-        group, cut, head = self._group, self._cut, self._to.head
+        group, dirty, head = self._group, self._cut, self._to.head
         changed: list[EntryID] = []
         for id_ in ids:
             if id_ in self._pending:
@@ -179,8 +181,8 @@ class Reading:
             elif (
                 id_ <= head  # What is above was handed out since.
                 and id_ in group.pending
-                and id_ not in cut.stored
-                and id_ not in cut.pending  # It was put back since.
+                and id_ not in dirty.stored
+                and id_ not in dirty.pending  # It was put back since.
             ):
                 changed.append(id_)
         self._read_pending(changed)
@@ -222,13 +224,13 @@ class Reading:
                 to.dropped_dead.append(id_)
 
 
-def cut_of_all(group: Group) -> Cut:
+def all_dirty(group: Group) -> DirtyRecords:
     """Every small record of it: for a store that has none."""
-    cut = Cut(set())
-    cut.pending.update(group.pending)
-    cut.dead.update(group.dead_letters.listed, group.dead_letters.redriven)
-    cut.consumers.update({c.number: c for c in group.consumers.values()})
-    return cut
+    dirty = DirtyRecords(set())
+    dirty.pending.update(group.pending)
+    dirty.dead.update(group.dead_letters.listed, group.dead_letters.redriven)
+    dirty.consumers.update({c.number: c for c in group.consumers.values()})
+    return dirty
 
 
 def read_pending(

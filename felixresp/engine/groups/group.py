@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.changes import Change, Ready, Tally
 from felixresp.engine.groups.applying import GROUP_CHANGES
 from felixresp.engine.groups.dead_letters import DeadLetters
-from felixresp.engine.groups.dirty import Cut, cut_of_all
+from felixresp.engine.groups.dirty import DirtyRecords, all_dirty
 from felixresp.engine.groups.handouts import (
     Attempt,
     Consumer,
@@ -72,12 +72,12 @@ class Group:
         "consumers",
         "counted",
         "cursor",
-        "cut",
         "dead_letters",
         "deadlines",
         "delayed",
         "delays",
         "departures",
+        "dirty",
         "entries_read",
         "finished",
         "head",
@@ -186,7 +186,7 @@ class Group:
         self._low = 0
         self._owed_order: list[EntryID] = []
         self.changed = True
-        self.cut = Cut(set())
+        self.dirty = DirtyRecords(set())
 
     def __str__(self) -> str:
         """As the operator is told of it; bytes that are no text are escaped."""
@@ -376,14 +376,14 @@ class Group:
         """Called before every change, with the entries whose records it changes."""
         self.stream.touch()
         self.changed = True
-        if self.cut.reading is not None:
-            self.cut.reading.read_first(ids)
+        if self.dirty.reading is not None:
+            self.dirty.reading.read_first(ids)
 
     def touch_all(self) -> None:
         """As touch(), where any record may change."""
         self.touch()
-        if self.cut.reading is not None:
-            self.cut.reading.read_all()
+        if self.dirty.reading is not None:
+            self.dirty.reading.read_all()
 
     # --- what verbs note, and no restart needs
 
@@ -649,14 +649,14 @@ class Group:
         if self.stream.needed_until:
             self.release(min(ids))
         self._forget(ids)
-        self.cut.finish(ids)
+        self.dirty.finish(ids)
         if not pending:  # Then all that is kept of hand-outs is over.
             self._order.clear()
             self._low = 0
             self.deadlines.clear()
             self.delays.clear()
             self.lapsing = None
-            self.cut.handouts.clear()
+            self.dirty.handouts.clear()
         self.advance()
 
     def _finish_whole(self, handout: HandOut) -> None:
@@ -720,7 +720,7 @@ class Group:
         if held:
             handout = HandOut(self, None, held, 0, 0)
             self.pending.update(zip(held, repeat(handout)))
-            self.cut.pending.update(held)
+            self.dirty.pending.update(held)
 
     def skips_below(self, ids: Sequence[EntryID], head: EntryID) -> None:
         """Note what was skipped below new entries; the head moves to ``head``."""
@@ -749,18 +749,18 @@ class Group:
         if redriven:
             for id_ in ids:
                 if redriven.pop(id_, None) is not None:
-                    self.cut.dead.add(id_)
+                    self.dirty.dead.add(id_)
 
     # --- checkpoints and recovery
 
     def snapshot(self) -> GroupSnapshot:
         """What changed since the last cut; the caller stores it."""
         self.changed = False
-        return self.cut.snapshot(self)
+        return self.dirty.snapshot(self)
 
     def take_back(self, unstored: GroupSnapshot) -> None:
         self.changed = True
-        self.cut.take_back(unstored)
+        self.dirty.take_back(unstored)
 
     def restore(  # noqa: PLR0913 - what its record has
         self,
@@ -826,7 +826,7 @@ class Group:
         self.owe(owed)
         self.reorder()
         if stored:
-            self.cut.stored = set(records)
+            self.dirty.stored = set(records)
         top = (*records, *self.dead_letters.listed, *self.ahead, 0)
         self.out_of_turn = max(top)
 
@@ -842,7 +842,7 @@ class Group:
     def store_all(self) -> None:
         """No checkpoint has any of it yet."""
         self.changed = True
-        self.cut = cut_of_all(self)
+        self.dirty = all_dirty(self)
 
     def forget_clocks(self) -> None:
         """Another process goes on: nothing is armed yet."""
@@ -864,7 +864,7 @@ class Group:
         self.idle_order = self.vanished = None
         self.disown(set(self.owed))
         self.deadlines, self.delays = [], []
-        self.cut = Cut(set())
+        self.dirty = DirtyRecords(set())
         self.reorder()
 
     def bring_back(self) -> None:

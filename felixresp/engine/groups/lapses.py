@@ -36,7 +36,7 @@ def expire(group: Group, now_ms: int) -> None:
 
     Takes at most about a thousand entries; more stay due and come next time.
     """
-    until_ms = min(now_ms, group.ledger.heard_ms)
+    until_ms = min(now_ms, group.ledger.caught_up_ms)
     if group.delays and group.delays[0][0] <= until_ms:
         _end_delays(group, until_ms)
     if group.departures:
@@ -124,7 +124,7 @@ def give_back(handout: HandOut, now_ms: int) -> None:
 
 def is_over(group: Group, handout: HandOut, now_ms: int) -> bool:
     """Whether the claim is due, though expire() has not come to it yet."""
-    is_due = 0 < handout.deadline_ms <= min(now_ms, group.ledger.heard_ms)
+    is_due = 0 < handout.deadline_ms <= min(now_ms, group.ledger.caught_up_ms)
     return is_due and not _is_followed(group, handout, now_ms)
 
 

@@ -16,7 +16,7 @@ from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.dead_letter_rate import Deaths
+    from felixresp.engine.groups.dead_letter_rate import DeadLetterRate
     from felixresp.engine.groups.group import Group
 
 
@@ -203,7 +203,7 @@ def is_acked_ahead(group: Group) -> bool:
         return group.has_acked_ahead(stream.count_until(node.last))
 
 
-def _deaths(group: Group) -> Deaths:
+def _deaths(group: Group) -> DeadLetterRate:
     return group.remains.deaths if group.remains else group.dead_letters.deaths
 
 

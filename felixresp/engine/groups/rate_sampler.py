@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _SLICE: Final = 500  # So many streams and groups are looked at together.
 
 
-class Minutes:
+class RateSampler:
     """``look`` is called when it is due, and says when that is again."""
 
     def __init__(self) -> None:

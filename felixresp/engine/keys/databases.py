@@ -70,4 +70,4 @@ def forget_stream(stream: Stream) -> None:
         stream.ledger.cache.forget(node)
     for group in stream.groups.values():
         stream.ledger.connections.forget_group(group)
-        stream.ledger.litter += group.count_objects()
+        stream.ledger.garbage += group.count_objects()

@@ -34,7 +34,7 @@ from felixresp.engine.changes import (
     Thinned,
     Trimmed,
 )
-from felixresp.engine.due import Due
+from felixresp.engine.due import DeadlineQueue
 from felixresp.engine.errors import NotResident, WrongType
 from felixresp.engine.groups.admin import follow_settings
 from felixresp.engine.groups.applying import GROUP_CHANGES
@@ -159,7 +159,7 @@ class Keyspace:
             Connections(),
             self._holds,
         )
-        self.expiries = Due[Value](self._is_due)
+        self.expiries = DeadlineQueue[Value](self._is_due)
         self.now_ms = 0  # Keys that are used now note it as their last use.
         self.notes_use = True  # It is False for clients with CLIENT NO-TOUCH on.
         self._late_ms = 0  # Keys due by then may still be here, but count as gone.

@@ -18,7 +18,7 @@ from felixresp.engine.streams.nodes import Node, encode_content
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.dead_letters import DeadLetter
-    from felixresp.engine.groups.dirty import Reading
+    from felixresp.engine.groups.dirty import SnapshotReader
     from felixresp.engine.groups.group import Group
     from felixresp.engine.groups.handouts import Attempt
     from felixresp.engine.streams.producers import History, Tracked
@@ -116,7 +116,7 @@ class GroupSnapshot:
     redriven: dict[EntryID, DeadLetter] = field(default_factory=dict)
     dropped_dead: list[EntryID] = field(default_factory=list)
     stories: dict[EntryID, Sequence[Attempt]] = field(default_factory=dict)
-    rest: Reading | None = None  # It reads what is missing of the five above.
+    rest: SnapshotReader | None = None  # It reads what is missing of the five above.
 
 
 @dataclass(slots=True)

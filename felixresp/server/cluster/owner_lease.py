@@ -24,7 +24,7 @@ _IDLE_MS: Final = 2000  # By then a standby has taken over, if there is one.
 _HELD_MS: Final = 4000  # Most clients give up after 5 s, and then send again.
 
 
-class Tenure:
+class OwnerLease:
     def __init__(self, server: Server, store: SharedStore) -> None:
         self._server = server
         self._store = store

@@ -12,19 +12,25 @@ from contextlib import suppress
 from socket import socket
 from typing import Final
 
-from felixresp.commands.ports import Door, door_at, own_host, port_in, speaks_tls
+from felixresp.commands.ports import (
+    PortKind,
+    own_host,
+    port_in,
+    port_kind_at,
+    speaks_tls,
+)
 from felixresp.config import Settings
-from felixresp.log import say
+from felixresp.log import log_line
 from felixresp.protocol.probe import PROBE, STANDING_BY
 from felixresp.server.cluster.relayed_connection import (
     GREETING,
     introduce,
     is_introduced,
 )
-from felixresp.server.cluster.sentinel_subscribers import Listening
+from felixresp.server.cluster.sentinel_subscribers import SentinelSubscribers
 from felixresp.server.net.connection import NO_ROOM, ends_of
 from felixresp.server.net.event_loop import backlog
-from felixresp.server.tls.async_stream import Secured
+from felixresp.server.tls.async_stream import TLSStream
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.handshakes import HANDSHAKE_S
 from felixresp.storage.shared import Owner, SharedStore
@@ -36,8 +42,8 @@ _REACH_S: Final = 0.5  # A machine that is gone does not even refuse.
 _PIECE_BYTES: Final = 65536
 
 
-_Reader = StreamReader | Secured
-_Writer = StreamWriter | Secured
+_Reader = StreamReader | TLSStream
+_Writer = StreamWriter | TLSStream
 
 
 class _Refused(Exception):
@@ -83,7 +89,7 @@ class Relay:
                 client.cancel()
             if owner != self._here:
                 here, there = (f"{host}:{port}" for host, port in (self._here, owner))
-                say(f"standing by on {here}: {there} owns the data", "info")
+                log_line(f"standing by on {here}: {there} owns the data", "info")
                 tell_ready(f"standing by: {there} owns the data")
 
     def close(self) -> None:
@@ -110,7 +116,7 @@ class Relay:
         self, reader: StreamReader, writer: StreamWriter, certificates: Certificates
     ) -> None:
         async with asyncio.timeout(HANDSHAKE_S):
-            client = await Secured.shake(certificates, reader, writer, at_server=True)
+            client = await TLSStream.shake(certificates, reader, writer, at_server=True)
         try:
             await self._pass_on(client, client)
         finally:
@@ -134,8 +140,8 @@ class Relay:
         assert task is not None
         self._passed_on.add(task)
         asking: asyncio.Task[None] | None = None
-        owner, listening = self._owner, Listening()
-        at_sentinel = self._door(writer) is Door.SENTINEL
+        owner, listening = self._owner, SentinelSubscribers()
+        at_sentinel = self._port_kind(writer) is PortKind.SENTINEL
         try:
             requests.write(data)
             asking = asyncio.create_task(_ask(reader, requests))
@@ -159,13 +165,15 @@ class Relay:
         _, reached = ends_of(writer.get_extra_info)
         return Owner(own_host(self._settings, reached).decode(), self._here.port)
 
-    def _door(self, writer: _Writer) -> Door:
-        return door_at(self._settings, port_in(writer.get_extra_info("sockname")))
+    def _port_kind(self, writer: _Writer) -> PortKind:
+        return port_kind_at(self._settings, port_in(writer.get_extra_info("sockname")))
 
     def _introduce(self, writer: _Writer) -> bytes:
         client, here = ends_of(writer.get_extra_info)
         node = self._store.node
-        return introduce(self._store.secret, client, self._door(writer), here, node)
+        return introduce(
+            self._store.secret, client, self._port_kind(writer), here, node
+        )
 
     async def _reach_owner(self, client: _Writer) -> tuple[_Reader, _Writer]:
         while True:
@@ -188,7 +196,7 @@ class Relay:
         if self._certificates is None:
             return await _greet(reader, writer, introduction)
         try:
-            link = await Secured.shake(
+            link = await TLSStream.shake(
                 self._certificates, reader, writer, at_server=False
             )
         except BaseException:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.server.net.connection import Connection
 
 if TYPE_CHECKING:
@@ -19,10 +19,12 @@ _LINE_BYTES_MAX: Final = 256
 GREETING: Final = b"+\r\n"  # The owner answers the first line with it.
 
 
-def introduce(secret: str, address: bytes, door: Door, here: bytes, node: str) -> bytes:
+def introduce(
+    secret: str, address: bytes, port_kind: PortKind, here: bytes, node: str
+) -> bytes:
     """The door is that of the server that passes the client on, which it reached
     ``here``; ``node`` is that server's ID."""
-    words = address, door.value.encode(), here, node.encode()
+    words = address, port_kind.value.encode(), here, node.encode()
     return _mark(secret) + b" ".join(words) + b"\r\n"
 
 
@@ -53,21 +55,23 @@ class RelayedConnection(Connection):
                 self.output.flush()
                 data = rest
             self._first, began_ns = None, 0
-            self.mind_protection()
+            self.enforce_protected_mode()
             if not data:
                 return
         super().data_received(data, began_ns)
 
-    def mind_protection(self) -> None:
+    def enforce_protected_mode(self) -> None:
         """It is not known at first who it is."""
         if self._first is None:
-            super().mind_protection()
+            super().enforce_protected_mode()
 
-    def _learn(self, address: bytes, door: bytes, here: bytes, node: bytes) -> None:
-        self.address, self.door = address, Door(door.decode())
-        self.choose_way()
+    def _learn(
+        self, address: bytes, port_kind: bytes, here: bytes, node: bytes
+    ) -> None:
+        self.address, self.port_kind = address, PortKind(port_kind.decode())
+        self.choose_path()
         if node.decode() == self._server.run_id:
             self.local_address = here  # It waited there until this was the owner.
         else:
             self.relayed = node.decode()
-            self.redirected = self.door is Door.CLUSTER
+            self.redirected = self.port_kind is PortKind.CLUSTER

@@ -25,7 +25,7 @@ _HEAD: Final = re.compile(
 )
 
 
-class Listening:
+class SentinelSubscribers:
     """What one client listens to; true while it is to hear of another master."""
 
     def __init__(self) -> None:

@@ -19,9 +19,9 @@ from felixresp.commands.error_texts import escaped, not_kept
 from felixresp.commands.users.user import DEFAULT_USER, User
 from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import SETTINGS, InvalidSetting, Settings
-from felixresp.log import say
+from felixresp.log import log_line
 from felixresp.storage.base import Store, StoreError
-from felixresp.storage.shared import Kept, SharedStore
+from felixresp.storage.shared import SharedSettings, SharedStore
 
 _USER: Final = b"user "  # No setting's name begins so.
 _NEWER: Final = "the flags or the ACL file, which changed since"
@@ -30,7 +30,7 @@ _CHANGEABLE: Final = [
 ]
 
 
-def take_up(
+def load_shared_settings(
     store: Store, settings: Settings, users: Users
 ) -> Callable[[Mapping[str, str]], None]:
     """Put in force what earlier owners of the data were set to, beside the flags and
@@ -67,11 +67,13 @@ class _Keeper:
         self._keep(_lines(users))
 
     def _keep(self, values: Mapping[bytes, bytes]) -> None:
-        changed: dict[bytes, Kept | None] = {}
+        changed: dict[bytes, SharedSettings | None] = {}
         for name, value in values.items():
             if value != self._now.get(name, b""):
                 started = self._started.get(name, b"")
-                changed[name] = Kept(started, value) if value != started else None
+                changed[name] = (
+                    SharedSettings(started, value) if value != started else None
+                )
         if changed:
             try:
                 self._store.keep(changed)
@@ -79,18 +81,22 @@ class _Keeper:
                 raise not_kept(str(error)) from None
             self._now.update(values)
 
-    def _take_up(self, kept: Mapping[bytes, Kept]) -> None:
+    def _take_up(self, kept: Mapping[bytes, SharedSettings]) -> None:
         beaten: list[bytes] = []
         for name, (started, value) in kept.items():
             own, shown = self._started.get(name, b""), escaped(name).decode()
             if not self._is_valid(name, value):  # A newer release may have set it.
-                say(f"{shown}: what was set at run time is unknown to this release")
+                log_line(
+                    f"{shown}: what was set at run time is unknown to this release"
+                )
             elif own == started:
                 self._now[name] = value
             else:
                 beaten.append(name)
                 if own != value:
-                    say(f"{shown}: what was set at run time was given up for {_NEWER}")
+                    log_line(
+                        f"{shown}: what was set at run time was given up for {_NEWER}"
+                    )
         if beaten:
             with suppress(StoreError):  # The next start will find them again.
                 self._store.keep(dict.fromkeys(beaten))

@@ -18,7 +18,7 @@ from felixresp.commands.users.acl_texts import USERS_FILE_UNCHANGED
 from felixresp.commands.users.user import digest
 from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import Settings
-from felixresp.log import say
+from felixresp.log import log_line
 from felixresp.server.config_files.atomic_write import replace_file
 from felixresp.server.config_files.decoding import NoText, decoded, problem
 
@@ -64,7 +64,7 @@ class UsersFile:
         try:
             replace_file(self._path, data, _MODE)
         except OSError as error:
-            say(f"ACL SAVE cannot write {self._path}: {error.strerror}")
+            log_line(f"ACL SAVE cannot write {self._path}: {error.strerror}")
             raise
 
 
@@ -97,7 +97,7 @@ def _warn_of_unused_password(settings: Settings, users: Users) -> None:
     if password and digest(password) not in default.passwords:
         place = settings.aclfile or "the settings"
         effect = ", and clients need no password" if default.open else ""
-        say(
+        log_line(
             f'requirepass has no effect{effect}: the line "user default" in {place}'
             " overrides it; put the password in that line, or delete the line"
         )

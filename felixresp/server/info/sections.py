@@ -18,7 +18,7 @@ from felixresp import __version__, build_info
 from felixresp.commands.channels import Kind
 from felixresp.commands.clients.clients import REDIS_VERSION
 from felixresp.commands.operations.memory import index_bytes
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.engine.keys.keyspace import KEY_COUNTS
 from felixresp.system import memory
 
@@ -65,9 +65,11 @@ _MULTIPLEXING = selectors.DefaultSelector.__name__.removesuffix("Selector").lowe
 Section = Mapping[str, object]
 
 
-def describe_server(server: Server, door: Door) -> Mapping[str, Callable[[], Section]]:
+def describe_server(
+    server: Server, port_kind: PortKind
+) -> Mapping[str, Callable[[], Section]]:
     """Sections are worked out when they are shown."""
-    sections = _SECTIONS | _SECTIONS_AT.get(door, {})
+    sections = _SECTIONS | _SECTIONS_AT.get(port_kind, {})
     return {name: partial(section, server) for name, section in sections.items()}
 
 
@@ -288,8 +290,8 @@ def _stats(server: Server) -> Section:
         "unexpected_error_replies": 0,
         "total_error_replies": sum(server.statistics.errors.values()),
         **dict.fromkeys(_NO_THREADS, 0),
-        "client_query_buffer_limit_disconnections": server.traffic.overfed,
-        "client_output_buffer_limit_disconnections": server.unread.closed,
+        "client_query_buffer_limit_disconnections": server.traffic.closed_for_input,
+        "client_output_buffer_limit_disconnections": server.output_limits.closed,
         "reply_buffer_shrinks": 0,
         "reply_buffer_expands": 0,
         **_turns(server),
@@ -504,7 +506,7 @@ _SECTIONS: dict[str, Callable[[Server], Section]] = {
     "Keyspace": _keyspace,
 }
 # Clients of Redis Cluster and Sentinel look there for what they came to.
-_SECTIONS_AT: Mapping[Door, dict[str, Callable[[Server], Section]]] = {
-    Door.CLUSTER: {"Server": _server_of_cluster, "Cluster": _cluster_enabled},
-    Door.SENTINEL: {"Server": _server_of_sentinel},
+_SECTIONS_AT: Mapping[PortKind, dict[str, Callable[[Server], Section]]] = {
+    PortKind.CLUSTER: {"Server": _server_of_cluster, "Cluster": _cluster_enabled},
+    PortKind.SENTINEL: {"Server": _server_of_sentinel},
 }

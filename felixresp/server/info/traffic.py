@@ -18,7 +18,9 @@ class Traffic:
     def __init__(self, connections: Callable[[], Iterable[Connection]]) -> None:
         self._connections = connections
         self._gone_received_bytes = self._gone_sent_bytes = 0
-        self.overfed = 0  # So many were closed, as too much of their input waited.
+        self.closed_for_input = (
+            0  # So many were closed, as too much of their input waited.
+        )
 
     @property
     def received_bytes(self) -> int:
@@ -39,4 +41,4 @@ class Traffic:
         """Count from here on, though the connections go on with their own numbers."""
         self._gone_received_bytes -= self.received_bytes
         self._gone_sent_bytes -= self.sent_bytes
-        self.overfed = 0
+        self.closed_for_input = 0

@@ -16,7 +16,7 @@ from typing import Final
 
 from felixresp.commands.ports import port_in
 from felixresp.config import InvalidSetting, Settings
-from felixresp.log import say
+from felixresp.log import log_line
 from felixresp.server.net.epoll import AVAILABLE
 from felixresp.server.net.event_loop import backlog, bind
 
@@ -53,7 +53,7 @@ def _check_backlog(wanted: int) -> None:
     with suppress(OSError):
         limit = int(Path("/proc/sys/net/core/somaxconn").read_text())
         if limit < wanted:
-            say(
+            log_line(
                 f"tcp-backlog is {wanted}, but the kernel allows only {limit}:"
                 f" raise it with sysctl net.core.somaxconn={wanted}"
             )

@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING, Final
 from felixresp.commands.channels import Kind, Subscriptions
 from felixresp.commands.context import Client, Context, Unfinished
 from felixresp.commands.error_texts import escaped
-from felixresp.commands.ports import door_at, is_local, is_path
+from felixresp.commands.ports import is_local, is_path, port_kind_at
 from felixresp.config import MiB
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.handouts import HandOut
 from felixresp.engine.streams.nodes import Slice
-from felixresp.log import say, say_traceback
+from felixresp.log import log_exception, log_line
 from felixresp.protocol.encoder import WHOLE_BYTES, encode_parts, encode_short
 from felixresp.protocol.parser import Parser, ProtocolError
 from felixresp.protocol.reply import Error, Replies, Reply
@@ -57,7 +57,7 @@ class Connection(Client):
     _transport: Transport
 
     def __init__(self, server: Server) -> None:
-        user = server.users.newcomer()
+        user = server.users.initial_user()
         super().__init__(server.next_client_id(), user, server.clock.now_ms())
         self._server = server
         self._parser = Parser(server.settings)
@@ -69,7 +69,7 @@ class Connection(Client):
         self._fed_bytes = 0  # The newest requests were made of so many.
         self._requests_begun = 0  # So many were parsed; some may still wait.
         self._reading = True
-        self._at_rest = False  # The next bytes may be taken at once.
+        self._idle = False  # The next bytes may be taken at once.
         self._ended = False  # The peer will send no more.
         self.closing = False
         self.scheduled = False  # It stands in the server's ready queue.
@@ -77,7 +77,9 @@ class Connection(Client):
         self.waiter: Waiter | None = None  # It is set while a request is parked.
         self.last_waiter: Waiter | None = None
         self.ends_ms = NEVER  # Then it is looked whether its wait is over.
-        self.swollen_ms = 0  # Since then more waits for it than the soft limit allows.
+        self.soft_limit_since_ms = (
+            0  # Since then more waits for it than the soft limit allows.
+        )
         self.last_calls = server.statistics.find((b"",))
         keyspace = server.partition.keyspace
         self.context = Context(keyspace, server.settings, server, self, server.room)
@@ -94,8 +96,8 @@ class Connection(Client):
         )
         self.address, self.local_address = ends_of(transport.get_extra_info)
         port = int(self.local_address.rpartition(b":")[2])
-        self.door = door_at(server.settings, port)
-        self.choose_way()
+        self.port_kind = port_kind_at(server.settings, port)
+        self.choose_path()
         sock = transport.get_extra_info("socket")
         if port and server.settings.tcp_keepalive:  # A Unix socket has no port.
             _keep_alive(sock, server.settings.tcp_keepalive)
@@ -103,10 +105,10 @@ class Connection(Client):
             self.output.put(NO_ROOM)
             self.end()
         else:
-            self.mind_protection()
+            self.enforce_protected_mode()
             self._rest()
 
-    def mind_protection(self) -> None:
+    def enforce_protected_mode(self) -> None:
         """With protected-mode nobody comes from another machine without a password."""
         server = self._server
         if (
@@ -121,7 +123,7 @@ class Connection(Client):
         """``began_ns`` is the time now, where the clock was read just before."""
         size_bytes = len(data)
         self.received_bytes += size_bytes
-        if self._at_rest and size_bytes <= _PARSED_BYTES:
+        if self._idle and size_bytes <= _PARSED_BYTES:
             # Nothing stands before it: this is by far the most common.
             requests = self._parser.feed(data)
             self._fed_bytes = size_bytes
@@ -166,12 +168,12 @@ class Connection(Client):
     def pause_writing(self) -> None:
         self.output.pause()
         if not self.output.draining:
-            self._mind_limits()
+            self._check_output_limits()
 
     def resume_writing(self) -> None:
         self.output.resume()
-        if self.swollen_ms:  # This sees whether it still is.
-            self._server.unread.is_over(self, self.output.size_bytes())
+        if self.soft_limit_since_ms:  # This sees whether it still is.
+            self._server.output_limits.is_over(self, self.output.size_bytes())
         if self.output.full:
             self._output_left()
 
@@ -196,7 +198,7 @@ class Connection(Client):
         return served_bytes >= received_bytes
 
     @property
-    def stranger(self) -> bool:
+    def unauthenticated(self) -> bool:
         """It has to sign in first."""
         return self._server.users.in_force(self) is None
 
@@ -204,11 +206,11 @@ class Connection(Client):
         """Run what the turn allows; the rest stands in line again."""
         if self.waiter is not None:
             return  # It parked while in line: its answer gives it a turn.
-        self._at_rest = self._server.turn.alone = False
+        self._idle = self._server.turn.alone = False
         try:
             self._run()
         except Exception:  # A bug here must not take the other clients' turns.
-            say_traceback()
+            log_exception()
             self.kill()
             return
         self._bound_input()
@@ -231,16 +233,16 @@ class Connection(Client):
             if output.may_leave:
                 self._send_soon()
         except Exception:  # This is as in take_turn().
-            say_traceback()
+            log_exception()
             self.kill()
             return
         if output.queued_bytes > FREE_BYTES:
-            self._mind_limits()
+            self._check_output_limits()
             if output.queued_bytes > server.settings.client_output_buffer_bytes:
                 output.full = True
                 self._bound_input()
         if output.full or self.waiter is not None or self.closing:
-            self._at_rest = False
+            self._idle = False
 
     def _send_soon(self) -> None:
         """Commands run faster where no send comes between them. What is large goes at
@@ -253,7 +255,7 @@ class Connection(Client):
 
     def _rest(self) -> None:
         """Nothing is left to do: the next bytes may be taken at once."""
-        self._at_rest = not (
+        self._idle = not (
             self._requests
             or self._backlog_bytes
             or self.closing
@@ -264,7 +266,7 @@ class Connection(Client):
             or self._parser.error
             or self._server.pause
         )
-        if self._at_rest:  # It may have signed in since it was parsed for last.
+        if self._idle:  # It may have signed in since it was parsed for last.
             self._parser.trusted = True
 
     def _run(self) -> None:
@@ -301,12 +303,12 @@ class Connection(Client):
                 break
         output.flush()
         if output.size_bytes() > FREE_BYTES:
-            self._mind_limits()
+            self._check_output_limits()
 
     @property
     def _output_bytes_max(self) -> int:
         """While more than this waits to leave, no request is taken."""
-        if self.stranger:
+        if self.unauthenticated:
             return FREE_BYTES
         return self._server.settings.client_output_buffer_bytes
 
@@ -314,7 +316,7 @@ class Connection(Client):
         """The request has its next turn after the others; what is behind it waits."""
         self.context.unfinished = unfinished
         self._requests.append(request)
-        self.distrust()
+        self.defer_input()
         self._server.ready(self)
 
     def park(self, waiter: Waiter) -> None:
@@ -345,7 +347,7 @@ class Connection(Client):
         if parser.error:
             self._refuse(parser.error)
             return
-        parser.trusted = not self.stranger
+        parser.trusted = not self.unauthenticated
         data = b""
         if not parser.more:
             data = self._next_bytes()
@@ -372,7 +374,7 @@ class Connection(Client):
         if error.text:
             self.reply(Error(error.text))
         else:  # A request was longer than client-query-buffer-limit.
-            self._server.traffic.overfed += 1
+            self._server.traffic.closed_for_input += 1
         self.end()
 
     def _bound_input(self) -> None:
@@ -380,16 +382,16 @@ class Connection(Client):
         be seen, so its input is bounded by its limit instead."""
         settings = self._server.settings
         if self._backlog_bytes > settings.client_query_buffer_limit:
-            say(
+            log_line(
                 f"client {self.id} at {self.address.decode()} is closed:"
                 f" {self._backlog_bytes} bytes of its requests wait, too many for"
                 f" client-query-buffer-limit"
             )
-            self._server.traffic.overfed += 1
+            self._server.traffic.closed_for_input += 1
             self.kill()
             return
         backlog_bytes_max = _BACKLOG_BYTES_MAX
-        if self.stranger:
+        if self.unauthenticated:
             backlog_bytes_max = _STRANGER_BACKLOG_BYTES_MAX
         reading = self._backlog_bytes <= backlog_bytes_max or self.waiter is not None
         if self.output.full:
@@ -432,51 +434,53 @@ class Connection(Client):
         """Queue a message. False: the client reads too slowly, and is closed."""
         if self.closing:
             return True
-        output, unread = self.output, self._server.unread
+        output, output_limits = self.output, self._server.output_limits
         size_bytes = output.size_bytes() + len(message)
         if size_bytes == len(message):
-            self.swollen_ms = 0
-        if size_bytes > FREE_BYTES and unread.is_over(self, size_bytes):
+            self.soft_limit_since_ms = 0
+        if size_bytes > FREE_BYTES and output_limits.is_over(self, size_bytes):
             output.flush()
             size_bytes = output.size_bytes() + len(message)
-            if unread.is_over(self, size_bytes):
-                unread.close(self, size_bytes)
+            if output_limits.is_over(self, size_bytes):
+                output_limits.close(self, size_bytes)
                 return False
         output.put(message)
         return True
 
-    def _mind_limits(self) -> None:
+    def _check_output_limits(self) -> None:
         """Much waits to be read. Whose replies wait may be closed for them; who listens
         is closed for a message, and waits with requests until there is room."""
         if self.closing or self.subscriptions is not None:
             return
-        unread, size_bytes = self._server.unread, self.output.size_bytes()
-        if unread.is_over(self, size_bytes):
-            unread.close(self, size_bytes)
+        output_limits, size_bytes = self._server.output_limits, self.output.size_bytes()
+        if output_limits.is_over(self, size_bytes):
+            output_limits.close(self, size_bytes)
 
-    def mind_lines(self) -> None:
+    def check_monitor_limit(self) -> None:
         """It has got lines of MONITOR, whose reader cannot be made to wait."""
         size_bytes = self.output.size_bytes()
         if size_bytes > self._server.settings.client_output_buffer_bytes:
-            self._server.unread.tell(self, size_bytes, "client-output-buffer-bytes")
+            self._server.output_limits.tell(
+                self, size_bytes, "client-output-buffer-bytes"
+            )
             self.kill()
 
     def cut_off(self) -> None:
         """Close now. The server forgets it later, when the others were served."""
-        self.closing, self._at_rest = True, False
+        self.closing, self._idle = True, False
         self._transport.abort()
 
     def end(self) -> None:
         """Close after what is queued has left; nothing more is read."""
-        self.closing, self._at_rest = True, False
+        self.closing, self._idle = True, False
         self._requests.clear()
         self._backlog.clear()
         self.output.close()
 
-    def distrust(self) -> None:
+    def defer_input(self) -> None:
         """The next bytes may have to wait, or to sign in again: they are not taken at
         once."""
-        self._at_rest = False
+        self._idle = False
 
     def kill(self) -> None:
         """Close now; what is queued is dropped."""
@@ -485,7 +489,7 @@ class Connection(Client):
 
     def drop(self) -> list[HandOut]:
         """The connection is gone: the claims that never left with it."""
-        self.closing, self._at_rest = True, False
+        self.closing, self._idle = True, False
         self._requests.clear()
         self._backlog.clear()
         # What these held is free at once.

@@ -21,10 +21,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from felixresp.build_info import COMPILED
 from felixresp.commands.ports import port_in, speaks_tls
-from felixresp.log import say_traceback
+from felixresp.log import log_exception
 from felixresp.server.net.output import Transport
-from felixresp.server.tls.handshakes import Newcomers
-from felixresp.server.tls.session import Tunnel
+from felixresp.server.tls.handshakes import Handshakes
+from felixresp.server.tls.session import TLSSession
 
 if COMPILED:
     from felixresp import native
@@ -76,12 +76,12 @@ class Sockets:
         self._wait = native.wait if COMPILED else select.epoll.poll
         # What these had sent by then is served before anything ends by its time.
         self._owed: dict[Connection, int] = {}
-        self._owed_ms = self._heard_ms = 0
+        self._owed_ms = self._caught_up_ms = 0
         self.transports: list[SocketTransport | None] = []  # Descriptors are the index.
         self._listeners: dict[int, socket.socket] = {}
-        self._newcomers: Newcomers | None = None  # There are some where TLS is on.
+        self._handshakes: Handshakes | None = None  # There are some where TLS is on.
         if server.certificates is not None:
-            self._newcomers = Newcomers(server, server.certificates, self._admit)
+            self._handshakes = Handshakes(server, server.certificates, self._admit)
         self._asyncio_fd = loop.selector.fileno()
         self.epoll.register(self._asyncio_fd, _IN)
         loop.selector.sockets = self
@@ -97,8 +97,8 @@ class Sockets:
             self.epoll.unregister(fd)
             listener.close()
         self._listeners.clear()
-        if self._newcomers is not None:
-            self._newcomers.close()
+        if self._handshakes is not None:
+            self._handshakes.close()
 
     def close(self) -> None:
         self.stop_listening()
@@ -122,7 +122,7 @@ class Sockets:
                 if asyncio_has:
                     return True
             except Exception:  # The loop of asyncio would go on too.
-                say_traceback()
+                log_exception()
             if self.asked:
                 return False
             now_ms = server.clock.now_ms()  # A commit may have taken long.
@@ -148,8 +148,8 @@ class Sockets:
             if not late and not connection.has_served(received_bytes)
         }
         if not self._owed:
-            self._heard_ms = now_ms if late else self._owed_ms
-        return self._heard_ms
+            self._caught_up_ms = now_ms if late else self._owed_ms
+        return self._caught_up_ms
 
     def _look_who_is_owed(self) -> None:
         """Note how much each client had sent, and give everyone a turn."""
@@ -208,11 +208,11 @@ class Sockets:
                 else:
                     transport.handle(event)
             except Exception:  # One client's failure is not the others'.
-                say_traceback()
+                log_exception()
                 if transport is not None:
                     transport.abort()
         if all_read and len(events) < _EVENTS_MAX and not server.in_line:
-            server.partition.keyspace.ledger.heard_ms = polled_ms
+            server.partition.keyspace.ledger.caught_up_ms = polled_ms
         return asyncio_has
 
     def _serve_latecomers(self) -> None:
@@ -238,10 +238,10 @@ class Sockets:
         return transport is not None and transport.connection.output.empty
 
     def _accept(self, listener: socket.socket, at_most: int = _ACCEPTS_MAX) -> None:
-        settings, newcomers = self._server.settings, self._newcomers
+        settings, handshakes = self._server.settings, self._handshakes
         port = port_in(listener.getsockname())
         if not speaks_tls(settings, port):
-            newcomers = None
+            handshakes = None
         for _ in range(at_most):
             try:
                 sock, _ = listener.accept()
@@ -257,17 +257,17 @@ class Sockets:
             except OSError:  # The client is gone already.
                 sock.close()
                 continue
-            if newcomers is not None:
-                newcomers.take(sock)
+            if handshakes is not None:
+                handshakes.take(sock)
             elif self._admit(sock):  # It was refused: first its descriptor is freed.
                 return
 
-    def _admit(self, sock: socket.socket, tunnel: Tunnel | None = None) -> bool:
+    def _admit(self, sock: socket.socket, tls: TLSSession | None = None) -> bool:
         """Make a connection of it; whether that is closed already."""
         self.transports += [None] * (sock.fileno() + 1 - len(self.transports))
         try:
             connection = self._server.make_connection()
-            return SocketTransport(self, sock, connection, tunnel).is_closing()
+            return SocketTransport(self, sock, connection, tls).is_closing()
         except OSError:  # The client is gone already.
             self.transports[sock.fileno()] = None
             sock.close()
@@ -293,14 +293,14 @@ class SocketTransport(Transport):
         sockets: Sockets,
         sock: socket.socket,
         connection: Connection,
-        tunnel: Tunnel | None,
+        tls: TLSSession | None,
     ) -> None:
         self._sockets = sockets
         self._socket = sock
         self._fd = sock.fileno()
         self._room_bytes = _READ_BYTES_FEW  # It grows once the client sends more.
         self.connection = connection
-        self._tunnel = tunnel
+        self._tls = tls
         self._received: bytes | None = None  # The end of its input is b"".
         self._unsent = bytearray()
         self._sent_bytes = 0
@@ -310,7 +310,7 @@ class SocketTransport(Transport):
         sockets.transports[self._fd] = self
         sockets.epoll.register(self._fd, _IN)
         connection.connection_made(self)
-        if tunnel is not None:
+        if tls is not None:
             self._open(b"")  # Its first request may have come with its handshake.
 
     # --- what the epoll says
@@ -328,7 +328,7 @@ class SocketTransport(Transport):
         except OSError as error:
             self._lose(error)
         except Exception:  # One client's failure is not the others'.
-            say_traceback()
+            log_exception()
             self.abort()
 
     def hand_on(self, began_ns: int) -> None:
@@ -338,7 +338,7 @@ class SocketTransport(Transport):
             return
         if not data:
             self._end_input()
-        elif self._tunnel is not None:
+        elif self._tls is not None:
             self._open(data)
         else:
             self.connection.data_received(data, began_ns)
@@ -351,21 +351,21 @@ class SocketTransport(Transport):
 
     def _open(self, sealed: bytes) -> None:
         """Take what came through the tunnel. Bytes count as they came."""
-        tunnel, connection = self._tunnel, self.connection
-        assert tunnel is not None
+        tls, connection = self._tls, self.connection
+        assert tls is not None
         try:
-            data = tunnel.open(sealed)
+            data = tls.open(sealed)
         except OSError as error:
             self.write(b"")  # It may say why.
             self._lose(error)
             return
-        if tunnel.must_send:
+        if tls.must_send:
             self.write(b"")
         if sealed:
             connection.received_bytes += len(sealed) - len(data)
         if data:
             connection.data_received(data)
-        if tunnel.ended and not self._closing:
+        if tls.ended and not self._closing:
             self._end_input()
 
     def _read_more(self) -> bytes:
@@ -390,8 +390,8 @@ class SocketTransport(Transport):
     # --- what a connection asks of it
 
     def write(self, data: bytes) -> None:
-        if self._tunnel is not None:
-            data = self._tunnel.seal(data)
+        if self._tls is not None:
+            data = self._tls.seal(data)
         if self._unsent:
             self._unsent += data
         else:
@@ -414,8 +414,8 @@ class SocketTransport(Transport):
     def close(self) -> None:
         """Close once everything written has left."""
         if not self._closing:
-            if self._tunnel is not None:
-                self._tunnel.end()
+            if self._tls is not None:
+                self._tls.end()
                 self.write(b"")
             self._closing = True
             if self._unsent:

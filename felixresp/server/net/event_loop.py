@@ -98,7 +98,7 @@ class Listener:
         self._server = server
         self._bound: list[asyncio.Server] = []
         self._sockets: Sockets | None = None
-        self._heard_ms = 0
+        self._caught_up_ms = 0
 
     async def open(self, sockets: Sequence[socket]) -> None:
         """Serve who comes to these, which are bound."""
@@ -124,8 +124,8 @@ class Listener:
         transports read between two rings of a timer: for them it is the last call's."""
         if self._sockets is not None:
             return self._sockets.catch_up(now_ms)
-        heard_ms, self._heard_ms = self._heard_ms, now_ms
-        return heard_ms
+        caught_up_ms, self._caught_up_ms = self._caught_up_ms, now_ms
+        return caught_up_ms
 
     @property
     def idle_ms(self) -> int | None:

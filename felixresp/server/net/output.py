@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from felixresp.config import MiB
 from felixresp.engine.groups.handouts import HandOut
 from felixresp.engine.streams.nodes import Slice
-from felixresp.log import say_traceback
+from felixresp.log import log_exception
 from felixresp.protocol.encoder import part_data
 from felixresp.storage.base import StoreError
 
@@ -240,7 +240,7 @@ class Output:
         try:
             self._flush()
         except Exception:  # Memory was short, which is not the others' trouble.
-            say_traceback()
+            log_exception()
             self._transport.abort()
 
     def drop(self) -> list[HandOut]:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.clock import SystemClock
 from felixresp.config import Settings, output_limits
-from felixresp.log import say
+from felixresp.log import log_line
 
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
@@ -22,7 +22,7 @@ FREE_BYTES: Final = 16 * 1024
 _STRANGERS_TOLD_MS: Final = 60_000  # They are logged once a minute at most.
 
 
-class Unread:
+class OutputLimits:
     """``closed`` counts them."""
 
     def __init__(
@@ -36,22 +36,22 @@ class Unread:
 
     def is_over(self, connection: Connection, size_bytes: int) -> bool:
         """Whether the client is to be closed when so much waits for it."""
-        if connection.stranger:
+        if connection.unauthenticated:
             return connection.output.unread_bytes > FREE_BYTES
         hard_bytes, soft_bytes, seconds = self._limits(connection)
         if hard_bytes and size_bytes >= hard_bytes:
             return True
         if not soft_bytes or size_bytes < soft_bytes:
-            connection.swollen_ms = 0
-        elif not connection.swollen_ms:
-            since_ms = connection.swollen_ms = self._clock.now_ms()
+            connection.soft_limit_since_ms = 0
+        elif not connection.soft_limit_since_ms:
+            since_ms = connection.soft_limit_since_ms = self._clock.now_ms()
             # As in Redis, the last second has to be over.
             self._loop.call_later(seconds + 1, self._look_again, connection, since_ms)
         return False
 
     def close(self, connection: Connection, size_bytes: int) -> None:
         """Drop the client, and what waits for it."""
-        if connection.stranger:
+        if connection.unauthenticated:
             self._tell_strangers()
         else:
             kind = _kind(connection)
@@ -61,7 +61,7 @@ class Unread:
     def tell(self, connection: Connection, size_bytes: int, setting: str) -> None:
         """The client is closed for this setting."""
         self.closed += 1
-        say(
+        log_line(
             f"client {connection.id} at {connection.address.decode()} is closed:"
             f" {size_bytes} bytes wait for it to read, too many for {setting}"
         )
@@ -71,13 +71,13 @@ class Unread:
         now_ms = self._clock.now_ms()
         if now_ms >= self._strangers_told_ms + _STRANGERS_TOLD_MS:
             self._strangers_told_ms = now_ms
-            say("clients are closed that have not signed in and do not read")
+            log_line("clients are closed that have not signed in and do not read")
 
     def _look_again(self, connection: Connection, since_ms: int) -> None:
         """The seconds of the soft limit are over."""
-        if connection.closing or connection.swollen_ms != since_ms:
+        if connection.closing or connection.soft_limit_since_ms != since_ms:
             return
-        connection.swollen_ms = 0
+        connection.soft_limit_since_ms = 0
         size_bytes = connection.output.size_bytes()
         if size_bytes >= self._limits(connection)[1] > 0:
             self.close(connection, size_bytes)

@@ -10,21 +10,21 @@ from asyncio import StreamReader, StreamWriter
 from typing import Any, Final, Self
 
 from felixresp.server.tls.certificates import Certificates
-from felixresp.server.tls.session import Tunnel
+from felixresp.server.tls.session import TLSSession
 
 _PIECE_BYTES: Final = 16 * 1024
 
 
-class Secured:
+class TLSStream:
     """Reader and writer in one."""
 
     def __init__(
-        self, reader: StreamReader, writer: StreamWriter, tunnel: Tunnel
+        self, reader: StreamReader, writer: StreamWriter, tls: TLSSession
     ) -> None:
         self._reader = reader
         self._writer = writer
-        self._tunnel = tunnel
-        self._read = tunnel.open(b"")  # It may have come with the handshake.
+        self._tls = tls
+        self._read = tls.open(b"")  # It may have come with the handshake.
         self._has_ended = False  # Nothing may be written any more.
 
     @classmethod
@@ -51,11 +51,11 @@ class Secured:
     async def read(self, size: int) -> bytes:
         """Raises OSError."""
         data, self._read = self._read, b""
-        while not data and not self._tunnel.ended:
+        while not data and not self._tls.ended:
             sealed = await self._reader.read(size)
             if not sealed:
                 break
-            data = self._tunnel.open(sealed)
+            data = self._tls.open(sealed)
         return data
 
     async def readline(self) -> bytes:
@@ -64,7 +64,7 @@ class Secured:
         return line + end
 
     def write(self, data: bytes) -> None:
-        self._writer.write(self._tunnel.seal(data))
+        self._writer.write(self._tls.seal(data))
 
     async def drain(self) -> None:
         await self._writer.drain()
@@ -80,7 +80,7 @@ class Secured:
     def _end(self) -> None:
         if not self._has_ended:
             self._has_ended = True
-            self._tunnel.end()
+            self._tls.end()
             self.write(b"")
 
     def get_extra_info(self, name: str) -> Any:

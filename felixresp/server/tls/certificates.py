@@ -14,8 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
 from felixresp.config import TLS_PROTOCOLS, InvalidSetting, Settings
-from felixresp.log import say
-from felixresp.server.tls.session import HANDSHAKE, Tunnel
+from felixresp.log import log_line
+from felixresp.server.tls.session import HANDSHAKE, TLSSession
 
 _VERSIONS: Final = dict(
     zip(TLS_PROTOCOLS, (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3), strict=True)
@@ -51,48 +51,48 @@ class Certificates:
         try:
             self.take(read_contexts(settings))
         except InvalidSetting as error:
-            say(f"the old certificates stay in force: {error}", "error")
+            log_line(f"the old certificates stay in force: {error}", "error")
         else:
-            say(f"{settings.tls_cert_file} was read again", "info")
+            log_line(f"{settings.tls_cert_file} was read again", "info")
 
     def take(self, contexts: Contexts) -> None:
         """Whoever comes from now on has these."""
         self._contexts = contexts
 
-    async def welcome(self, receive: Receive, send: Send) -> Tunnel:
+    async def welcome(self, receive: Receive, send: Send) -> TLSSession:
         """Shake hands with a client. Raises OSError, and costs little for one that
         does not speak TLS."""
         data = await receive()
         if data[:1] != HANDSHAKE:
             raise ConnectionResetError
-        tunnel = Tunnel(self._contexts.for_clients, at_server=True)
+        tls = TLSSession(self._contexts.for_clients, at_server=True)
         try:
-            return await self._shake(tunnel, data, receive, send)
+            return await self._shake(tls, data, receive, send)
         except ssl.SSLError as error:
             self._tell("clients that come with TLS are refused", error)
             raise
 
-    async def reach(self, receive: Receive, send: Send) -> Tunnel:
+    async def reach(self, receive: Receive, send: Send) -> TLSSession:
         """Shake hands with a server. Raises OSError."""
-        tunnel = Tunnel(self._contexts.for_servers, at_server=False)
+        tls = TLSSession(self._contexts.for_servers, at_server=False)
         try:
-            return await self._shake(tunnel, b"", receive, send)
+            return await self._shake(tls, b"", receive, send)
         except ssl.SSLError as error:
             self._tell("the server that owns the data cannot be reached", error)
             raise
 
     async def _shake(
-        self, tunnel: Tunnel, data: bytes, receive: Receive, send: Send
-    ) -> Tunnel:
+        self, tls: TLSSession, data: bytes, receive: Receive, send: Send
+    ) -> TLSSession:
         loop = get_running_loop()
         while True:
             try:
-                done = await loop.run_in_executor(self._worker, tunnel.shake, data)
+                done = await loop.run_in_executor(self._worker, tls.shake, data)
             finally:
-                if tunnel.must_send:  # Also why it failed.
-                    await send(tunnel.seal(b""))
+                if tls.must_send:  # Also why it failed.
+                    await send(tls.seal(b""))
             if done:
-                return tunnel
+                return tls
             data = await receive()
             if not data:
                 raise ConnectionResetError
@@ -101,7 +101,7 @@ class Certificates:
         now_s = get_running_loop().time()
         if now_s >= self._told_s.get(what, 0) + _TOLD_S:
             self._told_s[what] = now_s
-            say(f"{what}: {_words(error)}")
+            log_line(f"{what}: {_words(error)}")
 
 
 def read_contexts(settings: Settings) -> Contexts:
@@ -124,7 +124,7 @@ def read_contexts(settings: Settings) -> Contexts:
     for_clients.verify_mode = _CLIENTS_NEED[settings.tls_auth_clients]
     for_servers = _context(ssl.PROTOCOL_TLS_CLIENT, settings)
     if complaint := _complaint(for_clients, settings.tls_cert_file):
-        say(f"clients may refuse {settings.tls_cert_file}: {complaint}")
+        log_line(f"clients may refuse {settings.tls_cert_file}: {complaint}")
     return Contexts(for_clients, for_servers)
 
 
@@ -218,8 +218,8 @@ def _complaint(for_clients: ssl.SSLContext, certificate: str) -> str:
     context.set_ciphers("ALL:@SECLEVEL=0")
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_verify_locations(certificate)
-    client = Tunnel(context, at_server=False)
-    server = Tunnel(for_clients, at_server=True)
+    client = TLSSession(context, at_server=False)
+    server = TLSSession(for_clients, at_server=True)
     client.shake(b"")
     try:
         server.shake(client.seal(b""))

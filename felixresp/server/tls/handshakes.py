@@ -12,8 +12,8 @@ from socket import socket
 from typing import TYPE_CHECKING, Final
 
 from felixresp.server.tls.certificates import Certificates
-from felixresp.server.tls.session import Tunnel
-from felixresp.system.file_limit import leaves_room
+from felixresp.server.tls.session import TLSSession
+from felixresp.system.file_limit import has_spare_fds
 
 if TYPE_CHECKING:
     from felixresp.server.server import Server
@@ -22,14 +22,14 @@ HANDSHAKE_S: Final = 10.0
 PIECE_BYTES: Final = 16 * 1024
 
 
-class Newcomers:
+class Handshakes:
     """``admit`` is given each that has shaken hands."""
 
     def __init__(
         self,
         server: Server,
         certificates: Certificates,
-        admit: Callable[[socket, Tunnel], object],
+        admit: Callable[[socket, TLSSession], object],
     ) -> None:
         self._server = server
         self._certificates = certificates
@@ -40,7 +40,7 @@ class Newcomers:
         """As many at once as may be connected; it cannot be told to more of them."""
         server = self._server
         crowded = len(self._under_way) >= server.settings.maxclients
-        if crowded or not leaves_room(sock.fileno()):
+        if crowded or not has_spare_fds(sock.fileno()):
             server.connections_rejected += 1
             sock.close()
             return
@@ -63,8 +63,8 @@ class Newcomers:
         send = partial(loop.sock_sendall, sock)
         try:
             async with asyncio.timeout(HANDSHAKE_S):
-                tunnel = await self._certificates.welcome(receive, send)
+                tls = await self._certificates.welcome(receive, send)
         except OSError:  # A timeout is one, too.
             sock.close()
         else:
-            self._admit(sock, tunnel)
+            self._admit(sock, tls)

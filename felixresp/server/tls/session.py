@@ -14,7 +14,7 @@ HANDSHAKE: Final = b"\x16"  # TLS begins with this byte, and no request does.
 _RECORD_BYTES: Final = 16 * 1024  # The most that TLS sends in one piece.
 
 
-class Tunnel:
+class TLSSession:
     """``ended``: the other side has said that it sends no more."""
 
     def __init__(self, context: ssl.SSLContext, *, at_server: bool) -> None:

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, suppress
 from threading import Event, Thread
 from typing import Protocol
 
-from felixresp.engine.groups.dirty import Reading
+from felixresp.engine.groups.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.cache import NodeCache
@@ -82,7 +82,9 @@ class Checkpoint:
         self._keyspace = keyspace
         self._image = image
         self._values: list[StreamSnapshot | String] = []
-        self._unread: list[Reading] = []  # These groups have more than one slice.
+        self._unread: list[
+            SnapshotReader
+        ] = []  # These groups have more than one slice.
         self._complete = False
         self._hurry = Event()
         self._thread: Thread | None = None

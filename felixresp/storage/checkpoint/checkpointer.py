@@ -78,7 +78,7 @@ class Limits(Protocol):
     def journal_max_bytes(self) -> int: ...
 
 
-class Saving:
+class Checkpointer:
     """The checkpoints of a store, one at a time."""
 
     def __init__(

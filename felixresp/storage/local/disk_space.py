@@ -21,7 +21,7 @@ _COPIES: Final = 2  # What the journal has takes so much in the database, at the
 LOOK_BYTES: Final = MiB  # The journal grows by so much between two looks, or by more.
 
 
-class Room:
+class DiskSpace:
     """Call ``look`` now and then. ``database_bytes`` are free in the database."""
 
     def __init__(self, directory: Path, disk: Disk, settings: Settings) -> None:

@@ -37,7 +37,7 @@ class Found(NamedTuple):
     offset: int
 
 
-class Tail:
+class JournalReader:
     """Iterate once; then ``end`` and ``torn_bytes`` are known.
 
     ``clean`` says that nothing was written after ``start``: its segment may be gone.

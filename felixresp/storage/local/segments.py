@@ -37,8 +37,8 @@ from felixresp.storage.formats.frames import (
     segment_path,
 )
 from felixresp.storage.local.disk import Disk
-from felixresp.storage.local.disk_space import Room
-from felixresp.storage.local.sync_marker import Reached
+from felixresp.storage.local.disk_space import DiskSpace
+from felixresp.storage.local.sync_marker import SyncMarker
 
 READY_MIN = 2
 _RETRY_MS = 1000
@@ -75,11 +75,11 @@ def make_short(directory: Path, number: int, disk: Disk) -> Segment:
     return _make(directory, number, BLOCK_BYTES, disk, lambda _: None)
 
 
-class Filler:
+class Preallocator:
     """Keeps segments ready. All but ``_work`` runs on the caller's thread."""
 
     def __init__(
-        self, directory: Path, room: Room, next_number: int, disk: Disk
+        self, directory: Path, room: DiskSpace, next_number: int, disk: Disk
     ) -> None:
         self.failure: Exception | None = None
         self._directory = directory
@@ -263,24 +263,24 @@ def _make(
     return Segment(number, file, salt, size_bytes)
 
 
-class Writer:
+class JournalWriter:
     """A frame is durable after ``append`` and ``sync``."""
 
     def __init__(  # noqa: PLR0913 - what it writes with
         self,
         directory: Path,
-        filler: Filler,
+        preallocator: Preallocator,
         disk: Disk,
         statistics: Statistics,
         *,
         position: Position,
         segment: Segment,
-        reached: Reached,
+        reached: SyncMarker,
         synced: bool,
     ) -> None:
         self.written_bytes = 0
         self._directory = directory
-        self._filler = filler
+        self._preallocator = preallocator
         self._disk = disk
         self._statistics = statistics
         self._segment = segment
@@ -356,7 +356,7 @@ class Writer:
         done = [number for number in self._used if number < stored.segment]
         self._used = [number for number in self._used if number >= stored.segment]
         paths = [segment_path(self._directory, number) for number in done]
-        self._filler.recycle(paths, wanted=len(paths))
+        self._preallocator.recycle(paths, wanted=len(paths))
 
     def close(self) -> None:
         self.note()
@@ -364,7 +364,7 @@ class Writer:
         self._reached.close()
 
     def _switch(self) -> bool:
-        segment = self._filler.take()
+        segment = self._preallocator.take()
         if segment is None:
             if not self._late:
                 self._late = True

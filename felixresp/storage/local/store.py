@@ -28,7 +28,7 @@ from felixresp.storage.base import (
     Statistics,
     StoreError,
 )
-from felixresp.storage.checkpoint.checkpointer import Saving
+from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.storage.formats.codec import encode_changes
 from felixresp.storage.formats.frames import (
@@ -39,19 +39,19 @@ from felixresp.storage.formats.frames import (
 )
 from felixresp.storage.formats.records import State
 from felixresp.storage.local.disk import Disk, Lock, is_full
-from felixresp.storage.local.disk_space import LOOK_BYTES, Room
+from felixresp.storage.local.disk_space import LOOK_BYTES, DiskSpace
 from felixresp.storage.local.file_systems import describe_file_system
-from felixresp.storage.local.journal_reader import Found, Tail
+from felixresp.storage.local.journal_reader import Found, JournalReader
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
 from felixresp.storage.local.redis_files import describe_redis_files
-from felixresp.storage.local.segments import Filler, Writer, make_short
+from felixresp.storage.local.segments import JournalWriter, Preallocator, make_short
 from felixresp.storage.local.sync_marker import (
-    Reached,
+    SyncMarker,
     refuse_lost_database,
     refuse_lost_end,
 )
 from felixresp.storage.replay import Damaged, Replay
-from felixresp.system.gc_tuning import no_search
+from felixresp.system.gc_tuning import gc_paused
 
 # The fields are the partition, epoch and length of the changes.
 _BATCH: Final = Struct("<IQQ")
@@ -99,7 +99,7 @@ class JournalStore:
             if not path.exists():
                 refuse_lost_database(self._directory, path)
             database = self._database = CheckpointFile(self._directory)
-            with no_search():
+            with gc_paused():
                 return self._recover(keyspace)
         except OSError as exc:
             self._give_up(database)
@@ -126,13 +126,13 @@ class JournalStore:
         self._notices.clear()
         state = self._database.read_state()
         numbers = segment_numbers(self._directory)
-        tail: Tail | None = None
+        tail: JournalReader | None = None
         if state is not None:
             self._database.load(keyspace)
             keyspace.ledger.know_number(state.next_number - 1)
         replay = Replay(keyspace, self.read)
         if state is not None:
-            tail = Tail(self._directory, state.position, clean=state.clean)
+            tail = JournalReader(self._directory, state.position, clean=state.clean)
             self._replay(tail, replay)
             refuse_lost_end(self._directory, tail.end)
         else:
@@ -155,23 +155,27 @@ class JournalStore:
             self._disk.remove(path)
         segment = make_short(self._directory, number, self._disk)
         position = Position(next_seq, number, BLOCK_BYTES)
-        self._room = Room(self._directory, self._disk, self._settings)
-        self._saving = Saving(
+        self._room = DiskSpace(self._directory, self._disk, self._settings)
+        self._checkpointer = Checkpointer(
             self._keyspace, self._database, self, self._room, self.statistics
         )
         try:
-            self._saving.start(self._state(position))
+            self._checkpointer.start(self._state(position))
         except WriteFailed as failure:
             msg = f"{failure}; {failure.next_step}"
             raise StoreError(msg) from None
         # From now on a database without a checkpoint is noticed.
-        reached = Reached(self._directory, self._disk, position)
+        reached = SyncMarker(self._directory, self._disk, position)
         self._acquired = False
-        self._filler = Filler(self._directory, self._room, number + 1, self._disk)
-        self._filler.recycle([segment_path(self._directory, used) for used in old])
-        self._writer = Writer(
+        self._preallocator = Preallocator(
+            self._directory, self._room, number + 1, self._disk
+        )
+        self._preallocator.recycle(
+            [segment_path(self._directory, used) for used in old]
+        )
+        self._writer = JournalWriter(
             self._directory,
-            self._filler,
+            self._preallocator,
             self._disk,
             self.statistics,
             position=position,
@@ -180,11 +184,11 @@ class JournalStore:
             synced=self._settings.durability != "none",
         )
         self._looked_bytes = 0
-        self._look_for_room()
+        self._check_disk_space()
         self._keyspace.ledger.cache.shrink(self._settings.cache_max_bytes)
         self._opened = True
 
-    def _replay(self, tail: Tail, replay: Replay) -> None:
+    def _replay(self, tail: JournalReader, replay: Replay) -> None:
         for found in tail:
             at, payload = 0, found.payload
             while at < len(payload):
@@ -202,12 +206,12 @@ class JournalStore:
     def acquire(self, partition: int) -> int:  # noqa: ARG002 - there is only one
         if self._acquired:
             self._epoch += 1
-            self._saving.save()
+            self._checkpointer.save()
         self._acquired = True
         return self._epoch
 
     def begin(self, batches: Sequence[Batch]) -> bool:
-        if self._saving.due or batches[0].epoch != self._epoch:
+        if self._checkpointer.due or batches[0].epoch != self._epoch:
             return False
         return self._append(batches[0])
 
@@ -226,19 +230,23 @@ class JournalStore:
             raise
         self.on_durable(self._seq - len(self._held))
         if self._writer.written_bytes - self._looked_bytes >= LOOK_BYTES:
-            self._look_for_room()
+            self._check_disk_space()
         # Every change was submitted: a checkpoint may start.
-        if batches and self._saving.due and not self._saving.running:
-            self._saving.cut()
+        if batches and self._checkpointer.due and not self._checkpointer.running:
+            self._checkpointer.cut()
         return self._seq
 
     def keep_up(self) -> None:
         self._writer.note()
-        if self.urgent and self._saving.running and not self._saving.failing:
+        if (
+            self.urgent
+            and self._checkpointer.running
+            and not self._checkpointer.failing
+        ):
             self._hurry = False
-            self._saving.finish()
+            self._checkpointer.finish()
         else:
-            self._saving.press_on()
+            self._checkpointer.press_on()
 
     def _append(self, batch: Batch) -> bool:
         """There is one partition, so one batch is all there is. False where it is large
@@ -268,19 +276,19 @@ class JournalStore:
 
     def _make_room(self) -> bool:
         """For a frame that does not fit. False when nothing can be given up for it."""
-        if self._filler.give_room():
+        if self._preallocator.give_room():
             return True
-        if not self._saving.running:
+        if not self._checkpointer.running:
             return False
-        self._saving.finish()  # It gives back segments.
-        return not self._saving.failing
+        self._checkpointer.finish()  # It gives back segments.
+        return not self._checkpointer.failing
 
     def _undo(self) -> None:
         """The server goes on from what is stored, without the changes that have no
         room. Who waits for them is not answered."""
         line = f"{self._directory} has no room for a change that large: it is undone"
         self._notices.append(line)
-        self._saving.finish()
+        self._checkpointer.finish()
         self._close_files()
         self.on_failure(Failure([0], unknown=False))
 
@@ -290,10 +298,12 @@ class JournalStore:
         self.submit([])
         self._writer.note()
 
-    def _look_for_room(self) -> None:
+    def _check_disk_space(self) -> None:
         was_short = self._room.short
         written_bytes = self._writer.written_bytes
-        self._room.look(self._saving.tail_bytes, written_bytes - self._looked_bytes)
+        self._room.look(
+            self._checkpointer.tail_bytes, written_bytes - self._looked_bytes
+        )
         self._looked_bytes = written_bytes
         if self._room.short and not was_short:
             self._hurry = True
@@ -303,7 +313,7 @@ class JournalStore:
 
     def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
         # With no checkpoint running, what did not change since the last is stored.
-        if not self._saving.running:
+        if not self._checkpointer.running:
             for stream in streams:
                 evict_idle_groups(stream, now_ms)
 
@@ -311,47 +321,47 @@ class JournalStore:
         self._database.read_groups(groups)
 
     def writable(self) -> bool:
-        if self._saving.far_behind or self._filler.lacking:
+        if self._checkpointer.far_behind or self._preallocator.lacking:
             return False
-        return not (self._saving.failing or self._room.short or self._held)
+        return not (self._checkpointer.failing or self._room.short or self._held)
 
     def exhausted(self) -> bool:
         if self._held:
             return True
-        if self._filler.failure is None or self._filler.ready:
+        if self._preallocator.failure is None or self._preallocator.ready:
             return False
         return self._writer.room_bytes < _RESERVE * self._room.segment_bytes
 
     def trouble(self) -> str:
-        if self._saving.failing or self.writable():
-            return self._saving.failing
-        if self._saving.far_behind:
+        if self._checkpointer.failing or self.writable():
+            return self._checkpointer.failing
+        if self._checkpointer.far_behind:
             return "the journal is far beyond journal-max-bytes, as the disk is slow"
-        self._look_for_room()  # A segment that failed may have told first.
+        self._check_disk_space()  # A segment that failed may have told first.
         if self._room.short:
             return self._room.describe()
-        failure = self._filler.failure
+        failure = self._preallocator.failure
         return f"no segment: {str(failure) or repr(failure)}"
 
     def tick(self, now_ms: int, *, all_submitted: bool = False) -> int | None:
         if self._writer.written_bytes:  # An empty store takes next to nothing.
-            self._filler.tick(now_ms)
+            self._preallocator.tick(now_ms)
         if self._held and now_ms >= self._held_ms:
             self._held_ms = now_ms + _RETRY_MS
             self._write_held()
         if self._room.short:
-            self._look_for_room()
-        delay_ms = self._saving.advance(now_ms, all_submitted=all_submitted)
+            self._check_disk_space()
+        delay_ms = self._checkpointer.advance(now_ms, all_submitted=all_submitted)
         self._keyspace.ledger.cache.shrink(self._settings.cache_max_bytes)
         return delay_ms
 
     @property
     def journal_bytes(self) -> int:
-        return self._saving.tail_bytes
+        return self._checkpointer.tail_bytes
 
     @property
     def saving(self) -> bool:
-        return self._saving.pending
+        return self._checkpointer.pending
 
     def rest(self) -> None:
         with suppress(StoreError):  # The next checkpoint tries again, or says why not.
@@ -361,20 +371,20 @@ class JournalStore:
         if self._held:
             return False
         if wait:
-            return self._saving.save()
-        self._saving.ask()
+            return self._checkpointer.save()
+        self._checkpointer.ask()
         return True
 
     def close(self) -> None:
         if self._opened:
             if not self._broken:
-                self._saving.save(clean=True)
+                self._checkpointer.save(clean=True)
             self._close_files()
 
     def _close_files(self) -> None:
         self._opened = False
         self._held.clear()
-        self._filler.close()
+        self._preallocator.close()
         self._writer.close()
         self._database.close()
         self._lock.release()
@@ -398,12 +408,16 @@ class JournalStore:
         """The next segments, or room, have to be those that a checkpoint gives back."""
         if self._hurry:
             return True
-        filler = self._filler
-        return filler.failure is not None and filler.lacking and self._writer.has_used
+        preallocator = self._preallocator
+        return (
+            preallocator.failure is not None
+            and preallocator.lacking
+            and self._writer.has_used
+        )
 
     @property
     def short(self) -> bool:
-        return self._filler.failure is not None or self._room.short
+        return self._preallocator.failure is not None or self._room.short
 
     def mark(self, *, clean: bool) -> State:
         self._database.is_tight = self._room.short
@@ -414,7 +428,7 @@ class JournalStore:
 
     def look(self) -> None:
         self._room.database_bytes = self._database.free_bytes
-        self._look_for_room()
+        self._check_disk_space()
 
     def _state(self, position: Position, *, clean: bool = False) -> State:
         return State(position, self._keyspace.ledger.next_number, self._epoch, clean)

@@ -39,7 +39,7 @@ _pack_note: Final = _NOTE.pack
 _crc32: Final = crc32
 
 
-class Reached:
+class SyncMarker:
     """The note of a running store. Raises OSError when it cannot be made."""
 
     def __init__(self, directory: Path, disk: Disk, position: Position) -> None:
@@ -64,7 +64,7 @@ class Reached:
         os.close(self._file)
 
 
-def read_reached(directory: Path) -> Position | None:
+def read_sync_marker(directory: Path) -> Position | None:
     """None where there is no note, as releases without it leave, or half of one."""
     try:
         data = (directory / _NAME).read_bytes()
@@ -79,7 +79,7 @@ def read_reached(directory: Path) -> Position | None:
 
 def refuse_lost_end(directory: Path, end: Position) -> None:
     """Raises Corrupt when the journal, which ends at ``end``, once went on."""
-    reached = read_reached(directory)
+    reached = read_sync_marker(directory)
     if reached is None or reached.seq <= end.seq:
         return
     numbers = range(end.segment, reached.segment + 1)
@@ -103,7 +103,7 @@ def refuse_lost_database(directory: Path, database: Path) -> None:
     A very first start that was cut short leaves no note, and of segments only headers.
     """
     paths = [segment_path(directory, number) for number in segment_numbers(directory)]
-    if read_reached(directory) is None and all(
+    if read_sync_marker(directory) is None and all(
         path.stat().st_size <= BLOCK_BYTES for path in paths
     ):
         return

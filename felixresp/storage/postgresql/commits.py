@@ -18,7 +18,7 @@ from typing import Final
 from felixresp.config import MiB
 from felixresp.storage.formats import records
 from felixresp.storage.postgresql.connecting import DiskFull, Unsuitable
-from felixresp.storage.postgresql.io_thread import Worker
+from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.ownership import Owned, read_owner, take
 from felixresp.storage.postgresql.record_table import LOST_CHECKPOINT
@@ -61,7 +61,7 @@ class Commits:
         self,
         links: Links,
         loop: asyncio.AbstractEventLoop,
-        worker: Worker,
+        worker: IOThread,
         reserve: Reserve,
         *,
         on_written: Callable[[int], None],

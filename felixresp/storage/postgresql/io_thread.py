@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 _T = TypeVar("_T")
 
 
-class Worker:
+class IOThread:
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
         self._thread = Thread(

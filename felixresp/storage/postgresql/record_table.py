@@ -31,7 +31,7 @@ from felixresp.storage.postgresql.connecting import (
     TROUBLE,
     DiskFull,
 )
-from felixresp.storage.postgresql.io_thread import Worker
+from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.reserve import Reserve
 
@@ -91,7 +91,7 @@ class RecordTable:
     def __init__(
         self,
         links: Links,
-        worker: Worker,
+        worker: IOThread,
         reserve: Reserve,
         epoch: Callable[[], int],
         on_doubt: Callable[[], object],
@@ -256,7 +256,7 @@ class RecordTable:
 class _Writer:
     """Gathers puts and deletes of one transaction, with pauses between."""
 
-    def __init__(self, link: Link, worker: Worker, pause: Callable[[], None]) -> None:
+    def __init__(self, link: Link, worker: IOThread, pause: Callable[[], None]) -> None:
         self._link = link
         self._worker = worker
         self._pause = pause

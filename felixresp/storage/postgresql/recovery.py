@@ -21,7 +21,7 @@ from felixresp.storage.formats.records import State
 from felixresp.storage.postgresql.commits import frame_key
 from felixresp.storage.postgresql.record_table import RecordTable
 from felixresp.storage.replay import Damaged, Replay
-from felixresp.system.gc_tuning import no_search
+from felixresp.system.gc_tuning import gc_paused
 
 _FRAMES: Final = 20  # This many are fetched at once: one can be large.
 _NEW: Final = State(Position(1, 0, 0), 1, 0, clean=True)
@@ -99,7 +99,7 @@ class Ahead(Thread):
 
     def run(self) -> None:
         # What goes wrong now may go well, or is told, when the data is owned.
-        with no_search(), suppress(StoreError):
+        with gc_paused(), suppress(StoreError):
             recovery = Recovery(self._table, self._keyspace)
             recovery.go_on()
             self._done = recovery

@@ -17,7 +17,7 @@ from typing import Any, Final
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connecting import TROUBLE, DiskFull, TooLarge
 from felixresp.storage.postgresql.link import Link, Links
-from felixresp.storage.shared import Kept
+from felixresp.storage.shared import SharedSettings
 
 _KEEP_S: Final = 1.0  # All clients wait meanwhile.
 _SILENCE_S: Final = 0.6
@@ -49,7 +49,7 @@ class SettingTable:
         self._node = links.node
         self._link = Link(links, _SILENCE_S)
         self._secret = secret
-        self._rows: dict[bytes, Kept] = {}
+        self._rows: dict[bytes, SharedSettings] = {}
         self._number = 0  # The newest statement has it.
         self._undoing: asyncio.Task[None] | None = None
 
@@ -58,12 +58,12 @@ class SettingTable:
             self._undoing.cancel()
         self._link.close()
 
-    async def read(self) -> Mapping[bytes, Kept]:
+    async def read(self) -> Mapping[bytes, SharedSettings]:
         """Raises one of TROUBLE."""
         rows = await self._link.retry(self._read, _READ_S)
         self._number = max((number for number, *_ in rows), default=0)
         self._rows = {
-            name: Kept(self._show(started), self._show(value))
+            name: SharedSettings(self._show(started), self._show(value))
             for _, name, started, value in rows
         }
         return self._rows.copy()
@@ -72,7 +72,7 @@ class SettingTable:
         await self._link.execute(_SWEEP)
         return await self._link.fetch(_READ)
 
-    async def keep(self, changed: Mapping[bytes, Kept | None]) -> None:
+    async def keep(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
         """Raises StoreError. What may have been written nevertheless is undone as soon
         as PostgreSQL answers, unless this server ends before. Until then nothing else
         is kept."""
@@ -98,11 +98,11 @@ class SettingTable:
             if kept is not None:
                 self._rows[name] = kept
 
-    async def _undo(self, before: Mapping[bytes, Kept | None]) -> None:
+    async def _undo(self, before: Mapping[bytes, SharedSettings | None]) -> None:
         with suppress(TooLarge):  # Then the statement to undo was refused too.
             await self._link.retry(partial(self._put, before), final=(TooLarge,))
 
-    async def _put(self, changed: Mapping[bytes, Kept | None]) -> bool:
+    async def _put(self, changed: Mapping[bytes, SharedSettings | None]) -> bool:
         """False where another server owns the data: nothing was written."""
         self._number += 1
         names = list(changed)

@@ -33,7 +33,7 @@ from felixresp.storage.base import (
     TakenOver,
     new_keyspace,
 )
-from felixresp.storage.checkpoint.checkpointer import Saving
+from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.formats.codec import encode_changes
 from felixresp.storage.formats.frames import Position
 from felixresp.storage.formats.records import State
@@ -44,7 +44,7 @@ from felixresp.storage.postgresql.connecting import (
     Address,
     Unsuitable,
 )
-from felixresp.storage.postgresql.io_thread import Worker
+from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.ownership import Owned, Ownership
 from felixresp.storage.postgresql.record_table import RecordTable
@@ -52,8 +52,8 @@ from felixresp.storage.postgresql.recovery import Ahead, Recovery
 from felixresp.storage.postgresql.reserve import Reserve
 from felixresp.storage.postgresql.schema import make_tables, read_secret
 from felixresp.storage.postgresql.setting_table import SettingTable
-from felixresp.storage.shared import Kept, Owner, Peer, SharedStore
-from felixresp.system.gc_tuning import no_search
+from felixresp.storage.shared import Owner, Peer, SharedSettings, SharedStore
+from felixresp.system.gc_tuning import gc_paused
 
 _LOG = logging.getLogger(__name__)
 _TAKEN_OVER: Final = "another server has taken over"
@@ -144,7 +144,7 @@ class PostgresStore(SharedStore):
     def _join(self) -> None:
         if not self._joined:
             self._joined = True
-            self._worker = worker = Worker()
+            self._worker = worker = IOThread()
             self._records = RecordTable(
                 self._links,
                 worker,
@@ -251,7 +251,7 @@ class PostgresStore(SharedStore):
     async def retire(self) -> None:
         with suppress(*TROUBLE):
             async with asyncio.timeout(_RETIRE_S):
-                while self._saving.running:
+                while self._checkpointer.running:
                     await asyncio.sleep(_POLL_S)
                 # Another checkpoint would end what a successor has begun.
                 self.behind = True
@@ -262,13 +262,13 @@ class PostgresStore(SharedStore):
 
     # --- what was set at run time
 
-    def kept(self) -> Mapping[bytes, Kept]:
+    def kept(self) -> Mapping[bytes, SharedSettings]:
         try:
             return self._worker.call(self._kept.read())
         except TROUBLE as trouble:
             raise NoAnswer(self._unusable(trouble)) from trouble
 
-    def keep(self, changed: Mapping[bytes, Kept | None]) -> None:
+    def keep(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
         self._worker.call(self._kept.keep(changed))
 
     # --- opening
@@ -287,7 +287,7 @@ class PostgresStore(SharedStore):
         self._join()
         self._loading = True
         try:
-            with no_search():
+            with gc_paused():
                 return self._open(keyspace)
         except TROUBLE as trouble:
             self.abandon()
@@ -310,7 +310,7 @@ class PostgresStore(SharedStore):
         self._keyspace = keyspace
         self._recovered_seq = recovery.last_seq
         self._commits.begin(owned, self._recovered_seq, recovery.replayed_bytes)
-        self._saving = Saving(
+        self._checkpointer = Checkpointer(
             keyspace, self._records, self, _Limits(self._settings), self.statistics
         )
         self._acquired = False
@@ -353,8 +353,8 @@ class PostgresStore(SharedStore):
                 return self._seq
             self._seq += 1
             self._commits.add(encode_changes(batch.changes, batch.encoded), self._seq)
-        if batches and self._saving.due and not self._saving.running:
-            self._saving.cut()
+        if batches and self._checkpointer.due and not self._checkpointer.running:
+            self._checkpointer.cut()
         return self._seq
 
     def _on_written(self, number: int) -> None:
@@ -369,14 +369,14 @@ class PostgresStore(SharedStore):
             self.on_failure(Failure([0], unknown=not self._fenced))
 
     def keep_up(self) -> None:
-        self._saving.press_on()
+        self._checkpointer.press_on()
 
     def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
         self._records.read(stream.number, nodes, self._keyspace.ledger.cache)
 
     def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
         # With no checkpoint running, what did not change since the last is stored.
-        if not self._saving.running:
+        if not self._checkpointer.running:
             for stream in streams:
                 evict_idle_groups(stream, now_ms)
 
@@ -387,39 +387,41 @@ class PostgresStore(SharedStore):
         if self._reserve.full:
             return False
         # A checkpoint fails when PostgreSQL restarts, and the next one follows soon.
-        full = self._saving.tail_bytes > self._settings.journal_max_bytes
-        return not (self._saving.far_behind or (full and self._saving.failing))
+        full = self._checkpointer.tail_bytes > self._settings.journal_max_bytes
+        return not (
+            self._checkpointer.far_behind or (full and self._checkpointer.failing)
+        )
 
     def exhausted(self) -> bool:
         return self._reserve.exhausted
 
     def trouble(self) -> str:
-        if self._saving.far_behind:
+        if self._checkpointer.far_behind:
             return "journal-max-bytes were written since the last checkpoint, and more"
-        if self._reserve.full and not self._saving.failing:
+        if self._reserve.full and not self._checkpointer.failing:
             return f"{self._address.shown} has no space left"
-        return self._saving.failing
+        return self._checkpointer.failing
 
     def tick(self, now_ms: int, *, all_submitted: bool = False) -> int | None:
-        delay_ms = self._saving.advance(now_ms, all_submitted=all_submitted)
+        delay_ms = self._checkpointer.advance(now_ms, all_submitted=all_submitted)
         self._keyspace.ledger.cache.shrink(self._settings.cache_max_bytes)
         return delay_ms
 
     @property
     def journal_bytes(self) -> int:
-        return self._saving.tail_bytes
+        return self._checkpointer.tail_bytes
 
     @property
     def saving(self) -> bool:
-        return self._saving.pending
+        return self._checkpointer.pending
 
     def rest(self) -> None:
         """It keeps next to nothing."""
 
     def checkpoint(self, *, wait: bool) -> bool:
         if wait:
-            return self._saving.save()
-        self._saving.ask()
+            return self._checkpointer.save()
+        self._checkpointer.ask()
         return True
 
     def close(self) -> None:
@@ -427,7 +429,7 @@ class PostgresStore(SharedStore):
             if not self._fenced:
                 # Who stands by goes on with the frames: another checkpoint takes time.
                 clean = self._commits.at_rest and bool(self.peers)
-                clean = clean or self._saving.save(clean=True)
+                clean = clean or self._checkpointer.save(clean=True)
                 self._leave(clean=clean)
             self.abandon()
 

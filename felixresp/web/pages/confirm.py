@@ -11,19 +11,19 @@ from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import shown, typed
 from felixresp.display.formatting import counted
 from felixresp.web.plan import Plan
-from felixresp.web.visit import GoTo, Message, Note, Page, Visit
+from felixresp.web.visit import Flash, Message, Page, Redirect, Visit
 
 TRIAL = 10  # So many one may put back first, to see how they fare.
 _Rows = Sequence[tuple[str, str]]
 
 
-async def question(visit: Visit) -> Page | GoTo | Message:
+async def question(visit: Visit) -> Page | Redirect | Message:
     now = await visit.now()
     plan = Plan.read(visit, now)
     if visit.text("which") == "chosen" and not plan.ids:
         values = {**plan.place(), **plan.wanted.values()}
         text = "Tick some, or take all that match."
-        return GoTo("dead", values, Note("Nothing was chosen.", text))
+        return Redirect("dead", values, Flash("Nothing was chosen.", text))
     place = plan.key, plan.group
     group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *place))
     if plan.deed.right not in group.allowed:
@@ -36,7 +36,7 @@ async def question(visit: Visit) -> Page | GoTo | Message:
         plan = replace(plan, wanted=wanted, count=count)
     if not plan.amount and plan.is_for_letters:
         text = "Somebody else was quicker, or their entries are gone."
-        return GoTo("dead", plan.place(), Note("None of them is there.", text))
+        return Redirect("dead", plan.place(), Flash("None of them is there.", text))
     words = plan.words(visit.session.user, plan.count)
     facts = {
         "plan": plan,

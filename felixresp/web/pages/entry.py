@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from felixresp.client.connection import Refused
+from felixresp.client.connection import ReplyError
 from felixresp.client.details import Attempt, Description, EntryStory, Letter
 from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import whole_characters
@@ -62,7 +62,7 @@ async def _fields(visit: Visit, key: bytes, id_: bytes) -> dict[str, object]:
     """Who may look at a group may perhaps not read its stream."""
     try:
         found = await visit.ask("XRANGE", key, id_, id_)
-    except Refused as error:
+    except ReplyError as error:
         return {"fields": (), "left_out": 0, "unread": str(error)}
     words: Sequence[bytes] = found[0][1] if found else ()
     pairs: list[tuple[bytes, Value]] = []

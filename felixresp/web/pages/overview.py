@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from felixresp.client.connection import Refused, Word
+from felixresp.client.connection import ReplyError, Word
 from felixresp.client.details import Description, Reason
 from felixresp.client.overview import Overview, exactly, read_overview
 from felixresp.client.reply_maps import read_map
@@ -87,7 +87,7 @@ async def _allowed(visit: Visit, one: Finding) -> Finding:
     place = one.stream.key, one.group.name
     try:
         group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *place))
-    except Refused:
+    except ReplyError:
         group = Description()
     if "pause" in group.allowed:
         return one
@@ -101,7 +101,7 @@ async def _sentence(visit: Visit, one: Finding, now: int) -> str:
     words = one.stream.key, group.name, "SINCE", now - _HOUR_MS, "COUNT", 1
     try:
         reasons = await visit.ask("XDLQ", "REASONS", *words)
-    except Refused:  # The user may not look at dead letters.
+    except ReplyError:  # The user may not look at dead letters.
         return one.sentence
     reason = read_map(Reason, reasons[0]).reason if reasons else b""
     return sentence(one.stream, group, now, shown(reason))

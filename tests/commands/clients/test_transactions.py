@@ -10,7 +10,7 @@ import pytest
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Block, Context, Monitor, Outcome
-from felixresp.commands.fast_path import SHORT_WAYS
+from felixresp.commands.fast_path import FAST_PATHS
 from felixresp.commands.table import COMMANDS
 from felixresp.engine.errors import NotResident
 from felixresp.engine.streams.stream import Stream
@@ -236,7 +236,7 @@ def test_a_cold_read_by_the_short_way_is_loaded_at_once(
         tried.append(words)
         raise NotResident(stream, ())
 
-    monkeypatch.setitem(SHORT_WAYS, b"XREAD", cold)
+    monkeypatch.setitem(FAST_PATHS, b"XREAD", cold)
 
     read, set_ = driver.show("EXEC")
 

@@ -75,7 +75,7 @@ def test_a_claim_that_has_ended_is_not_held(moving: Moving) -> None:
     assert workers(driver)[0]["oldest"] == "2-0"
 
     driver.now_ms += VISIBILITY_MS - 500  # The server's timer has yet to ring.
-    driver.keyspace.ledger.heard_ms = driver.now_ms
+    driver.keyspace.ledger.caught_up_ms = driver.now_ms
 
     assert [(w["name"], w["holds"]) for w in workers(driver)] == [
         ("b", 1),

@@ -14,7 +14,7 @@ import pytest
 
 from conformance import servers, wire
 from felixresp.commands.operations.cluster import slot_of
-from felixresp.commands.ports import Door
+from felixresp.commands.ports import PortKind
 from felixresp.commands.table import COMMANDS
 from felixresp.protocol.reply import Error
 from tests.commands.driver import Driver
@@ -174,7 +174,11 @@ def relayed(driver: Driver) -> Driver:
     driver.server.peers = [StandsBy("b" * 40), StandsBy("c" * 40, redirect_port=0)]
     client = driver.client
     client.local_address = b"10.0.0.1:6379"
-    client.door, client.relayed, client.redirected = Door.CLUSTER, "b" * 40, True
+    client.port_kind, client.relayed, client.redirected = (
+        PortKind.CLUSTER,
+        "b" * 40,
+        True,
+    )
     return driver
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from operator import attrgetter
 from random import Random
 
-from felixresp.engine.groups.dead_letter_index import RUN_MAX, LetterOrder
+from felixresp.engine.groups.dead_letter_index import RUN_MAX, DeadLetterIndex
 from felixresp.engine.groups.dead_letters import DeadLetter
 
 COUNT = 5 * RUN_MAX
@@ -31,7 +31,9 @@ class Compared(int):
         return int(self) > int(other)
 
 
-def up(order: LetterOrder, start: object = (-1, 0), end: object = (COUNT, 0)) -> object:
+def up(
+    order: DeadLetterIndex, start: object = (-1, 0), end: object = (COUNT, 0)
+) -> object:
     found: list[DeadLetter] = []
     while some := order.above(death(found[-1]) if found else start, end):
         assert len(some) <= RUN_MAX
@@ -40,7 +42,7 @@ def up(order: LetterOrder, start: object = (-1, 0), end: object = (COUNT, 0)) ->
 
 
 def down(
-    order: LetterOrder, start: object = (COUNT, 0), end: object = (0, 0)
+    order: DeadLetterIndex, start: object = (COUNT, 0), end: object = (0, 0)
 ) -> object:
     found: list[DeadLetter] = []
     while some := order.below(death(found[-1]) if found else start, end):
@@ -49,14 +51,14 @@ def down(
     return found
 
 
-def check(order: LetterOrder, letters: Sequence[DeadLetter]) -> None:
+def check(order: DeadLetterIndex, letters: Sequence[DeadLetter]) -> None:
     ascending = sorted(letters, key=death)
     assert up(order) == ascending
     assert down(order) == ascending[::-1]
 
 
 def test_it_is_in_order_while_letters_come_and_go() -> None:
-    order, there, dice = LetterOrder(death), set[DeadLetter](), Random(1)
+    order, there, dice = DeadLetterIndex(death), set[DeadLetter](), Random(1)
     for _ in range(60):
         some = dice.sample(LETTERS, dice.choice([1, 10, 1000]))
         for letter in [each for each in some if each not in there]:
@@ -73,7 +75,7 @@ def test_it_is_in_order_while_letters_come_and_go() -> None:
 
 
 def test_filling_it_is_as_good_as_adding_each() -> None:
-    order = LetterOrder(death)
+    order = DeadLetterIndex(death)
     order.fill(sorted(LETTERS, key=death))
     check(order, LETTERS)
     order.fill([])
@@ -81,7 +83,7 @@ def test_filling_it_is_as_good_as_adding_each() -> None:
 
 
 def test_a_part_can_be_read() -> None:
-    order = LetterOrder(death)
+    order = DeadLetterIndex(death)
     order.fill(sorted(LETTERS, key=death))
     part = [letter for letter in LETTERS if 100 <= letter.dead_ms < 2000]
 
@@ -90,7 +92,7 @@ def test_a_part_can_be_read() -> None:
 
 
 def test_it_knows_how_many_are_above_a_place() -> None:
-    order = LetterOrder(death)
+    order = DeadLetterIndex(death)
     assert order.count_above((0, 0)) == 0
     for letter in LETTERS:
         order.add(letter)
@@ -101,7 +103,7 @@ def test_it_knows_how_many_are_above_a_place() -> None:
 
 
 def test_a_page_of_the_newest_compares_few() -> None:
-    order = LetterOrder(attrgetter("first_delivered_ms"))
+    order = DeadLetterIndex(attrgetter("first_delivered_ms"))
     order.fill(
         [
             DeadLetter(n, 1, b"attempts", b"", b"c", Compared(n), 0, 0)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from random import Random
 
-from felixresp.engine.groups.dead_letter_rate import NO_DEATHS, Deaths
+from felixresp.engine.groups.dead_letter_rate import NO_DEATHS, DeadLetterRate
 from tests.scenarios.world import World
 
 MINUTE_MS = 60_000
 
 
 def test_the_last_hour_is_counted_whatever_comes_and_goes() -> None:
-    random, deaths = Random(3), Deaths()
+    random, deaths = Random(3), DeadLetterRate()
     listed: list[int] = []
     now_ms = 10**12
     for _ in range(3000):
@@ -30,7 +30,7 @@ def test_the_last_hour_is_counted_whatever_comes_and_goes() -> None:
 
 
 def test_old_letters_take_no_memory() -> None:
-    deaths = Deaths()
+    deaths = DeadLetterRate()
     deaths.add(range(0, 1000 * MINUTE_MS, MINUTE_MS))
 
     assert len(deaths._minutes) <= 120
@@ -38,7 +38,7 @@ def test_old_letters_take_no_memory() -> None:
 
 
 def test_deaths_of_a_clock_that_was_far_ahead_are_not_of_this_hour() -> None:
-    deaths, now_ms = Deaths(), 10**12
+    deaths, now_ms = DeadLetterRate(), 10**12
     deaths.add([now_ms, now_ms + 5 * MINUTE_MS, now_ms + 86_400_000, 2**62])
 
     assert deaths.within_hour(now_ms) == 2

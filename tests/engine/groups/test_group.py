@@ -69,51 +69,51 @@ def test_what_snapshots_stored_bit_by_bit_brings_the_group_back() -> None:
     world = World(entries=9, group_max_attempts=2)
     stored = Stored()
 
-    def cut() -> None:
+    def dirty() -> None:
         stored.write(world.group.snapshot())
         assert describe_group(stored.read(world)) == describe_group(world.group)
 
-    cut()
+    dirty()
     world.poll(b"alice", count=3)
-    cut()
+    dirty()
     world.ack(2)
     world.poll(b"bob", count=3)
-    cut()
+    dirty()
     world.lapse()
     world.poll(b"carol", count=3)
     world.remove_consumer(b"alice")
-    cut()
+    dirty()
     world.nack(1, delay_ms=500, reason=b"busy")
-    cut()
+    dirty()
     world.lapse()
-    cut()
+    dirty()
     world.nack(5, mode=FATAL, reason=b"bad")
     world.configure(max_in_flight=7, backoff="fixed 30")
     world.pause()
-    cut()
+    dirty()
     world.resume()
     world.autoclaim(b"erin", 5000)
-    cut()
+    dirty()
     world.redrive(1, 3)
-    cut()
+    dirty()
     world.poll(b"dave", count=1)
     world.ack(1)
     world.ack(3)
-    cut()
+    dirty()
     world.discard(4)
     world.set_id(0)
-    cut()
+    dirty()
     world.poll(b"dave")
     world.extend(2, 9000, consumer=b"dave")
     world.nack(6)
-    cut()
+    dirty()
     world.seek(1)
-    cut()
+    dirty()
     world.poll(b"dave")
     world.configure(mode="redis")
-    cut()
+    dirty()
     world.configure(mode="lease")
-    cut()
+    dirty()
 
 
 def test_an_entry_that_came_and_went_between_two_cuts_is_in_neither() -> None:
@@ -443,7 +443,7 @@ def test_after_a_cut_few_hand_outs_that_are_over_are_kept() -> None:
     for _ in range(500):
         world.ack(*world.poll(count=1))
 
-    assert len(world.group.cut.handouts) < 50
+    assert len(world.group.dirty.handouts) < 50
 
 
 def test_idle_entries_are_found_by_their_hand_outs() -> None:

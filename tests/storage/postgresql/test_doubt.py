@@ -149,7 +149,7 @@ def test_a_checkpoint_of_what_was_undone_is_not_written(
     house.append(key=b"too large", size=6000)
     house.commit()
     house.store.checkpoint(wait=False)
-    checkpoint = house.store._saving._checkpoint
+    checkpoint = house.store._checkpointer._checkpoint
     while not checkpoint.started:
         house.tick()
     house.finish()

@@ -8,7 +8,7 @@ import pytest
 
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.postgresql.connecting import Address
-from felixresp.storage.postgresql.io_thread import Worker
+from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.record_table import RecordTable
 from felixresp.storage.postgresql.recovery import Ahead
@@ -32,7 +32,7 @@ def owner(database: str) -> Iterator[PostgresHouse]:
 @pytest.fixture
 def load(database: str) -> Iterator[Callable[[], Ahead]]:
     """Does so now, as another server."""
-    worker = Worker()
+    worker = IOThread()
     links = Links(Address(database), "another")
     table = RecordTable(links, worker, Reserve(links), lambda: 0, lambda: None)
 

@@ -9,7 +9,7 @@ import pytest
 
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql import setting_table
-from felixresp.storage.shared import Kept
+from felixresp.storage.shared import SharedSettings
 from tests.postgresql import Postgres, query
 from tests.server.running import WAIT_S, until
 from tests.storage.house import small
@@ -38,9 +38,9 @@ def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(
         pid = house.store._kept._link.backend_pid
 
         with pytest.raises(StoreError, match="does not answer"):
-            house.store.keep({b"late": Kept(b"1", b"2")})
+            house.store.keep({b"late": SharedSettings(b"1", b"2")})
         backend = f"select from pg_stat_activity where pid = {pid}"
-        other = {b"other": Kept(b"", b"\0 3")}
+        other = {b"other": SharedSettings(b"", b"\0 3")}
         until(lambda: keeps(house, other))
         assert query(database, backend)
         let_in.set()
@@ -57,9 +57,9 @@ def test_a_silent_connection_is_replaced(postgres: Postgres, database: str) -> N
         assert house.store.kept() == {}
         proxy.silence_all()
 
-        house.store.keep({b"timeout": Kept(b"0", b"5")})
+        house.store.keep({b"timeout": SharedSettings(b"0", b"5")})
 
-        assert house.store.kept() == {b"timeout": Kept(b"0", b"5")}
+        assert house.store.kept() == {b"timeout": SharedSettings(b"0", b"5")}
         house.close()
 
 
@@ -69,10 +69,10 @@ def test_a_name_that_is_too_long_blocks_no_later_change(database: str) -> None:
     name = random.Random(1).randbytes(6000)
 
     with pytest.raises(StoreError, match="refuses it: index row"):
-        house.store.keep({name: Kept(b"", b"user")})
-    house.store.keep({b"timeout": Kept(b"0", b"5")})
+        house.store.keep({name: SharedSettings(b"", b"user")})
+    house.store.keep({b"timeout": SharedSettings(b"0", b"5")})
 
-    assert house.store.kept() == {b"timeout": Kept(b"0", b"5")}
+    assert house.store.kept() == {b"timeout": SharedSettings(b"0", b"5")}
     house.close()
 
 
@@ -88,7 +88,7 @@ def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
     with Proxy(postgres.port, watch) as proxy:
         house = PostgresHouse(proxy.url(database), small())
         house.open()
-        kept = {b"requirepass": Kept(b"old-word", b"new-word")}
+        kept = {b"requirepass": SharedSettings(b"old-word", b"new-word")}
         house.store.keep(dict(kept))
 
         assert house.store.kept() == kept
@@ -97,7 +97,7 @@ def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
     assert not any(b"-word" in data for data in seen)
 
 
-def keeps(house: PostgresHouse, changed: dict[bytes, Kept | None]) -> bool:
+def keeps(house: PostgresHouse, changed: dict[bytes, SharedSettings | None]) -> bool:
     try:
         house.store.keep(changed)
     except StoreError:  # The other one is not undone yet.
