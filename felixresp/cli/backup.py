@@ -86,7 +86,7 @@ def _open_stream(name: str) -> BinaryIO | None:
         return None
     if name == "-" and os.path.samestat(found, Path(os.devnull).stat()):
         msg = "standard output is closed or discarded: name a file, or use a pipe"
-        raise Stopped(msg)
+        raise FatalError(msg)
     if os.path.samestat(found, os.fstat(_STDOUT)):
         return open(_STDOUT, "wb", closefd=False)
     # Without a link it is a deleted file, named as /dev/fd/N.
