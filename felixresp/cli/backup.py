@@ -15,8 +15,8 @@ from typing import BinaryIO
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.gradual_delete import freed_in_steps
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import FatalError, ReplyError
 from felixresp.client.endpoint import Endpoint
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock
 from felixresp.server.config_files.atomic_write import replacing
 from felixresp.storage.base import StoreError

@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import closing, contextmanager
 from typing import IO
 
 from felixresp.cli.temporary_server import DidNotStart, temporary_server
+from felixresp.client.connection import Client, checked, packed
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock
 from felixresp.system.interpreter import module_command
 
@@ -38,45 +39,6 @@ Call = Callable[..., Reply]
 
 class StepFailed(Exception):
     """What should have happened and did not."""
-
-
-class Connection:
-    """RESP2 in thirty lines."""
-
-    def __init__(self, port: int) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port))
-        self._replies = self._socket.makefile("rb")
-
-    def call(self, *words: object) -> Reply:
-        self.send(*words)
-        return self.read()
-
-    def send(self, *words: object) -> None:
-        bulks = [str(word).encode() for word in words]
-        request = b"".join(b"$%d\r\n%s\r\n" % (len(bulk), bulk) for bulk in bulks)
-        self._socket.sendall(b"*%d\r\n%s" % (len(bulks), request))
-
-    def read(self) -> Reply:
-        line = self._replies.readline()
-        kind, rest = line[:1], line[1:-2]
-        match kind:
-            case b"+":
-                return rest
-            case b":":
-                return int(rest)
-            case b"$" if int(rest) >= 0:
-                return self._replies.read(int(rest) + 2)[:-2]
-            case b"*" if int(rest) >= 0:
-                return [self.read() for _ in range(int(rest))]
-            case b"$" | b"*":
-                return None
-            case _:
-                msg = rest.decode() or "the server closed the connection"
-                raise StepFailed(msg)
-
-    def close(self) -> None:
-        self._replies.close()
-        self._socket.close()
 
 
 class Stage:
@@ -140,11 +102,9 @@ def run() -> int:
     """The whole show; 0 when everything happened as told, else 1."""
     stage = Stage()
     try:
-        with temporary_server(*_FLAGS) as port, ExitStack() as stack:
+        with temporary_server(*_FLAGS) as port, closing(_connect(port)) as client:
             stage.tell(f"The server listens on 127.0.0.1:{port}")
-            connection = Connection(port)
-            stack.callback(connection.close)
-            call = connection.call
+            call = client.ask
             call("XGROUP", "CREATE", STREAM, GROUP, "$", "MKSTREAM")
             with (
                 stage.worker(port, "alice", "slow") as alice,
@@ -154,7 +114,7 @@ def run() -> int:
                 poison = _give_up(stage, call)
             with stage.worker(port, "carol", "mended"):
                 _redrive(stage, call, poison)
-    except (DidNotStart, StepFailed, OSError) as error:
+    except (DidNotStart, StepFailed, FatalError, ReplyError, OSError) as error:
         stage.tell(f"FAILED: {error}")
         return 1
     except KeyboardInterrupt:
@@ -218,13 +178,15 @@ def work(port: int, name: str, kind: str) -> None:
 
     A ``slow`` one never finishes, a ``quick`` one fails on poison.
     """
-    connection = Connection(port)
+    client = _connect(port)
     poll = ("XREADGROUP", "GROUP", GROUP, name, "COUNT", ORDERS // 2, "BLOCK", 0)
+    request = packed((*poll, "STREAMS", STREAM, ">"))
     attempts: Counter[str] = Counter()
-    connection.send(*poll, "STREAMS", STREAM, ">")
+    client.send(request)
     print("waits", flush=True)
     while True:
-        ((_, entries),) = map(items, items(connection.read()))
+        (reply,) = checked(client.receive(1))
+        ((_, entries),) = reply
         for entry in items(entries):
             entry_id, order = text(items(entry)[0]), text(items(items(entry)[1])[1])
             attempts[entry_id] += 1
@@ -233,11 +195,15 @@ def work(port: int, name: str, kind: str) -> None:
             elif order == "poison" and kind == "quick":
                 print(f"failed {entry_id} attempt {attempts[entry_id]}", flush=True)
             else:
-                expect("acked", connection.call("XACK", STREAM, GROUP, entry_id), 1)
+                expect("acked", client.ask("XACK", STREAM, GROUP, entry_id), 1)
                 print(f"finished {entry_id} ({order})", flush=True)
         if kind == "slow":
             signal.pause()
-        connection.send(*poll, "STREAMS", STREAM, ">")
+        client.send(request)
+
+
+def _connect(port: int) -> Client:
+    return Client(f"redis://127.0.0.1:{port}")
 
 
 def expect(what: str, got: object, wanted: object) -> None:

@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from getpass import getpass
 from typing import Any
 
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.url import BadUrl, ServerUrl
 
 Word = bytes | str | int
@@ -32,20 +33,12 @@ _OTHER = "it speaks another protocol"
 _NO_PASSWORD = "NOAUTH", "WRONGPASS"
 
 
-class FatalError(Exception):
-    """Nothing more can be done; the text says why, and the next step."""
-
-
-class ReplyError(Exception):
-    """A server's error reply. As a value it stands in the place of that reply."""
-
-
 class Client:
     """Raises Stopped when the server cannot be reached. The next request connects
     again."""
 
-    def __init__(self, url: str, variable: str) -> None:
-        """``variable`` is that of the environment which has the password."""
+    def __init__(self, url: str, variable: str = "") -> None:
+        """``variable`` names the environment variable that may hold the password."""
         try:
             self.url = ServerUrl.parse(url)
         except BadUrl as error:

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Any
 
-from felixresp.client.connection import Client, FatalError, ReplyError, Request, packed
+from felixresp.client.connection import Client, Request, packed
+from felixresp.client.errors import FatalError, ReplyError
 
 _OLDEST = 7
 _GONE = "no such key", "WRONGTYPE", "NOGROUP", "The XGROUP subcommand requires the key"

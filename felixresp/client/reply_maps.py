@@ -8,7 +8,7 @@ from functools import cache
 from types import UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
-from felixresp.client.connection import ReplyError
+from felixresp.client.errors import ReplyError
 
 _Data = TypeVar("_Data")
 

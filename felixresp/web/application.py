@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from felixresp.client.connection import ReplyError
+from felixresp.client.errors import ReplyError
 from felixresp.client.url import ServerUrl
 from felixresp.web.backend import Backend, SignedOut, Unreachable
 from felixresp.web.login import Login, read_form

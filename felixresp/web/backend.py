@@ -23,7 +23,8 @@ from redis.exceptions import (
     ResponseError,
 )
 
-from felixresp.client.connection import ReplyError, Word
+from felixresp.client.connection import Word
+from felixresp.client.errors import ReplyError
 from felixresp.client.url import ServerUrl
 
 _AT_ONCE = 4  # So many pages of one user are made at the same time.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from felixresp.client.connection import ReplyError
+from felixresp.client.errors import ReplyError
 from felixresp.web.backend import SignedOut, Unreachable
 from felixresp.web.login import Login
 from felixresp.web.metrics import exposition, questions

@@ -7,7 +7,7 @@ from secrets import token_urlsafe
 
 from aiohttp import web
 
-from felixresp.client.connection import ReplyError
+from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock, seconds
 from felixresp.display.escaping import shown
 from felixresp.web.backend import NotAllowed, Unreachable

@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl
 
-from felixresp.client.connection import ReplyError, Word
+from felixresp.client.connection import Word
+from felixresp.client.errors import ReplyError
 from felixresp.client.overview import NOW, read_overview
 from felixresp.clock import SystemClock
 from felixresp.web.links import name_from_url

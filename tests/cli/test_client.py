@@ -10,7 +10,8 @@ from threading import Thread
 
 import pytest
 
-from felixresp.client.connection import Client, FatalError, ReplyError
+from felixresp.client.connection import Client
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import read_overview
 
 HOST = "127.0.0.1"

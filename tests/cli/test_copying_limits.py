@@ -14,8 +14,8 @@ import pytest
 
 from conformance import servers
 from felixresp.cli.copy import stream_copy
-from felixresp.client.connection import ReplyError
 from felixresp.client.endpoint import Endpoint
+from felixresp.client.errors import ReplyError
 from tests.cli.test_copying import Copier, describe, pairs, raw
 from tests.needs import REFERENCE_REDIS, require
 from tests.server_process import HOST, ServerProcess, free_port

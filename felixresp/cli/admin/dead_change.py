@@ -21,8 +21,9 @@ from felixresp.cli.admin.dead_tables import letter_lines, reason_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import BOLD, Terminal
-from felixresp.client.connection import Client, FatalError, Request
+from felixresp.client.connection import Client, Request
 from felixresp.client.details import Letter, Reason
+from felixresp.client.errors import FatalError
 from felixresp.client.reply_maps import read_map
 from felixresp.display.formatting import counted, number
 

@@ -19,8 +19,9 @@ from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
-from felixresp.client.connection import Client, FatalError
+from felixresp.client.connection import Client
 from felixresp.client.details import REASONS_MAX, Letter, Reason
+from felixresp.client.errors import FatalError
 from felixresp.client.overview import Overview, read_overview
 from felixresp.client.reply_maps import named
 from felixresp.display.escaping import shown

@@ -14,8 +14,9 @@ from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
-from felixresp.client.connection import Client, FatalError, checked
+from felixresp.client.connection import Client, checked
 from felixresp.client.details import Description, Position, Worker
+from felixresp.client.errors import FatalError
 from felixresp.client.overview import Group, Stream, exactly, read_overview
 from felixresp.client.reply_maps import read_map
 from felixresp.display.diagnosis import finding

@@ -10,7 +10,8 @@ from contextlib import closing
 from typing import Any
 
 from felixresp.cli.failures import fail
-from felixresp.client.connection import Client, FatalError, ReplyError
+from felixresp.client.connection import Client
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.url import own_url
 from felixresp.display.escaping import shown
 

@@ -11,8 +11,9 @@ from felixresp.cli.admin import invocation, queue_tables
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
-from felixresp.client.connection import Client, FatalError, ReplyError, Word
+from felixresp.client.connection import Client, Word
 from felixresp.client.details import Reason
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import Overview, Stream, read_overview
 from felixresp.client.reply_maps import read_map
 from felixresp.display.diagnosis import LOOKS, Finding, finding, findings

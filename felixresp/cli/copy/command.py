@@ -22,8 +22,9 @@ from felixresp.cli.copy.unchanged import unchanged
 from felixresp.cli.copy.value_copy import CHANGED, ValueCopy, read_marks
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import FatalError, ReplyError, checked
+from felixresp.client.connection import checked
 from felixresp.client.endpoint import Endpoint
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.commands.glob import matches
 
 _DESCRIPTION = (

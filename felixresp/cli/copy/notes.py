@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from felixresp.client.connection import FatalError
+from felixresp.client.errors import FatalError
 
 _FORMAT = 1
 _TABLES = """

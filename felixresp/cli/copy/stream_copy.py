@@ -11,8 +11,9 @@ from collections.abc import Iterator, Sequence
 from felixresp.cli.copy.group_copy import GroupCopy
 from felixresp.cli.copy.stream_info import StreamFacts, digest, groups_in, idmp_settings
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import ReplyError, checked
+from felixresp.client.connection import checked
 from felixresp.client.endpoint import Endpoint, pairs
+from felixresp.client.errors import ReplyError
 from felixresp.engine.ids import parse_id
 
 Entry = tuple[bytes, Sequence[bytes]]

@@ -11,8 +11,9 @@ from collections.abc import Set as AbstractSet
 
 from felixresp.cli.copy.notes import Note
 from felixresp.cli.copy.stream_info import of_stream, read_facts
-from felixresp.client.connection import ReplyError, Request
+from felixresp.client.connection import Request
 from felixresp.client.endpoint import Endpoint, ask_each
+from felixresp.client.errors import ReplyError
 
 _LONG_BYTES = 8192  # Longer strings are compared elsewhere, a few at a time.
 

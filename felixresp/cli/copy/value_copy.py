@@ -13,8 +13,9 @@ from typing import Any, cast
 
 from felixresp.cli.copy.notes import Note, Notes
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import ReplyError, Request, checked
+from felixresp.client.connection import Request, checked
 from felixresp.client.endpoint import Endpoint, is_gone
+from felixresp.client.errors import ReplyError
 
 _BATCH_BYTES = 8 * 2**20
 _STRING = b"string"

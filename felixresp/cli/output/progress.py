@@ -6,7 +6,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from felixresp.client.connection import ReplyError
+from felixresp.client.errors import ReplyError
 from felixresp.clock import seconds
 from felixresp.commands.error_texts import escaped
 

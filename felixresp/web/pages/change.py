@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.client.connection import ReplyError
+from felixresp.client.errors import ReplyError
 from felixresp.display.formatting import number
 from felixresp.web.backend import NotAllowed, Unreachable
 from felixresp.web.plan import Plan

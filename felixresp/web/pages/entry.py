@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from felixresp.client.connection import ReplyError
 from felixresp.client.details import Attempt, Description, EntryStory, Letter
+from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import whole_characters
 from felixresp.display.explanations import entry_state

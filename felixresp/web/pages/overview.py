@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from felixresp.client.connection import ReplyError, Word
+from felixresp.client.connection import Word
 from felixresp.client.details import Description, Reason
+from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Overview, exactly, read_overview
 from felixresp.client.reply_maps import read_map
 from felixresp.display.diagnosis import Finding, Step, findings, headline, sentence
