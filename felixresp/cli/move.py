@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
+from felixresp.cli.failures import Parser
 from felixresp.commands.error_texts import escaped
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
@@ -23,13 +24,13 @@ _PLACE = "a directory, or postgresql://USER@HOST/DATABASE"
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(prog="felixresp move", description=_MOVE)
+    made = Parser(prog="felixresp move", description=_MOVE)
     made.add_argument("source", help=_PLACE)
     return _with_target(made)
 
 
 def restore_parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(prog="felixresp restore", description=_RESTORE)
+    made = Parser(prog="felixresp restore", description=_RESTORE)
     made.add_argument("backup", type=Path, help="a file of felixresp backup")
     return _with_target(made)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -80,6 +81,26 @@ def test_keys_that_were_deleted_in_the_target_take_no_new_ones_along(
     with ServerProcess.start(target, *flags) as server, Wire(server.port) as client:
         found = [client.call("XRANGE", key, "-", "+") for key in "xy"]
     assert found == [[[b"7-0", [b"f", b"v"]]]] * 2
+
+
+@pytest.mark.parametrize("command", ["move", "restore"])
+def test_an_argument_too_many_is_not_quoted_with_its_password(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(SystemExit):
+        main([command, "a", "b", "postgresql://me:s3cret@db.example/jobs"])
+
+    assert "s3cret" not in capsys.readouterr().err
+
+
+def test_a_backup_in_a_pipe_is_refused_with_the_next_step(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    reading, writing = os.pipe()
+    with open(reading), open(writing, "w"):
+        assert main(["restore", f"/dev/fd/{reading}", str(tmp_path)]) == 1
+
+    assert "save the backup to a file" in capsys.readouterr().err
 
 
 def test_a_store_with_a_running_server_is_not_moved(

@@ -70,6 +70,9 @@ class BackupFile:
         self.next_number = 0  # It is the lowest that no record has.
         try:
             with path.open("rb") as file:
+                if not file.seekable():
+                    msg = f"{path} is a pipe: save the backup to a file, and name that"
+                    raise StoreError(msg)
                 self._check(file)
         except OSError as error:
             msg = f"cannot read {path}: {error.strerror}"
