@@ -1,7 +1,7 @@
-"""``python -m conformance.compatibility``: what docs/compatibility.md says.
+"""``python -m conformance.compatibility``: generate docs/compatibility.md.
 
-The commands are what a started server says of itself, the differences are the declared
-ones. What Redis has besides stands here; a test compares it with a real server.
+The commands come from a running server's COMMAND DOCS, the differences from the
+declared divergences. A test checks the list of missing commands against a real Redis.
 """
 
 from __future__ import annotations
@@ -24,80 +24,79 @@ HEAD = """\
 
 # Compatibility with Redis
 
-felixresp follows Redis 8.10 and speaks RESP2 and RESP3. Streams and groups have every command and
-option of that release; strings, keys, transactions, pub/sub and users have most. Pipelining and
-inline commands, as typed in telnet, work too.
+felixresp follows Redis 8.10 and speaks RESP2 and RESP3. It has every stream and consumer group
+command and option of that release, and most of those for strings, keys, transactions, pub/sub and
+ACLs. Pipelining and inline commands, as typed in telnet, work too.
 
 | question | section |
 |---|---|
-| What can I not use? | [what is missing](#what-is-missing) |
-| Is my command there? | [commands](#commands) |
-| Does it answer as in Redis? | [what differs in groups](#what-differs-in-groups), [elsewhere](#what-differs-elsewhere) |
+| What is not supported? | [what is missing](#what-is-missing) |
+| Is my command supported? | [commands](#commands) |
+| Does it behave as in Redis? | [what differs in groups](#what-differs-in-groups), [elsewhere](#what-differs-elsewhere) |
 
-`INFO` and `HELLO` report the version 8.10, because clients choose their commands by it. So a client
-may also choose one that is missing here.
+`INFO` and `HELLO` report version 8.10, because clients choose their commands by the version. A
+client may therefore choose a command that is missing here.
 
 ## What is missing
 
-There are no lists, hashes, sets, sorted sets, arrays, geo indexes, HyperLogLogs and vector sets.
-Their commands, and those in the table, get the error that Redis gives for a command that it does
-not know.
+There are no lists, hashes, sets, sorted sets, arrays, geo indexes, HyperLogLogs or vector sets.
+Their commands, and those in the table, return Redis's error for an unknown command.
 
-| family | what only Redis has |
+| family | only in Redis |
 |---|---|
 """
 ALSO_MISSING = """\
-- `RESTORE` does not take what `DUMP` gave in Redis, nor the other way round. [From
-  Redis](from-redis.md#move-to-felixresp) says how to move.
-- But for `CLUSTER HELP`, `CLUSTER` answers only at the `redirect-port`, and `SENTINEL` is known
-  only at the `sentinel-port`, which has no commands for data: see [Several servers](servers.md).
+- `RESTORE` does not accept `DUMP` payloads from Redis, or vice versa. [From
+  Redis](from-redis.md#move-to-felixresp) explains how to migrate.
+- `CLUSTER` commands other than `CLUSTER HELP` work only on the `redirect-port`. `SENTINEL` exists
+  only on the `sentinel-port`, which has no data commands. See [High availability](servers.md).
 """
 IN_LEASE_MODE = """\
-A group has one of two modes. In mode [`redis`](from-redis.md#groups-exactly-as-in-redis) it answers
-exactly as in Redis. The default is mode `lease`, in which entries that a worker does not finish are
-handed out again, and become *dead letters* when they fail too often. These are its differences;
-[From Redis](from-redis.md) says what they mean for workers:
+A group has one of two modes. In mode [`redis`](from-redis.md#groups-exactly-as-in-redis) it behaves
+exactly as in Redis. In the default mode, `lease`, unacknowledged entries are redelivered, and move
+to the dead-letter queue when they fail too often. That mode differs from Redis as follows; [From
+Redis](from-redis.md) explains what this means for workers:
 """
-# What no comparison of replies shows.
+# Differences that the comparison of replies does not show.
 ELSEWHERE = (
-    "PSUBSCRIBE: patterns are compared with the first 4096 bytes of a channel's name.",
-    "ACL SETUSER takes every category of Redis, also those of types that are not here, but no "
-    "command that felixresp does not have.",
-    "ACL SETUSER takes `sanitize-payload` and shows it; RESTORE checks every payload anyway.",
-    "ACL SETUSER refuses whitespace in the argument of a rule such as `+select|0`, and a rule "
-    "inside a selector that ends with `)`. Redis takes both, and its ACL file then says something "
-    "else.",
-    "SET with GET and a digest that is none answers the error; Redis answers twice, with the old "
+    "PSUBSCRIBE matches patterns against the first 4096 bytes of a channel name.",
+    "ACL SETUSER accepts every Redis category, including those of unsupported types, but no "
+    "command that felixresp lacks.",
+    "ACL SETUSER accepts and shows `sanitize-payload`; RESTORE validates every payload regardless.",
+    "ACL SETUSER rejects whitespace in the argument of a rule such as `+select|0`, and a rule "
+    "inside a selector that ends with `)`. Redis accepts both, and then writes an ACL file with a "
+    "different meaning.",
+    "SET with GET and an invalid digest returns only the error; Redis replies twice, with the old "
     "value and the error.",
-    "BITFIELD with `OVERFLOW SAT` sets a field to its lowest number where the value is lower; Redis "
-    "sets the highest where the value is near -2^63.",
-    "MSETEX with an expiry gives the keyspace events that SET gives: `set` before `expire`, and "
-    "only `del` where that time is past.",
+    "BITFIELD with `OVERFLOW SAT` sets a field to its minimum if the value is below it; Redis "
+    "sets the maximum if the value is near -2^63.",
+    "MSETEX with an expiry emits the same keyspace events as SET: `set` before `expire`, and "
+    "only `del` if the expiry is in the past.",
     "ACL LOG keeps the first 1024 bytes of a name.",
-    "CLIENT LIST writes control characters of a user's name as `\\x1b`.",
-    "COMMAND DOCS describes commands in felixresp's own words, without their `history`.",
-    "INFO has nearly every field of Redis 8.8 that has a true value here. It lacks those of parts that "
-    "felixresp does not have: Redis's own allocator (`allocator_allocated`, `allocator_active`, "
-    "`allocator_frag_*`, `allocator_rss_*`, which MEMORY STATS lacks too), its compiler, its clock "
-    "ticks (`hz`, `lru_clock`), its I/O threads and the sections Threads and Keysizes. Nor does it "
-    "count single reads and writes (`total_reads_processed`, `avg_pipeline_length`), clients that "
-    "were active lately (`active_clients`), the keys of a start or a checkpoint "
-    "(`rdb_last_load_keys_*`, `current_save_keys_*`), and checkpoints that failed in a row.",
-    "`used_memory` in INFO is all that the process has in memory, and `allocator_resident` the same "
-    "without files, such as pages of the database.",
-    "CLIENT TRACKING also tells of SWAPDB, and of changes to a stream's groups. In Redis a"
-    " cached value may be wrong after them.",
+    "CLIENT LIST escapes control characters in a user name, as in `\\x1b`.",
+    "COMMAND DOCS has felixresp's own descriptions, and no `history`.",
+    "INFO has nearly every field of Redis 8.8 that has a meaningful value here. It omits those of "
+    "components that felixresp lacks: Redis's allocator (`allocator_allocated`, `allocator_active`, "
+    "`allocator_frag_*`, `allocator_rss_*`, which MEMORY STATS omits too), its compiler, its clock "
+    "ticks (`hz`, `lru_clock`), its I/O threads and the sections Threads and Keysizes. It also does not "
+    "count individual reads and writes (`total_reads_processed`, `avg_pipeline_length`), recently "
+    "active clients (`active_clients`), the keys loaded at startup or saved by a checkpoint "
+    "(`rdb_last_load_keys_*`, `current_save_keys_*`), or consecutive failed checkpoints.",
+    "INFO's `used_memory` is the resident memory of the whole process; `allocator_resident` is the same "
+    "without mapped files, such as pages of the database.",
+    "CLIENT TRACKING also sends invalidations for SWAPDB and for changes to a stream's groups. In "
+    "Redis a cached value may be stale after those.",
 )
 FAMILIES = {
     "stream": "Streams and groups",
     "string": "Strings",
-    "bitmap": "Bits of strings",
+    "bitmap": "Bitmaps",
     "generic": "Keys of any type",
     "transactions": "Transactions",
     "pubsub": "Pub/sub",
     "scripting": "Scripts",
     "connection": "Connections",
-    "server": "The server",
+    "server": "Server",
     "cluster": "Cluster",
 }
 MISSING: Mapping[str, Sequence[str]] = {
@@ -159,7 +158,7 @@ def commands_of(target: Target) -> list[Command]:
 
 
 def _commands(docs: Reply) -> Iterator[Command]:
-    """One that has subcommands is told as those."""
+    """The commands in a COMMAND DOCS reply; subcommands replace their container."""
     for name, about in _pairs(docs):
         facts = dict(_pairs(about))
         if "subcommands" in facts:
@@ -202,7 +201,7 @@ def _row(command: Command) -> str:
 
 
 def _list(sentences: Iterable[str]) -> Iterator[str]:
-    """In order, so that those about one command stand together."""
+    """A Markdown list, sorted so that items about one command are adjacent."""
     for sentence in sorted(set(sentences)):
         yield textwrap.fill(
             f"- {sentence}", WIDTH, subsequent_indent="  ", break_on_hyphens=False

@@ -1,4 +1,4 @@
-"""docs/commands.md has every command that Redis lacks, and every field of a reply."""
+"""The command reference has every command that Redis lacks, and every reply field."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from felixresp.commands.operations.command_docs import FACTS
 from felixresp.config import SETTINGS
 from tests.docs.sessions import sessions
 
-TEXT = (Path(__file__).parents[2] / "docs" / "commands.md").read_text()
+PAGES = sorted((Path(__file__).parents[2] / "docs").glob("commands*.md"))
+TEXT = "\n".join(page.read_text() for page in PAGES)
 OWN = [
     name.replace("|", " ").upper()
     for name, (since, *_) in FACTS.items()

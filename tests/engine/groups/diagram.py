@@ -17,7 +17,7 @@ PAGE = Path(__file__).parents[3] / "docs" / "states.md"
 _BEGIN, _END = "<!-- steps -->\n", "<!-- -->\n"
 _WIDTH = 100
 _HEAD = (
-    "| event | state | attempts | where spent | where gone |",
+    "| event | state | attempts | if out of attempts | if deleted |",
     "|---|---|---|---|---|",
 )
 
