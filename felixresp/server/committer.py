@@ -14,7 +14,6 @@ their own. A wait is a part of a commit at most, and tried only while it pays.
 from __future__ import annotations
 
 import asyncio
-from binascii import crc_hqx
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -34,6 +33,7 @@ from felixresp.engine.changes import (
     Swapped,
 )
 from felixresp.engine.groups.group import Group
+from felixresp.engine.slots import SLOT_COUNT, hash_slot
 from felixresp.server.net.output import Output
 from felixresp.server.turn import Turn
 from felixresp.storage.base import Batch, Store
@@ -45,7 +45,6 @@ _LAZY_MS_MAX: Final = 1000
 _CHANGES_MAX: Final = 64  # So many are encoded together, before their commit.
 _CHANGE_BYTES: Final = 64  # One change takes about this much beside its data.
 _UNSYNCED_MS: Final = 100  # With durability none, a change waits in memory this long.
-_SLOTS: Final = 16384
 # Only slower commits are worth a wait: the loop's timers count in milliseconds.
 _SLOW_S = 0.0015
 _STALL_S = 0.03  # A longer commit counts as this: the disk stood still.
@@ -327,7 +326,7 @@ class Committer:
         spread: dict[int, list[Change]] = {}
         for change in self._changes:
             slot = hash_slot(changed_key(change))
-            partition = slot * self._store.partitions // _SLOTS
+            partition = slot * self._store.partitions // SLOT_COUNT
             spread.setdefault(partition, []).append(change)
         return [Batch(p, self._epoch(p), part) for p, part in spread.items()]
 
@@ -353,16 +352,6 @@ def changed_key(change: Change) -> bytes:
         return b""
     target = change.target
     return target.stream.key if isinstance(target, Group) else target.key
-
-
-def hash_slot(key: bytes) -> int:
-    """Redis's slot: CRC16 of the key, or of what stands in its first braces."""
-    start = key.find(b"{")
-    if start >= 0:
-        end = key.find(b"}", start + 1)
-        if end > start + 1:
-            key = key[start + 1 : end]
-    return crc_hqx(key, 0) % _SLOTS
 
 
 class CommitDelay:

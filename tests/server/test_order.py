@@ -8,7 +8,7 @@ from pathlib import Path
 
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.server.committer import hash_slot
+from felixresp.engine.slots import hash_slot
 from felixresp.server.server import Server
 from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore

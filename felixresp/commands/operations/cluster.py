@@ -7,7 +7,6 @@ and sends a request with keys that came to one of them to its own port.
 
 from __future__ import annotations
 
-from binascii import crc_hqx
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -25,9 +24,9 @@ from felixresp.commands.error_texts import (
     unknown_node,
 )
 from felixresp.commands.ports import PortKind, own_host
+from felixresp.engine.slots import SLOT_COUNT, hash_slot
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
 
-_SLOTS = 16384
 _INFO = """\
 cluster_state:ok
 cluster_slots_assigned:16384
@@ -83,13 +82,6 @@ class Node(NamedTuple):
     port: int
 
 
-def slot_of(key: bytes) -> int:
-    """Keys with the same part in braces are kept together."""
-    start = key.find(b"{") + 1
-    end = key.find(b"}", start) if start else 0
-    return crc_hqx(key[start:end] if end > start else key, 0) % _SLOTS
-
-
 def check_keys(ctx: Context, command: Command, request: Sequence[bytes]) -> None:
     """Raises CommandError where Redis Cluster does not run a request there. EXEC has
     the keys of all that was queued, unless it is refused for another reason."""
@@ -109,7 +101,7 @@ def _slots(command: Command, request: Sequence[bytes]) -> set[int]:
     """Those of its keys. Listening to any channels may end at once."""
     if command.keys is None or command.name == b"sunsubscribe":
         return set()
-    return {slot_of(key) for key in command.keys.find(request)}
+    return {hash_slot(key) for key in command.keys.find(request)}
 
 
 def _names_channels(command: Command) -> bool:
@@ -144,7 +136,7 @@ def slots(ctx: Context, _args: Args) -> Reply:
     """CLUSTER SLOTS"""
     owner, others = _nodes(ctx)
     nodes = [(node.host, node.port, node.id, Map(())) for node in (owner, *others)]
-    return [(0, _SLOTS - 1, *nodes)]
+    return [(0, SLOT_COUNT - 1, *nodes)]
 
 
 def shards(ctx: Context, _args: Args) -> Reply:
@@ -165,7 +157,7 @@ def shards(ctx: Context, _args: Args) -> Reply:
         )
         for node in (owner, *others)
     ]
-    return [Map(((b"slots", (0, _SLOTS - 1)), (b"nodes", nodes)))]
+    return [Map(((b"slots", (0, SLOT_COUNT - 1)), (b"nodes", nodes)))]
 
 
 def nodes(ctx: Context, _args: Args) -> Reply:
@@ -191,7 +183,7 @@ def _line(ctx: Context, node: Node, owner: Node) -> bytes:
     flags = b"myself," if node.id == _own_id(ctx) else b""
     state = b"slave %b 0 0 0 connected" % owner.id
     if node is owner:
-        state = b"master - 0 0 0 connected 0-%d" % (_SLOTS - 1)
+        state = b"master - 0 0 0 connected 0-%d" % (SLOT_COUNT - 1)
     return b"%b %b:%d@0 %b%b" % (*node, flags, state)
 
 
@@ -215,14 +207,14 @@ def info(ctx: Context, _args: Args) -> Reply:
 def keyslot(ctx: Context, args: Args) -> Reply:
     """CLUSTER KEYSLOT key"""
     _require_cluster(ctx)
-    return slot_of(args.bytes())
+    return hash_slot(args.bytes())
 
 
 def countkeysinslot(ctx: Context, args: Args) -> Reply:
     """CLUSTER COUNTKEYSINSLOT slot"""
     _require_cluster(ctx)
     slot = args.int()
-    if not 0 <= slot < _SLOTS:
+    if not 0 <= slot < SLOT_COUNT:
         raise CommandError(INVALID_SLOT)
     return len(_keys_in(ctx, slot))
 
@@ -231,13 +223,13 @@ def getkeysinslot(ctx: Context, args: Args) -> Reply:
     """CLUSTER GETKEYSINSLOT slot count"""
     _require_cluster(ctx)
     slot, count = args.int(), args.int()
-    if not 0 <= slot < _SLOTS or count < 0:
+    if not 0 <= slot < SLOT_COUNT or count < 0:
         raise CommandError(INVALID_SLOT_OR_COUNT)
     return _keys_in(ctx, slot)[:count]
 
 
 def _keys_in(ctx: Context, slot: int) -> Sequence[bytes]:
-    return [key for key in ctx.keyspace.keys(0) if slot_of(key) == slot]
+    return [key for key in ctx.keyspace.keys(0) if hash_slot(key) == slot]
 
 
 def links(ctx: Context, _args: Args) -> Reply:

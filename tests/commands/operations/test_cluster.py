@@ -13,9 +13,9 @@ from typing import NamedTuple
 import pytest
 
 from conformance import servers, wire
-from felixresp.commands.operations.cluster import slot_of
 from felixresp.commands.ports import PortKind
 from felixresp.commands.table import COMMANDS
+from felixresp.engine.slots import hash_slot
 from felixresp.protocol.reply import Error
 from tests.commands.driver import Driver
 from tests.server_process import HOST, ServerProcess, free_port
@@ -284,7 +284,7 @@ def test_only_the_part_in_the_first_braces_counts(
     with wire.Connection(HOST, both.real) as real:
         slot = int(real.call(b"CLUSTER", b"KEYSLOT", key).text)
 
-    assert slot_of(key) == slot_of(hashed) == slot
+    assert hash_slot(key) == hash_slot(hashed) == slot
 
 
 def test_help_lists_what_is_served_at_every_port(driver: Driver) -> None:
