@@ -18,7 +18,6 @@ from heapq import merge
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from felixresp.build_info import COMPILED
 from felixresp.commands.context import Block, Outcome, Retry, Unfinished
 from felixresp.engine.changes import (
     Appended,
@@ -31,16 +30,12 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.poll import has_nothing
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import total_bytes
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.value import Value
 from felixresp.protocol.reply import Error, Reply
-
-if COMPILED:
-    from felixresp import native
 
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
@@ -50,7 +45,6 @@ if TYPE_CHECKING:
 Key = tuple[int, bytes]  # The fields are the database and the key.
 
 _KEPT_BYTES_MAX: Final = 1024
-_LONG_LINE: Final = 256  # Fewer waiters stay in the processor's caches.
 
 
 class Waiter:
@@ -388,32 +382,6 @@ class WaitQueue:
             yield place
             if place.waiter.parked:
                 return
-            if COMPILED and self.length > _LONG_LINE and self.first is not None:
-                _prefetch(self.first)
-
-
-def _prefetch(first: WaitNode) -> None:
-    """Who waits in a long line has left the processor's caches. With each of the last
-    steps to the front more of it is called back, by way of what came a step before.
-    The numbers are lines of cache."""
-    second = first.after or first
-    third = second.after or first
-    fourth = third.after or first
-    fifth = fourth.after or first
-    fetch = native.prefetch
-    fetch(fifth.after, 2)
-    fetch(fifth.waiter, 7)  # A connection is large.
-    fetch(fourth.waiter.connection, 3)
-    fetch(third.waiter.connection.attachment, 2)
-    fetch(third.waiter.request, 1)
-    fetch(_member_at(second), 2)
-    if member := _member_at(first):
-        fetch(member.consumer, 1)
-
-
-def _member_at(place: WaitNode) -> Member | None:
-    attachment = place.waiter.connection.attachment
-    return attachment.member if attachment is not None else None
 
 
 class Unblocker:
