@@ -90,7 +90,7 @@ HOT = {
         "turn",
     ],
     "server/cluster": ["relayed_connection"],
-    "server/net": ["connection", "epoll", "output"],
+    "server/net": ["client_info", "connection", "epoll", "output"],
     "server/tls": ["session"],
     "storage": ["base"],
     "storage/checkpoint": ["checkpointer"],

@@ -30,7 +30,7 @@ from felixresp.log import (
 from felixresp.server.cluster.relay import Relay
 from felixresp.server.config_files.acl_file import UsersFileError
 from felixresp.server.net.addresses import leave_path, take_addresses
-from felixresp.server.net.connection import address_of
+from felixresp.server.net.client_info import address_of
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.server import Server
 from felixresp.server.tls.certificates import Certificates

@@ -53,6 +53,7 @@ from felixresp.server.effects import Pause
 from felixresp.server.info.sections import describe_server
 from felixresp.server.info.traffic import Traffic
 from felixresp.server.info.usage import Usage
+from felixresp.server.net import client_info
 from felixresp.server.net.connection import Connection
 from felixresp.server.net.event_loop import Listener
 from felixresp.server.net.output_limits import OutputLimits
@@ -565,7 +566,7 @@ class Server:
     def describe(
         self, client: Client, now_ms: int, request: Sequence[bytes] = ()
     ) -> bytes:
-        return self._connections[client.id].describe(now_ms, request)
+        return client_info.describe(self._connections[client.id], now_ms, request)
 
     def unblock(self, client_id: int, *, error: bool) -> bool:
         connection = self._connections.get(client_id)

@@ -9,6 +9,7 @@ import threading
 import pytest
 
 from felixresp.config import Settings
+from felixresp.server.net.client_info import describe
 from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
 from tests.memory_store import MemoryStore
@@ -162,7 +163,7 @@ def test_a_flood_without_auth_is_answered_a_piece_at_a_time() -> None:
         while left:
             left -= len(client.recv(min(left, 1 << 20)))
             connection = running.look(lambda server: server.connections()[0])
-            kept.append(len(connection._parser._data))
+            kept.append(len(connection.parser._data))
 
         sender.join()
         assert max(kept) <= 2 * 64 * 1024
@@ -303,13 +304,13 @@ def test_a_client_that_is_idle_or_gone_keeps_nothing_large(
     gone.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\ns\r\n$1000000\r\n" + b"x" * 900_000)
 
     def held(server: Server) -> list[Connection]:
-        return [c for c in server.connections() if c._parser._pieces]
+        return [c for c in server.connections() if c.parser._pieces]
 
     running.until(held)
     (connection,) = running.look(held)
     gone.close()
     running.until(lambda server: len(server.connections()) == 1)
 
-    assert not connection._parser._pieces
+    assert not connection.parser._pieces
     (connection,) = running.look(lambda server: server.connections())
-    assert b"cmd=set" in running.look(lambda _: connection.describe(0))
+    assert b"cmd=set" in running.look(lambda _: describe(connection, 0))

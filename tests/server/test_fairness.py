@@ -62,8 +62,8 @@ def test_who_asks_for_little_does_not_wait_for_all_who_ask_for_much(
 def buffered(server: Server) -> int:
     """What the server holds of and for its clients."""
     return sum(
-        connection._backlog_bytes
-        + len(connection._parser._data)
+        connection.backlog_bytes
+        + len(connection.parser._data)
         + connection.output.size_bytes()
         for connection in server.connections()
     )

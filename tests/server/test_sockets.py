@@ -61,7 +61,7 @@ def test_who_cannot_be_accepted_waits_until_there_is_room(
 
 def test_a_failure_with_one_client_is_not_the_others(running: RunningServer) -> None:
     def break_parser(server: Server) -> None:
-        parser = server.connections()[0]._parser
+        parser = server.connections()[0].parser
         parser._args, parser._bulk_bytes = [], 4
         parser._pieces = [None]  # type: ignore[list-item]
 
@@ -101,7 +101,7 @@ def test_a_reply_that_cannot_be_sent_is_not_the_others_trouble(
             raise MemoryError
 
     def break_second(server: Server) -> None:
-        transport = server.connections()[1]._transport
+        transport = server.connections()[1].transport
         transport._unsent = NoRoom(b"+")  # type: ignore[attr-defined]
 
     clients = [running.connect() for _ in range(3)]

@@ -28,7 +28,8 @@ from felixresp.server.cluster.relayed_connection import (
     is_introduced,
 )
 from felixresp.server.cluster.sentinel_subscribers import SentinelSubscribers
-from felixresp.server.net.connection import NO_ROOM, ends_of
+from felixresp.server.net.client_info import ends_of
+from felixresp.server.net.connection import NO_ROOM
 from felixresp.server.net.event_loop import backlog
 from felixresp.server.tls.async_stream import TLSStream
 from felixresp.server.tls.certificates import Certificates

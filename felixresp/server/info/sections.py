@@ -20,6 +20,7 @@ from felixresp.commands.clients.clients import REDIS_VERSION
 from felixresp.commands.operations.memory import index_bytes
 from felixresp.commands.ports import PortKind
 from felixresp.engine.keys.keyspace import KEY_COUNTS
+from felixresp.server.net.client_info import memory_bytes, query_bytes
 from felixresp.system import memory
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ def _listener(server: Server, port: int) -> str:
 
 def _clients(server: Server) -> Section:
     clients = server.connections()
-    inputs = (client.query_bytes(running=False) for client in clients)
+    inputs = (query_bytes(client, running=False) for client in clients)
     outputs = (client.output.size_bytes() for client in clients)
     waiters = [client.waiter for client in clients if client.waiter is not None]
     return {
@@ -136,7 +137,7 @@ def _memory(server: Server) -> Section:
     (used, of_files), peak = memory.resident_bytes(), memory.peak_bytes()
     peak = max(peak, used)  # The system notes the peak a little late.
     system, own = memory.system_bytes(), used - of_files
-    clients_bytes = sum(client.memory_bytes() for client in server.connections())
+    clients_bytes = sum(memory_bytes(client) for client in server.connections())
     return {
         "used_memory": used,
         "used_memory_human": _human(used),

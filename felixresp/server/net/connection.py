@@ -8,17 +8,13 @@ parsed when it is their turn. Who has not signed in may leave little of both.
 
 from __future__ import annotations
 
-import os
 import socket
-import sys
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from felixresp.commands.channels import Kind, Subscriptions
 from felixresp.commands.context import Client, Context, Unfinished
-from felixresp.commands.error_texts import escaped
-from felixresp.commands.ports import is_local, is_path, port_kind_at
+from felixresp.commands.ports import is_local, port_kind_at
 from felixresp.config import MiB
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.handouts import HandOut
@@ -27,6 +23,7 @@ from felixresp.log import log_exception, log_line
 from felixresp.protocol.encoder import WHOLE_BYTES, encode_parts, encode_short
 from felixresp.protocol.parser import Parser, ProtocolError
 from felixresp.protocol.reply import Error, Replies, Reply
+from felixresp.server.net.client_info import ends_of
 from felixresp.server.net.output import Output, Transport
 from felixresp.server.net.output_limits import FREE_BYTES
 
@@ -54,20 +51,20 @@ class Connection(Client):
     """The transport's protocol, and the Client that handlers see."""
 
     output: Output
-    _transport: Transport
+    transport: Transport
 
     def __init__(self, server: Server) -> None:
         user = server.users.initial_user()
         super().__init__(server.next_client_id(), user, server.clock.now_ms())
         self._server = server
-        self._parser = Parser(server.settings)
+        self.parser = Parser(server.settings)
         # The next one is the last: compiled, a list gives that away soonest.
-        self._requests: list[list[bytes]] = []
-        self._backlog: deque[bytes] = deque()  # These bytes are not parsed yet.
-        self._backlog_bytes = 0
+        self.requests: list[list[bytes]] = []
+        self.backlog: deque[bytes] = deque()  # These bytes are not parsed yet.
+        self.backlog_bytes = 0
         self.received_bytes = 0  # They are all that ever came.
-        self._fed_bytes = 0  # The newest requests were made of so many.
-        self._requests_begun = 0  # So many were parsed; some may still wait.
+        self.fed_bytes = 0  # The newest requests were made of so many.
+        self.requests_begun = 0  # So many were parsed; some may still wait.
         self._reading = True
         self._idle = False  # The next bytes may be taken at once.
         self._ended = False  # The peer will send no more.
@@ -88,7 +85,7 @@ class Connection(Client):
 
     def connection_made(self, made: object) -> None:
         transport = made if isinstance(made, Transport) else Transport(made)
-        self._transport = transport
+        self.transport = transport
         server = self._server
         partition = server.partition
         self.output = Output(
@@ -125,10 +122,10 @@ class Connection(Client):
         self.received_bytes += size_bytes
         if self._idle and size_bytes <= _PARSED_BYTES:
             # Nothing stands before it: this is by far the most common.
-            requests = self._parser.feed(data)
-            self._fed_bytes = size_bytes
-            if len(requests) == 1 and self._parser.error is None:
-                self._requests_begun += 1
+            requests = self.parser.feed(data)
+            self.fed_bytes = size_bytes
+            if len(requests) == 1 and self.parser.error is None:
+                self.requests_begun += 1
                 self._take_one(requests[0], began_ns)
             else:
                 self._put_requests(requests)
@@ -136,8 +133,8 @@ class Connection(Client):
             return
         if self.closing:
             return
-        self._backlog.append(data)
-        self._backlog_bytes += size_bytes
+        self.backlog.append(data)
+        self.backlog_bytes += size_bytes
         if self.waiter is None and not self.scheduled and not self.output.full:
             self._server.give_turn(self)
         else:
@@ -182,9 +179,9 @@ class Connection(Client):
     @property
     def busy(self) -> bool:
         """There is input to go on with."""
-        parser = self._parser
+        parser = self.parser
         return not self.closing and bool(
-            self._requests or self._backlog_bytes or parser.more or parser.error
+            self.requests or self.backlog_bytes or parser.more or parser.error
         )
 
     def has_served(self, received_bytes: int) -> bool:
@@ -194,7 +191,7 @@ class Connection(Client):
             return True
         served_bytes = self.received_bytes
         if self.busy:
-            served_bytes -= self._backlog_bytes + self._fed_bytes
+            served_bytes -= self.backlog_bytes + self.fed_bytes
         return served_bytes >= received_bytes
 
     @property
@@ -256,22 +253,22 @@ class Connection(Client):
     def _rest(self) -> None:
         """Nothing is left to do: the next bytes may be taken at once."""
         self._idle = not (
-            self._requests
-            or self._backlog_bytes
+            self.requests
+            or self.backlog_bytes
             or self.closing
             or self.scheduled
             or self.output.full
             or self.waiter is not None
             or self.user is self._server.users.guest
-            or self._parser.error
+            or self.parser.error
             or self._server.pause
         )
         if self._idle:  # It may have signed in since it was parsed for last.
-            self._parser.trusted = True
+            self.parser.trusted = True
 
     def _run(self) -> None:
         server, output = self._server, self.output
-        requests = self._requests
+        requests = self.requests
         left, began_ns = _TURN_COMMANDS_MAX, 0
         started_ms = server.read_clock(self.context)
         self.active_ms = started_ms
@@ -315,7 +312,7 @@ class Connection(Client):
     def go_on_later(self, request: list[bytes], unfinished: Unfinished) -> None:
         """The request has its next turn after the others; what is behind it waits."""
         self.context.unfinished = unfinished
-        self._requests.append(request)
+        self.requests.append(request)
         self.defer_input()
         self._server.ready(self)
 
@@ -343,7 +340,7 @@ class Connection(Client):
 
     def _parse(self) -> None:
         """Make requests of the next bytes that came, if they complete any."""
-        parser = self._parser
+        parser = self.parser
         if parser.error:
             self._refuse(parser.error)
             return
@@ -351,23 +348,23 @@ class Connection(Client):
         data = b""
         if not parser.more:
             data = self._next_bytes()
-            self._fed_bytes = len(data)
+            self.fed_bytes = len(data)
         self._put_requests(parser.feed(data))
 
     def _put_requests(self, requests: list[list[bytes]]) -> None:
         """None is left of those before."""
-        self._requests_begun += len(requests)
+        self.requests_begun += len(requests)
         requests.reverse()
-        self._requests.extend(requests)
+        self.requests.extend(requests)
 
     def _next_bytes(self) -> bytes:
         """A large argument is taken as it came, small requests some at a time."""
-        data = self._backlog.popleft()
-        size_bytes = max(_PARSED_BYTES, self._parser.missing_bytes)
+        data = self.backlog.popleft()
+        size_bytes = max(_PARSED_BYTES, self.parser.missing_bytes)
         if len(data) > size_bytes:
-            self._backlog.appendleft(data[size_bytes:])
+            self.backlog.appendleft(data[size_bytes:])
             data = data[:size_bytes]
-        self._backlog_bytes -= len(data)
+        self.backlog_bytes -= len(data)
         return data
 
     def _refuse(self, error: ProtocolError) -> None:
@@ -381,10 +378,10 @@ class Connection(Client):
         """Stop reading while there is enough to do; a parked client's end must
         be seen, so its input is bounded by its limit instead."""
         settings = self._server.settings
-        if self._backlog_bytes > settings.client_query_buffer_limit:
+        if self.backlog_bytes > settings.client_query_buffer_limit:
             log_line(
                 f"client {self.id} at {self.address.decode()} is closed:"
-                f" {self._backlog_bytes} bytes of its requests wait, too many for"
+                f" {self.backlog_bytes} bytes of its requests wait, too many for"
                 f" client-query-buffer-limit"
             )
             self._server.traffic.closed_for_input += 1
@@ -393,17 +390,21 @@ class Connection(Client):
         backlog_bytes_max = _BACKLOG_BYTES_MAX
         if self.unauthenticated:
             backlog_bytes_max = _STRANGER_BACKLOG_BYTES_MAX
-        reading = self._backlog_bytes <= backlog_bytes_max or self.waiter is not None
+        reading = self.backlog_bytes <= backlog_bytes_max or self.waiter is not None
         if self.output.full:
             reading = False
-        if reading != self._reading and not self._transport.is_closing():
+        if reading != self._reading and not self.transport.is_closing():
             self._reading = reading
             if reading:
-                self._transport.resume_reading()
+                self.transport.resume_reading()
             else:
-                self._transport.pause_reading()
+                self.transport.pause_reading()
 
     # --- output
+
+    @property
+    def sent_bytes(self) -> int:
+        return self.transport.sent_bytes()
 
     def reply(self, reply: Reply, claims: Sequence[HandOut] = ()) -> None:
         """Queue a reply, encoded now, under the newest change's number."""
@@ -468,13 +469,13 @@ class Connection(Client):
     def cut_off(self) -> None:
         """Close now. The server forgets it later, when the others were served."""
         self.closing, self._idle = True, False
-        self._transport.abort()
+        self.transport.abort()
 
     def end(self) -> None:
         """Close after what is queued has left; nothing more is read."""
         self.closing, self._idle = True, False
-        self._requests.clear()
-        self._backlog.clear()
+        self.requests.clear()
+        self.backlog.clear()
         self.output.close()
 
     def defer_input(self) -> None:
@@ -485,116 +486,22 @@ class Connection(Client):
     def kill(self) -> None:
         """Close now; what is queued is dropped."""
         self._server.forget(self)
-        self._transport.abort()
+        self.transport.abort()
 
     def drop(self) -> list[HandOut]:
         """The connection is gone: the claims that never left with it."""
         self.closing, self._idle = True, False
-        self._requests.clear()
-        self._backlog.clear()
+        self.requests.clear()
+        self.backlog.clear()
         # What these held is free at once.
-        self._parser = Parser(self._server.settings)
+        self.parser = Parser(self._server.settings)
         self.context.unfinished = None
         self.queued, self.queued_bytes = None, 0
         return self.output.drop()
 
-    # --- what CLIENT and INFO show
-
-    @property
-    def sent_bytes(self) -> int:
-        return self._transport.sent_bytes()
-
-    def query_bytes(self, *, running: bool) -> int:
-        """They came, and are not done with. As in Redis, what came together with a
-        request counts until the last of it was run."""
-        if running or self._requests:
-            return self._backlog_bytes + self._fed_bytes
-        return self._backlog_bytes + self._parser.unread_bytes
-
-    def memory_bytes(self, request: Sequence[bytes] = ()) -> int:
-        """What it takes, with the request that it has run now."""
-        parts = (
-            self,
-            self.context,
-            self.output,
-            self._transport,
-            self._parser,
-            self._requests,
-            self._backlog,
-        )
-        return (
-            sum(map(sys.getsizeof, parts))
-            + self.query_bytes(running=bool(request))
-            + sum(map(len, self._current(request)))
-            + self.queued_bytes
-            + self.output.size_bytes()
-        )
-
-    def _current(self, request: Sequence[bytes]) -> Sequence[bytes]:
-        """The words of what it has run now, or waits with, or has sent in part."""
-        if self.waiter is not None:
-            return self.waiter.request
-        return request or self._parser.arguments
-
-    def describe(self, now_ms: int, request: Sequence[bytes] = ()) -> bytes:
-        """``request`` is what it has run now."""
-        flags = "U" if is_path(self.address) else ""
-        flags += "O" if self.monitoring else ""
-        flags += "P" if self.subscriptions is not None else ""
-        flags += "x" if self.queued is not None else ""
-        flags += "b" if self.blocked else ""
-        flags += self.tracking.letters if self.tracking is not None else ""
-        flags += "e" if self.no_evict else ""
-        flags += "T" if self.no_touch else ""
-        flags += "r" if self.reads_anywhere else ""
-        sock = self._transport.get_extra_info("socket")
-        name = self.name.decode("latin-1")
-        lib_name = self.lib_name.decode("latin-1")
-        lib_version = self.lib_version.decode("latin-1")
-        user = escaped(self.user.name).decode("latin-1")
-        redirected_to = self.tracking.target if self.tracking is not None else -1
-        listens_to = self.subscriptions or Subscriptions()
-        sub, psub, ssub = map(listens_to.count, Kind)
-        begun = len(self._requests) + bool(request or self.waiter)
-        size_bytes = self.memory_bytes(request)
-        return (
-            f"id={self.id} addr={self.address.decode()}"
-            f" laddr={self.local_address.decode()} fd={sock.fileno()} name={name}"
-            f" age={(now_ms - self.created_ms) // 1000}"
-            f" idle={max(0, now_ms - self.active_ms) // 1000}"
-            f" flags={flags or 'N'} db={self.db} sub={sub} psub={psub} ssub={ssub}"
-            f" multi={-1 if self.queued is None else len(self.queued)}"
-            f" watch={len(self.watched)}"
-            f" qbuf={self.query_bytes(running=bool(request))} qbuf-free=0"
-            f" argv-mem={sum(map(len, self._current(request)))}"
-            f" multi-mem={self.queued_bytes} rbs=0 rbp=0 obl=0 oll=0"
-            f" omem={self.output.size_bytes()} tot-mem={size_bytes} events=r"
-            f" cmd={self.last_calls.name.decode()}"
-            f" user={user} redir={redirected_to} resp={self.resp}"
-            f" lib-name={lib_name} lib-ver={lib_version} io-thread=0"
-            f" tot-net-in={self.received_bytes} tot-net-out={self.sent_bytes}"
-            f" tot-cmds={self._requests_begun - begun}"
-        ).encode("latin-1")
-
 
 def _do_nothing() -> None:
     pass
-
-
-def ends_of(info: Callable[[str], object]) -> tuple[bytes, bytes]:
-    """The client's address, and the one that it came to. As in Redis both are the path
-    of a Unix socket, whose clients have no names."""
-    here, there = info("sockname"), info("peername")
-    return address_of(here if isinstance(here, str) else there), address_of(here)
-
-
-def address_of(name: object) -> bytes:
-    if isinstance(name, str):
-        return escaped(os.fsencode(name)).replace(b" ", b"\\x20") + b":0"
-    if isinstance(name, tuple):
-        host, port = name[:2]
-        return (f"[{host}]:{port}" if ":" in host else f"{host}:{port}").encode()
-    return b"?:0"
 
 
 def _keep_alive(sock: socket.socket, seconds: int) -> None:
