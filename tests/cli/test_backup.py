@@ -31,7 +31,7 @@ from tests.storage.house import JournalHouse, small
 from tests.storage.postgresql.house import PostgresHouse
 
 ROOT = Path(__file__).parents[2]
-OPERATIONS = (ROOT / "docs" / "operations.md").read_text()
+MANUAL = (ROOT / "docs" / "backup.md").read_text()
 
 
 def back_up(
@@ -72,7 +72,7 @@ def test_a_backup_of_a_busy_server_is_of_one_moment(tmp_path: Path) -> None:
         writer = threading.Thread(target=write, args=(server.port,))
         writer.start()
         begun.wait()
-        rights = re.search(r"SETUSER (keeper .+)", OPERATIONS)
+        rights = re.search(r"SETUSER (keeper .+)", MANUAL)
         assert rights is not None
         client.execute_command("ACL", "SETUSER", *shlex.split(rights[1]))
         before = counted

@@ -1,4 +1,4 @@
-"""What docs/operations.md says of the service, the log and INFO."""
+"""What the pages for operators say about the service, the log, INFO and TLS."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from tests.needs import needs
 from tests.server_process import ServerProcess, free_port
 
 ROOT = Path(__file__).parents[2]
-TEXT = (ROOT / "docs" / "operations.md").read_text()
+DOCS = ROOT / "docs"
 SERVICE = ROOT / "examples" / "felixresp.service"
-LOG = TEXT[TEXT.index("## The log") : TEXT.index("## Exit statuses")]
+LOG = (DOCS / "log-messages.md").read_text()
 LINES = [
     line
     for row in re.findall(r"^\| (`.+?) \| (?:info|warning|error) \|", LOG, re.MULTILINE)
     for line in re.findall("`(.+?)`", row)
 ]
 _TELLS = re.compile(
-    r"say|begin_anew|end_process|self\._fatal|_LOG\.\w+|.*notices\.append"
+    r"log_line|restart_process|fatal_exit|self\._fatal|_LOG\.\w+|.*notices\.append"
 )
 _DIFFERS = ".+"
 _TELLING_LETTERS = 15  # A text with fewer may stand in a line by chance.
@@ -74,7 +74,7 @@ def test_the_tables_have_no_line_that_the_log_never_has() -> None:
 
 
 def test_the_service_is_the_one_in_the_examples() -> None:
-    assert f"```ini\n{SERVICE.read_text()}```\n" in TEXT
+    assert f"```ini\n{SERVICE.read_text()}```\n" in (DOCS / "install.md").read_text()
 
 
 @needs("systemd-analyze")
@@ -100,7 +100,16 @@ def test_the_service_starts_with_flags_that_exist() -> None:
     assert Path(settings.dir).name == unit["Service"]["StateDirectory"]
 
 
-@pytest.mark.parametrize("file", ["Dockerfile", "compose.yaml", "docs/operations.md"])
+@pytest.mark.parametrize(
+    "file",
+    [
+        "Dockerfile",
+        "compose.yaml",
+        "docs/install.md",
+        "docs/monitoring.md",
+        "docs/security.md",
+    ],
+)
 def test_variables_for_containers_and_services_are_settings(file: str) -> None:
     named = set(re.findall(r"\bFELIX_[A-Z_]+", (ROOT / file).read_text()))
 
@@ -109,7 +118,8 @@ def test_variables_for_containers_and_services_are_settings(file: str) -> None:
 
 
 def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
-    rows = re.findall(r"^\| `(INFO [a-z]+)` \| `([a-z_]+)", TEXT, re.MULTILINE)
+    page = (DOCS / "monitoring.md").read_text()
+    rows = re.findall(r"^\| `(INFO [a-z]+)` \| `([a-z_]+)", page, re.MULTILINE)
 
     with ServerProcess.start(tmp_path) as server:
         terminal = Terminal(server.port)
@@ -126,7 +136,8 @@ def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
 
 @needs("openssl", "redis-cli")
 def test_the_commands_of_tls_give_a_server_that_answers(tmp_path: Path) -> None:
-    section = TEXT[TEXT.index("\n## TLS") : TEXT.index("In redis-py and ioredis")]
+    page = (DOCS / "security.md").read_text()
+    section = page[page.index("\n## TLS") : page.index("In redis-py and ioredis")]
     *making, starting, asking = re.findall("^    (.+)", section, re.MULTILINE)
     port = str(free_port())
     asking = asking.replace("PING", f"-p {port} PING")
