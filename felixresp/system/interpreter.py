@@ -60,7 +60,7 @@ def _import_path() -> list[str]:
     installed = {*site.getsitepackages(), site.getusersitepackages()}
     ordered = [
         *filter(_is_library, entries),
-        str(Path(__file__).parents[1]),
+        str(Path(__file__).parents[2]),
         *(entry for entry in entries if entry in installed),
         *entries,
     ]
