@@ -27,8 +27,8 @@ from felixresp.log import (
     reopen_log,
     restart_process,
 )
-from felixresp.server.cluster.relay import Relay
 from felixresp.server.config_files.acl_file import UsersFileError
+from felixresp.server.failover.relay import Relay
 from felixresp.server.net.addresses import leave_path, take_addresses
 from felixresp.server.net.client_info import address_of
 from felixresp.server.net.event_loop import Loop

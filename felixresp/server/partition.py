@@ -33,7 +33,7 @@ from felixresp.engine.streams.trimming import lose
 from felixresp.log import log_line, restart_process
 from felixresp.protocol.reply import Error
 from felixresp.server.backups import Backups
-from felixresp.server.committer import Committer
+from felixresp.server.group_commit import Committer
 from felixresp.server.turn import Turn
 from felixresp.storage.base import (
     Failure,

@@ -44,19 +44,19 @@ from felixresp.log import fatal_exit, log_exception, log_line, restart_process
 from felixresp.protocol.reply import QUEUED, Error, Reply
 from felixresp.server import effects, pushes
 from felixresp.server.blocking import Unblocker, Waiters
-from felixresp.server.cluster.owner_lease import OwnerLease
-from felixresp.server.cluster.relayed_connection import RelayedConnection
-from felixresp.server.cluster.shared_settings import load_shared_settings
 from felixresp.server.config_files.acl_file import open_users
 from felixresp.server.config_files.settings_rewrite import rewrite
 from felixresp.server.effects import Pause
+from felixresp.server.failover.owner_lease import OwnerLease
+from felixresp.server.failover.relayed_connection import RelayedConnection
+from felixresp.server.failover.shared_settings import load_shared_settings
 from felixresp.server.info.sections import describe_server
 from felixresp.server.info.traffic import Traffic
 from felixresp.server.info.usage import Usage
 from felixresp.server.net import client_info
 from felixresp.server.net.connection import Connection
 from felixresp.server.net.event_loop import Listener
-from felixresp.server.net.output_limits import OutputLimits
+from felixresp.server.net.slow_clients import OutputLimits
 from felixresp.server.partition import Partition
 from felixresp.server.pushes import Pushes
 from felixresp.server.timers import Timers

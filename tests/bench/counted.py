@@ -22,7 +22,7 @@ from pathlib import Path
 
 from felixresp.clock import SystemClock
 from felixresp.config import MiB, Settings
-from felixresp.server import committer
+from felixresp.server import group_commit
 from felixresp.server.net.event_loop import Loop, bind
 from felixresp.server.server import Server
 from felixresp.storage.local import lmdb_file
@@ -142,7 +142,9 @@ def _read(key: str, number: int) -> bytes:
 async def main(directory: Path) -> None:
     gc.disable()  # a collection in one run, and none in the next, would be a difference
     lmdb_file._MAP_BYTES = 1024 * MiB  # valgrind cannot map a terabyte
-    committer._SLOW_S = 1e9  # no commit waits for others: the loop's timers stand still
+    group_commit._SLOW_S = (
+        1e9  # no commit waits for others: the loop's timers stand still
+    )
     settings = Settings(port=0, journal_segment_bytes=16 * MiB)
     store = JournalStore(directory, settings)
     server = Server(settings, store, _steady_clock())

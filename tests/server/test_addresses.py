@@ -16,7 +16,7 @@ import redis
 from felixresp.app import warn_of_strangers
 from felixresp.commands.ports import PortKind, port_in
 from felixresp.config import InvalidSetting, Settings, Value
-from felixresp.server.cluster.relayed_connection import GREETING, introduce
+from felixresp.server.failover.relayed_connection import GREETING, introduce
 from felixresp.server.net import addresses
 from felixresp.server.net.addresses import take_addresses
 from tests.memory_store import MemoryStore

@@ -18,7 +18,7 @@ from redis.retry import Retry
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.users import Users
 from felixresp.config import Settings, Value
-from felixresp.server.cluster.shared_settings import load_shared_settings
+from felixresp.server.failover.shared_settings import load_shared_settings
 from felixresp.storage.shared import SharedSettings
 from tests.postgresql import store_flags
 from tests.server_process import ServerProcess, free_port

@@ -8,7 +8,7 @@ from felixresp.config import MiB, Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Slice
 from felixresp.protocol.encoder import encode_parts
-from felixresp.server.committer import Committer
+from felixresp.server.group_commit import Committer
 from felixresp.server.net.output import Output, Transport
 from felixresp.server.turn import Turn
 from tests.memory_store import MemoryStore

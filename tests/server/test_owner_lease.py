@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from felixresp.config import Settings
-from felixresp.server.cluster.owner_lease import _LOOK_MS, OwnerLease
+from felixresp.server.failover.owner_lease import _LOOK_MS, OwnerLease
 from felixresp.server.server import Server
 from felixresp.storage.base import NoAnswer
 from tests.memory_store import MemoryStore

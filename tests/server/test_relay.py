@@ -14,8 +14,8 @@ import pytest
 from felixresp.commands.ports import PortKind
 from felixresp.config import Settings
 from felixresp.protocol.probe import PROBE, STANDING_BY
-from felixresp.server.cluster.relay import Relay
-from felixresp.server.cluster.relayed_connection import GREETING, introduce
+from felixresp.server.failover.relay import Relay
+from felixresp.server.failover.relayed_connection import GREETING, introduce
 from felixresp.storage.shared import Owner
 from tests.server.running import WAIT_S
 from tests.server_process import HOST

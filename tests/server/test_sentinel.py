@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from conformance.servers import authority
-from felixresp.server.cluster.sentinel_subscribers import SentinelSubscribers
+from felixresp.server.failover.sentinel_subscribers import SentinelSubscribers
 from tests.needs import REFERENCE_REDIS, require
 from tests.postgresql import store_flags
 from tests.server.running import read_to_end, until

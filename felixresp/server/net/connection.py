@@ -25,7 +25,7 @@ from felixresp.protocol.parser import Parser, ProtocolError
 from felixresp.protocol.reply import Error, Replies, Reply
 from felixresp.server.net.client_info import ends_of
 from felixresp.server.net.output import Output, Transport
-from felixresp.server.net.output_limits import FREE_BYTES
+from felixresp.server.net.slow_clients import FREE_BYTES
 
 if TYPE_CHECKING:
     from felixresp.server.blocking import Waiter

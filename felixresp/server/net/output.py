@@ -22,7 +22,7 @@ from felixresp.protocol.encoder import part_data
 from felixresp.storage.base import StoreError
 
 if TYPE_CHECKING:
-    from felixresp.server.committer import Committer
+    from felixresp.server.group_commit import Committer
 
 
 _CHUNK_BYTES: Final = 64 * 1024  # The queue gives about this much at once.

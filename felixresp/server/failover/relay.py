@@ -22,12 +22,12 @@ from felixresp.commands.ports import (
 from felixresp.config import Settings
 from felixresp.log import log_line
 from felixresp.protocol.probe import PROBE, STANDING_BY
-from felixresp.server.cluster.relayed_connection import (
+from felixresp.server.failover.relayed_connection import (
     GREETING,
     introduce,
     is_introduced,
 )
-from felixresp.server.cluster.sentinel_subscribers import SentinelSubscribers
+from felixresp.server.failover.sentinel_subscribers import SentinelSubscribers
 from felixresp.server.net.client_info import ends_of
 from felixresp.server.net.connection import NO_ROOM
 from felixresp.server.net.event_loop import backlog
