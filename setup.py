@@ -61,6 +61,7 @@ HOT = {
         "value",
     ],
     "engine/groups": [
+        "activity",
         "applying",
         "claims",
         "dead_letter_index",

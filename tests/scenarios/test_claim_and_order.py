@@ -92,7 +92,7 @@ def test_an_empty_stream_gives_an_empty_success() -> None:
     world = World()
 
     assert world.poll() == []
-    assert world.group.polls_capped == 0
+    assert world.group.activity.polls_capped == 0
 
 
 def test_claims_lapse_by_deadline_not_by_id() -> None:

@@ -74,7 +74,7 @@ def test_a_delayed_nack_is_not_early_and_holds_a_place_under_the_cap() -> None:
 
     world.run_to(499)
     assert world.poll(b"bob") == []
-    assert (world.group.in_flight, world.group.polls_capped) == (1, 1)
+    assert (world.group.in_flight, world.group.activity.polls_capped) == (1, 1)
     world.run_to(500)
     assert world.poll(b"bob") == [1]
 

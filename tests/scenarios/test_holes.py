@@ -13,7 +13,7 @@ def test_trimmed_entries_are_skipped_and_counted_and_the_cursor_moves() -> None:
 
     world.lapse()
 
-    assert world.group.skipped == 2
+    assert world.group.activity.skipped == 2
     assert world.cursor == 2
     assert world.poll() == [3, 4]
 
@@ -25,7 +25,7 @@ def test_a_deleted_entry_stays_pending_until_it_is_settled() -> None:
 
     assert world.history(b"alice") == [1, 2]
     assert world.ack(1) == 1
-    assert world.group.skipped == 0
+    assert world.group.activity.skipped == 0
 
 
 def test_a_deleted_owed_entry_is_finished_by_the_next_poll() -> None:
@@ -35,7 +35,7 @@ def test_a_deleted_owed_entry_is_finished_by_the_next_poll() -> None:
     world.stream.delete([1 << 64])
 
     assert world.poll() == [2]
-    assert world.group.skipped == 1
+    assert world.group.activity.skipped == 1
     assert world.cursor == 1
 
 
@@ -71,7 +71,7 @@ def test_autoclaim_lists_what_is_gone_and_finishes_it() -> None:
     world.stream.delete([2 << 64])
 
     assert world.autoclaim(b"bob") == [1, 3]
-    assert world.group.skipped == 1
+    assert world.group.activity.skipped == 1
     assert world.ack(2) == 0
 
 

@@ -52,7 +52,7 @@ def test_the_cap_answers_empty_and_counts() -> None:
 
     assert world.poll() == [1, 2, 3]
     assert world.poll() == world.poll() == []
-    assert world.group.polls_capped == 2
+    assert world.group.activity.polls_capped == 2
 
 
 def test_an_ack_frees_the_cap_and_wakes_who_waits() -> None:
@@ -116,7 +116,7 @@ def test_filling_the_cap_exactly_is_not_capped() -> None:
     world = World(entries=3, group_max_in_flight=3)
 
     assert world.poll(count=3) == [1, 2, 3]
-    assert world.group.polls_capped == 0
+    assert world.group.activity.polls_capped == 0
 
 
 def test_noack_takes_no_room_and_works_at_the_cap() -> None:

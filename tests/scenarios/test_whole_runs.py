@@ -25,7 +25,7 @@ def test_in_a_run_without_faults_no_delivery_starts_after_its_ack_returned() -> 
         held[consumer] = [n for n in held[consumer] if n not in done]
         world.at(world.now_ms + chance.randint(0, 100))
 
-    assert world.group.skipped == 0
+    assert world.group.activity.skipped == 0
 
 
 def test_under_random_kills_every_entry_is_accounted_for_and_no_ack_is_forgotten() -> (

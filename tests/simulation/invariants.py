@@ -128,8 +128,8 @@ def _check_counts(group: Group, model: naive.Group) -> None:
     same(Promise.COUNTS, group.in_flight, model.in_flight)
     same(Promise.COUNTS, list(group.owed_from()), model.having(OWED))
     same(Promise.COUNTS, group.last_pending(), max(model.pending, default=0))
-    same(Promise.COUNTS, group.polls_capped, model.capped)
-    same(Promise.COUNTS, group.skipped, model.skipped)
+    same(Promise.COUNTS, group.activity.polls_capped, model.capped)
+    same(Promise.COUNTS, group.activity.skipped, model.skipped)
     for consumer in group.consumers.values():
         held = group.held_by(consumer)
         mine = [i for i, it in model.pending.items() if it.consumer == consumer.name]

@@ -141,7 +141,7 @@ def setid(ctx: Context, args: Args) -> Reply:
     stream = group.stream
     head = stream.last_id if position == b"$" else loose_id(position)
     move(group, head, _bounded(stream, entries_read))
-    group.begin(ctx.now_ms)
+    group.activity.positioned_ms = ctx.now_ms
     return OK
 
 
@@ -269,9 +269,9 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"oldest-pending", _oldest_pending(ctx, group)),
         (b"next-deadline", deadline_ms and ctx.on_the_wall(deadline_ms)),
         (b"blocked-by", list(blocked_by(group))),
-        (b"polls-capped", group.polls_capped),
-        (b"skipped", group.skipped),
-        (b"lapsed-while-connected", group.lapsed_connected),
+        (b"polls-capped", group.activity.polls_capped),
+        (b"skipped", group.activity.skipped),
+        (b"lapsed-while-connected", group.activity.lapsed_connected),
         (b"mode", group.mode.name.encode()),
         (b"paused", int(group.paused)),
         (b"visibility-ms", max(group.visibility_ms, group.learned_visibility_ms)),
@@ -289,7 +289,7 @@ def _at_a_glance(ctx: Context, group: Group) -> Iterator[_Pair]:
     blocked_ms = blocked_since(group, next(iter(blocked_by(group)), b""))
     yield b"state", figures.name
     yield b"since", since_ms and ctx.on_the_wall(since_ms)
-    yield b"finished", group.finished
+    yield b"finished", group.activity.finished
     yield b"finished-rate", round(figures.finished_rate, DIGITS)
     yield b"blocked-since", blocked_ms and ctx.on_the_wall(blocked_ms)
     yield b"allowed", allowed(ctx, group.stream.key, group.name)

@@ -269,9 +269,10 @@ class _Overview:
         yield b"delayed", figures.delayed
         yield b"owed", figures.owed
         yield b"oldest", self._age_ms(figures.oldest_ms)
-        yield b"finished", group.finished
+        yield b"finished", group.activity.finished
         yield b"finished-rate", round(figures.finished_rate, DIGITS)
         yield b"dead-letters", figures.dead_letters
         yield b"dead-hour", figures.dead_hour
         yield b"workers", figures.workers
-        yield b"last-poll", group.asked_ms and ctx.on_the_wall(group.asked_ms)
+        last_poll_ms = group.activity.last_poll_ms
+        yield b"last-poll", last_poll_ms and ctx.on_the_wall(last_poll_ms)

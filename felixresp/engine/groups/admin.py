@@ -31,7 +31,7 @@ def seek(group: Group, head: EntryID, now_ms: int) -> None:
     passed = group.stream.count_until(head)
     read = estimate(group.stream, head)
     group.record(Sought(group, head, read, passed, now_ms))
-    group.begin(now_ms)
+    group.activity.positioned_ms = now_ms
 
 
 def oldest(stream: Stream) -> EntryID:

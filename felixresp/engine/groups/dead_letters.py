@@ -174,7 +174,8 @@ def record_losses(
     how: bytes = b"takeover",
 ) -> None:
     if gone:
-        group.count_skipped(len(gone))
+        group.activity.skipped += len(gone)
+        group.ledger.counts["entries_skipped"] += len(gone)
         note_skips(group, gone)
         group.record(Finished(group, list(gone)))
     if letters:

@@ -19,6 +19,7 @@ from itertools import groupby, repeat
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Change, Ready, Tally
+from felixresp.engine.groups.activity import Activity
 from felixresp.engine.groups.applying import GROUP_CHANGES
 from felixresp.engine.groups.dead_letters import DeadLetters
 from felixresp.engine.groups.dirty import DirtyRecords, all_dirty
@@ -53,7 +54,6 @@ _STEP: Final = 1000  # Who reads on looks at so many entries at once.
 _SLACK: Final = 8  # An order is tidied when it is so much longer than twice its need.
 ATTEMPTS_KEPT: Final = 16
 _OBJECTS: Final = 40  # An empty group consists of so many.
-_TELL_MS: Final = 60_000  # A group's lapses are logged once a minute at most.
 
 
 class Group:
@@ -63,14 +63,12 @@ class Group:
         "_low",
         "_order",
         "_owed_order",
+        "activity",
         "ahead",
         "armed_ms",
-        "asked_ms",
-        "began_ms",
         "behind",
         "changed",
         "consumers",
-        "counted",
         "cursor",
         "dead_letters",
         "deadlines",
@@ -79,16 +77,13 @@ class Group:
         "departures",
         "dirty",
         "entries_read",
-        "finished",
         "head",
         "holes",
         "idle_order",
         "idle_since_ms",
-        "lapsed_connected",
         "lapsing",
         "learned_visibility_ms",
         "ledger",
-        "limited_ms",
         "mode",
         "name",
         "new_from",
@@ -101,13 +96,11 @@ class Group:
         "paused",
         "paused_ms",
         "pending",
-        "polls_capped",
         "recovered_tail",
         "remains",
         "reserved",
         "resident",
         "settings",
-        "skipped",
         "skips",
         "starting",
         "starved",
@@ -115,7 +108,6 @@ class Group:
         "stream",
         "sweep_ms",
         "tallies",
-        "told_ms",
         "used",
         "vanished"
     )  # fmt: skip
@@ -166,14 +158,9 @@ class Group:
         # These count what is gone: up to an ID above the head, and just below an entry.
         self.holes: list[tuple[EntryID, int]] = []
         self.skips: dict[EntryID, int] = {}
-        # The holders of lapsed_connected were still connected.
-        self.polls_capped = self.skipped = self.lapsed_connected = 0
-        self.finished = self.counted = 0  # So many now, and when the minute began.
-        # It is paused, or at a limit, since then; somebody last asked for entries then.
-        # It came, or was moved, then: what waits did not wait for it before.
-        self.paused_ms = self.limited_ms = self.asked_ms = self.began_ms = 0
-        # The log last told of lapsed_connected then, and it was idle since then.
-        self.told_ms = self.idle_since_ms = 0
+        self.activity = Activity()
+        self.paused_ms = 0  # When the group was paused; 0 if unknown or not paused.
+        self.idle_since_ms = 0
         self.resident = True  # Where it is False, only the store has its records.
         self.remains: Remains | None = None  # It is what is known of them then.
         self.used = True  # It was used since the last look for idle groups.
@@ -391,30 +378,9 @@ class Group:
         """Somebody asked for it: it stays in memory for a while."""
         self.used = True
 
-    def ask(self, now_ms: int) -> None:
-        """Somebody wants entries, and may get none."""
-        self.asked_ms = now_ms
-
-    def begin(self, now_ms: int) -> None:
-        """What it has not finished waits for it from now on."""
-        self.began_ms = now_ms
-
     def note_pause(self, since_ms: int) -> None:
         """0 where it goes on."""
         self.paused_ms = since_ms
-
-    def note_limit(self, now_ms: int, *, is_reached: bool) -> None:
-        """Each look says so: it is at a limit since the first that found it there."""
-        if not is_reached:
-            self.limited_ms = 0
-        elif not self.limited_ms:
-            self.limited_ms = now_ms
-
-    def count_minute(self) -> int:
-        """How many were finished since the last call."""
-        count = self.finished - self.counted
-        self.counted = self.finished
-        return count
 
     def learn_new(self) -> bool:
         """For a checkpoint: note the first entry above the head while its node is in
@@ -438,32 +404,9 @@ class Group:
         self.starved = True
         self.ledger.counts[count] += 1
 
-    def cap_poll(self) -> None:
-        """It wanted more than may be in flight."""
-        self.polls_capped += 1
-        self.turn_away("polls_capped")
-
-    def lapse_connected(self, entries: int, now_ms: int) -> bool:
-        """Their holders were still connected. True when it is time to say so."""
-        self.lapsed_connected += entries
-        self.ledger.counts["lapsed_while_connected"] += entries
-        if self.told_ms and now_ms < self.told_ms + _TELL_MS:
-            return False
-        self.told_ms = now_ms
-        return True
-
     def lapse_to(self, place: tuple[HandOut, int] | None) -> None:
         """So far the claims of a large hand-out have ended; the next call goes on."""
         self.lapsing = place
-
-    def count_skipped(self, entries: int) -> None:
-        """Nobody will get them: they are gone."""
-        self.skipped += entries
-        self.ledger.counts["entries_skipped"] += entries
-
-    def count_finished(self, entries: int) -> None:
-        """So many more were acknowledged, or needed no ack."""
-        self.finished += entries
 
     def add_skips(self, id_: EntryID, count: int) -> None:
         """So many more entries directly below the pending one were skipped."""

@@ -203,7 +203,9 @@ def _follow(
 
 def _tell_lapses(group: Group, entries: int, now_ms: int) -> None:
     """Work lapsed while its worker was connected: is the timeout too short?"""
-    if not group.lapse_connected(entries, now_ms):
+    group.activity.lapsed_connected += entries
+    group.ledger.counts["lapsed_while_connected"] += entries
+    if not group.activity.may_log_lapses(now_ms):
         return
     group.ledger.notices.append(
         f"{group}: {entries} claims lapsed while their workers were connected: if"

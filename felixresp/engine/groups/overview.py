@@ -87,7 +87,7 @@ class Figures:
         # The oldest entry that waits or is in work came then; 0 where there is none.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
         self.dead_hour = deaths.within_hour(now_ms) if deaths.newest_ms else 0
-        rates, done = group.ledger.rates, group.finished - group.counted
+        rates, done = group.ledger.rates, group.activity.finished_since_sample
         self.finished_rate = rates.per_second(group.number, done, now_ms)
         self.state = self._find_state(now_ms)
 
@@ -114,7 +114,7 @@ class Figures:
                 over = _minutes_behind(group) - _BEHIND_MINUTES
                 since_ms = rates.end_ms - over * MINUTE_MS
             case State.STUCK | State.CAP:
-                since_ms = group.limited_ms
+                since_ms = group.activity.at_limit_since_ms
             case State.DYING:
                 since_ms = _deaths(group).began_ms(now_ms)
             case State.PAUSED:
@@ -141,7 +141,7 @@ class Figures:
         """Where entries do not get done as they should."""
         group = self.group
         is_full, is_ahead = is_capped(group), is_acked_ahead(group)
-        group.note_limit(now_ms, is_reached=is_full or is_ahead)
+        group.activity.note_limit(now_ms, is_reached=is_full or is_ahead)
         if self.dead_letters >= group.settings.group_max_dead_letters:
             return State.FULL
         if self.waiting <= 0:
@@ -168,8 +168,8 @@ class Figures:
     def _alone_ms(self) -> int:
         """Since then entries wait, and nobody asked for any."""
         group = self.group
-        began_ms = max(group.began_ms, group.ledger.rates.began_ms)
-        return max(group.asked_ms, began_ms, self.oldest_ms)
+        began_ms = max(group.activity.positioned_ms, group.ledger.rates.began_ms)
+        return max(group.activity.last_poll_ms, began_ms, self.oldest_ms)
 
     def _is_behind(self) -> bool:
         """For minutes more came in than got done, and more waits than that takes."""
@@ -185,7 +185,7 @@ def blocked_since(group: Group, reason: bytes) -> int:
         return _deaths(group).newest_ms
     if reason == b"paused":
         return group.paused_ms
-    return group.limited_ms
+    return group.activity.at_limit_since_ms
 
 
 def is_capped(group: Group) -> bool:

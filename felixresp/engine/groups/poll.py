@@ -308,7 +308,8 @@ def _under_cap(group: Group, room: int) -> int:
     if left < room:
         room = left
         if left <= 0:
-            group.cap_poll()
+            group.activity.polls_capped += 1
+            group.turn_away("polls_capped")
     return room
 
 
@@ -397,12 +398,12 @@ def _finish_at_once(group: Group, again: Sequence[EntryID], new: _New) -> None:
     is so of new entries only."""
     if again and group.mode.leases:
         group.record(Finished(group, list(again)))
-        group.count_finished(len(again))
+        group.activity.finished += len(again)
         if group.starved:  # What CLAIM took over was in flight.
             group.ready()
     if new.scanned:
         _pass_over(group, new)
-        group.count_finished(len(new.ids))
+        group.activity.finished += len(new.ids)
 
 
 def _pass_over(group: Group, new: _New) -> None:

@@ -48,11 +48,11 @@ def _count(ledger: Ledger, moved: dict[Value, int], now_ms: int) -> Iterator[int
             rates.add(stream.number, stream.entries_added - before)
         yield 1
         for group in list(stream.groups.values()):
-            finished = group.count_minute()
+            finished = group.activity.sample_finished()
             if finished:
                 rates.add(group.number, finished)
             is_reached = is_capped(group) or is_acked_ahead(group)
-            group.note_limit(now_ms, is_reached=is_reached)
+            group.activity.note_limit(now_ms, is_reached=is_reached)
             yield 1
     while forgotten := rates.forget_old(_SLICE):
         yield forgotten

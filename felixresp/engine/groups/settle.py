@@ -81,12 +81,12 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
         change = Finished(group, done)
         apply_finished(group, change)
         group.ledger.changes.append(change)
-        group.count_finished(len(done))
+        group.activity.finished += len(done)
         if group.starved:
             group.ready()
     if late:
         group.record(Discarded(group, tuple(late)))
-        group.count_finished(len(late))
+        group.activity.finished += len(late)
     return done + late if late else done
 
 

@@ -382,7 +382,7 @@ class Keyspace:
         if self.settings.group_mode != LEASE.name:
             own = {"mode": self.settings.group_mode}
         group.record(Configured(group, own, False, 0, 0))
-        group.begin(self.now_ms)
+        group.activity.positioned_ms = self.now_ms
         return group
 
     def destroy_group(self, group: Group) -> None:

@@ -314,7 +314,7 @@ def _put(
         if value.producers is not None:
             value.producers.resume(now_ms)
         for group in value.groups.values():
-            group.begin(now_ms)
+            group.activity.positioned_ms = now_ms
             begin_sweeps(group, now_ms)
 
 

@@ -30,7 +30,7 @@ def test_claims_on_evicted_entries_lapse_once_their_nodes_are_back() -> None:
     world.fire_timer()
 
     assert world.owed == [1, 2, 3, 5]
-    assert world.group.skipped == 1
+    assert world.group.activity.skipped == 1
 
 
 def test_lapses_need_no_node_where_nothing_was_deleted() -> None:

@@ -180,7 +180,7 @@ def test_a_lapse_under_an_open_connection_is_counted_and_told_once_a_minute() ->
         world.poll(b"alice", client=7)
         world.run_to(world.now_ms + 1000)
     assert len(world.keyspace.ledger.notices) == 1
-    assert world.group.lapsed_connected == 31 * 3
+    assert world.group.activity.lapsed_connected == 31 * 3
 
     for _ in range(35):
         world.poll(b"alice", client=7)

@@ -42,7 +42,7 @@ def test_in_mode_redis_nothing_is_capped() -> None:
     world = redis(entries=5, group_max_acked_ahead_ranges=1, **caps)
 
     assert world.poll() == [1, 2, 3, 4, 5]
-    assert world.group.polls_capped == 0
+    assert world.group.activity.polls_capped == 0
     assert world.history(b"alice") == [1, 2, 3, 4, 5]
 
 

@@ -106,7 +106,7 @@ def test_an_entry_taken_away_is_told_as_skipped_by_the_one_above() -> None:
 
     world.xdelex(1, 2, policy=DELREF)
 
-    assert world.group.skipped == 2
+    assert world.group.activity.skipped == 2
     assert world.skipped_below(3) == 2
 
 

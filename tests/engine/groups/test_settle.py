@@ -48,7 +48,7 @@ def test_a_nack_of_an_entry_that_is_gone_finishes_it(mode: bytes) -> None:
     assert world.nack(1, mode=mode) == 1
 
     assert world.dead == []
-    assert (world.group.skipped, world.cursor) == (1, 1)
+    assert (world.group.activity.skipped, world.cursor) == (1, 1)
 
 
 def test_each_entry_is_nacked_once_however_often_it_is_named() -> None:

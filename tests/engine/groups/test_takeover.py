@@ -99,7 +99,7 @@ def test_claim_finishes_what_is_gone() -> None:
     world.stream.delete([1 << 64])
 
     assert world.claim(b"bob", 1) == []
-    assert (world.group.skipped, world.cursor) == (1, 1)
+    assert (world.group.activity.skipped, world.cursor) == (1, 1)
 
 
 def test_a_retry_count_sets_both_counters_also_of_a_spent_entry() -> None:

@@ -43,7 +43,7 @@ def test_pending_entries_of_a_lost_node_are_skipped_and_counted() -> None:
 
     world.lapse()
 
-    assert world.group.skipped == 2
+    assert world.group.activity.skipped == 2
     assert world.poll() == [1, 2, 3, 7, 8, 9, 10]
 
 

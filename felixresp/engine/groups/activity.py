@@ -1,0 +1,53 @@
+"""A group's statistics, for XOVERVIEW, XGROUP DESCRIBE and the log. None is stored."""
+
+from __future__ import annotations
+
+from typing import Final
+
+_LOG_INTERVAL_MS: Final = 60_000
+
+
+class Activity:
+    """Counts since the server started, and times in unix ms (0 for never)."""
+
+    __slots__ = (
+        "_finished_at_sample", "_lapses_logged_ms", "at_limit_since_ms", "finished",
+        "lapsed_connected", "last_poll_ms", "polls_capped", "positioned_ms", "skipped",
+    )  # fmt: skip
+
+    def __init__(self) -> None:
+        self.finished = 0  # Entries acknowledged, or delivered with NOACK.
+        self.skipped = 0  # Entries deleted from the stream before they were finished.
+        self.polls_capped = 0  # Polls refused at max-in-flight.
+        self.lapsed_connected = 0  # Claims that expired with their worker connected.
+        self.last_poll_ms = 0  # Empty polls count too.
+        # When the group was created, restored or moved: its backlog waits since then.
+        self.positioned_ms = 0
+        self.at_limit_since_ms = 0  # At max-in-flight or max-acked-ahead-ranges.
+        self._finished_at_sample = 0
+        self._lapses_logged_ms = 0
+
+    @property
+    def finished_since_sample(self) -> int:
+        return self.finished - self._finished_at_sample
+
+    def sample_finished(self) -> int:
+        """Return the number of entries finished since the previous sample."""
+        count = self.finished_since_sample
+        self._finished_at_sample = self.finished
+        return count
+
+    def note_limit(self, now_ms: int, *, is_reached: bool) -> None:
+        """Remember the first of the consecutive checks that found a limit reached."""
+        if not is_reached:
+            self.at_limit_since_ms = 0
+        elif not self.at_limit_since_ms:
+            self.at_limit_since_ms = now_ms
+
+    def may_log_lapses(self, now_ms: int) -> bool:
+        """Rate-limit the warning about expired claims: True at most once a minute."""
+        logged_ms = self._lapses_logged_ms
+        if logged_ms and now_ms < logged_ms + _LOG_INTERVAL_MS:
+            return False
+        self._lapses_logged_ms = now_ms
+        return True
