@@ -31,7 +31,7 @@ ASYNC_ROOMS = (
     "server",
     "web",
     "app.py",
-    "cli/move.py",
+    "cli/offline_store.py",
     "worker/",
     "storage/postgresql",
 )

@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from importlib import import_module
+from collections.abc import Sequence
 from types import FrameType
 
 _NO_SYSTEM = (
@@ -24,14 +23,15 @@ def main(argv: Sequence[str] | None = None) -> int:
     if not hasattr(os, "posix_fadvise"):
         print(f"felixresp: {_NO_SYSTEM}", file=sys.stderr)
         return 1
+    from felixresp.cli.subcommands import SUBCOMMANDS  # noqa: PLC0415
     from felixresp.system.proctitle import hide_passwords  # noqa: PLC0415
 
     hide_passwords()
     words = sys.argv[1:] if argv is None else argv
-    if words and words[0] in (*_SUBCOMMANDS, *_MODULES):
+    if words and words[0] in SUBCOMMANDS:
         from felixresp.cli.failures import guarded  # noqa: PLC0415
 
-        return guarded(lambda: _run_subcommand(words[0], words[1:]))
+        return guarded(lambda: SUBCOMMANDS[words[0]].load().run(words[1:]))
     from felixresp.cli import flags  # noqa: PLC0415  # Ctrl-C may come while it is loaded.
     from felixresp.log import announce, log_line, put  # noqa: PLC0415
 
@@ -52,65 +52,6 @@ def main(argv: Sequence[str] | None = None) -> int:
             put(sys.stderr, f"felixresp: {error}")
         return 1
     return 0
-
-
-def _run_subcommand(name: str, words: Sequence[str]) -> int:
-    if name in _SUBCOMMANDS:
-        return _SUBCOMMANDS[name](words)
-    return int(import_module(f"felixresp.{_MODULES[name]}").run(words))
-
-
-def _move(words: Sequence[str]) -> int:
-    from felixresp.cli import move  # noqa: PLC0415
-
-    return _fill_store(move.run, words)
-
-
-def _restore(words: Sequence[str]) -> int:
-    from felixresp.cli import move  # noqa: PLC0415
-
-    return _fill_store(move.restore, words)
-
-
-def _fill_store(run: Callable[[Sequence[str]], str], words: Sequence[str]) -> int:
-    from felixresp.storage.base import StoreError  # noqa: PLC0415
-
-    try:
-        print(run(words))
-    except StoreError as error:
-        print(f"felixresp: {error}", file=sys.stderr)
-        return 1
-    return 0
-
-
-def _ping(words: Sequence[str]) -> int:
-    from felixresp.cli import ping  # noqa: PLC0415
-
-    try:
-        ping.run(words, os.environ)
-    except ping.NotReady as reason:
-        print(f"not ready: {reason}", file=sys.stderr)
-        return 1
-    print("ready")
-    return 0
-
-
-# Each gets the words behind its name, and returns the exit status.
-_SUBCOMMANDS: Mapping[str, Callable[[Sequence[str]], int]] = {
-    "move": _move,
-    "ping": _ping,
-    "restore": _restore,
-}
-# The same, by the module whose ``run`` that is.
-_MODULES: Mapping[str, str] = {
-    "backup": "cli.backup",
-    "completion": "cli.completion",
-    "copy": "cli.copy.command",
-    "dead": "cli.admin.dead",
-    "explain": "cli.admin.explain",
-    "queues": "cli.admin.queues",
-    "web": "cli.web",
-}
 
 
 def _set_signals() -> None:

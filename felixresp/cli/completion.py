@@ -9,11 +9,9 @@ import sys
 from argparse import ArgumentParser, RawDescriptionHelpFormatter
 from collections.abc import Sequence
 
-from felixresp.cli import backup, move, ping, web
-from felixresp.cli.admin import dead, explain, queues
-from felixresp.cli.copy import command as copying
 from felixresp.cli.failures import Parser
-from felixresp.cli.flags import COMMANDS, settings_parser
+from felixresp.cli.flags import settings_parser
+from felixresp.cli.subcommands import SUBCOMMANDS
 
 _SHELLS = ("bash", "zsh", "fish")
 _DESCRIPTION = (
@@ -56,18 +54,7 @@ def whole_parser() -> ArgumentParser:
     command, so that it loads little."""
     whole = settings_parser(shows_all=True)
     commands = whole.add_subparsers()
-    parsers = {
-        "backup": backup.parser(),
-        "completion": parser(),
-        "copy": copying.parser(),
-        "dead": dead.parser(),
-        "explain": explain.parser(),
-        "move": move.parser(),
-        "ping": ping.parser(),
-        "queues": queues.parser(),
-        "restore": move.restore_parser(),
-        "web": web.parser(),
-    }
-    for name, its in parsers.items():
-        commands.add_parser(name, parents=[its], add_help=False, help=COMMANDS[name])
+    for name, command in SUBCOMMANDS.items():
+        parents = [command.load().parser()]
+        commands.add_parser(name, parents=parents, add_help=False, help=command.help)
     return whole

@@ -13,6 +13,7 @@ from typing import NoReturn
 
 from felixresp import __version__, build_info
 from felixresp.cli.command_line import CommandLine, Flag
+from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.commands.users.user import digest
 from felixresp.config import SETTINGS, VARIABLES, InvalidSetting, Settings
 from felixresp.log import log_line, open_log
@@ -28,24 +29,11 @@ from felixresp.server.config_files.settings_file import (
 )
 
 _BAD_USAGE = 2
-# What the program can do beside serving.
-COMMANDS = {
-    "queues": "which queues need a look, and why",
-    "explain": "what holds up a queue, a group or an entry",
-    "dead": "dead letters: list, show, put back, discard",
-    "web": "the same in a browser, and metrics for Prometheus",
-    "ping": "whether a server takes clients",
-    "copy": "keys from one running server to another",
-    "backup": "all data of a running server into a file",
-    "restore": "a backup into an empty store",
-    "move": "all data of a stopped server into another store",
-    "completion": "what makes a shell complete all of these",
-}
 _DESCRIPTION = """\
 Durable Redis Streams with leases, retries and dead letters.
 
 commands, each of which has its own --help:
-""" + "\n".join(f"  {name:10}  {what}" for name, what in COMMANDS.items())
+""" + "\n".join(f"  {name:10}  {row.help}" for name, row in SUBCOMMANDS.items())
 _EPILOG = """\
 FILE has a setting in each line (name value), as in redis.conf; - is standard input.
 Every setting is also an environment variable (FELIX_NAME), which wins over the file,
@@ -89,7 +77,7 @@ def read(argv: Sequence[str] | None, environment: Mapping[str, str]) -> Settings
         mistakes = error.mistakes
         first = given.files[0] if given.files else ""
         if first.isalpha() and not os.path.exists(first):
-            command = nearest(first, COMMANDS)
+            command = nearest(first, SUBCOMMANDS)
             mistakes = [f"{mistakes[0]}; the nearest command is {command}"]
     except InvalidSetting as error:
         mistakes = [f"{error}; see felixresp --help"]

@@ -7,6 +7,8 @@ little, because it may run every few seconds.
 from __future__ import annotations
 
 import argparse
+import os
+import sys
 from collections.abc import Mapping, Sequence
 
 from felixresp.cli.failures import Parser
@@ -33,9 +35,19 @@ def parser() -> argparse.ArgumentParser:
     return made
 
 
-def run(words: Sequence[str], environment: Mapping[str, str]) -> None:
-    """Raises NotReady."""
-    given = parser().parse_args(words)
+def run(argv: Sequence[str]) -> int:
+    try:
+        check_ready(argv, os.environ)
+    except NotReady as reason:
+        print(f"not ready: {reason}", file=sys.stderr)
+        return 1
+    print("ready")
+    return 0
+
+
+def check_ready(argv: Sequence[str], environment: Mapping[str, str]) -> None:
+    """Probe the server that the arguments name. Raises NotReady."""
+    given = parser().parse_args(argv)
     timeout_s = min(max(0.001, given.timeout), _TIMEOUT_MAX_S)
     try:
         url = ServerUrl.parse(given.url or own_url(environment))

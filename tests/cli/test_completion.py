@@ -7,9 +7,8 @@ import sys
 
 import pytest
 
-from felixresp import cli
 from felixresp.cli import completion
-from felixresp.cli.flags import COMMANDS
+from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.config import SETTINGS
 from tests.needs import require
 
@@ -35,7 +34,7 @@ def script() -> str:
     ("typed", "offered"),
     [
         (["de"], ["dead"]),
-        ([""], sorted(COMMANDS)),
+        ([""], sorted(SUBCOMMANDS)),
         (["--group-max-att"], ["--group-max-attempts"]),
         (["dead", ""], ["list", "show", "redrive", "discard"]),
         (["dead", "redrive", "--re"], ["--reason", "--reason-is"]),
@@ -70,6 +69,6 @@ def test_help_completion_and_program_know_the_same_commands() -> None:
     whole = completion.whole_parser()
 
     (commands,) = (set(one.choices) for one in whole._actions if one.choices)
-    assert commands == set(COMMANDS) == {*cli._SUBCOMMANDS, *cli._MODULES}
+    assert commands == set(SUBCOMMANDS)
     assert all(f"--{name}" in whole.format_help() for name in SETTINGS)
-    assert all(f"\n  {name} " in whole.format_help() for name in COMMANDS)
+    assert all(f"\n  {name} " in whole.format_help() for name in SUBCOMMANDS)

@@ -15,7 +15,7 @@ from socket import AF_UNIX, create_server, socket
 import pytest
 
 from felixresp.cli import main
-from felixresp.cli.ping import NotReady, run
+from felixresp.cli.ping import NotReady, check_ready
 from felixresp.client.url import own_url
 from felixresp.protocol.probe import STANDING_BY
 from tests.certificates import Authority
@@ -45,7 +45,7 @@ def answering(
 
 def why_not(url: str, *flags: str) -> str:
     with pytest.raises(NotReady) as refused:
-        run([url, *flags], {})
+        check_ready([url, *flags], {})
     return str(refused.value)
 
 
@@ -56,7 +56,7 @@ def test_a_server_is_ready_for_whoever_has_no_password(
     with ServerProcess.start(tmp_path, *flags) as server:
         for url in (server.url, f"REDIS://user:wrong@localhost:{server.port}/3?a=b"):
             assert main(["ping", url]) == 0
-        run([], {"FELIX_PORT": str(server.port), "FELIX_BIND": "0.0.0.0"})
+        check_ready([], {"FELIX_PORT": str(server.port), "FELIX_BIND": "0.0.0.0"})
         server.terminate()
 
         assert main(["ping", server.url]) == 1
@@ -96,7 +96,7 @@ def test_a_socket_in_a_file_has_a_url_too(tmp_path: Path) -> None:
     listener.listen()
 
     with answering(listener, b"-NOAUTH Authentication required.\r\n"):
-        run([f"unix://{tmp_path}/a%20socket?db=1"], {})
+        check_ready([f"unix://{tmp_path}/a%20socket?db=1"], {})
 
     assert "Connection refused" in why_not(f"unix://{path}")
 
@@ -131,7 +131,7 @@ def test_an_encrypted_server_is_asked_with_the_options_of_redis_py(
         listener = create_server(("127.0.0.1", 0))
         port = listener.getsockname()[1]
         with answering(listener, b"+PONG\r\n", wrap):
-            run([f"rediss://{host}:{port}?{options}"], {})
+            check_ready([f"rediss://{host}:{port}?{options}"], {})
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_without_a_url_it_asks_this_machines_server(
         lambda address, _: asked.append(address) or socket(AF_UNIX),
     )
     with pytest.raises(NotReady):
-        run([], {"FELIX_PORT": "tcp://10.0.0.1:6379", "FELIX_BIND": bind})
+        check_ready([], {"FELIX_PORT": "tcp://10.0.0.1:6379", "FELIX_BIND": bind})
 
     assert asked == [(host, 6379)]
 
@@ -188,9 +188,9 @@ def test_it_finds_a_server_that_has_no_plain_port(only: str, tmp_path: Path) -> 
     assert not own_url(environment).startswith("redis:")
 
     with ServerProcess(command, re.compile("ready on")):
-        run([], environment)
+        check_ready([], environment)
     with pytest.raises(NotReady, match="cannot reach"):
-        run([], environment)
+        check_ready([], environment)
 
 
 def test_the_list_of_processes_does_not_show_the_url() -> None:

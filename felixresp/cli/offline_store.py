@@ -1,0 +1,93 @@
+"""Open and fill a store that no server is using, for ``move`` and ``restore``."""
+
+from __future__ import annotations
+
+import asyncio
+from argparse import ArgumentParser
+from collections.abc import Callable
+from pathlib import Path
+
+from felixresp.cli.failures import fail
+from felixresp.config import Settings
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.storage.base import StoreError, TakenOver
+from felixresp.storage.checkpoint.image import Reader, WriteFailed
+from felixresp.storage.stores import CheckpointedStore, choose_store, is_url
+
+STORE_FORMS = "a data directory, or postgresql://USER@HOST/DATABASE"
+
+
+def add_target_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("target", help=f"the empty store to fill: {STORE_FORMS}")
+    parser.add_argument(
+        "--store-allow",
+        default="",
+        metavar="NAMES",
+        help="accept a PostgreSQL server on which these durability settings are off,"
+        " separated by spaces, e.g. synchronous_standby_names; see docs/servers.md",
+    )
+
+
+def run_with_stores(job: Callable[[], str]) -> int:
+    """Run ``job``, print its summary or its StoreError, and return the exit status."""
+
+    async def in_event_loop() -> str:  # The stores need a running loop.
+        return job()
+
+    try:
+        print(asyncio.run(in_event_loop()))
+    except StoreError as error:
+        return fail(error)
+    return 0
+
+
+def open_store(
+    location: str, store_allow: str, *, must_exist: bool = False
+) -> tuple[CheckpointedStore, Keyspace]:
+    setting = "store" if is_url(location) else "dir"
+    if must_exist and setting == "dir" and not Path(location).is_dir():
+        msg = f"there is no directory {location}"
+        raise StoreError(msg)
+    settings = Settings(**{setting: location, "store_allow": store_allow})
+    store, keyspace = choose_store(settings), Keyspace(settings)
+    try:
+        store.open(keyspace)
+    except TakenOver as running:
+        msg = f"{running}: stop all its servers first"
+        raise StoreError(msg) from None
+    return store, keyspace
+
+
+def require_empty(store: CheckpointedStore, keys: Keyspace) -> None:
+    if any(keys.databases):
+        msg = f"{store.place} has data already: name an empty store"
+        raise StoreError(msg)
+
+
+def fill(
+    store: CheckpointedStore, keys: Keyspace, records: Reader, next_number: int
+) -> None:
+    """Write ``records`` to an empty store. All their numbers are below
+    ``next_number``."""
+    require_empty(store, keys)
+    # Keys deleted from the target may have had the same numbers as the new keys, so
+    # their leftover records must be purged first.
+    keys.ledger.know_number(next_number - 1)
+    checkpoint(store)
+    while _has_garbage(store):
+        checkpoint(store)
+    try:
+        store.image.fill(records)
+    except WriteFailed as failure:
+        raise StoreError(str(failure)) from None
+    checkpoint(store)
+
+
+def checkpoint(store: CheckpointedStore) -> None:
+    if not store.checkpoint(wait=True):
+        raise StoreError(store.trouble())
+
+
+def _has_garbage(store: CheckpointedStore) -> bool:
+    with store.image.reader() as records:
+        return any(records.rows("garbage"))

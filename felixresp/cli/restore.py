@@ -1,0 +1,41 @@
+"""``felixresp restore``: load a backup into an empty store."""
+
+from __future__ import annotations
+
+from argparse import ArgumentParser
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+
+from felixresp.cli.failures import Parser
+from felixresp.cli.offline_store import (
+    add_target_arguments,
+    fill,
+    open_store,
+    run_with_stores,
+)
+from felixresp.storage.checkpoint.backup_file import BackupFile
+
+_DESCRIPTION = (
+    "Restore a backup into an empty store. Afterwards, start a server on that store."
+)
+
+
+def parser() -> ArgumentParser:
+    result = Parser(prog="felixresp restore", description=_DESCRIPTION)
+    result.add_argument("backup", type=Path, help="a file written by felixresp backup")
+    add_target_arguments(result)
+    return result
+
+
+def run(argv: Sequence[str]) -> int:
+    args = parser().parse_args(argv)
+    return run_with_stores(lambda: _restore(args.backup, args.target, args.store_allow))
+
+
+def _restore(path: Path, target: str, store_allow: str) -> str:
+    backup = BackupFile(path)
+    store, keys = open_store(target, store_allow)
+    with closing(store):
+        fill(store, keys, backup.reader(), backup.next_number)
+    return f"restored {path} to {store.place}"

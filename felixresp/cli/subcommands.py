@@ -1,0 +1,40 @@
+"""The table of subcommands, which dispatch, ``--help`` and shell completion share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from importlib import import_module
+from typing import TYPE_CHECKING, NamedTuple, Protocol, cast
+
+if TYPE_CHECKING:
+    from argparse import ArgumentParser
+
+
+class CommandModule(Protocol):
+    def parser(self) -> ArgumentParser: ...
+
+    def run(self, argv: Sequence[str], /) -> int:
+        """Run with the arguments after the command's name; return the exit status."""
+
+
+class Subcommand(NamedTuple):
+    module: str  # Relative to felixresp.cli.
+    help: str
+
+    def load(self) -> CommandModule:
+        """Import the module on demand, so that each command starts quickly."""
+        return cast("CommandModule", import_module(f"felixresp.cli.{self.module}"))
+
+
+SUBCOMMANDS = {
+    "queues": Subcommand("admin.queues", "list queues and show which need attention"),
+    "explain": Subcommand("admin.explain", "explain what blocks a queue, group or job"),
+    "dead": Subcommand("admin.dead", "list, show, redrive or discard dead letters"),
+    "web": Subcommand("web", "serve the web dashboard and Prometheus metrics"),
+    "ping": Subcommand("ping", "check whether a server is ready for clients"),
+    "copy": Subcommand("copy.command", "copy keys from one running server to another"),
+    "backup": Subcommand("backup", "back up a running server to a file"),
+    "restore": Subcommand("restore", "restore a backup into an empty store"),
+    "move": Subcommand("move", "copy a stopped server's data to another store"),
+    "completion": Subcommand("completion", "print a shell completion script"),
+}
