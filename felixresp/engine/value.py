@@ -12,6 +12,7 @@ class Value:
     """What stands under a key. ``number`` is its own for ever, as keys are not."""
 
     TYPE: ClassVar[bytes]  # TYPE and SCAN call it that.
+    EVENT_CLASS: ClassVar[str]  # Its letter in notify-keyspace-events.
     __slots__ = ("db", "epoch", "expire_ms", "key", "ledger", "number", "used_ms")
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -27,6 +28,14 @@ class Value:
         """Called before every change: the value differs from its last cut."""
         if self.epoch != self.ledger.epoch:
             self.ledger.touch(self)
+
+    def encoding(self) -> bytes:
+        """Return the reply to OBJECT ENCODING."""
+        raise NotImplementedError
+
+    def memory_bytes(self, samples: int) -> int:
+        """Estimate the size without the key, from ``samples`` parts (0: from all)."""
+        raise NotImplementedError
 
     def snapshot(self) -> Any:
         """Plain data for a checkpoint, which is written while the value changes."""

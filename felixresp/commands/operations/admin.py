@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
-from felixresp.commands.args import Args, integer, timeout
+from felixresp.commands.args import Args, timeout
 from felixresp.commands.context import (
     After,
     Answer,
@@ -52,10 +52,7 @@ from felixresp.commands.error_texts import (
     bad_subcommand,
 )
 from felixresp.commands.ports import is_local
-from felixresp.engine.keys.string_value import String
 from felixresp.protocol.reply import OK, Error, Reply, Simple, Verbatim
-
-_EMBEDDED_BYTES_MAX = 44
 
 _ON_REQUEST = ("commandstats", "latencystats")  # INFO alone leaves them out.
 _SHUTDOWN_WORDS = frozenset((b"NOSAVE", b"SAVE", b"NOW", b"FORCE"))
@@ -144,9 +141,7 @@ def dbsize(ctx: Context, _args: Args) -> Reply:
 def object_encoding(ctx: Context, args: Args) -> Reply:
     """OBJECT ENCODING key"""
     value = ctx.keyspace.read(ctx.client.db, args.bytes())
-    if value is None:
-        return None
-    return _encoding(value) if isinstance(value, String) else value.TYPE
+    return None if value is None else value.encoding()
 
 
 def object_freq(ctx: Context, args: Args) -> Reply:
@@ -212,16 +207,6 @@ def module_list(_ctx: Context, _args: Args) -> Reply:
 
 def _lines(text: Sequence[bytes]) -> Reply:
     return [Simple(line) for line in text]
-
-
-def _encoding(string: String) -> bytes:
-    if string.size_bytes > _EMBEDDED_BYTES_MAX:
-        return b"raw"
-    try:
-        integer(string.data)
-    except CommandError:
-        return b"embstr"
-    return b"int"
 
 
 def save(_ctx: Context, _args: Args) -> Answer:

@@ -14,8 +14,6 @@ from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.config import MiB
 from felixresp.engine.keys.databases import Database
-from felixresp.engine.keys.string_value import String
-from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
 from felixresp.system import memory
 
@@ -63,15 +61,7 @@ def usage(ctx: Context, args: Args) -> Reply:
     value = ctx.keyspace.get(ctx.client.db, key)
     if value is None:
         return None
-    own_bytes = _KEY_BYTES + len(key)
-    if isinstance(value, String):
-        return own_bytes + value.size_bytes
-    assert isinstance(value, Stream)
-    nodes = value.nodes[: samples or None]
-    node_bytes = sum(node.listpack_bytes for node in nodes)
-    if value.producers is not None:
-        own_bytes += value.producers.bytes
-    return own_bytes + node_bytes * len(value.nodes) // max(len(nodes), 1)
+    return _KEY_BYTES + len(key) + value.memory_bytes(samples)
 
 
 def stats(ctx: Context, _args: Args) -> Reply:

@@ -26,8 +26,7 @@ from felixresp.engine.value import Value
 Named = tuple[str, bytes]  # This is a class and an event.
 _Home = tuple[int, bytes]  # This is a database and a key.
 
-GENERIC, STRING, STREAM = "g", "$", "t"
-EXPIRED, NEW, REPLACED, RETYPED = "x", "n", "o", "c"
+GENERIC, EXPIRED, NEW, REPLACED, RETYPED = "g", "x", "n", "o", "c"
 
 
 class Event(NamedTuple):
@@ -91,8 +90,9 @@ def _names(change: Change, before: Change | None) -> Sequence[Named]:
         return in_context(change, before)
     if not change.event:
         return ()
-    kind = STRING if isinstance(change.target, String) else STREAM
-    return ((kind, change.event),)
+    target: Any = change.target
+    value: Value = target.stream if isinstance(target, Group) else target
+    return ((value.EVENT_CLASS, change.event),)
 
 
 def _renamed(place: int, change: Renamed, before: Change | None) -> Iterator[Event]:
@@ -131,7 +131,7 @@ def _dropped(change: Dropped, _: Change | None) -> Sequence[Named]:
 
 def _string_set(change: of.StringSet, before: Change | None) -> Sequence[Named]:
     """SET replaces a string; INCR and its like change it."""
-    named = ((STRING, change.event),) if change.event else ()
+    named = ((String.EVENT_CLASS, change.event),) if change.event else ()
     fresh = isinstance(before, of.Created) and before.target is change.target
     if change.event != b"set" or fresh:
         return named

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
 from felixresp.engine.changes import COUNT_MAX, OVERWRITTEN, Restored
@@ -45,7 +45,6 @@ VERSION = 2
 _MAGIC = b"felixresp"
 _CHECK_BYTES = 4
 _SOUND = 0x2144DF1C  # It is the crc32 of anything with its own crc32 behind it.
-_IS_STREAM, _IS_STRING = 1, 2
 
 _HEAD = Layout("9sBB")  # It has magic, version and kind.
 HEAD_BYTES = _HEAD.struct.size
@@ -63,14 +62,8 @@ _ENTRY_BYTES = 40  # An entry takes hardly less in a payload besides its listpac
 
 def write_value(value: Value, now_ms: int) -> bytes:
     """Its nodes and groups are in memory."""
-    if isinstance(value, String):
-        parts = [_HEAD.pack(_MAGIC, VERSION, _IS_STRING), value.data]
-    else:
-        assert isinstance(value, Stream)
-        parts = [_HEAD.pack(_MAGIC, VERSION, _IS_STREAM)]
-        for tag, (write, _) in _SECTIONS.items():
-            section = list(write(value, now_ms))
-            parts += (_SECTION.pack(tag, sum(map(len, section))), *section)
+    row = PAYLOAD_FORMATS[type(value)]
+    parts = [_HEAD.pack(_MAGIC, VERSION, row.tag), *row.write(value, now_ms)]
     check = 0
     for part in parts:
         check = crc32(part, check)
@@ -94,14 +87,47 @@ def read_value(
     Raises BadPayload.
     """
     reader = Reader(payload, 0, len(payload) - _CHECK_BYTES)
-    _, _, kind = reader.read(_HEAD)
-    if kind == _IS_STRING:
-        string = String(ledger, number, db, key)
-        string.data = reader.rest()
-        return string
-    if kind != _IS_STREAM:
+    _, _, tag = reader.read(_HEAD)
+    if tag not in _READERS:
         raise BadPayload
-    stream = Stream(ledger, number, db, key)
+    cls, read = _READERS[tag]
+    value = cls(ledger, number, db, key)
+    read(value, reader, now_ms)
+    return value
+
+
+def _prepare_string(string: String, bytes_max: int) -> None:
+    if string.size_bytes > bytes_max - HEAD_BYTES:
+        raise TooLarge
+
+
+def _write_string(string: String, _now_ms: int) -> Iterable[bytes]:
+    return (string.data,)
+
+
+def _read_string(string: String, reader: Reader, _now_ms: int) -> None:
+    string.data = reader.rest()
+
+
+def _prepare_stream(stream: Stream, bytes_max: int) -> None:
+    nodes = stream.nodes
+    least = sum(node.listpack_bytes + _ENTRY_BYTES * node.count for node in nodes)
+    if least > bytes_max or len(stream.groups) > GROUPS_MAX:
+        raise TooLarge
+    groups = [group for group in stream.groups.values() if not group.resident]
+    missing = [node for node in nodes if not node.resident]
+    if groups or missing:
+        raise NotResident(stream, missing, groups)
+
+
+def _write_stream(stream: Stream, now_ms: int) -> Iterator[bytes]:
+    for tag, (write, _) in _SECTIONS.items():
+        section = list(write(stream, now_ms))
+        yield _SECTION.pack(tag, sum(map(len, section)))
+        yield from section
+
+
+def _read_stream(stream: Stream, reader: Reader, now_ms: int) -> None:
     before = 0
     try:
         while reader:
@@ -112,7 +138,6 @@ def read_value(
             before = tag
     except (LookupError, ValueError, struct.error) as exc:
         raise BadPayload from exc
-    return stream
 
 
 def check_entries(stream: Stream) -> None:
@@ -239,12 +264,25 @@ _SECTIONS: dict[int, tuple[_Write, _Read]] = {
 }
 
 
+class PayloadFormat(NamedTuple):
+    """How one value type is dumped and restored."""
+
+    tag: int
+    prepare: Callable[[Any, int], None]  # May raise TooLarge or NotResident.
+    write: Callable[[Any, int], Iterable[bytes]]
+    read: Callable[[Any, Reader, int], None]  # Fills an empty value.
+
+
+PAYLOAD_FORMATS: dict[type[Value], PayloadFormat] = {
+    Stream: PayloadFormat(1, _prepare_stream, _write_stream, _read_stream),
+    String: PayloadFormat(2, _prepare_string, _write_string, _read_string),
+}
+_READERS = {row.tag: (cls, row.read) for cls, row in PAYLOAD_FORMATS.items()}
+
+
 def dump(value: Value, now_ms: int, bytes_max: int) -> bytes:
     """The value as a payload. Raises TooLarge, NotResident."""
-    if isinstance(value, Stream):
-        _need_all(value, bytes_max)
-    elif isinstance(value, String) and value.size_bytes > bytes_max - HEAD_BYTES:
-        raise TooLarge
+    PAYLOAD_FORMATS[type(value)].prepare(value, bytes_max)
     payload = write_value(value, now_ms)
     if len(payload) > bytes_max:
         raise TooLarge
@@ -316,14 +354,3 @@ def _put(
         for group in value.groups.values():
             group.activity.positioned_ms = now_ms
             begin_sweeps(group, now_ms)
-
-
-def _need_all(stream: Stream, bytes_max: int) -> None:
-    nodes = stream.nodes
-    least = sum(node.listpack_bytes + _ENTRY_BYTES * node.count for node in nodes)
-    if least > bytes_max or len(stream.groups) > GROUPS_MAX:
-        raise TooLarge
-    groups = [group for group in stream.groups.values() if not group.resident]
-    missing = [node for node in nodes if not node.resident]
-    if groups or missing:
-        raise NotResident(stream, missing, groups)

@@ -8,6 +8,8 @@ from felixresp.engine.changes import StringSet, StringWritten
 from felixresp.engine.ledger import Ledger
 from felixresp.engine.value import Value
 
+_EMBSTR_BYTES_MAX = 44
+
 
 class String(Value):
     """A string value.
@@ -17,11 +19,25 @@ class String(Value):
     """
 
     TYPE: ClassVar[bytes] = b"string"
+    EVENT_CLASS: ClassVar[str] = "$"
     __slots__ = ("_data",)
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
         super().__init__(ledger, number, db, key)
         self._data: bytes | bytearray = b""
+
+    def encoding(self) -> bytes:
+        if self.size_bytes > _EMBSTR_BYTES_MAX:
+            return b"raw"
+        try:
+            number = int(self.data)
+        except ValueError:
+            return b"embstr"
+        is_int64 = -(2**63) <= number < 2**63 and b"%d" % number == self.data
+        return b"int" if is_int64 else b"embstr"
+
+    def memory_bytes(self, samples: int) -> int:  # noqa: ARG002
+        return self.size_bytes
 
     def snapshot(self) -> String:
         """A copy as it is now, for the store."""

@@ -75,6 +75,7 @@ class Stream(Value):
     """Everything that lives under one stream key."""
 
     TYPE: ClassVar[bytes] = b"stream"
+    EVENT_CLASS: ClassVar[str] = "t"
     __slots__ = (
         "_dropped_groups", "_found", "_newest", "_sealed", "_view", "changed_nodes",
         "dropped_nodes", "entries_added", "groups", "heads_max", "last_id", "length",
@@ -102,6 +103,15 @@ class Stream(Value):
         self.changed_nodes: dict[Node, None] = {}
         self.dropped_nodes: list[Node] = []
         self._dropped_groups: list[int] = []
+
+    def encoding(self) -> bytes:
+        return b"stream"
+
+    def memory_bytes(self, samples: int) -> int:
+        sampled = self.nodes[:samples] if samples else self.nodes
+        sampled_bytes = sum(node.listpack_bytes for node in sampled)
+        size = sampled_bytes * len(self.nodes) // max(len(sampled), 1)
+        return size if self.producers is None else size + self.producers.bytes
 
     # --- verbs
 

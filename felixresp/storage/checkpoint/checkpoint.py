@@ -15,14 +15,13 @@ from typing import Protocol
 
 from felixresp.engine.groups.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import StreamSnapshot
 from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.image import Reader, WriteFailed
-from felixresp.storage.formats.records import State
+from felixresp.storage.formats.records import State, ValueSnapshot
 
 _SLICE = 400  # This many records are read at once, in about a millisecond.
 _DROPPED = 4000  # As long takes it to note the end of so many values.
@@ -40,7 +39,7 @@ class Image(Protocol):
     def write(
         self,
         state: State,
-        values: Iterable[StreamSnapshot | String],
+        values: Iterable[ValueSnapshot],
         dropped: Iterable[tuple[int, bool]],
         pause: Callable[[], None],
     ) -> bool:
@@ -81,7 +80,7 @@ class Checkpoint:
         self.garbage_left = False
         self._keyspace = keyspace
         self._image = image
-        self._values: list[StreamSnapshot | String] = []
+        self._values: list[ValueSnapshot] = []
         self._unread: list[
             SnapshotReader
         ] = []  # These groups have more than one slice.

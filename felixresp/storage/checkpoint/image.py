@@ -14,7 +14,6 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.packing import pack_id
-from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import (
@@ -27,6 +26,7 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import Unreadable
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
+from felixresp.storage.formats.records import ValueSnapshot
 
 _OF_GROUP = ("consumers", "pending", "dead")
 _OF_STREAM = ("nodes", "payloads", "producers", "iids", "groups", *_OF_GROUP)
@@ -200,7 +200,7 @@ def _fill_groups(reader: Reader, groups: dict[bytes, Group], prefix: bytes) -> N
 
 def write(
     writer: Writer,
-    values: Iterable[StreamSnapshot | String],
+    values: Iterable[ValueSnapshot],
     dropped: Iterable[tuple[int, bool]],
 ) -> None:
     """``dropped`` are numbers, and whether of a stream."""
@@ -209,11 +209,11 @@ def write(
         if is_stream:
             writer.mark_garbage(records.stream_key(number))
     for value in values:
-        if isinstance(value, String):
+        if isinstance(value, StreamSnapshot):
+            _write_stream(writer, value)
+        else:
             key = records.stream_key(value.number)
             writer.put("values", key, records.encode_value(value))
-        else:
-            _write_stream(writer, value)
 
 
 def copy(reader: Reader, writer: Writer) -> None:

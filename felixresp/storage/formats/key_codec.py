@@ -32,27 +32,28 @@ from felixresp.storage.formats.fields import (
     write_target,
 )
 
-# The fields are the kind, number, whether it is a stream, db and key length.
-_CREATED: Final = Struct("<BQ?IQ")
+# The tag of each value type in a Created change. A tag is never reused.
+_STRING_TAG: Final = 0
+JOURNAL_TAGS: Final[dict[type[Value], int]] = {String: _STRING_TAG, Stream: 1}
+_TYPES_BY_TAG: Final = {tag: cls for cls, tag in JOURNAL_TAGS.items()}
+
+_CREATED: Final = Struct("<BQBIQ")  # Kind, number, type tag, db, key length.
 # Compiled code looks up other names in a dict each time.
 _pack_created: Final = _CREATED.pack
 
 
 def write_created(c: Created) -> bytes:
-    is_stream = isinstance(c.target, Stream)
-    key = c.key
-    return _pack_created(c.KIND, c.target.number, is_stream, c.db, len(key)) + key
+    value, key = c.target, c.key
+    # Fast path: SET of a new key skips the lookup.
+    tag = _STRING_TAG if type(value) is String else JOURNAL_TAGS[type(value)]
+    return _pack_created(c.KIND, value.number, tag, c.db, len(key)) + key
 
 
 def _read_created(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, is_stream, db, length = _CREATED.unpack_from(data, at)
+    _, number, tag, db, length = _CREATED.unpack_from(data, at)
     at += _CREATED.size
     key = data[at : at + length]
-    value: Value = (
-        Stream(targets.keyspace.ledger, number, db, key)
-        if is_stream
-        else String(targets.keyspace.ledger, number, db, key)
-    )
+    value = _TYPES_BY_TAG[tag](targets.keyspace.ledger, number, db, key)
     targets.values[number] = value
     return Created(value, db, key), at + length
 

@@ -7,9 +7,10 @@ Every value starts with the version of its format; docs/storage.md has the table
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from operator import attrgetter
 from struct import Struct
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from felixresp.engine.changes import Tally
@@ -85,8 +86,9 @@ _STORY = Struct("<B")  # The field is the number of attempts.
 # The fields are began, ended, and the lengths of consumer, how and reason.
 _ATTEMPT = Struct("<qqIII")
 _STORY_BYTES_MAX = 1024 * 1024  # Consumer names can be long, LMDB's values cannot.
-_IS_STREAM, _IS_STRING = 1, 2
 _LISTED, _REDRIVEN = 1, 2
+
+ValueSnapshot = StreamSnapshot | String  # What Value.snapshot() returns.
 
 
 class State(NamedTuple):
@@ -144,39 +146,57 @@ def decode_state(data: bytes) -> State:
     return State(Position(seq, segment, offset), next_number, epoch, clean)
 
 
-# --- streams and strings
+# --- values
 
 
-def encode_value(value: StreamSnapshot | String) -> bytes:
-    kind = _IS_STRING if isinstance(value, String) else _IS_STREAM
+class RecordFormat(NamedTuple):
+    """How one value type is stored in the ``values`` table, after the common header."""
+
+    tag: int
+    snapshot_type: type
+    write: Callable[[Any], bytes]  # Takes the snapshot.
+    read: Callable[[Any, bytes], None]  # Fills an empty value.
+
+
+def _write_stream(stream: StreamSnapshot) -> bytes:
+    last, deleted = pack_id(stream.last_id), pack_id(stream.max_deleted_id)
+    return _STREAM.pack(last, stream.entries_added, deleted)
+
+
+def _read_stream(stream: Stream, body: bytes) -> None:
+    last, stream.entries_added, deleted = _STREAM.unpack_from(body)
+    stream.last_id, stream.max_deleted_id = unpack_id(last), unpack_id(deleted)
+
+
+def _read_string(string: String, body: bytes) -> None:
+    string.data = body
+
+
+RECORD_FORMATS: dict[type[Value], RecordFormat] = {
+    Stream: RecordFormat(1, StreamSnapshot, _write_stream, _read_stream),
+    String: RecordFormat(2, String, attrgetter("data"), _read_string),
+}
+_WRITERS = {row.snapshot_type: (row.tag, row.write) for row in RECORD_FORMATS.values()}
+_READERS = {row.tag: (cls, row.read) for cls, row in RECORD_FORMATS.items()}
+
+
+def encode_value(value: ValueSnapshot) -> bytes:
+    tag, write = _WRITERS[type(value)]
     expire_ms = value.expire_ms
     has = expire_ms is not None
     key = value.key
-    head = (
-        _VALUE.pack(RECORD_VERSION, kind, value.db, has, expire_ms or 0, len(key)) + key
-    )
-    if isinstance(value, String):
-        return head + value.data
-    last, deleted = pack_id(value.last_id), pack_id(value.max_deleted_id)
-    return head + _STREAM.pack(last, value.entries_added, deleted)
+    head = _VALUE.pack(RECORD_VERSION, tag, value.db, has, expire_ms or 0, len(key))
+    return head + key + write(value)
 
 
 def decode_value(ledger: Ledger, key: bytes, data: bytes) -> Value:
-    number = _NUMBER.unpack(key)[0]
-    _, kind, db, has, expire_ms, length = _VALUE.unpack_from(data)
-    at = _VALUE.size
-    name = data[at : at + length]
-    at += length
-    value: Value
-    if kind == _IS_STRING:
-        value = String(ledger, number, db, name)
-        value.data = data[at:]
-    elif kind == _IS_STREAM:
-        value = Stream(ledger, number, db, name)
-        last, value.entries_added, deleted = _STREAM.unpack_from(data, at)
-        value.last_id, value.max_deleted_id = unpack_id(last), unpack_id(deleted)
-    else:
-        raise ValueError(kind)
+    _, tag, db, has, expire_ms, length = _VALUE.unpack_from(data)
+    if tag not in _READERS:
+        raise ValueError(tag)
+    cls, read = _READERS[tag]
+    key_end = _VALUE.size + length
+    value = cls(ledger, _NUMBER.unpack(key)[0], db, data[_VALUE.size : key_end])
+    read(value, data[key_end:])
     value.expire_ms = expire_ms if has else None
     return value
 

@@ -20,17 +20,13 @@ import lmdb
 from felixresp.config import MiB
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
-from felixresp.engine.streams.snapshots import (
-    StreamSnapshot,
-)
 from felixresp.storage.base import Corrupt, StoreError
 from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
 from felixresp.storage.formats import records
-from felixresp.storage.formats.records import State
+from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.disk import is_full
 from felixresp.storage.local.lmdb_truncation import fill_up, refuse_cut_off
@@ -309,7 +305,7 @@ class CheckpointFile:
     def write(
         self,
         state: State,
-        values: Iterable[StreamSnapshot | String],
+        values: Iterable[ValueSnapshot],
         dropped: Iterable[tuple[int, bool]],
         pause: Pause,
     ) -> bool:

@@ -17,15 +17,13 @@ from typing import Any, Final, TypeVar
 from felixresp.config import MiB
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
-from felixresp.engine.streams.snapshots import StreamSnapshot
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
 from felixresp.storage.formats import records
-from felixresp.storage.formats.records import State
+from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.postgresql.connecting import (
     IDLE_TRANSACTION_S,
     TROUBLE,
@@ -197,7 +195,7 @@ class RecordTable:
     def write(
         self,
         state: State,
-        values: Iterable[StreamSnapshot | String],
+        values: Iterable[ValueSnapshot],
         dropped: Iterable[tuple[int, bool]],
         pause: Callable[[], None],
     ) -> bool:
