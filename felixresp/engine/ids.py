@@ -137,10 +137,6 @@ delete_each: Final[Callable[[dict[EntryID, Any], list[EntryID]], None]] = (
 )
 
 
-def make_id(ms: int, seq: int) -> EntryID:
-    return ms << 64 | seq
-
-
 def _part(digits: bytes) -> int:
     # Alone, isdigit() would let a number of any length through.
     if not digits.isdigit() or len(digits) > _TEXT_BYTES_MAX:

@@ -14,10 +14,10 @@ from felixresp.engine.ids import (
     InvalidID,
     format_id,
     insert_ids,
-    make_id,
     parse_id,
     parse_ids,
 )
+from tests.engine.entry_ids import make_id
 
 
 @given(st.integers(0, SEQ_MAX), st.integers(0, SEQ_MAX))
