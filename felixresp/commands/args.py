@@ -1,8 +1,8 @@
 """A cursor over a request's words, and how words become numbers, IDs and intervals.
 
 A handler reads left to right; arity is already checked, so the words that the
-grammar asks for are there. The busiest handlers index ``words`` themselves:
-``words[0]`` is the command, and ``place`` is where the arguments begin.
+grammar asks for are there. The busiest handlers index ``argv`` themselves:
+``argv[0]`` is the command, and ``position`` is where the arguments begin.
 
 In an interval ``-`` and ``+`` are the lowest and the highest ID, ``(`` excludes the
 ID after it; without a sequence number a start means the first of its millisecond, an
@@ -76,34 +76,34 @@ def entry_id(word: bytes, default_seq: int = 0) -> EntryID:
 
 
 class Args:
-    __slots__ = ("place", "words")
+    __slots__ = ("argv", "position")
 
-    def __init__(self, words: Sequence[builtins.bytes], place: builtins.int) -> None:
-        self.words = words
-        self.place = place
+    def __init__(self, argv: Sequence[builtins.bytes], position: builtins.int) -> None:
+        self.argv = argv
+        self.position = position
 
     def __bool__(self) -> bool:
-        return self.place < len(self.words)
+        return self.position < len(self.argv)
 
     def remaining(self) -> builtins.int:
-        return len(self.words) - self.place
+        return len(self.argv) - self.position
 
     def rest(self) -> Sequence[builtins.bytes]:
         """The words not read yet; they are read now."""
-        rest = self.words[self.place :]
-        self.place = len(self.words)
+        rest = self.argv[self.position :]
+        self.position = len(self.argv)
         return rest
 
     def peek(self) -> builtins.bytes:
         """The next word, which must be there."""
-        return self.words[self.place]
+        return self.argv[self.position]
 
     def bytes(self) -> builtins.bytes:
-        place = self.place
-        if place >= len(self.words):
+        position = self.position
+        if position >= len(self.argv):
             raise CommandError(SYNTAX)
-        self.place = place + 1
-        return self.words[place]
+        self.position = position + 1
+        return self.argv[position]
 
     def int(self, *, error: builtins.bytes = NOT_AN_INTEGER) -> builtins.int:
         return integer(self.bytes(), error)

@@ -136,7 +136,7 @@ class Command:
     handler: Handler
     subcommands: Mapping[bytes, Command] = field(default_factory=dict)
     # Calls ask for these, so they are worked out once: Flag's & is slow.
-    place: int = field(init=False)  # The first argument stands there.
+    first_arg: int = field(init=False)  # The first argument stands there.
     deny_oom: bool = field(init=False)
     writes: bool = field(init=False)
     reads: bool = field(init=False)  # A client may keep what it answers.
@@ -148,7 +148,7 @@ class Command:
 
     def __post_init__(self) -> None:
         for name, value in (
-            ("place", 2 if b"|" in self.name else 1),
+            ("first_arg", 2 if b"|" in self.name else 1),
             ("deny_oom", Flags.DENYOOM in self.flags),
             ("writes", Flags.WRITE in self.flags or self.name in _SCRIPTS),
             ("reads", Flags.READONLY in self.flags and self.name not in _READ_SCRIPTS),
@@ -164,10 +164,10 @@ class Command:
         ):
             object.__setattr__(self, name, value)
 
-    def check_room(self, room: StoreSpace) -> None:
+    def check_space(self, space: StoreSpace) -> None:
         """Raises CommandError where the disk has no room for what it writes."""
-        if self.writes and room.full:
-            if room.exhausted:
+        if self.writes and space.full:
+            if space.exhausted:
                 raise CommandError(NO_SPACE_AT_ALL)
             if self.deny_oom:
                 raise CommandError(NO_SPACE)
@@ -178,7 +178,7 @@ class Command:
     def run(self, ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
         """Raises NotResident, nothing else."""
         try:
-            return self.handler(ctx, Args(request, self.place))
+            return self.handler(ctx, Args(request, self.first_arg))
         except CommandError as exc:
             return Error(exc.text)
         except WrongType:

@@ -54,7 +54,7 @@ class Client:
         self.watched: dict[tuple[int, bytes], int] = {}
         self.blocked = False  # Parking blocks it, and so does CLIENT PAUSE.
         # So many replies are not sent; with -1 none is, until REPLY ON or RESET.
-        self.unanswered = 0
+        self.replies_to_skip = 0
         self.subscriptions: Subscriptions | None = None  # It is never an empty one.
         self.tracking: Tracking | None = None  # It is set while it keeps a cache.
         self.slow_path = False  # What it does with keys is noted, or must not be.
@@ -225,8 +225,19 @@ class Context:
     """
 
     __slots__ = (
-        "client", "in_multi", "in_script", "keyspace", "not_run", "now_ms", "retry",
-        "room", "server", "settings", "unfinished", "wall_ms", "wall_us",
+        "client",
+        "in_multi",
+        "in_script",
+        "keyspace",
+        "not_run",
+        "now_ms",
+        "retry",
+        "server",
+        "settings",
+        "space",
+        "unfinished",
+        "wall_ms",
+        "wall_us",
     )  # fmt: skip
 
     def __init__(
@@ -235,13 +246,13 @@ class Context:
         settings: Settings,
         server: Server,
         client: Client,
-        room: StoreSpace,
+        space: StoreSpace,
     ) -> None:
         self.keyspace = keyspace
         self.settings = settings
         self.server = server
         self.client = client
-        self.room = room
+        self.space = space
         self.now_ms = self.wall_ms = self.wall_us = 0
         self.in_multi = False  # Inside EXEC nothing may block.
         self.not_run = False  # It is set when the request is refused or queued.
@@ -258,14 +269,14 @@ class Context:
     def may_manage(self, key: bytes, group: bytes) -> bool:
         """Whether all of @manage is the user's on this group: then other users'
         claims are its business too."""
-        user = self.server.users.in_force(self.client)
+        user = self.server.users.effective_user(self.client)
         return user is not None and user.may_manage(key, group)
 
     def may_create(self, key: bytes, group: bytes) -> bool:
         """Whether the user could create the group by XGROUP CREATE: whoever polls one
         that is missing makes no other."""
         users = self.server.users
-        user = users.in_force(self.client)
+        user = users.effective_user(self.client)
         command = users.catalog.commands[b"xgroup"].subcommands[b"create"]
         request = (b"XGROUP", b"CREATE", key, group, b"0")
         return user is not None and user.check(command, request) is None
@@ -346,13 +357,13 @@ class Block:
 @final
 class Unfinished:
     """Much is left to do: the other clients have their turn, then the same request is
-    dispatched again, with this in its context, and calls ``go_on``. EXEC does so at
+    dispatched again, with this in its context, and calls ``resume``. EXEC does so at
     once."""
 
-    __slots__ = ("go_on", "took_ns")
+    __slots__ = ("resume", "took_ns")
 
-    def __init__(self, go_on: Callable[[Context], Answer | Unfinished]) -> None:
-        self.go_on = go_on
+    def __init__(self, resume: Callable[[Context], Answer | Unfinished]) -> None:
+        self.resume = resume
         self.took_ns = 0  # All its turns together are one call.
 
 

@@ -70,7 +70,7 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
         and not client.slow_path
         and not client.redirected
         and (client.subscriptions is None or client.resp == 3)
-        and not ctx.room.full
+        and not ctx.space.full
     ):
         answer = fast_path(ctx, request)
         if not isinstance(answer, Fallback):
@@ -92,8 +92,8 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
             check_rights(ctx, command, request)
         if client.port_kind is _CLUSTER:
             check_keys(ctx, command, request)
-        if command.writes and ctx.room.full:
-            command.check_room(ctx.room)
+        if command.writes and ctx.space.full:
+            command.check_space(ctx.space)
         if (
             client.subscriptions is not None
             and client.resp == 2
@@ -108,7 +108,7 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
         return (
             _run_slow_path(ctx, command, request)
             if client.slow_path
-            else command.handler(ctx, Args(request, command.place))
+            else command.handler(ctx, Args(request, command.first_arg))
         )
     except CommandError as exc:
         return Error(exc.text)

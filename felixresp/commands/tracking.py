@@ -64,7 +64,7 @@ class Tracking:
         return not self.prefixes and self.excepted == (b"OPTIN" in self.options)
 
     @property
-    def letters(self) -> str:
+    def flags(self) -> str:
         """In CLIENT LIST."""
         return "t" + "R" * self.broken + "B" * bool(self.prefixes)
 
@@ -137,7 +137,7 @@ class Tracker:
             self._broadcast(sorted(_changed(changes)))
         self._told = self._author = 0
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """The memory is another one: nobody can say what changed."""
         self._told = self._author = 0
         self._tell_all()

@@ -95,7 +95,7 @@ def _reply_in_time(timed: TimedReply, server: Server, connection: Connection) ->
     if timed.commit:
         committer.commit()
     seq = max(committer.watermark, committer.submitted if timed.commit else 0)
-    if seq <= committer.durable or connection.unanswered or connection.closing:
+    if seq <= committer.durable or connection.replies_to_skip or connection.closing:
         return None
     data, late = (encode(reply, connection.resp) for reply in (timed.reply, timed.late))
     connection.output.put_timed(data, seq, timed.timeout_ms, late)

@@ -111,7 +111,7 @@ class Server:
         self.port = settings.port
         self.connections_received = self.connections_rejected = 0
         self._crowd_told_ms = 0
-        self.room = StoreSpace()
+        self.space = StoreSpace()
         self.active_expiry = True
         self.pause: Pause | None = None
         self.monitors: dict[int, Connection] = {}
@@ -269,12 +269,12 @@ class Server:
 
     def check_disk_space(self) -> None:
         """Whether commands that need memory are taken; said when it changes."""
-        store, room = self.partition.store, self.room
+        store, space = self.partition.store, self.space
         full = not store.writable()
         if full:
-            room.exhausted = store.exhausted()
-        if full != room.full:
-            room.full = full
+            space.exhausted = store.exhausted()
+        if full != space.full:
+            space.full = full
             if full:
                 log_line(
                     f"{store.trouble()}: commands that add data are refused", "error"
@@ -498,7 +498,7 @@ class Server:
         reply waits, anybody may have been told of what is gone, as before a crash."""
         self._touched.clear()
         self._outbox.clear()
-        self.tracker.begin_anew()
+        self.tracker.reset()
         for connection in self.connections():
             connection.context.keyspace = self.partition.keyspace
             connection.attachment = None

@@ -71,7 +71,7 @@ class FakeServer:
     unblocked: list[tuple[int, bool]] = field(default_factory=list)
     loaded: list[NotResident] = field(default_factory=list)
     resets: int = 0
-    room: StoreSpace = field(default_factory=StoreSpace)
+    space: StoreSpace = field(default_factory=StoreSpace)
     active_expiry: bool = True
     saving: bool = False
     saved_s: int = WALL_MS // 1000
@@ -160,7 +160,7 @@ class Driver:
             self.settings,
             self.server,
             client or self.client,
-            self.server.room,
+            self.server.space,
         )
         context.now_ms = self.now_ms
         context.wall_ms, context.wall_us = self.wall_ms, self.wall_ms * 1000

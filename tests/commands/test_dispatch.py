@@ -106,7 +106,7 @@ def test_a_full_disk_refuses_what_adds_and_lets_the_rest_go_on(
     driver: Driver,
 ) -> None:
     driver.run("SET a 1")
-    driver.server.room.full = True
+    driver.server.space.full = True
 
     assert driver.error("SET a 2").startswith(NO_SPACE)
     assert driver.run("GET a") == b"1"
@@ -115,7 +115,7 @@ def test_a_full_disk_refuses_what_adds_and_lets_the_rest_go_on(
 
 def test_a_disk_without_any_room_refuses_all_that_writes(driver: Driver) -> None:
     driver.run("SET a 1")
-    driver.server.room.full = driver.server.room.exhausted = True
+    driver.server.space.full = driver.server.space.exhausted = True
 
     assert driver.error("SET a 2").startswith(NO_SPACE)
     assert driver.error("DEL a").startswith(NO_SPACE)

@@ -87,7 +87,7 @@ def test_on_a_full_disk_work_is_finished_and_none_is_taken(
         assert client.call("EXEC") == [0]
 
         disk.failing = ""
-        running.until(lambda server: not server.room.full)
+        running.until(lambda server: not server.space.full)
         assert client.call("XADD", "s", "*", "f", "v")
     said = capfd.readouterr().err
     assert "has room for 0 MiB" in said
@@ -117,7 +117,7 @@ def test_a_disk_without_any_room_does_not_end_the_process(
             assert client.call("GET", names[0]) == b"v"
             assert not running.deaths
         disk.failing = ""
-        running.until(lambda server: not server.room.full)
+        running.until(lambda server: not server.space.full)
         assert client.call("RENAME", *names) == b"OK"
 
 

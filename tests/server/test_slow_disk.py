@@ -91,6 +91,6 @@ def test_everyone_is_answered_while_a_checkpoint_hangs(
         assert client.call("XTRIM", "s", "MAXLEN", 10) == len(added) - 10
 
         disk_goes_on.set()
-        running.until(lambda server: not server.room.full)
+        running.until(lambda server: not server.space.full)
         client.call("XADD", "s", "*", "f", "v")
         assert client.call("XLEN", "s") == 11

@@ -175,7 +175,7 @@ def list_(ctx: Context, args: Args) -> Reply:
 
 
 def _line(ctx: Context, client: Client, args: Args) -> bytes:
-    request = args.words if client is ctx.client else ()
+    request = args.argv if client is ctx.client else ()
     return ctx.server.describe(client, ctx.now_ms, request) + b"\n"
 
 
@@ -195,7 +195,7 @@ def no_touch(ctx: Context, args: Args) -> Reply:
 def unblock(ctx: Context, args: Args) -> Reply:
     """CLIENT UNBLOCK client-id [TIMEOUT | ERROR]"""
     if args.remaining() > 2:
-        raise bad_subcommand(b"client", args.words[1])  # noqa: EM101
+        raise bad_subcommand(b"client", args.argv[1])  # noqa: EM101
     word = args.bytes()
     reason = args.token() if args else b"TIMEOUT"
     if reason not in (b"TIMEOUT", b"ERROR"):
@@ -232,8 +232,8 @@ def kill(ctx: Context, args: Args) -> Answer:
 def pause(ctx: Context, args: Args) -> Answer:
     """CLIENT PAUSE timeout [WRITE | ALL]"""
     if args.remaining() > 2:
-        raise bad_subcommand(b"client", args.words[1])  # noqa: EM101
-    word = args.words[args.place + 1].upper() if args.remaining() > 1 else b"ALL"
+        raise bad_subcommand(b"client", args.argv[1])  # noqa: EM101
+    word = args.argv[args.position + 1].upper() if args.remaining() > 1 else b"ALL"
     if word not in (b"WRITE", b"ALL"):
         raise CommandError(BAD_PAUSE_MODE)
     until_ms = ctx.now_ms + timeout(args, ctx.now_ms)
@@ -250,12 +250,12 @@ def reply(ctx: Context, args: Args) -> Reply:
     client = ctx.client
     match args.token():
         case b"ON":
-            client.unanswered = 0
+            client.replies_to_skip = 0
         case b"OFF":
-            client.unanswered = -1
+            client.replies_to_skip = -1
         case b"SKIP":
-            if client.unanswered >= 0:
-                client.unanswered = 2  # It skips its own reply and the next one.
+            if client.replies_to_skip >= 0:
+                client.replies_to_skip = 2  # It skips its own reply and the next one.
         case _:
             raise CommandError(SYNTAX)
     return OK
@@ -339,7 +339,7 @@ def hello(ctx: Context, args: Args) -> Reply:
 
     if credentials:
         _authenticate(ctx, args, *credentials)
-    if ctx.server.users.in_force(client) is None:
+    if ctx.server.users.effective_user(client) is None:
         raise CommandError(HELLO_NO_AUTH)
     if name is not None:
         client.name = name
@@ -400,7 +400,7 @@ def reset(ctx: Context, _args: Args) -> Answer:
     ctx.keyspace.detach(client.id, ctx.now_ms)
     client.user = ctx.server.users.initial_user()
     client.no_evict = client.no_touch = client.reads_anywhere = False
-    client.unanswered = 0
+    client.replies_to_skip = 0
     ctx.server.channels.leave(client)
     ctx.server.tracker.stop(client)
     return Outcome(Simple(b"RESET"), (Reset(),))
@@ -429,7 +429,7 @@ def printable(word: bytes) -> bool:
 def _authenticate(ctx: Context, args: Args, name: bytes, password: bytes) -> None:
     user = ctx.server.users.sign_in(name, password)
     if user is None:
-        log_refusal(ctx, b"auth", args.words[0], name)
+        log_refusal(ctx, b"auth", args.argv[0], name)
         raise CommandError(WRONG_PASSWORD)
     # What the connection claimed stays with the user that it was.
     ctx.keyspace.detach(ctx.client.id, ctx.now_ms)

@@ -167,7 +167,7 @@ def _total(client: Client, kind: Kind) -> int:
 
 def _active(ctx: Context, args: Args, kind: Kind) -> Reply:
     if args.remaining() > 1:
-        raise bad_subcommand(b"pubsub", args.words[1])  # noqa: EM101
+        raise bad_subcommand(b"pubsub", args.argv[1])  # noqa: EM101
     names = ctx.server.channels.names(kind)
     if not args:
         return names

@@ -83,5 +83,5 @@ def _run(
         ctx.server.load(missing)
         done = ctx.at_once(partial(command.run, ctx, request))
     while isinstance(done, Unfinished):
-        done = done.go_on(ctx)
+        done = done.resume(ctx)
     return done

@@ -47,10 +47,10 @@ def exec_(ctx: Context, _args: Args) -> Answer:
         raise CommandError(EXEC_ABORT)
     if touched:
         return NIL_ARRAY
-    if ctx.room.full:
+    if ctx.space.full:
         try:
             for command, _ in queued:
-                command.check_room(ctx.room)
+                command.check_space(ctx.space)
         except CommandError as exc:
             raise exec_abort(exc.text) from None
 

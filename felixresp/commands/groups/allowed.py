@@ -26,7 +26,7 @@ _REQUESTS = {
 def allowed(ctx: Context, key: bytes, group: bytes) -> Sequence[bytes]:
     """The names of those that the user has the right to."""
     users = ctx.server.users
-    user = users.in_force(ctx.client)
+    user = users.effective_user(ctx.client)
     commands = users.catalog.commands
     found = []
     for name, words in _REQUESTS.items():

@@ -72,7 +72,7 @@ _OWN_OPTIONS = (b"CONSUMER", b"DELAY", b"REASON")
 
 def xack(ctx: Context, args: Args) -> Reply:
     """XACK key group <id | receipt> [<id | receipt> ...]"""
-    words = args.words
+    words = args.argv
     group = find_group(ctx, words[1], words[2])
     if group is None:
         return 0
@@ -86,7 +86,7 @@ def xpending(ctx: Context, args: Args) -> Reply:
     if not args:
         return _summary(existing_group(ctx, key, name))
     min_idle_ms = 0
-    if len(args.words) > _PENDING_WORDS_MAX:
+    if len(args.argv) > _PENDING_WORDS_MAX:
         raise CommandError(SYNTAX)
     if args.peek().upper() == b"IDLE":
         args.bytes()

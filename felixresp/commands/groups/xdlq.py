@@ -64,7 +64,7 @@ _Verb = Callable[[Group, Iterable[EntryID]], int]
 def list_(ctx: Context, args: Args) -> Answer | Unfinished:
     """XDLQ LIST key group [start end] [COUNT count] [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]"""  # noqa: E501
     if ctx.unfinished is not None:
-        return ctx.unfinished.go_on(ctx)
+        return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
     start, end = MIN_ID, MAX_ID
     if args and (args.peek().upper() not in OPTIONS | {b"COUNT"}):
@@ -89,7 +89,7 @@ def list_(ctx: Context, args: Args) -> Answer | Unfinished:
 def scan(ctx: Context, args: Args) -> Answer | Unfinished:
     """XDLQ SCAN key group cursor [COUNT count] [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]"""  # noqa: E501
     if ctx.unfinished is not None:
-        return ctx.unfinished.go_on(ctx)
+        return ctx.unfinished.resume(ctx)
     key, name, cursor = args.bytes(), args.bytes(), args.bytes()
     filters, given = _narrowed(args)
     count = min(given or _SCAN_ROWS, _ROWS_MAX)
@@ -116,7 +116,7 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
 def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
     """XDLQ REASONS key group [COUNT count] [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]"""  # noqa: E501
     if ctx.unfinished is not None:
-        return ctx.unfinished.go_on(ctx)
+        return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
     filters, count = _narrowed(args)
     sample = existing_group(ctx, key, name).dead_letters.by_death.sample(SAMPLE)
@@ -213,7 +213,7 @@ def _for_letters(
     ctx: Context, args: Args, verb: _Verb, look: Look
 ) -> Answer | Unfinished:
     if ctx.unfinished is not None:
-        return ctx.unfinished.go_on(ctx)
+        return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
     if args.peek().upper() != b"ALL":
         ids = [args.id() for _ in range(args.remaining())]

@@ -97,7 +97,7 @@ _SETTINGS = {
 
 def create(ctx: Context, args: Args) -> Reply:
     """XGROUP CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]"""
-    words = args.words
+    words = args.argv
     key, name, position = args.bytes(), args.bytes(), args.bytes()
     make_stream, entries_read = False, None
     while args:
@@ -127,7 +127,7 @@ def create(ctx: Context, args: Args) -> Reply:
 
 def setid(ctx: Context, args: Args) -> Reply:
     """XGROUP SETID key group <id | $> [ENTRIESREAD entries-read]"""
-    words = args.words
+    words = args.argv
     key, name, position = args.bytes(), args.bytes(), args.bytes()
     entries_read = None
     while args:

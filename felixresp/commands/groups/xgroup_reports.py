@@ -41,7 +41,7 @@ class _Worker(NamedTuple):
 def workers(ctx: Context, args: Args) -> Answer | Unfinished:
     """XGROUP WORKERS key group [SKIP count] [COUNT count]"""
     if ctx.unfinished is not None:
-        return ctx.unfinished.go_on(ctx)
+        return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
     skip, count = 0, _COUNT
     while args:

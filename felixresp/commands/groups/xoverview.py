@@ -98,7 +98,7 @@ def _one_of(words: Container[bytes], args: Args) -> bytes:
 def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
     """XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count] [COUNT count] [WORST count] [HOUR]"""  # noqa: E501
     if ctx.unfinished is not None:
-        return ctx.unfinished.go_on(ctx)
+        return ctx.unfinished.resume(ctx)
     wish = _Wish()
     while args:
         wish.read(args.token(), args)
@@ -189,7 +189,7 @@ class _Overview:
 
     def _seen(self, keys: Sequence[bytes]) -> Iterator[Stream]:
         """The streams among them that match, and that the user may read."""
-        user = self._ctx.server.users.in_force(self._ctx.client)
+        user = self._ctx.server.users.effective_user(self._ctx.client)
         matches = self._wish.matches
         for key in keys:
             if matches is None or matches(key):
@@ -200,7 +200,7 @@ class _Overview:
     def _fill(self, row: Row, *, in_full: bool = False) -> Iterator[int]:
         """Look at the groups that the user may see."""
         stream, hour = row.stream, self._wish.hour
-        user = self._ctx.server.users.in_force(self._ctx.client)
+        user = self._ctx.server.users.effective_user(self._ctx.client)
         for group in list(stream.groups.values()):
             if user and user.may_see(_NAME, stream.key, group.name):
                 figures = Figures(group, self._now_ms, self._ahead_ms)

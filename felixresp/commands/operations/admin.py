@@ -329,7 +329,7 @@ def failover(_ctx: Context, args: Args) -> Reply:
                 args.int()
             case b"TIMEOUT":
                 args.int()
-            case b"ABORT" if len(args.words) == 2:
+            case b"ABORT" if len(args.argv) == 2:
                 raise CommandError(NO_FAILOVER)
             case b"FORCE":
                 pass

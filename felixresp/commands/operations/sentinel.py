@@ -233,7 +233,7 @@ def _subcommand(name: bytes, arity: int, handler: Handler) -> Command:
 
     @wraps(handler)
     def run(ctx: Context, args: Args) -> Answer | Unfinished:
-        if ctx.server.users.in_force(ctx.client) is None:
+        if ctx.server.users.effective_user(ctx.client) is None:
             raise CommandError(NO_AUTH)
         return handler(ctx, args)
 

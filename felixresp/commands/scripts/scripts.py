@@ -136,7 +136,7 @@ def script_help(_ctx: Context, _args: Args) -> Reply:
 def function_flush(_ctx: Context, args: Args) -> Reply:
     """FUNCTION FLUSH [ASYNC | SYNC]"""
     if args.remaining() > 1:
-        raise bad_subcommand(b"function", args.words[1])  # noqa: EM101
+        raise bad_subcommand(b"function", args.argv[1])  # noqa: EM101
     if not _is_flush_option(args):
         raise CommandError(BAD_FUNCTION_FLUSH)
     return OK

@@ -74,7 +74,7 @@ _LIMIT_MAX = 1_000_000
 
 def xadd(ctx: Context, args: Args) -> Reply:
     """XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]"""  # noqa: E501
-    words = args.words
+    words = args.argv
     key, db = words[1], ctx.client.db
     if words[2] == b"*":  # Most requests have this shape.
         options, fields = _PLAIN, words[3:]

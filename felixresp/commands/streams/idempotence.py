@@ -43,7 +43,7 @@ def take_producer(args: Args, before: Producer | None) -> Producer | None:
     """Read ``IDMP pid iid`` or ``IDMPAUTO pid``; None, with nothing read, where
     neither begins here. ``before`` is what was read before."""
     option = args.peek().upper()
-    if args.remaining() < _WORDS.get(option, len(args.words)):
+    if args.remaining() < _WORDS.get(option, len(args.argv)):
         return None
     if before is not None:
         raise CommandError(IDMP_TWICE)

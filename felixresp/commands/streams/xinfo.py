@@ -48,7 +48,7 @@ _Pair = tuple[Reply, Reply]
 
 def stream(ctx: Context, args: Args) -> Reply:
     """XINFO STREAM key [FULL [COUNT count]]"""
-    words = args.words
+    words = args.argv
     found = _stream(ctx, args.bytes())
     if not args:
         return Map((*_counters(found), *_summary(found)))

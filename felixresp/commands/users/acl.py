@@ -76,7 +76,7 @@ _HELP = (
 def cat(ctx: Context, args: Args) -> Reply:
     """ACL CAT [category]"""
     if args.remaining() > 1:
-        raise bad_subcommand(b"acl", args.words[1])  # noqa: EM101
+        raise bad_subcommand(b"acl", args.argv[1])  # noqa: EM101
     if not args:
         return list(CATEGORIES)
     category = args.bytes()
@@ -124,7 +124,7 @@ def dryrun(ctx: Context, args: Args) -> Reply:
 def genpass(ctx: Context, args: Args) -> Reply:
     """ACL GENPASS [bits]"""
     if args.remaining() > 1:
-        raise bad_subcommand(b"acl", args.words[1])  # noqa: EM101
+        raise bad_subcommand(b"acl", args.argv[1])  # noqa: EM101
     bits = args.int() if args else _BITS
     if not 0 < bits <= _BITS_MAX:
         raise CommandError(BAD_PASSWORD_BITS)
@@ -179,7 +179,7 @@ def load(ctx: Context, _args: Args) -> Answer:
 def log(ctx: Context, args: Args) -> Reply:
     """ACL LOG [count | RESET]"""
     if args.remaining() > 1:
-        raise bad_subcommand(b"acl", args.words[1])  # noqa: EM101
+        raise bad_subcommand(b"acl", args.argv[1])  # noqa: EM101
     refusals = ctx.server.users.refusals
     if args and args.peek().upper() == b"RESET":
         refusals.clear()
@@ -261,7 +261,7 @@ def _hears_too_much(ctx: Context, client: Client) -> bool:
     """It listens to what its user may not listen to any more."""
     if client.subscriptions is None:
         return False
-    user = ctx.server.users.in_force(client)
+    user = ctx.server.users.effective_user(client)
     return user is None or not user.may_hear(client.subscriptions)
 
 

@@ -65,7 +65,7 @@ def is_refused(ctx: Context, command: Command, request: Sequence[bytes]) -> bool
     """Only looks: nothing is logged."""
     if command.no_auth:
         return False
-    user = ctx.server.users.in_force(ctx.client)
+    user = ctx.server.users.effective_user(ctx.client)
     return user is None or user.check(command, request) is not None
 
 
@@ -85,7 +85,7 @@ def log_refusal(ctx: Context, reason: bytes, word: bytes, user: bytes) -> None:
 def _refusal(
     ctx: Context, command: Command, request: Sequence[bytes]
 ) -> Refusal | None:
-    user = ctx.server.users.in_force(ctx.client)
+    user = ctx.server.users.effective_user(ctx.client)
     if user is None and not command.no_auth:
         raise CommandError(NO_AUTH)
     found = user.check(command, request) if user else None

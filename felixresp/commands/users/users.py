@@ -81,7 +81,7 @@ class Users:
         """Who a connection is before it signs in."""
         return self.default if self.default.open else self.guest
 
-    def in_force(self, client: Client) -> User | None:
+    def effective_user(self, client: Client) -> User | None:
         """Whose rights the connection has; None where it has to sign in first."""
         user = client.user
         if user is not self.guest:

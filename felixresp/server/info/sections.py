@@ -226,7 +226,7 @@ def _script_bytes(server: Server) -> int:
 
 def _persistence(server: Server) -> Section:
     """Nothing is saved by a fork, so no memory is copied for one."""
-    status = "err" if server.room.full else "ok"
+    status = "err" if server.space.full else "ok"
     partition = server.partition
     saving, ledger = int(partition.store.saving), partition.keyspace.ledger
     statistics = partition.store.statistics

@@ -59,7 +59,7 @@ def describe(
     flags += "P" if connection.subscriptions is not None else ""
     flags += "x" if connection.queued is not None else ""
     flags += "b" if connection.blocked else ""
-    flags += connection.tracking.letters if connection.tracking is not None else ""
+    flags += connection.tracking.flags if connection.tracking is not None else ""
     flags += "e" if connection.no_evict else ""
     flags += "T" if connection.no_touch else ""
     flags += "r" if connection.reads_anywhere else ""

@@ -79,7 +79,7 @@ class Connection(Client):
         )
         self.last_calls = server.statistics.find((b"",))
         keyspace = server.partition.keyspace
-        self.context = Context(keyspace, server.settings, server, self, server.room)
+        self.context = Context(keyspace, server.settings, server, self, server.space)
 
     # --- the transport's calls
 
@@ -197,7 +197,7 @@ class Connection(Client):
     @property
     def unauthenticated(self) -> bool:
         """It has to sign in first."""
-        return self._server.users.in_force(self) is None
+        return self._server.users.effective_user(self) is None
 
     def take_turn(self) -> None:
         """Run what the turn allows; the rest stands in line again."""
@@ -408,8 +408,8 @@ class Connection(Client):
 
     def reply(self, reply: Reply, claims: Sequence[HandOut] = ()) -> None:
         """Queue a reply, encoded now, under the newest change's number."""
-        if self.unanswered:
-            self.unanswered -= self.unanswered > 0
+        if self.replies_to_skip:
+            self.replies_to_skip -= self.replies_to_skip > 0
             if type(reply) is not Replies:  # What SUBSCRIBE says is sent all the same.
                 self._forgo(reply)
                 return

@@ -267,7 +267,7 @@ def test_lost_objects_are_not_looked_for_inside(driver: Driver) -> None:
 
 def test_a_full_disk_refuses_the_whole_transaction(driver: Driver) -> None:
     run(driver, "MULTI", "PING", "SET a 1")
-    driver.server.room.full = True
+    driver.server.space.full = True
 
     assert driver.error("EXEC").startswith(
         "EXECABORT Transaction discarded because of: MISCONF No space"

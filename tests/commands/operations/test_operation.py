@@ -119,14 +119,14 @@ def test_a_pause_has_an_end_and_a_kind(driver: Driver) -> None:
 
 def test_replies_are_skipped_by_number(driver: Driver) -> None:
     driver.run("CLIENT REPLY SKIP")
-    assert driver.client.unanswered == 2
+    assert driver.client.replies_to_skip == 2
 
     driver.run("CLIENT REPLY OFF")
     driver.run("CLIENT REPLY SKIP")
-    assert driver.client.unanswered == -1
+    assert driver.client.replies_to_skip == -1
 
     driver.run("RESET")
-    assert driver.client.unanswered == 0
+    assert driver.client.replies_to_skip == 0
 
 
 def test_waitaof_answers_when_all_is_on_disk(driver: Driver) -> None:
