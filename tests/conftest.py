@@ -61,7 +61,7 @@ def postgres(postgresql: None) -> Iterator[Postgres]:  # noqa: ARG001
 @pytest.fixture
 def database(postgres: Postgres, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """The URL of an empty one, where a dead owner is noticed soon."""
-    monkeypatch.setattr("felixresp.storage.postgresql.ownership._TTL_S", 0.2)
-    monkeypatch.setattr("felixresp.storage.postgresql.ownership._POLL_S", 0.01)
+    monkeypatch.setattr("felixresp.storage.postgresql.failover._TTL_S", 0.2)
+    monkeypatch.setattr("felixresp.storage.postgresql.failover._POLL_S", 0.01)
     with new_database(postgres) as url:
         yield url

@@ -18,9 +18,9 @@ from typing import Final
 from felixresp.config import MiB
 from felixresp.storage.formats import records
 from felixresp.storage.postgresql.connecting import DiskFull, Unsuitable
+from felixresp.storage.postgresql.failover import Owned, read_owner, take
 from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Link, Links
-from felixresp.storage.postgresql.ownership import Owned, read_owner, take
 from felixresp.storage.postgresql.record_table import LOST_CHECKPOINT
 from felixresp.storage.postgresql.reserve import Reserve
 
@@ -49,7 +49,7 @@ class Fenced(Exception):
 
 
 class Lost(Exception):
-    """The text says what is not there, and why."""
+    """Changes are lost, so the server must reload. The text says which, and why."""
 
 
 class Commits:
@@ -61,7 +61,7 @@ class Commits:
         self,
         links: Links,
         loop: asyncio.AbstractEventLoop,
-        worker: IOThread,
+        io: IOThread,
         reserve: Reserve,
         *,
         on_written: Callable[[int], None],
@@ -77,7 +77,7 @@ class Commits:
         self._address, self._node = links.address, links.node
         self._statement = _WRITE.format(durable=links.address.durable_sql)
         self._loop = loop
-        self._worker = worker
+        self._io = io
         self._reserve = reserve
         self._on_written = on_written
         self._on_failure = on_failure
@@ -95,9 +95,9 @@ class Commits:
         return self._task is None
 
     def begin(self, owned: Owned, recovered_seq: int, added_bytes: int) -> None:
-        """What was on its way before is forgotten. So many bytes of frames are there
-        that no checkpoint has. The last checkpoint may hold frames that were never
-        written: their numbers are not used again, as no recovery would read them."""
+        """Start over after a recovery that replayed ``added_bytes``. The checkpoint may
+        cover frames that were never written: their numbers are skipped, because no
+        recovery would read them."""
         self.epoch, self._confirmed_seq, _, self._ctid = owned
         self._running, self._in_doubt = True, False
         self.seq = max(owned.seq, recovered_seq)
@@ -121,7 +121,7 @@ class Commits:
         self._start()
 
     def cut(self) -> int:
-        """The number of the first frame with nothing of what was added so far."""
+        """Close the open frame; returns the number of the next one."""
         if self._open:
             self._full.append((self._open, self._number))
             self._open, self._open_bytes = [], 0
@@ -203,7 +203,7 @@ class Commits:
             raise Lost(msg)
         if misfits > 1:  # Vacuum frees nothing while a checkpoint's transaction runs.
             await asyncio.sleep(_RECHECK_S)
-        await self._worker.start(reserve.release())
+        await self._io.start(reserve.release())
 
     async def _verify(self) -> None:
         expected = self._node, self.epoch, self._confirmed_seq
@@ -251,5 +251,5 @@ class Commits:
 
 
 def frame_key(seq: int) -> bytes:
-    """What a frame's checksum covers beside its bytes."""
+    """The key that a frame's checksum covers besides its data."""
     return records.stream_key(seq)

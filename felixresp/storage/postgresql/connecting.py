@@ -27,7 +27,7 @@ TROUBLE: Final = (
     asyncpg.InterfaceError,
     asyncpg.InternalClientError,
 )
-# At the first start these mean a wrong URL or missing rights: a retry would not help.
+# At the first start these mean a wrong URL or missing permissions: no retry helps.
 MISCONFIGURED: Final = (
     ConnectionRefusedError,
     FileNotFoundError,
@@ -75,9 +75,9 @@ _SETTINGS = """
 select name, current_setting(name) from unnest($1::text[]) as name
 union all select 'pid', pg_backend_pid()::text
 """
-# Host, port and database, where nothing else can stand among them.
+# Host, port and database, if no password can be mixed into them.
 _PLACE = re.compile(r"[^:]+://(?:[^@/?#]*@)?([^@?#]*)(?:\?.*)?")
-# Its hosts, between what comes before and after them.
+# Splits a URL around its list of hosts.
 _HOSTS = re.compile(r"([^:]+://(?:[^@/?#]*@)?)([^@/?#]*)(.*)", re.DOTALL)
 _ESCAPES = "in a password, write @ as %40, / as %2F and : as %3A"
 _COUNT = re.compile(r"\s*(?:(?:any|first)\s+)?(\d+)\s*\(", re.IGNORECASE)
@@ -88,7 +88,7 @@ class Unsuitable(StoreError):
 
 
 class Address:
-    """Where PostgreSQL is; ``allowed`` names what it need not promise."""
+    """Where PostgreSQL is; ``allowed`` names the settings that may be unsafe."""
 
     def __init__(self, url: str, allowed: Collection[str] = ()) -> None:
         found = _HOSTS.fullmatch(url)
@@ -158,7 +158,7 @@ class Address:
 
 
 def count_standbys(names: str) -> int:
-    """How many have a change before it is answered, by synchronous_standby_names."""
+    """How many standbys confirm a commit, by synchronous_standby_names."""
     if found := _COUNT.match(names):
         return int(found[1])
     return 1 if names.strip() else 0

@@ -1,4 +1,4 @@
-"""A thread with an event loop, for what the server's own thread has to wait for."""
+"""A thread with its own event loop, which runs while the server's loop is blocked."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ class IOThread:
         self._thread.start()
 
     def call(self, work: Coroutine[Any, Any, _T], timeout_s: float | None = None) -> _T:
-        """The result, on any other thread. Raises TimeoutError, after which the work is
-        cancelled."""
+        """Run the coroutine and block for its result. On a timeout it is cancelled."""
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
             return future.result(timeout_s)
@@ -29,11 +28,11 @@ class IOThread:
             raise
 
     def start(self, work: Coroutine[Any, Any, _T]) -> asyncio.Future[_T]:
-        """The same for who does not wait, on a thread with a running loop."""
+        """Run the coroutine; the future belongs to the caller's event loop."""
         return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
 
     def close(self) -> None:
-        """What is still under way is cancelled."""
+        """Cancel all tasks and stop the thread."""
         self.call(_cancel_others())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
@@ -45,4 +44,4 @@ async def _cancel_others() -> None:
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
-    await asyncio.sleep(0)  # Connections that were given up close now.
+    await asyncio.sleep(0)  # Lets terminated connections close.

@@ -32,7 +32,7 @@ _CONNECT_S: Final = 2.0  # At least; it grows with the deadline.
 _RETRY_S: Final = 0.1
 _BYTES_PER_S: Final = 8 * MiB  # PostgreSQL is silent while it stores a large value.
 _STUCK_S: Final = 10.0
-_TCP_BYTE_COUNTS: Final = slice(120, 136)  # These are bytes_acked and bytes_received.
+_TCP_BYTE_COUNTS: Final = slice(120, 136)  # tcp_info: bytes_acked, bytes_received.
 # Exists from PostgreSQL 17 on, so it cannot be sent with the connection.
 _NO_TRANSACTION_TIMEOUT: Final = "set transaction_timeout = 0"
 _TERMINATE: Final = """
@@ -59,7 +59,7 @@ class Links:
     def __init__(self, address: Address, node: str) -> None:
         self.address = address
         self.node = node
-        self.abandoned: deque[str] = deque(maxlen=100)  # These are their names.
+        self.abandoned: deque[str] = deque(maxlen=100)  # By application_name.
         self._numbers = count(1)
         self._may_terminate = True
         self._failing: set[Link] = set()

@@ -1,10 +1,10 @@
-"""The checkpoint in PostgreSQL: the records that LMDB holds on one machine, as rows.
+"""Checkpoints in PostgreSQL: the same records as in LMDB, as rows.
 
-A checkpoint is one transaction. At its end it looks who owns the data: until then it
-holds up nobody. It is undone unless the epoch is still that of its cut: another server
-may have the data, or this one may have opened it again, without some of those changes.
+A checkpoint is one transaction, which checks the epoch only at its end, so it blocks no
+commit. It is rolled back if the epoch has changed since its snapshot: another server
+may be the primary, or this one may have reloaded without some of those changes.
 
-It has only what changed since the one before, so it is not written where that is gone.
+Checkpoints are incremental, so none is written if the previous one is missing.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ from felixresp.storage.postgresql.reserve import Reserve
 
 LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"
 _STATE: Final = b"state"
-_ROWS: Final = 5000  # This many are fetched at once.
-_WRITE_BYTES: Final = MiB  # So much is written at once.
+_ROWS: Final = 5000  # Per fetch.
+_WRITE_BYTES: Final = MiB  # Per statement.
 _WRITE_SILENCE_S: Final = 5.0
 _SLOWEST_BYTES_PER_S: Final = 64 * 1024
-_GARBAGE_MAX: Final = 20_000  # One checkpoint sweeps away this many records at most.
-# All clients wait while records are read, and most of them give up after 5 s.
+_GARBAGE_MAX: Final = 20_000  # Records of dropped keys deleted per checkpoint.
+# How long reads are retried. All clients wait meanwhile, and most time out after 5 s.
 _READ_S: Final = 3.0
-_LOAD_S: Final = 20.0  # The same while no client is served yet.
+_LOAD_S: Final = 20.0  # The same during recovery.
 _READ_SILENCE_S: Final = 1.0
 
 _FETCH: Final = """
@@ -67,7 +67,7 @@ delete from felixresp.record where partition = 0 and part = $1 and key = any(arr
     select key from felixresp.record
     where partition = 0 and part = $1 and key >= $2 and key < $3 limit $4))
 """
-# Commits go on meanwhile; who takes the data over waits for the checkpoint's end.
+# This lock lets commits pass, and makes a takeover wait for the checkpoint's end.
 _OWNED: Final = """
 select from felixresp.partition where id = 0 and epoch = $1 and node = $2
 for key share
@@ -83,13 +83,13 @@ _T = TypeVar("_T")
 
 
 class RecordTable:
-    """``epoch`` tells the one under which this server owns the data; ``on_doubt`` is
-    called, on any thread, when the database is not as this server left it."""
+    """``epoch`` returns this server's current epoch; ``on_doubt`` is called, on any
+    thread, when the database is not as this server left it."""
 
     def __init__(
         self,
         links: Links,
-        worker: IOThread,
+        io: IOThread,
         reserve: Reserve,
         epoch: Callable[[], int],
         on_doubt: Callable[[], object],
@@ -99,14 +99,14 @@ class RecordTable:
         self.reads = Link(links, _READ_SILENCE_S)
         self._write_silence_s = _WRITE_SILENCE_S
         self._links = links
-        self._worker = worker
+        self._io = io
         self._reserve = reserve
         self._epoch = epoch
         self._on_doubt = on_doubt
-        self._known_seq = 0  # The checkpoint that was read or written last ends here.
+        self._known_seq = 0  # Position of the last checkpoint read or written.
 
     def close(self) -> None:
-        self._worker.call(_close(self.reads))
+        self._io.call(_close(self.reads))
 
     # --- reading
 
@@ -117,8 +117,8 @@ class RecordTable:
         return state
 
     async def went_back(self, link: Link) -> bool:
-        """Whether the checkpoint that was read or written last is gone, as where a
-        standby took over that did not have everything."""
+        """Whether the checkpoint that was read or written last is gone, as after a
+        restore or the promotion of a lagging standby."""
         known_seq = self._known_seq
         found = await link.fetch(_GET, "state", [_STATE])
         with suppress(StoreError):  # The next checkpoint replaces a damaged state.
@@ -136,7 +136,7 @@ class RecordTable:
         image.load(self._reader(), keyspace)
 
     def read_groups(self, groups: Iterable[Group]) -> None:
-        """Fill groups that left memory. Raises Corrupt, StoreError."""
+        """Load evicted groups. Raises Corrupt, StoreError."""
         image.read_groups(self._reader(), groups)
 
     def read(self, stream: int, nodes: Iterable[Node], cache: NodeCache) -> None:
@@ -153,12 +153,12 @@ class RecordTable:
                 image.load_node(self.place, key, data, node, cache)
 
     def read_frames(self, seq: int, count: int) -> list[tuple[int, bytes]]:
-        """The first of those from this one on."""
+        """Up to ``count`` frames, from ``seq`` on."""
         return self._fetch(_FRAMES, seq, count)
 
     @contextmanager
     def reader(self) -> Iterator[Reader]:
-        """All records; nobody else writes them."""
+        """A reader of all records. Only this server writes them."""
         yield self._reader()
 
     def _reader(self) -> Reader:
@@ -171,24 +171,22 @@ class RecordTable:
             yield from found
             if len(found) < _ROWS:
                 return
-            start = found[-1][0] + b"\0"  # It is the next key there can be.
+            start = found[-1][0] + b"\0"  # The next possible key.
 
     def _fetch(self, query: str, *args: object) -> list[Any]:
         return self._read(lambda link: link.fetch(query, *args))
 
     def _read(self, job: Callable[[Link], Awaitable[_T]]) -> _T:
-        """With retries. Raises NoAnswer."""
+        """Run a read, with retries. Raises NoAnswer."""
         budget_s = _LOAD_S if self.loading else _READ_S
         try:
-            return self._worker.call(
-                self.reads.retry(partial(job, self.reads), budget_s)
-            )
+            return self._io.call(self.reads.retry(partial(job, self.reads), budget_s))
         except TROUBLE as trouble:
             msg = f"{self.place} does not answer: {trouble!r}"
             raise NoAnswer(msg) from trouble
 
     def renew(self) -> None:
-        """Each checkpoint has a connection of its own."""
+        """Nothing to reopen: each checkpoint has its own connection."""
 
     # --- writing
 
@@ -213,18 +211,17 @@ class RecordTable:
         return left
 
     def fill(self, reader: Reader) -> None:
-        """Take the records of another database, while this one has none. Raises
-        WriteFailed."""
+        """Copy another store's records into this empty one. Raises WriteFailed."""
         with self._writer(self._epoch(), lambda: None) as writer:
             writer.run(_IDLE_TIMEOUT.format(0))  # The source may be slow.
             image.copy(reader, writer)
 
     @contextmanager
     def _writer(self, epoch: int, pause: Callable[[], None]) -> Iterator[_Writer]:
-        """Of one transaction. Raises WriteFailed."""
-        link, call = Link(self._links, self._write_silence_s), self._worker.call
+        """A writer in a transaction that commits at the end. Raises WriteFailed."""
+        link, call = Link(self._links, self._write_silence_s), self._io.call
         try:
-            writer = _Writer(link, self._worker, pause)
+            writer = _Writer(link, self._io, pause)
             writer.run("begin")
             # The table stays locked against a restore from here on.
             if call(self.went_back(link)):
@@ -252,13 +249,13 @@ class RecordTable:
 
 
 class _Writer:
-    """Gathers puts and deletes of one transaction, with pauses between."""
+    """Batches the puts and deletes of one transaction, and pauses between batches."""
 
-    def __init__(self, link: Link, worker: IOThread, pause: Callable[[], None]) -> None:
+    def __init__(self, link: Link, io: IOThread, pause: Callable[[], None]) -> None:
         self._link = link
-        self._worker = worker
+        self._io = io
         self._pause = pause
-        # Of each record the last thing that was said of it counts; None: it is deleted.
+        # The last write to a record wins; None deletes it.
         self._changed: dict[tuple[str, bytes], bytes | None] = {}
         self._bytes = 0
 
@@ -308,10 +305,10 @@ class _Writer:
         return False
 
     def run(self, query: str, *args: object) -> str:
-        return self._worker.call(self._link.execute(query, *args, size=self._bytes))
+        return self._io.call(self._link.execute(query, *args, size=self._bytes))
 
     def fetch(self, query: str, *args: object) -> list[Any]:
-        return self._worker.call(self._link.fetch(query, *args))
+        return self._io.call(self._link.fetch(query, *args))
 
 
 async def _close(link: Link) -> None:
@@ -323,5 +320,5 @@ def _seq(state: State | None) -> int:
 
 
 def _end(prefix: bytes) -> bytes:
-    """No record's key with this prefix is as high."""
+    """An upper bound for the keys with this prefix."""
     return prefix + b"\xff" * 33

@@ -1,7 +1,7 @@
-"""The data as a keyspace: the last checkpoint, and the frames since.
+"""Recovery from PostgreSQL: load the last checkpoint, then replay the frames since.
 
-A server that stands by begins with it when the owner falls silent, and goes on from
-there when it owns the data. So most of it is done while the owner may still come back.
+A standby preloads as soon as the primary's heartbeat is late, and replays the rest
+after the takeover. So most of the work overlaps with waiting for the lease to expire.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from felixresp.storage.postgresql.record_table import RecordTable
 from felixresp.storage.replay import Damaged, Replay
 from felixresp.system.gc_tuning import gc_paused
 
-_FRAMES: Final = 20  # This many are fetched at once: one can be large.
+_FRAMES: Final = 20  # Per fetch. A frame can be large.
 _NEW: Final = State(Position(1, 0, 0), 1, 0, clean=True)
 
 
@@ -44,17 +44,17 @@ class Recovery:
 
     @property
     def last_seq(self) -> int:
-        """The changes of all frames up to this one are here."""
+        """The newest frame that is loaded."""
         return self._seq - 1
 
-    def leads_to(self, last: int) -> bool:
-        """Whether the frames up to this number come after what is here: there may be
-        another checkpoint, or PostgreSQL may have lost some."""
+    def can_continue(self, last: int) -> bool:
+        """Whether replay can continue up to frame ``last``: not after another
+        checkpoint, or if PostgreSQL has lost frames that are loaded."""
         state = self._table.read_state() or _NEW
         return state == self._state and self.last_seq <= last
 
-    def go_on(self, last: int | None = None) -> None:
-        """Apply the frames up to this number, or all that there are. Raises Corrupt."""
+    def replay(self, last: int | None = None) -> None:
+        """Replay the frames up to ``last``, or all. Raises Corrupt."""
         for data in self._frames(last):
             try:
                 self._replay.apply(data)
@@ -68,7 +68,7 @@ class Recovery:
         return self._replay.recovered(clean=clean)
 
     def _frames(self, last: int | None) -> Iterator[bytes]:
-        """The changes of each."""
+        """Each frame's changes, without the checksum."""
         while last is None or self._seq <= last:
             found = self._table.read_frames(self._seq, _FRAMES)
             if last is None and not found:
@@ -87,8 +87,8 @@ class Recovery:
         self._table.read(stream.number, nodes, self.keyspace.ledger.cache)
 
 
-class Ahead(Thread):
-    """A recovery that begins before the data is owned."""
+class Preload(Thread):
+    """A standby's recovery in the background, before the takeover."""
 
     def __init__(self, table: RecordTable, keyspace: Keyspace) -> None:
         super().__init__(name="loading ahead", daemon=True)
@@ -98,10 +98,10 @@ class Ahead(Thread):
         self.start()
 
     def run(self) -> None:
-        # What goes wrong now may go well, or is told, when the data is owned.
+        # After an error, recovery runs again at the takeover and reports it.
         with gc_paused(), suppress(StoreError):
             recovery = Recovery(self._table, self._keyspace)
-            recovery.go_on()
+            recovery.replay()
             self._done = recovery
 
     @property
@@ -109,7 +109,7 @@ class Ahead(Thread):
         return self._done is not None
 
     def result(self, last: int) -> Recovery | None:
-        """To go on with up to this frame. None where that is not possible."""
+        """The recovery, if it can continue up to frame ``last``."""
         self.join()
         done, self._done = self._done, None
-        return done if done is not None and done.leads_to(last) else None
+        return done if done is not None and done.can_continue(last) else None

@@ -16,7 +16,7 @@ _EXISTS = """
 select to_regnamespace('felixresp') is not null,
     to_regclass('felixresp.cluster') is not null
 """
-# Nothing is compressed, and what fits into a page is not cut into pieces of 2 KB.
+# No compression, and no TOAST for a row that fits into a page.
 _TABLES = """
 create table felixresp.cluster (format int not null, secret text not null);
 create table felixresp.partition (

@@ -1,7 +1,7 @@
-"""What was set at run time, as rows, so that the next owner of the data has it.
+"""Runtime settings and users as rows, so that they survive a failover.
 
-There are passwords among it, and PostgreSQL may log the words of a slow statement. So
-they are hidden with the secret that only servers of this store know.
+They include passwords, and PostgreSQL may log the parameters of a slow statement. So
+values are masked with the store's secret.
 """
 
 from __future__ import annotations
@@ -25,9 +25,8 @@ _READ_S: Final = 20.0
 _SALT_BYTES: Final = 16
 _REFUSALS: Final = (TooLarge, DiskFull)
 
-# A statement that was given up may still come to run, even after the one that undoes
-# it: of two the higher number counts. So a row that is not needed any more stays, but
-# without values. Who takes the data over waits for statements that run.
+# A statement that timed out may still run, even after the one that undoes it: the
+# higher number wins, and a deleted row stays as a tombstone. A takeover waits for it.
 _PUT: Final = """
 with owned as
     (select from felixresp.partition where id = 0 and node = $1 for key share)
@@ -42,7 +41,7 @@ _READ: Final = "select number, name, started, value from felixresp.setting"
 
 
 class SettingTable:
-    """All of it runs on the worker's thread."""
+    """Runs on the I/O thread."""
 
     def __init__(self, links: Links, secret: Callable[[], str]) -> None:
         self._place = links.address.shown
@@ -50,7 +49,7 @@ class SettingTable:
         self._link = Link(links, _SILENCE_S)
         self._secret = secret
         self._rows: dict[bytes, SharedSettings] = {}
-        self._number = 0  # The newest statement has it.
+        self._number = 0  # Of the newest statement.
         self._undoing: asyncio.Task[None] | None = None
 
     async def close(self) -> None:
@@ -73,9 +72,9 @@ class SettingTable:
         return await self._link.fetch(_READ)
 
     async def keep(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
-        """Raises StoreError. What may have been written nevertheless is undone as soon
-        as PostgreSQL answers, unless this server ends before. Until then nothing else
-        is kept."""
+        """Store the changes, or raise StoreError. A write whose outcome is unknown is
+        undone as soon as PostgreSQL answers, unless this server exits first. Until then
+        further changes are refused."""
         silent = f"{self._place} does not answer"
         if self._undoing is not None and not self._undoing.done():
             raise StoreError(silent)
@@ -103,14 +102,14 @@ class SettingTable:
             await self._link.retry(partial(self._put, before), final=(TooLarge,))
 
     async def _put(self, changed: Mapping[bytes, SharedSettings | None]) -> bool:
-        """False where another server owns the data: nothing was written."""
+        """False if this server is deposed: nothing was written."""
         self._number += 1
         names = list(changed)
         started = [self._hide(kept and kept.started) for kept in changed.values()]
         values = [self._hide(kept and kept.value) for kept in changed.values()]
-        words = self._node, self._number, names, started, values
+        args = self._node, self._number, names, started, values
         size = sum(len(value or b"") for value in values)
-        return await self._link.execute(_PUT, *words, size=size) != "INSERT 0 0"
+        return await self._link.execute(_PUT, *args, size=size) != "INSERT 0 0"
 
     def _hide(self, text: bytes | None) -> bytes | None:
         if text is None:
@@ -122,7 +121,7 @@ class SettingTable:
         return self._blend(hidden[:_SALT_BYTES], hidden[_SALT_BYTES:])
 
     def _blend(self, salt: bytes, text: bytes) -> bytes:
-        """Twice the same gives the text again."""
+        """XOR with a key stream: masks and unmasks."""
         key = shake_256(self._secret().encode() + salt).digest(len(text))
         both = int.from_bytes(text) ^ int.from_bytes(key)
         return both.to_bytes(len(text))

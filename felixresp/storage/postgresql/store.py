@@ -1,8 +1,8 @@
-"""The store of several servers: journal and checkpoint as rows in PostgreSQL.
+"""The shared store: the journal and the checkpoint as rows in PostgreSQL.
 
-Commits go from the server's own loop, past which nothing waits for them; a thread does
-what the server has to wait for, or writes checkpoints. A server that lost the data to
-another one cannot open it again: it starts anew, and stands by.
+Commits are sent asynchronously from the server's event loop. Reads that the server
+blocks on, checkpoints and heartbeats use the I/O thread. A deposed primary cannot
+reopen the store: its process restarts as a standby.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ from felixresp.storage.postgresql.connecting import (
     Address,
     Unsuitable,
 )
+from felixresp.storage.postgresql.failover import Owned, Ownership
 from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Links
-from felixresp.storage.postgresql.ownership import Owned, Ownership
 from felixresp.storage.postgresql.record_table import RecordTable
-from felixresp.storage.postgresql.recovery import Ahead, Recovery
+from felixresp.storage.postgresql.recovery import Preload, Recovery
 from felixresp.storage.postgresql.reserve import Reserve
 from felixresp.storage.postgresql.schema import make_tables, read_secret
 from felixresp.storage.postgresql.setting_table import SettingTable
@@ -62,13 +62,13 @@ _SILENCE_S: Final = 2.0
 _START_S: Final = 15.0  # A first start waits this long for PostgreSQL.
 _OPEN_S: Final = 30.0  # The loop is blocked meanwhile.
 _CHECKPOINT_BYTES_MAX: Final = 16 * MiB
-# A successor may take so long to load the data. Docker kills what takes 10 s to stop.
+# How long a stop waits for a standby to load the data. Docker kills after 10 s.
 _RETIRE_S: Final = 7.0
-_HANGS_S: Final = 10.0  # A loop that does nothing for so long is taken for dead.
+_HANGS_S: Final = 10.0  # After such a stall of the loop, heartbeats stop.
 
 
 class _Limits:
-    """Those of the settings, but with less to apply for a server that takes over."""
+    """The settings' limits, with earlier checkpoints: a failover replays less."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -116,10 +116,10 @@ class PostgresStore(SharedStore):
         self._checked = False  # PostgreSQL was found suitable, and has the tables.
         self._seq = self._granted = self._recovered_seq = 0
         self._acquired = self._fenced = self._joined = False
-        self.behind = False  # No checkpoint begins while this is set.
-        self.urgent = False  # While this is, one begins at once.
-        self._owned: Owned | None = None  # From standing by until it is opened.
-        self._ahead: Ahead | None = None
+        self.behind = False  # Holds checkpoints back.
+        self.urgent = False  # Starts a checkpoint at once.
+        self._owned: Owned | None = None  # Set from the takeover until open().
+        self._preloading: Preload | None = None
         self._begun: Recovery | None = None
 
     # --- owning the data
@@ -134,7 +134,7 @@ class PostgresStore(SharedStore):
             self._loop.call_soon_threadsafe(follow, owner)
 
         try:
-            self._owned = await self._worker.start(self._own(follow_here))
+            self._owned = await self._io.start(self._own(follow_here))
         except TROUBLE as trouble:
             raise StoreError(self._unusable(trouble)) from trouble
         except (StoreError, asyncio.CancelledError):
@@ -144,10 +144,10 @@ class PostgresStore(SharedStore):
     def _join(self) -> None:
         if not self._joined:
             self._joined = True
-            self._worker = worker = IOThread()
+            self._io = io = IOThread()
             self._records = RecordTable(
                 self._links,
-                worker,
+                io,
                 self._reserve,
                 lambda: self._commits.epoch,
                 self._on_doubt,
@@ -155,7 +155,7 @@ class PostgresStore(SharedStore):
             self._commits: Commits = Commits(
                 self._links,
                 self._loop,
-                worker,
+                io,
                 self._reserve,
                 on_written=self._on_written,
                 on_failure=self._on_end,
@@ -164,7 +164,7 @@ class PostgresStore(SharedStore):
 
     def _leave(self, *, clean: bool) -> None:
         with suppress(*TROUBLE):  # Then the next owner waits for the lease to end.
-            self._worker.call(self._ownership.leave(clean=clean))
+            self._io.call(self._ownership.leave(clean=clean))
 
     def _verify(self) -> None:
         self._commits.verify()
@@ -196,7 +196,7 @@ class PostgresStore(SharedStore):
         settings = self._settings
         ports = self._port, settings.redirect_port, settings.sentinel_port
         self._ownership.announce(settings.announce_ip, *ports)
-        return await self._ownership.wait(follow, self._expect)
+        return await self._ownership.wait(follow, self._preload)
 
     async def _check(self) -> None:
         """A first start refuses what it cannot use. Later the server waits instead, and
@@ -234,47 +234,47 @@ class PostgresStore(SharedStore):
                 raise TakenOver(msg)
 
         try:
-            return self._worker.call(self._own(refuse), _OPEN_S)
+            return self._io.call(self._own(refuse), _OPEN_S)
         except TakenOver:
             self._leave(clean=False)
             raise
 
-    def _expect(self, end: bool) -> bool:
-        """Have most of the data here when the owner's end is near."""
-        if self._ahead is None:
-            if end:
-                self._ahead = Ahead(self._records, new_keyspace(self._settings))
-        elif not end and not self._ahead.is_alive():
-            self._ahead = None  # The owner is back.
-        return self._ahead is not None and self._ahead.is_ready
+    def _preload(self, failover_near: bool) -> bool:
+        """Preload the data while a failover is likely; returns whether that is done."""
+        if self._preloading is None:
+            if failover_near:
+                self._preloading = Preload(self._records, new_keyspace(self._settings))
+        elif not failover_near and not self._preloading.is_alive():
+            self._preloading = None  # The primary is back.
+        return self._preloading is not None and self._preloading.is_ready
 
     async def retire(self) -> None:
         with suppress(*TROUBLE):
             async with asyncio.timeout(_RETIRE_S):
                 while self._checkpointer.running:
                     await asyncio.sleep(_POLL_S)
-                # Another checkpoint would end what a successor has begun.
+                # Another checkpoint would invalidate a standby's preload.
                 self.behind = True
-                await self._worker.start(self._ownership.retire())
+                await self._io.start(self._ownership.retire())
 
     def _unusable(self, trouble: Exception) -> str:
         return f"cannot use {self._address.shown}: {str(trouble) or repr(trouble)}"
 
-    # --- what was set at run time
+    # --- runtime settings
 
     def kept(self) -> Mapping[bytes, SharedSettings]:
         try:
-            return self._worker.call(self._kept.read())
+            return self._io.call(self._kept.read())
         except TROUBLE as trouble:
             raise NoAnswer(self._unusable(trouble)) from trouble
 
     def keep(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
-        self._worker.call(self._kept.keep(changed))
+        self._io.call(self._kept.keep(changed))
 
     # --- opening
 
     def loaded_ahead(self) -> Keyspace | None:
-        ahead, self._ahead = self._ahead, None
+        ahead, self._preloading = self._preloading, None
         if ahead is None or self._owned is None:
             return None
         self._loading = True
@@ -306,7 +306,7 @@ class PostgresStore(SharedStore):
         self._records.loading = True
         recovery = self._recover(keyspace, owned)
         self._records.loading = False
-        self._worker.call(self._reserve.restore())
+        self._io.call(self._reserve.restore())
         self._keyspace = keyspace
         self._recovered_seq = recovery.last_seq
         self._commits.begin(owned, self._recovered_seq, recovery.replayed_bytes)
@@ -315,7 +315,9 @@ class PostgresStore(SharedStore):
         )
         self._acquired = False
         self.behind = False
-        self.urgent = recovery.replayed_bytes > 0  # The next owner would do it again.
+        self.urgent = (
+            recovery.replayed_bytes > 0
+        )  # Spares the next primary this replay.
         keyspace.ledger.cache.shrink(self._settings.cache_max_bytes)
         return recovery.recovered(clean=owned.clean)
 
@@ -324,10 +326,10 @@ class PostgresStore(SharedStore):
         try:
             if recovery is None or recovery.keyspace is not keyspace:
                 recovery = Recovery(self._records, keyspace)
-            recovery.go_on(owned.seq)
+            recovery.replay(owned.seq)
         except Corrupt:
             # A new owner's checkpoint deletes frames: that only looks like damage.
-            if self._worker.call(self._ownership.is_current(owned.epoch)):
+            if self._io.call(self._ownership.is_current(owned.epoch)):
                 raise
             raise TakenOver(_TAKEN_OVER) from None
         return recovery
@@ -343,7 +345,7 @@ class PostgresStore(SharedStore):
         return self._granted
 
     def begin(self, batches: Sequence[Batch]) -> bool:  # noqa: ARG002
-        """What is submitted is on its way at once."""
+        """Not needed: submit() does not block."""
         return False
 
     def submit(self, batches: Sequence[Batch]) -> int:
@@ -362,7 +364,7 @@ class PostgresStore(SharedStore):
         self.on_durable(number)
 
     def _on_end(self, failure: Fenced | Lost) -> None:
-        if not self._fenced:  # Both a beat and a commit may notice it.
+        if not self._fenced:  # Both a heartbeat and a commit may report it.
             self._fenced = isinstance(failure, Fenced)
             if not self._fenced:
                 _LOG.error("%s", failure)
@@ -375,7 +377,7 @@ class PostgresStore(SharedStore):
         self._records.read(stream.number, nodes, self._keyspace.ledger.cache)
 
     def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
-        # With no checkpoint running, what did not change since the last is stored.
+        # Only between checkpoints is every unchanged group known to be stored.
         if not self._checkpointer.running:
             for stream in streams:
                 evict_idle_groups(stream, now_ms)
@@ -416,7 +418,7 @@ class PostgresStore(SharedStore):
         return self._checkpointer.pending
 
     def rest(self) -> None:
-        """It keeps next to nothing."""
+        """There are no buffers to free."""
 
     def checkpoint(self, *, wait: bool) -> bool:
         if wait:
@@ -427,19 +429,19 @@ class PostgresStore(SharedStore):
     def close(self) -> None:
         if self._joined:
             if not self._fenced:
-                # Who stands by goes on with the frames: another checkpoint takes time.
+                # A standby replays the frames sooner than a checkpoint is written.
                 clean = self._commits.at_rest and bool(self.peers)
                 clean = clean or self._checkpointer.save(clean=True)
                 self._leave(clean=clean)
             self.abandon()
 
     def abandon(self) -> None:
-        """Let go of everything at once, as a crash does."""
+        """Close all connections without saving, as a crash does."""
         self._joined = False
         self._commits.close()
         self._records.close()
-        self._worker.call(self._kept.close())
-        self._worker.close()
+        self._io.call(self._kept.close())
+        self._io.close()
 
     @property
     def image(self) -> RecordTable:
@@ -461,8 +463,8 @@ class PostgresStore(SharedStore):
         return State(position, number, self._commits.epoch, clean)
 
     def forget(self, state: State) -> None:  # noqa: ARG002
-        """The checkpoint has deleted the frames that it holds."""
+        """The checkpoint has deleted its frames itself."""
         self.urgent = False
 
     def look(self) -> None:
-        """PostgreSQL minds its own disk."""
+        """Free space cannot be measured; see reserve.py."""

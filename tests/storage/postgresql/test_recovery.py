@@ -11,7 +11,7 @@ from felixresp.storage.postgresql.connecting import Address
 from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.record_table import RecordTable
-from felixresp.storage.postgresql.recovery import Ahead
+from felixresp.storage.postgresql.recovery import Preload
 from felixresp.storage.postgresql.reserve import Reserve
 from tests.postgresql import DISCONNECT_OTHERS, execute
 from tests.state import describe
@@ -30,24 +30,24 @@ def owner(database: str) -> Iterator[PostgresHouse]:
 
 
 @pytest.fixture
-def load(database: str) -> Iterator[Callable[[], Ahead]]:
+def load(database: str) -> Iterator[Callable[[], Preload]]:
     """Does so now, as another server."""
-    worker = IOThread()
+    io = IOThread()
     links = Links(Address(database), "another")
-    table = RecordTable(links, worker, Reserve(links), lambda: 0, lambda: None)
+    table = RecordTable(links, io, Reserve(links), lambda: 0, lambda: None)
 
-    def load() -> Ahead:
-        ahead = Ahead(table, Keyspace(small()))
+    def load() -> Preload:
+        ahead = Preload(table, Keyspace(small()))
         ahead.join()
         return ahead
 
     yield load
     table.close()
-    worker.close()
+    io.close()
 
 
 def test_a_successor_goes_on_from_what_it_had_loaded(
-    owner: PostgresHouse, load: Callable[[], Ahead]
+    owner: PostgresHouse, load: Callable[[], Preload]
 ) -> None:
     owner.add(4)
     ahead = load()
@@ -55,13 +55,13 @@ def test_a_successor_goes_on_from_what_it_had_loaded(
 
     recovery = ahead.result(last)
     assert recovery is not None
-    recovery.go_on(last)
+    recovery.replay(last)
 
     assert describe(recovery.keyspace, 0) == describe(owner.keyspace, 0)
 
 
 def test_what_was_loaded_before_another_checkpoint_is_of_no_use(
-    owner: PostgresHouse, load: Callable[[], Ahead]
+    owner: PostgresHouse, load: Callable[[], Preload]
 ) -> None:
     owner.add(4)
     ahead = load()
@@ -71,7 +71,7 @@ def test_what_was_loaded_before_another_checkpoint_is_of_no_use(
 
 
 def test_frames_that_postgresql_lost_are_not_kept(
-    owner: PostgresHouse, load: Callable[[], Ahead]
+    owner: PostgresHouse, load: Callable[[], Preload]
 ) -> None:
     last = owner.add(4)
 

@@ -9,8 +9,8 @@ import pytest
 
 from felixresp.clock import boot_seconds
 from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.failover import Ownership
 from felixresp.storage.postgresql.link import Links
-from felixresp.storage.postgresql.ownership import Ownership
 from felixresp.storage.postgresql.schema import make_tables
 from felixresp.storage.shared import Owner
 from tests.postgresql import Postgres
@@ -23,8 +23,8 @@ from .test_promises import setting
 
 @pytest.fixture
 def url(database: str, monkeypatch: pytest.MonkeyPatch) -> str:
-    monkeypatch.setattr("felixresp.storage.postgresql.ownership._BEAT_S", 0.02)
-    monkeypatch.setattr("felixresp.storage.postgresql.ownership._TTL_S", 1.0)
+    monkeypatch.setattr("felixresp.storage.postgresql.failover._BEAT_S", 0.02)
+    monkeypatch.setattr("felixresp.storage.postgresql.failover._TTL_S", 1.0)
     on_link(database, make_tables)
     return database
 

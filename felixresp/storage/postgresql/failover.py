@@ -1,8 +1,8 @@
-"""Leader election: one server owns the data, under an epoch that every commit checks.
+"""Failover and leader election: one server, the primary, owns the data.
 
-Writes are safe by the epoch alone. Reads are safe by the owner's lease, which each
-heartbeat renews. A heartbeat is a synchronous commit, so an owner that is left with a
-demoted PostgreSQL loses its lease too.
+Writes are fenced by an epoch that every commit checks. Reads are safe by the owner's
+lease, which each heartbeat renews. A heartbeat is a synchronous commit, so an owner
+that is left with a demoted PostgreSQL loses its lease too.
 
 No clock is compared with another machine's: a standby takes over when the owner's
 heartbeat has not changed for a while in which its own were confirmed. So an outage of
