@@ -15,6 +15,6 @@ ENV PATH=/opt/felixresp/bin:/usr/bin:/bin FELIX_BIND="* -::*" FELIX_DIR=/data
 USER 10001
 VOLUME /data
 EXPOSE 6379
-# While it loads much data it is starting, not unhealthy.
+# The start period is long because recovering a large data set is not a failure.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=1h CMD ["felixresp", "ping"]
 ENTRYPOINT ["felixresp"]

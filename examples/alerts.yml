@@ -7,29 +7,29 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Queues on {{ $labels.instance }} that hand out nothing ({{ $labels.state }}): {{ $value }}"
+          summary: "Queues on {{ $labels.instance }} that deliver no new jobs ({{ $labels.state }}): {{ $value }}"
           description: >-
-            felixresp queues names them.
-            full: the list of dead letters has no room, so redrive or discard some.
-            stuck: an old entry is unfinished, and too many after it are done; XEXPLAIN names it.
+            felixresp queues lists them.
+            full: the dead-letter queue is full; redrive or discard dead letters.
+            stuck: too many jobs were acknowledged after the oldest unfinished one; inspect it with XEXPLAIN.
       - alert: NobodyWorks
         expr: felixresp_streams{state="unread"} > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Queues on {{ $labels.instance }} where entries wait, and no worker asks for them: {{ $value }}"
-          description: "felixresp queues names them. Are their workers running, and do they read this group?"
+          summary: "Queues on {{ $labels.instance }} with waiting jobs and no workers: {{ $value }}"
+          description: "felixresp queues lists them. Check that their workers are running and polling the right group."
       - alert: WorkPilesUp
         expr: felixresp_streams{state=~"behind|cap"} > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Queues on {{ $labels.instance }} that get more than is done ({{ $labels.state }}): {{ $value }}"
+          summary: "Queues on {{ $labels.instance }} with a growing backlog ({{ $labels.state }}): {{ $value }}"
           description: >-
-            felixresp queues names them.
-            behind: start more workers. cap: workers hold as many entries as max-in-flight allows.
+            felixresp queues lists them.
+            behind: start more workers. cap: the group has reached max-in-flight.
       - alert: PausedAndForgotten
-        # A stream is in the state of its worst group, so another one may be paused.
+        # A stream has the state of its worst group, which can hide a paused one.
         expr: >-
           count by (instance) (felixresp_group_state{state="paused"}) > 0
           or sum by (instance) (felixresp_streams{state="paused"}) > 0
@@ -37,20 +37,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Groups on {{ $labels.instance }} have been paused for an hour"
-          description: "felixresp queues names them, and XGROUP RESUME lets them go on."
+          description: "felixresp queues lists them. Resume them with XGROUP RESUME."
       - alert: JobsDie
         expr: sum by (instance, cause) (increase(felixresp_dead_entries_total[15m])) > 10
         labels: {severity: warning}
         annotations:
-          summary: '{{ $value | printf "%.0f" }} jobs on {{ $labels.instance }} failed for good in 15 minutes'
-          description: "felixresp queues says where, felixresp dead list why. When the cause is gone, felixresp dead redrive puts them back."
+          summary: '{{ $value | printf "%.0f" }} jobs on {{ $labels.instance }} moved to a dead-letter queue in 15 minutes'
+          description: "felixresp queues shows the queues, and felixresp dead list the reasons. Fix the cause, then run felixresp dead redrive."
       - alert: JobsRunTwice
         expr: rate(felixresp_lapsed_claims_while_connected_total[10m]) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Jobs on {{ $labels.instance }} take longer than their claims stand, so they run twice"
-          description: "Raise visibility-timeout-ms of the group, or let workers renew their claims."
+          summary: "Jobs on {{ $labels.instance }} exceed the visibility timeout, so they run twice"
+          description: "Raise the group's visibility-timeout-ms, or have workers extend their claims."
 
   - name: server
     rules:
@@ -59,21 +59,21 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "felixresp does not answer {{ $labels.instance }}"
-          description: "felixresp ping says whether it takes clients; its log says why not."
+          summary: "felixresp is unreachable from {{ $labels.instance }}"
+          description: "Check the server with felixresp ping, and look for the cause in its log."
       - alert: NoRoom
         expr: felixresp_writable == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: nothing can be added"
+          summary: "The disk of {{ $labels.instance }} is full: commands that add data are refused"
           description: "Trim streams, or remove other files."
       - alert: EntriesLost
         expr: increase(felixresp_unreadable_entries_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: '{{ $value | printf "%.0f" }} entries on {{ $labels.instance }} were damaged on the disk'
-          description: "The log says which."
+          summary: '{{ $value | printf "%.0f" }} entries on {{ $labels.instance }} were lost to disk corruption'
+          description: "The log names the entries."
       - alert: SlowDisk
         expr: >-
           histogram_quantile(0.99,
@@ -81,26 +81,26 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Changes on {{ $labels.instance }} take {{ $value | humanizeDuration }} until they are on the disk"
-          description: "Every client waits for that. Something else may keep the disk busy."
+          summary: "The p99 commit latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          description: "A slow fsync delays every client. Check whether another process is loading the disk."
       - alert: ServerBusy
         expr: rate(felixresp_busy_seconds_total[10m]) > 0.9
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "felixresp at {{ $labels.instance }} has next to no time left"
-          description: "INFO commandstats and SLOWLOG say for what. Spread the queues over two servers."
+          summary: "felixresp at {{ $labels.instance }} is busy more than 90% of the time"
+          description: "INFO commandstats and SLOWLOG show the expensive commands. Split the queues between two independent servers."
       - alert: LittleMemory
         expr: felixresp_memory_bytes / felixresp_system_memory_bytes > 0.85
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "felixresp at {{ $labels.instance }} takes {{ $value | humanizePercentage }} of the memory"
-          description: "Lower cache-max-bytes, or take strings and unfinished entries away."
+          summary: "felixresp at {{ $labels.instance }} uses {{ $value | humanizePercentage }} of system memory"
+          description: "Lower cache-max-bytes, or delete strings and unfinished entries."
       - alert: FewConnectionsLeft
         expr: felixresp_connected_clients / felixresp_max_clients > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the connections at {{ $labels.instance }} are taken"
-          description: "Raise maxclients, or find who leaves connections open with CLIENT LIST."
+          summary: "{{ $value | humanizePercentage }} of maxclients at {{ $labels.instance }} is in use"
+          description: "Raise maxclients, or find the client that leaks connections with CLIENT LIST."

@@ -3,7 +3,7 @@ rule_files: [alerts.yml]
 evaluation_interval: 1m
 
 tests:
-  - name: each alert rings where something is wrong, and only after its time
+  - name: each alert fires on its condition, and only after its delay
     interval: 1m
     input_series:
       - {series: 'felixresp_up{instance="down"}', values: "1 1 0x120"}
@@ -44,7 +44,7 @@ tests:
           - {labels: '{alertname="LittleMemory"}', value: 1}
           - {labels: '{alertname="FewConnectionsLeft"}', value: 1}
 
-  - name: a paused group rings beside one that is worse
+  - name: a paused group fires although another group of its stream is worse
     interval: 1m
     input_series:
       - {series: 'felixresp_streams{instance="a", state="dying"}', values: "1x120"}
@@ -60,7 +60,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="PausedAndForgotten", instance="a"}', value: 1}
 
-  - name: none rings where all is well
+  - name: no alert fires on a healthy server
     interval: 1m
     input_series:
       - {series: 'felixresp_up{instance="a"}', values: "1x120"}

@@ -1,4 +1,4 @@
-"""The rights that docs/acl.md gives are enough for a client that checks its health."""
+"""The permissions that docs/acl.md gives are enough for a client that checks its health."""
 
 from __future__ import annotations
 

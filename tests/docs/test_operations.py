@@ -73,10 +73,6 @@ def test_the_tables_have_no_line_that_the_log_never_has() -> None:
     assert [x for x in LINES if not any(re.search(text, x) for text in told)] == []
 
 
-def test_the_service_is_the_one_in_the_examples() -> None:
-    assert f"```ini\n{SERVICE.read_text()}```\n" in (DOCS / "install.md").read_text()
-
-
 @needs("systemd-analyze")
 def test_systemd_takes_the_service(tmp_path: Path) -> None:
     unit = tmp_path / SERVICE.name

@@ -13,7 +13,7 @@ TEXT = (Path(__file__).parents[2] / "docs" / "settings.md").read_text()
 ROWS = re.findall(
     r"^\| `([a-z-]+)` \| (.*?) ?\| (.*?) \| (yes|no) \| .", TEXT, re.MULTILINE
 )
-NO_END = 2**31 - 1  # From here on a setting has "no upper end that matters".
+NO_END = 2**31 - 1  # From here on a setting has "no practical upper limit".
 _RANGE = re.compile(r"(from )?(-?\d+[a-z]*)(?: to (\d+[a-z]*))?(?: (?:s|ms|µs))?")
 
 
