@@ -1,4 +1,4 @@
-"""The permissions that docs/acl.md gives are enough for a client that checks its health."""
+"""The permissions in docs/acl.md are enough for a client with health checks."""
 
 from __future__ import annotations
 
