@@ -221,6 +221,7 @@ def description() -> str:
     """The README as a package index can show it: a link to a file leads nowhere there,
     so its text, which is the path of the file, stands alone."""
     text = Path("README.md").read_text(encoding="utf-8")
+    text = re.sub(r"!\[.*\)\n+", "", text)  # An image would not load either.
     return re.sub(r"\[([^]]+)\]\((?!https?:)[^)]+\)", r"\1", text)
 
 

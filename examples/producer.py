@@ -1,7 +1,7 @@
-"""A producer of jobs for worker.py: python producer.py FILE...
+"""Enqueue a job for each file, for worker.py: python producer.py FILE...
 
-Where the connection breaks before the reply, redis-py sends the command again. By IDMP
-the server knows the job then, and stores it once.
+If the connection breaks before the reply, redis-py resends the command. IDMP lets the
+server deduplicate the job.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from redis.backoff import ConstantBackoff
 from redis.connection import parse_url
 from redis.retry import Retry
 
-# The server remembers the last 100 jobs of each producer, for 100 seconds.
+# The server remembers each producer's last 100 deduplication keys for 100 seconds.
 PRODUCER = f"{socket.gethostname()}-{os.getpid()}"
-# Older versions of redis-py retry only the errors that are named, in both places.
+# Older versions of redis-py retry only the errors listed in both options below.
 ERRORS = (redis.ConnectionError, redis.TimeoutError, OSError)
 OPTIONS = {
     "decode_responses": True,
@@ -28,11 +28,11 @@ OPTIONS = {
 }
 
 
-def add(client: redis.Redis, file: str) -> str:
-    """The ID of the entry."""
+def enqueue(client: redis.Redis, file: str) -> str:
+    """Return the ID of the new entry."""
     job = ("file", os.fsencode(os.path.abspath(file)))
-    number = uuid4().hex
-    return str(client.execute_command("XADD jobs IDMP", PRODUCER, number, "*", *job))
+    key = uuid4().hex
+    return str(client.execute_command("XADD jobs IDMP", PRODUCER, key, "*", *job))
 
 
 def main() -> None:
@@ -41,7 +41,7 @@ def main() -> None:
     pool = redis.ConnectionPool(**parse_url(url) | OPTIONS)
     client = redis.Redis(connection_pool=pool)
     for file in sys.argv[1:]:
-        print(add(client, file), file)
+        print(enqueue(client, file), file)
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ import redis
 
 from tests.server_process import ServerProcess, free_port
 from tests.storage.postgresql.proxy import Proxy
+from tests.worker.running import dead_letters, left, wait_until
 
 EXAMPLES = Path(__file__).parent.parent / "examples"
 LIMIT_S = 60.0
@@ -39,12 +40,16 @@ def client(server: ServerProcess) -> Iterator[redis.Redis]:
         yield connected
 
 
+def raw_worker(url, **constants):
+    """worker_raw.py, with other values for some of its constants."""
+    code = f"import worker_raw as raw; vars(raw).update({constants}); raw.main()"
+    return program(url, "-c", code)
+
+
 @contextmanager
-def worker(url: str, **constants: float) -> Iterator[subprocess.Popen[str]]:
-    """The program, with other values for some of its constants."""
-    code = f"import worker; vars(worker).update({constants}); worker.main()"
+def program(url: str, *args: str) -> Iterator[subprocess.Popen[str]]:
     environment = os.environ | {"REDIS_URL": url}
-    command = [sys.executable, "-c", code]
+    command = [sys.executable, *args]
     with subprocess.Popen(
         command, cwd=EXAMPLES, env=environment, text=True, stderr=subprocess.PIPE
     ) as process:
@@ -52,6 +57,21 @@ def worker(url: str, **constants: float) -> Iterator[subprocess.Popen[str]]:
             yield process
         finally:
             process.kill()
+
+
+def test_the_worker_runs_what_the_producer_enqueues(server, client, tmp_path):
+    file = tmp_path / "a.txt"
+    file.write_text("hello")
+    with program(server.url, "producer.py", str(tmp_path), str(file)) as producer:
+        assert producer.wait(LIMIT_S) == 0
+
+    with program(server.url, "worker.py") as process:
+        wait_until(lambda: left(client) == (0, 0))
+        process.terminate()
+        assert process.wait(LIMIT_S) == 0
+
+    assert gzip.decompress(Path(f"{file}.gz").read_bytes()) == b"hello"
+    assert [letter["attempts"] for letter in dead_letters(client)] == [1]
 
 
 def test_a_worker_renews_its_claim_and_finishes_its_job_when_it_is_stopped(
@@ -67,7 +87,7 @@ def test_a_worker_renews_its_claim_and_finishes_its_job_when_it_is_stopped(
         entry: Any = client.execute_command("XEXPLAIN jobs workers", first)
         return int(entry["until"])
 
-    with worker(server.url + URL_OPTIONS, RENEW_S=0.01) as process:
+    with raw_worker(server.url + URL_OPTIONS, HEARTBEAT_S=0.01) as process:
         while not (until := claimed_until()):
             pass
         while claimed_until() == until:
@@ -91,7 +111,7 @@ def test_a_worker_gives_a_job_back_with_the_reason(
     heard.get_message(timeout=LIMIT_S)
     client.xadd("jobs", {"file": b"/missing\xff"})
 
-    with worker(server.url):
+    with raw_worker(server.url):
         assert heard.get_message(timeout=LIMIT_S)
 
     letter: Any = client.execute_command("XDLQ LIST jobs workers")
@@ -100,7 +120,7 @@ def test_a_worker_gives_a_job_back_with_the_reason(
 
 
 def test_a_worker_waits_for_its_server_and_obeys_sigterm_meanwhile() -> None:
-    with worker(f"redis://127.0.0.1:{free_port()}") as process:
+    with raw_worker(f"redis://127.0.0.1:{free_port()}") as process:
         assert "the server is unavailable" in process.stderr.readline()
         process.terminate()
 

@@ -1,6 +1,6 @@
 """A worker in a few lines, over redis-py: one handler for each stream.
 
-docs/workers.md has what it promises. Polls, renewals and acknowledgements run in a
+docs/python.md has what it promises. Polls, renewals and acknowledgements run in a
 thread with its own event loop, so that no handler can block or cancel them.
 """
 

@@ -19,7 +19,7 @@ def reprint(document: Path) -> bool:
     for session in sessions(text):
         with (
             tempfile.TemporaryDirectory() as directory,
-            Stage(Path(directory), session.program) as stage,
+            Stage(Path(directory), session.files) as stage,
         ):
             printed += [(step, stage.run(step)) for step in session.steps]
     for step, said in reversed(printed):

@@ -9,20 +9,20 @@ import threading
 from pathlib import Path
 
 from tests.docs.terminal import REPLY_S
+from tests.server_process import environment
 
 
 class Program:
-    """What it prints, errors included, can be waited for line by line."""
+    """Its standard output can be waited for line by line."""
 
-    def __init__(self, text: str, port: int, directory: Path) -> None:
-        client = "redis.Redis("
-        assert client in text, text
-        text = text.replace(client, f"{client}port={port}, ")
+    def __init__(self, file: str, log: str, directory: Path) -> None:
+        self._log = (directory / log).open("w")
         self._process = subprocess.Popen(
-            [sys.executable, "-u", "-c", text],
+            [sys.executable, file],
             cwd=directory,
             stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
+            stderr=self._log,
+            env=environment(),
             text=True,
         )
         self._lines: queue.SimpleQueue[str] = queue.SimpleQueue()
@@ -43,6 +43,7 @@ class Program:
         self._process.kill()
         self._process.wait()
         self._reader.join()
+        self._log.close()
 
     def _read(self) -> None:
         assert self._process.stdout

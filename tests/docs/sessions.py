@@ -8,13 +8,15 @@ that follow it. Its lines are
     alice> XACK jobs workers 1-0             typed at alice's redis-cli -3
     alice> quit                              closes it
     $ redis-cli -3 XACK jobs workers 1-0     the same on a connection of its own
-    $ python worker.py &                     starts the Python program that stands above
+    $ python -c '...'                        runs Python; pytest works too
+    $ python worker.py 2> worker.log &       starts one as a worker
     $ felixresp queues                       any other command of felixresp
     $ echo hello > a.txt                     whatever else a shell can do
 
-and what they printed. A session that starts no server has one with the defaults. What
-the Python program prints follows the reply of the command that it comes from.
-Times (unix ms), how long something took, and the nonces of receipts differ from run
+and what they printed. A session that starts no server has one with the defaults. A
+file is a block fenced as ``python`` whose first line is ``# NAME.py``. What a worker
+prints follows the command that caused it, and the next command waits until it is idle.
+Times (unix ms), durations, workers' names and the nonces of receipts differ from run
 to run: a receipt that was printed stands for the one of this run from then on.
 ``...`` stands for lines that are not shown.
 """
@@ -32,21 +34,28 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from pathlib import Path
 
+import redis
+
 from tests.docs.program import Program
-from tests.docs.terminal import Terminal
-from tests.server_process import HOST, ServerProcess
+from tests.docs.terminal import REPLY_S, Terminal
+from tests.server_process import HOST, ServerProcess, environment
+from tests.worker.running import wait_until
 
 _ROOT = Path(__file__).parents[2]
 DOCUMENTS = [*sorted(_ROOT.glob("*.md")), *sorted(_ROOT.glob("docs/*.md"))]
 _FENCE = re.compile(r"```console( continued)?")
+_FILE = re.compile(r"# (\w+\.py)")
 _PROMPT = re.compile(r"(\$|[a-z]+>) (.+)")
 _VARIES = re.compile(
     r"(?P<time>\b1[5-9]\d{11}(-\d+)?\b)"
     r'|(?P<lasted>(?<="age" => \(integer\) )\d+|(?<="lasted" => \(integer\) )\d+'
-    r'|(?<="oldest" => \(integer\) )\d+|(?<=-rate" => \(double\) )[0-9.]+)'
+    r'|(?<="oldest" => \(integer\) )\d+|(?<=-rate" => \(double\) )[0-9.]+'
+    r"|(?<=passed in )[0-9.]+)"
     r"|(?<=-\d:)(?P<nonce>[0-9a-f]{16})"
     r"|(?P<clock>\b\d\d:\d\d:\d\d\b)|(?P<age>\b\d+ (?:s|min)\b)"
+    r"|(?P<worker>\S+-[0-9a-f]{8}\b)"
 )
+_ANY = {"clock": r"\d\d:\d\d:\d\d", "age": r"\d+ (?:s|min)", "worker": r"\S+"}
 _NONCE = re.compile(r"(?<=-\d:)[0-9a-f]{16}")
 
 
@@ -61,16 +70,16 @@ class Step:
 @dataclass(slots=True)
 class Session:
     heading: str
-    program: str  # the last Python program above it
+    files: dict[str, str]  # the document's Python files, by name
     steps: list[Step] = field(default_factory=list)
 
 
 class Stage:
     """Where one session runs. Ends its server when the ``with`` block is left."""
 
-    def __init__(self, directory: Path, program: str = "") -> None:
+    def __init__(self, directory: Path, files: dict[str, str] | None = None) -> None:
         self._directory = directory
-        self._text = program
+        self._files = files or {}
         self._program: Program | None = None
         self._terminals: dict[str, Terminal] = {}
         self._server: ServerProcess | None = None
@@ -96,6 +105,7 @@ class Stage:
             said = self._terminal(step.who).ask(command)
         if self._program:
             said += self._program.said(len(step.shown) - len(said))
+            wait_until(self._is_idle)
         compared = [step.shown, said]
         if step.who == "$":  # The ages in a table make its columns wider.
             compared = [[" ".join(line.split()) for line in one] for one in compared]
@@ -118,9 +128,15 @@ class Stage:
                 assert self._server
                 self._server.kill()
                 self._close_terminals()
-            case ["python", _, "&"]:
-                program = Program(self._text, self._port, self._directory)
+            case ["python", file, "2>", log, "&"]:
+                self._write_files()
+                program = Program(file, log, self._directory)
                 self._program = self._stack.enter_context(closing(program))
+            case ["python", *args]:
+                client = f"Redis(port={self._port})"
+                return self._python([arg.replace("Redis()", client) for arg in args])
+            case ["pytest", *args]:
+                return self._python(["-m", "pytest", *args])
             case ["redis-cli", "-3", *words]:
                 with closing(Terminal(self._port)) as terminal:
                     return terminal.ask(shlex.join(words))
@@ -143,6 +159,35 @@ class Stage:
             check=False,
         )
         return called.stdout.splitlines()
+
+    def _python(self, args: list[str]) -> list[str]:
+        """The lines that it prints. pytest gets our fixtures even if not installed."""
+        self._write_files()
+        plugins = {
+            "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+            "PYTEST_PLUGINS": "felixresp.pytest_plugin",
+        }
+        return subprocess.check_output(
+            [sys.executable, *args],
+            cwd=self._directory,
+            env=environment() | plugins,
+            text=True,
+            timeout=REPLY_S,
+        ).splitlines()
+
+    def _write_files(self) -> None:
+        for name, text in self._files.items():
+            path = self._directory / name
+            if not path.exists():
+                path.write_text(text.replace("localhost:6379", f"{HOST}:{self._port}"))
+
+    def _is_idle(self) -> bool:
+        """Whether every job is acknowledged or a dead letter."""
+        with redis.Redis(HOST, self._port) as client:
+            groups = [
+                one for key in client.scan_iter() for one in client.xinfo_groups(key)
+            ]
+        return not any(group["pending"] or group["lag"] for group in groups)
 
     def _close_terminals(self) -> None:
         for terminal in self._terminals.values():
@@ -167,10 +212,8 @@ class Stage:
 
         def free(found: re.Match[str]) -> str:
             nonce = found["nonce"]
-            if found["clock"]:
-                return r"\d\d:\d\d:\d\d"
-            if found["age"]:
-                return r"\d+ (?:s|min)"
+            if found.lastgroup in _ANY:
+                return _ANY[found.lastgroup]
             if nonce is None:
                 return r"\d{13}(?:-\d+)?" if found["time"] else r"[0-9.]+"
             if nonce in self._real:
@@ -212,18 +255,19 @@ class Stage:
 
 def sessions(text: str) -> list[Session]:
     found: list[Session] = []
-    heading = program = ""
+    files: dict[str, str] = {}
+    heading = ""
     lines = iter(enumerate(text.splitlines(), 1))
     for _, line in lines:
         if line.startswith("#"):
             heading = line.strip("# ")
         elif line.startswith("```"):
             block = list(takewhile(lambda numbered: numbered[1] != "```", lines))
-            if line == "```python":
-                program = "\n".join(code for _, code in block)
+            if line == "```python" and (file := _FILE.fullmatch(block[0][1])):
+                files[file[1]] = "\n".join(code for _, code in block)
             elif fence := _FENCE.fullmatch(line):
                 if not fence[1]:
-                    found.append(Session(heading, program))
+                    found.append(Session(heading, files))
                 found[-1].steps += _steps(block)
     return found
 

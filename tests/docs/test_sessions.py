@@ -30,7 +30,7 @@ OWN_VERBS = (
 def test_the_session_prints_what_the_document_says(
     session: Session, tmp_path: Path
 ) -> None:
-    with Stage(tmp_path, session.program) as stage:
+    with Stage(tmp_path, session.files) as stage:
         for step in session.steps:
             assert stage.run(step) == step.shown, (
                 f"{step.command}\nif that is right: python -m tests.docs"

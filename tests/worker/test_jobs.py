@@ -1,4 +1,4 @@
-"""felixresp.worker keeps what docs/workers.md promises of it."""
+"""felixresp.worker keeps what docs/python.md promises of it."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ from felixresp.worker import Job, Worker
 from tests.server_process import ServerProcess
 from tests.worker.running import LIMIT_S, fields, left, program
 
-PAGE = (Path(__file__).parents[2] / "docs" / "workers.md").read_text()
-PROGRAM = re.findall(r"(?ms)^```python\n(.*?)^```", PAGE)[0]
+PAGE = (Path(__file__).parents[2] / "docs" / "python.md").read_text()
+BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```", PAGE)
+PROGRAM = next(block for block in BLOCKS if "worker.run()" in block)
 # It says when it began, and goes on when it is told.
 SLOW = """
 import sys
