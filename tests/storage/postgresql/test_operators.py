@@ -18,7 +18,8 @@ from tests.server.running import WAIT_S, Peer, until
 from tests.server_process import ServerProcess, free_port
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse, on_link
-from tests.storage.postgresql.proxy import Proxy
+from tests.storage.postgresql.messages import Message
+from tests.storage.postgresql.proxy import Proxy, Verdict
 from tests.wire import Lost, Refused, Wire
 
 Start = Callable[..., ServerProcess]
@@ -252,6 +253,26 @@ def test_an_owner_that_is_cut_off_lets_its_idle_clients_go_and_returns_as_a_stan
         proxy.partitioned = False
         until(lambda: logged(owner, "standing by"))
         assert call(owner, "GET", "k") == b"new"
+
+
+def test_an_owner_that_cannot_commit_gives_up_its_lease(
+    postgres: Postgres, database: str, start: Start
+) -> None:
+    """Its heartbeats would still get through."""
+    failing = False
+
+    def cut_commits(message: Message) -> Verdict:
+        commits = "felixresp.partition" in message.statement
+        return Verdict.CUT if failing and commits else Verdict.PASS
+
+    with Proxy(postgres.port, on_message=cut_commits) as proxy:
+        owner, standby = start(proxy.url(database)), start(database)
+        call(owner, "SET", "k", "old")
+        failing = True
+
+        assert call(owner, "SET", "k", "new") is None
+        until(lambda: logged(standby, "ready on"))
+        assert call(standby, "GET", "k") == b"old"
 
 
 @pytest.mark.parametrize("in_exec", [False, True])
