@@ -10,16 +10,16 @@ from felixresp.cli.failures import Parser, fail
 from felixresp.client.url import own_url
 from felixresp.redaction import may_hold_password
 
-_DESCRIPTION = (
-    "Serves pages that show the queues of a running felixresp, what holds them up, and"
-    " their dead letters. People sign in as users of that server. See docs/web.md."
-)
+_DESCRIPTION = """\
+Serve the web dashboard for a running felixresp: queues, workers, dead letters,
+and /metrics for Prometheus. People sign in as users of that server.
+See docs/web.md."""
 _EXAMPLES = """\
 examples:
   felixresp web
-  felixresp web rediss://10.0.0.5:6379 --url https://ops.example/queues
+  felixresp web rediss://10.0.0.5:6379 --public-url https://ops.example/queues
 """
-_NO_LIBRARY = "this needs more packages: pip install 'felixresp[web]'"
+_NO_LIBRARY = "the dashboard needs more packages: pip install 'felixresp[web]'"
 
 
 def run(words: Sequence[str]) -> int:
@@ -35,7 +35,9 @@ def run(words: Sequence[str]) -> int:
         return fail("--listen takes an address, such as 127.0.0.1")
     server = given.server or own_url(os.environ)
     try:
-        serving.run(server, given.listen, given.port, given.url, given.metrics_match)
+        serving.run(
+            server, given.listen, given.port, given.public_url, given.metrics_match
+        )
     except ValueError as error:
         return fail(str(error))
     except OSError as error:
@@ -55,25 +57,31 @@ def parser() -> argparse.ArgumentParser:
     made.add_argument(
         "server",
         nargs="?",
-        help="redis://HOST:PORT/DATABASE, rediss:// or unix://PATH; without it, this"
-        " machine's",
+        help="server URL: redis://HOST:PORT/DATABASE, rediss://... or unix://PATH"
+        " (default: the local server)",
     )
     made.add_argument(
         "--listen",
         default="127.0.0.1",
         metavar="ADDRESS",
-        help="whose browsers may come: 127.0.0.1 is this machine's (the default)",
+        help="address to listen on (default: 127.0.0.1, local browsers only)",
     )
-    made.add_argument("--port", type=int, default=8379, help="8379 if not given")
     made.add_argument(
+        "--port", type=int, default=8379, help="port to listen on (default: 8379)"
+    )
+    made.add_argument(
+        "--public-url",
         "--url",
+        metavar="URL",
         default="",
-        help="the address of the pages, if a proxy is in front or they have a name",
+        help="the URL that browsers use for the dashboard; needed behind a reverse"
+        " proxy or with a host name",
     )
     made.add_argument(
         "--metrics-match",
         default="",
         metavar="PATTERN",
-        help="queues like this always have metrics of their own, as 'mail*'",
+        help="always export per-queue metrics for the queues that match this glob,"
+        " such as 'mail*'",
     )
     return made

@@ -24,8 +24,8 @@ class Step(Enum):
     """What helps next; the value is what a button says."""
 
     LETTERS = "Dead letters"
-    WHY = "See why"
-    WORKERS = "See workers"
+    WHY = "Details"
+    WORKERS = "Workers"
     RESUME = "Resume…"
 
 
@@ -61,17 +61,17 @@ _SIGNS = {
     Tone.IDLE: " ",
 }
 LOOKS: Mapping[str, Look] = {
-    "full": Look(Tone.BAD, "Stands still", Step.LETTERS),
-    "stuck": Look(Tone.BAD, "Stands still", Step.WHY),
-    "unread": Look(Tone.BAD, "Nobody asks", Step.WORKERS),
-    "behind": Look(Tone.WARN, "Falls behind", Step.WHY),
-    "cap": Look(Tone.WARN, "At its cap", Step.WORKERS),
+    "full": Look(Tone.BAD, "DLQ full", Step.LETTERS),
+    "stuck": Look(Tone.BAD, "Stalled", Step.WHY),
+    "unread": Look(Tone.BAD, "No workers", Step.WORKERS),
+    "behind": Look(Tone.WARN, "Falling behind", Step.WHY),
+    "cap": Look(Tone.WARN, "At limit", Step.WORKERS),
     "dying": Look(Tone.WARN, "New dead letters", Step.LETTERS),
     "paused": Look(Tone.HOLD, "Paused", Step.RESUME),
-    "runs": Look(Tone.OK, "Runs"),
+    "runs": Look(Tone.OK, "Active"),
     "idle": Look(Tone.IDLE, "Idle"),
 }
-_PACES = ((1, "a second"), (60, "a minute"), (3600, "an hour"))
+_PACES = ((1, "second"), (60, "minute"), (3600, "hour"))
 
 
 def look(state: str) -> Look:
@@ -106,12 +106,14 @@ def headline(overview: Overview) -> str:
     if not overview.streams:
         return "No queues yet"
     if overview.streams == 1:
-        return f"The only queue {'needs a look' if overview.to_look_at else 'is well'}"
+        return (
+            "1 queue needs attention" if overview.to_look_at else "1 queue is healthy"
+        )
     queues = counted(overview.streams, "queue")
     if not overview.to_look_at:
-        return f"All {queues} are well"
+        return f"All {queues} are healthy"
     verb = "needs" if overview.to_look_at == 1 else "need"
-    return f"{number(overview.to_look_at)} of {queues} {verb} a look"
+    return f"{number(overview.to_look_at)} of {queues} {verb} attention"
 
 
 def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
@@ -120,28 +122,28 @@ def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
     tell = _SENTENCES.get(group.state)
     told = tell(stream, group, now) if tell else _amounts(group)
     if group.state == "dying" and reason:
-        return f"{told} Most often: “{reason}”."
+        return f"{told} Top reason: “{reason}”."
     return told
 
 
 def _full(_stream: Stream, group: Group, _now: int) -> str:
     letters = counted(group.dead_letters, "dead letter")
     return (
-        f"{letters}, the most it may hold. It hands out nothing until some are gone."
+        f"{letters}, the limit. Delivery stops until some are redriven or discarded."
         f"{_and_waiting(group)}"
     )
 
 
 def _stuck(_stream: Stream, group: Group, _now: int) -> str:
     return (
-        "Very many entries are finished after one that is not. Until it is, no new ones"
-        f" are handed out.{_and_waiting(group)}"
+        "Too many jobs were acknowledged out of order. No new jobs are delivered until"
+        f" the oldest unfinished one is done.{_and_waiting(group)}"
     )
 
 
 def _unread(_stream: Stream, group: Group, now: int) -> str:
     since = moment(group.last_poll, now) if group.last_poll else "the server started"
-    return f"{_waiting(group)}, and nobody has asked for any since {since}."
+    return f"No worker has polled since {since}. {_waiting(group)}."
 
 
 def _behind(stream: Stream, group: Group, _now: int) -> str:
@@ -150,20 +152,20 @@ def _behind(stream: Stream, group: Group, _now: int) -> str:
 
 
 def _cap(_stream: Stream, group: Group, now: int) -> str:
-    held = f"Workers hold {counted(group.in_work, 'entry', 'entries')}"
+    held = f"{counted(group.in_work, 'job')} in progress"
     if group.delayed:
-        held += f" and {number(group.delayed)} are delayed"
-    oldest = f" The oldest since {moment(now - group.oldest, now)}."
-    return f"{held}, the most there may be.{oldest if group.oldest else ''}"
+        held += f" and {number(group.delayed)} delayed"
+    oldest = f" The oldest was enqueued at {moment(now - group.oldest, now)}."
+    return f"{held}, the max-in-flight limit.{oldest if group.oldest else ''}"
 
 
 def _dying(_stream: Stream, group: Group, _now: int) -> str:
-    return f"{number(group.dead_hour)} in the last hour."
+    return f"{counted(group.dead_hour, 'dead letter')} in the last hour."
 
 
 def _paused(_stream: Stream, group: Group, _now: int) -> str:
     if not group.waiting:
-        return "Nothing waits."
+        return "No jobs are waiting."
     oldest = f", the oldest for {age(group.oldest)}" if group.oldest else ""
     return f"{_waiting(group)}{oldest}."
 
@@ -183,16 +185,14 @@ def paces(added: float, finished: float) -> str:
     """Both rates in the smallest unit that shows them."""
     least = min(one for one in (added, finished, 1.0) if one > 0)
     seconds, name = next((pace for pace in _PACES if least * pace[0] >= 1), _PACES[-1])
-    come = "comes" if round(added * seconds) == 1 else "come"
-    done = "gets" if round(finished * seconds) == 1 else "get"
     return (
-        f"{rate(added * seconds)} {name} {come} in,"
-        f" {rate(finished * seconds)} {done} done"
+        f"{rate(added * seconds)} enqueued and {rate(finished * seconds)} acknowledged"
+        f" per {name}"
     )
 
 
 def _waiting(group: Group) -> str:
-    return f"{number(group.waiting)} {'waits' if group.waiting == 1 else 'wait'}"
+    return f"{counted(group.waiting, 'job is', 'jobs are')} waiting"
 
 
 def _and_waiting(group: Group) -> str:
@@ -201,5 +201,7 @@ def _and_waiting(group: Group) -> str:
 
 def _amounts(group: Group) -> str:
     if not group.waiting and not group.in_work:
-        return "Nothing waits."
-    return f"{_waiting(group)}, {number(group.in_work)} in work."
+        return "No jobs are waiting."
+    return (
+        f"{counted(group.waiting, 'job')} waiting, {number(group.in_work)} in progress."
+    )

@@ -11,25 +11,25 @@ from felixresp.display.formatting import age, moment
 
 _EARLIEST_MS = 1_262_304_000_000  # In 2010 there was no stream.
 _SETTLED = {
-    "new": ("New", "It has not been handed out yet."),
-    "finished": ("Finished", "Its history is not kept."),
+    "new": ("New", "The job has not been delivered yet."),
+    "finished": ("Acknowledged", "The history of a finished job is not kept."),
 }
 _HOLDING_ALL = frozenset(("paused", "dead-letters"))  # Not even what was begun goes on.
-_NEXT = "The next worker that asks gets it"
+_NEXT = "The next worker that polls gets the job"
 # Each word that XEXPLAIN has for the end of an attempt.
 _ENDS: Mapping[str, str] = {
-    "standing": "Still at work",
-    "lapse": "Time ran out",
-    "disconnect": "The worker's connection closed",
-    "silent": "Given back before it began",
+    "standing": "In progress",
+    "lapse": "Claim expired",
+    "disconnect": "Worker disconnected",
+    "silent": "Nacked unprocessed",
     "fail": "Failed",
-    "fatal": "Given up",
-    "takeover": "Another claim took its place",
-    "reclaim": "The worker came back for it",
-    "removed": "The worker was removed",
-    "restart": "The server was killed",
-    "seek": "The group was moved",
-    "copy": "The group was copied",
+    "fatal": "Failed permanently",
+    "takeover": "Replaced by another claim",
+    "reclaim": "Reclaimed by the worker",
+    "removed": "Worker removed",
+    "restart": "Server killed",
+    "seek": "Group repositioned",
+    "copy": "Group copied",
 }
 
 
@@ -46,40 +46,42 @@ def entry_state(
     if story.state in _SETTLED:
         return _SETTLED[story.state]
     if not story.present:
-        listed = "; the list of dead letters still has it" if letter else ""
-        return "Gone", f"It is no longer in the stream{listed}."
+        listed = ", but still in the dead-letter queue" if letter else ""
+        return "Deleted", f"The entry is no longer in the stream{listed}."
     if story.state == "dead":
         return "Dead", _death(story, letter, now)
     following = _attempt(story.attempts + 1, attempts_max)
     if story.state == "delayed":
         until = moment(story.until, now)
-        return "Waits", f"It waits until {until}. Then comes {following}."
+        return "Delayed", f"The job is delayed until {until}. Next is {following}."
     if story.state == "owed":
         goes_on = _HOLDING_ALL.isdisjoint(blocked_by)
-        turn = _NEXT if goes_on else "It comes first when the group hands out again"
-        return "Next in line", f"{turn}: {following}."
-    return "In work", _work(story, attempts_max, now)
+        turn = _NEXT if goes_on else "The job goes first when delivery resumes"
+        return "Awaiting redelivery", f"{turn}: {following}."
+    return "In progress", _work(story, attempts_max, now)
 
 
 def _death(story: EntryStory, letter: Letter | None, now: int) -> str:
     when = f" at {moment(letter.dead_at, now)}" if letter else ""
     reason = quoted(story.last_reason)
     if letter and letter.cause == "consumer":
-        told = f"{shown(letter.last_consumer)} gave up on it{when}{reason}."
+        told = (
+            f"{shown(letter.last_consumer)} failed the job permanently{when}{reason}."
+        )
     else:
         told = f"Attempt {story.attempts}, the last one, ended{when}{reason}."
-    return f"{told} Nobody gets it again until it is put back."
+    return f"{told} It is not delivered again unless it is redriven."
 
 
 def _work(story: EntryStory, attempts_max: int, now: int) -> str:
     lasted = story.history[-1].lasted if story.history else 0
     this = _attempt(story.attempts, attempts_max)
-    told = f"{shown(story.consumer)} has had it for {age(lasted)}: {this}."
+    told = f"{shown(story.consumer)} has held the job for {age(lasted)}: {this}."
     if not story.until:
         return told
     is_last = story.attempts == attempts_max
-    then = "it is a dead letter" if is_last else "another worker gets it"
-    return f"{told} If it is not done by {moment(story.until, now)}, {then}."
+    then = "becomes a dead letter" if is_last else "is redelivered"
+    return f"{told} Unless acknowledged by {moment(story.until, now)}, it {then}."
 
 
 def _attempt(number: int, attempts_max: int) -> str:
@@ -103,7 +105,7 @@ def holdup(
 ) -> str:
     """What the position of a group waits for."""
     why = entry_state(entry, None, attempts_max, now, blocked_by)[1]
-    return f"The position waits for one entry, {shown(entry.id)}. {why}"
+    return f"Oldest unfinished job: {shown(entry.id)}. {why}"
 
 
 def finished_part(position: Position, now: int) -> str:

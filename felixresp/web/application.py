@@ -90,11 +90,13 @@ class Application:
     ) -> web.StreamResponse:
         host, origin = request.host, request.headers.get("Origin", "")
         if not self._address.is_ours(host):
-            text = "If that is their address, start felixresp web with"
-            code = f"--url http://{host}"
-            return self._say(request, 403, "Not by this name", text, code)
+            text = "If this is the dashboard's address, start felixresp web with"
+            code = f"--public-url http://{host}"
+            return self._say(request, 403, "Unknown host name", text, code)
         if request.method == "POST" and not self._address.is_from_here(origin, host):
-            return self._say(request, 403, _UNCHANGED, "The form was on another page.")
+            return self._say(
+                request, 403, _UNCHANGED, "The form came from another site."
+            )
         try:
             return await handler(request)
         except web.HTTPClientError as error:
@@ -121,7 +123,7 @@ class Application:
         try:
             visit = Visit(session, await read_form(request))
             if not compare_digest(visit.text("token").encode(), session.token.encode()):
-                text = "You signed in or out since. Go back and load that page again."
+                text = "Your session has changed. Go back and reload the page."
                 return self._say(request, 403, _UNCHANGED, text)
             return self._answers.give(request, session, await change(visit))
         except SignedOut:

@@ -13,8 +13,8 @@ from felixresp.web.visit import Visit
 
 CAUSES: Mapping[str, str] = {
     "": "Any",
-    "attempts": "Attempts spent",
-    "consumer": "Worker gave up",
+    "attempts": "Attempts exhausted",
+    "consumer": "Failed permanently",
 }
 _MINUTE, _HOUR, _DAY = 60_000, 3_600_000, 86_400_000
 AGES: Mapping[str, str] = {
@@ -101,9 +101,9 @@ class LetterFilter:
         if self.text:
             parts.append(f"“{self.text}” in a field")
         if self.since:
-            parts.append(f"died since {moment(self.since, now)}")
+            parts.append(f"failed since {moment(self.since, now)}")
         if self.until:
-            parts.append(f"died before {moment(self.until, now)}")
+            parts.append(f"failed before {moment(self.until, now)}")
         told = ", ".join(parts) or "all"
         return told[0].upper() + told[1:]
 

@@ -19,7 +19,7 @@ from felixresp.web.responses import Responses
 from felixresp.web.sessions import AGE_S, Session, Sessions
 from felixresp.web.visit import Message, Page, read_values
 
-_WRONG = "User and password do not match."
+_WRONG = "Wrong user name or password."
 
 
 class Login:
@@ -63,9 +63,7 @@ class Login:
             return self._form(request, wanted, user, _WRONG, 403)
         source = self._source(request)
         if wait_s := ceil(self._rate_limiter.wait_s(source)):
-            wrong = (
-                f"Too many wrong passwords. The next try is in {age(wait_s * 1000)}."
-            )
+            wrong = f"Too many wrong passwords. Try again in {age(wait_s * 1000)}."
             return self._form(request, wanted, user, wrong, 429)
         was_right = self._rate_limiter.begin(source)
         try:
@@ -74,7 +72,7 @@ class Login:
             return self._form(request, wanted, user, _WRONG, 403)
         except Unreachable:
             was_right()
-            return self._form(request, wanted, user, "The server does not answer.", 503)
+            return self._form(request, wanted, user, "The server is unreachable.", 503)
         was_right()
         await self._sessions.end(request.cookies.get(_cookie(request), ""))
         return self._set(request, secret, self._safe(wanted))

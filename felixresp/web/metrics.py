@@ -31,30 +31,30 @@ _COMMIT_BOUNDS_US = [1 << place for place in range(6, 24)]  # Up to 8 s.
 # A name, a field of what was told, what one of it counts, and what it says.
 _Figure = tuple[str, str, float, str]
 _GAUGES: Sequence[_Figure] = (
-    ("uptime_seconds", "uptime_in_seconds", 1, "How long the server runs."),
-    ("connected_clients", "connected_clients", 1, "Clients that are connected."),
-    ("blocked_clients", "blocked_clients", 1, "Those of them that wait for entries."),
-    ("max_clients", "maxclients", 1, "So many clients may connect."),
+    ("uptime_seconds", "uptime_in_seconds", 1, "Uptime of the server."),
+    ("connected_clients", "connected_clients", 1, "Connected clients."),
+    ("blocked_clients", "blocked_clients", 1, "Clients in a blocking read."),
+    ("max_clients", "maxclients", 1, "Limit on connected clients."),
     ("memory_bytes", "used_memory", 1, "Memory of the server's process."),
-    ("system_memory_bytes", "total_system_memory", 1, "Memory that the machine has."),
-    ("cache_bytes", "cached_nodes_bytes", 1, "Entries that could leave the memory."),
+    ("system_memory_bytes", "total_system_memory", 1, "Memory of the machine."),
+    ("cache_bytes", "cached_nodes_bytes", 1, "Size of the evictable entry cache."),
     ("journal_bytes", "aof_current_size", 1, "Journal since the last checkpoint."),
-    ("standby_servers", "servers_standing_by", 1, "Servers that would take over."),
+    ("standby_servers", "servers_standing_by", 1, "Standbys available for failover."),
 )
 _COUNTERS: Sequence[_Figure] = (
-    ("connections", "total_connections_received", 1, "Connections that clients made."),
-    ("refused_connections", "rejected_connections", 1, "Those beyond max_clients."),
-    ("commands", "total_commands_processed", 1, "Commands that ran."),
-    ("received_bytes", "total_net_input_bytes", 1, "Bytes that clients sent."),
-    ("sent_bytes", "total_net_output_bytes", 1, "Bytes that clients got."),
-    ("busy_seconds", "eventloop_duration_sum", 1e-6, "Time in which it had work."),
-    ("retried_entries", "entries_retried", 1, "Entries that were handed out again."),
-    ("lapsed_claims", "claims_lapsed", 1, "Claims whose time was over."),
+    ("connections", "total_connections_received", 1, "Connections accepted."),
+    ("refused_connections", "rejected_connections", 1, "Refused by maxclients."),
+    ("commands", "total_commands_processed", 1, "Commands processed."),
+    ("received_bytes", "total_net_input_bytes", 1, "Bytes read from clients."),
+    ("sent_bytes", "total_net_output_bytes", 1, "Bytes sent to clients."),
+    ("busy_seconds", "eventloop_duration_sum", 1e-6, "Busy time of the event loop."),
+    ("retried_entries", "entries_retried", 1, "Entries redelivered."),
+    ("lapsed_claims", "claims_lapsed", 1, "Claims that expired."),
     (
         "lapsed_claims_while_connected",
         "lapsed_while_connected",
         1,
-        "Those whose worker was still there: the timeout is too short.",
+        "Expired claims of connected workers: the visibility timeout is too short.",
     ),
     ("skipped_entries", "entries_skipped", 1, "Entries that were deleted unfinished."),
     ("unreadable_entries", "unreadable_entries", 1, "Entries lost on a damaged disk."),
@@ -71,12 +71,12 @@ _BLOCKED = {
 }
 _GROUP_FIGURES: Sequence[_Figure] = (
     ("waiting_entries", "waiting", 1, "Entries that wait for a worker."),
-    ("claimed_entries", "in_work", 1, "Entries that workers have."),
-    ("delayed_entries", "delayed", 1, "Entries that failed and have to wait."),
-    ("dead_letters", "dead_letters", 1, "Entries that the group gave up on."),
-    ("consumers", "workers", 1, "Workers that the group knows."),
+    ("claimed_entries", "in_work", 1, "Entries in progress."),
+    ("delayed_entries", "delayed", 1, "Entries in backoff before a retry."),
+    ("dead_letters", "dead_letters", 1, "Entries in the dead-letter queue."),
+    ("consumers", "workers", 1, "Consumers in the group."),
     ("oldest_entry_age_seconds", "oldest", 1e-3, "Age of the oldest unfinished entry."),
-    ("last_poll_timestamp_seconds", "last_poll", 1e-3, "When somebody last asked."),
+    ("last_poll_timestamp_seconds", "last_poll", 1e-3, "Time of the last poll."),
 )
 
 
@@ -103,7 +103,7 @@ class _Told(Collector):
         self._replies = replies
 
     def collect(self) -> Iterator[Metric]:
-        yield _gauge("up", "Whether the server answers.", int(bool(self._replies)))
+        yield _gauge("up", "Whether the server is reachable.", int(bool(self._replies)))
         if self._replies:
             info, *overviews = self._replies
             yield from _of_server(_fields(info))
@@ -124,7 +124,7 @@ def _of_server(info: Mapping[str, str]) -> Iterator[Metric]:
     yield version
     takes_data = info.get("aof_last_write_status") == "ok"
     yield _gauge(
-        "writable", "Whether it takes data: 0 on a full disk.", int(takes_data)
+        "writable", "Whether writes are accepted: 0 on a full disk.", int(takes_data)
     )
     for name, field, unit, says in _GAUGES:
         if field in info:
@@ -134,9 +134,9 @@ def _of_server(info: Mapping[str, str]) -> Iterator[Metric]:
             value = int(info[field]) * unit
             yield CounterMetricFamily(f"felixresp_{name}", says, value=value)
     yield _by_label(
-        "dead_entries", "Entries that died, by cause.", "cause", _DEATHS, info
+        "dead_entries", "Entries dead-lettered, by cause.", "cause", _DEATHS, info
     )
-    says = "Polls that got less, by the setting that was the reason."
+    says = "Polls that a limit cut short, by setting."
     yield _by_label("blocked_polls", says, "setting", _BLOCKED, info)
     if "commits" in info:
         yield _commits(info)
@@ -163,7 +163,7 @@ def _commits(info: Mapping[str, str]) -> Metric:
     buckets.append(("+Inf", int(info["commits"])))
     return HistogramMetricFamily(
         "felixresp_commit_duration_seconds",
-        "How long it took until changes were durable.",
+        "Time to make a commit durable.",
         buckets=buckets,
         sum_value=int(info["commits_usec"]) / 1e6,
     )
@@ -182,15 +182,15 @@ def _of_queues(overviews: Sequence[Overview]) -> Iterator[Metric]:
         if state not in {"look", "dead"}:
             states.add_metric([state], count)
     yield states
-    yield _gauge("streams_to_look_at", "Streams that need a look.", every.to_look_at)
+    yield _gauge("streams_to_look_at", "Streams needing attention.", every.to_look_at)
     yield _gauge("waiting_entries", "Entries that wait for a worker.", every.waiting)
-    yield _gauge("claimed_entries", "Entries that workers have.", every.in_work)
-    yield _gauge("dead_letters", "Entries that groups gave up on.", every.dead_letters)
+    yield _gauge("claimed_entries", "Entries in progress.", every.in_work)
+    yield _gauge("dead_letters", "Entries in dead-letter queues.", every.dead_letters)
     says = "Age of the oldest unfinished entry."
     yield _gauge("oldest_entry_age_seconds", says, every.oldest / 1000)
-    says = "Entries that came in, in the last minute."
+    says = "Enqueue rate over the last minute."
     yield _gauge("added_entries_per_second", says, every.added_rate)
-    says = "Entries that were finished, in the last minute."
+    says = "Acknowledgement rate over the last minute."
     yield _gauge("finished_entries_per_second", says, every.finished_rate)
 
     streams = {_shown(each.key): each for told in overviews for each in told.rows}
@@ -205,7 +205,7 @@ def _of_streams(streams: Mapping[str, Stream]) -> Iterator[Metric]:
         "felixresp_stream_entries", "Entries in the stream.", labels=["stream"]
     )
     added = CounterMetricFamily(
-        "felixresp_stream_added_entries", "Entries that came in.", labels=["stream"]
+        "felixresp_stream_added_entries", "Entries enqueued.", labels=["stream"]
     )
     for name, stream in streams.items():
         length.add_metric([name], stream.length)
@@ -226,11 +226,11 @@ def _of_groups(groups: Mapping[tuple[str, str], Group]) -> Iterable[Metric]:
     labels = ["stream", "group"]
     state = GaugeMetricFamily(
         "felixresp_group_state",
-        "1 for the state that it is in.",
+        "1 for the group's current state.",
         labels=[*labels, "state"],
     )
     finished = CounterMetricFamily(
-        "felixresp_group_finished_entries", "Entries that were finished.", labels=labels
+        "felixresp_group_finished_entries", "Entries acknowledged.", labels=labels
     )
     for names, group in groups.items():
         state.add_metric([*names, group.state], 1)

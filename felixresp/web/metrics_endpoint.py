@@ -23,7 +23,9 @@ class MetricsEndpoint:
                 replies = [await server.ask(*words) for words in self._questions]
         except SignedOut:
             headers = {"WWW-Authenticate": 'Basic realm="felixresp"'}
-            return web.Response(status=401, text="Who asks?", headers=headers)
+            return web.Response(
+                status=401, text="Authentication required.", headers=headers
+            )
         except ReplyError as error:
             return web.Response(status=403, text=str(error))
         except Unreachable:

@@ -23,9 +23,9 @@ class Action:
 
 
 ACTIONS: Mapping[str, Action] = {
-    "redrive": Action("Put back", "put back", "redrive", "dead"),
+    "redrive": Action("Retry", "queued for retry", "redrive", "dead"),
     "discard": Action("Discard", "discarded", "discard", "dead", ends=True),
-    "give-up": Action("Give up on", "given up", "nack", "entry", ends=True),
+    "give-up": Action("Dead-letter", "dead-lettered", "nack", "entry", ends=True),
     "pause": Action("Pause", "paused", "pause", "queue"),
     "resume": Action("Resume", "resumed", "pause", "queue"),
 }

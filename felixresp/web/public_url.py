@@ -21,7 +21,7 @@ class PublicURL:
     @classmethod
     def read(cls, url: str) -> PublicURL:
         """Of the pages, as people type it. Raises ValueError."""
-        msg = "--url is not like https://HOST/PATH"
+        msg = "--public-url must have the form https://HOST/PATH"
         try:
             parts = urlsplit(url)
             # With a slash in it, a password looks like a port and a path.

@@ -119,21 +119,23 @@ class Responses:
     def _in_words(self, error: Exception, user: str) -> Message:
         code = str(error)
         if isinstance(error, Unreachable):
-            title = f"No answer from {self._server}"
-            text = f"The next try is in {_AGAIN_S} seconds."
+            title = f"{self._server} is unreachable"
+            text = f"Retrying in {_AGAIN_S} seconds."
             return Message(503, title, text, again_s=_AGAIN_S)
         if isinstance(error, NotAllowed):
-            text = f"User {user or 'default'} may not see this."
-            return Message(403, f"{_GROUP} is not open to you", text, code)
+            text = f"User {user or 'default'} lacks the permission to view this."
+            return Message(403, f"{_GROUP} is not accessible", text, code)
         if not isinstance(error, ReplyError):
-            return Message(400, "These pages have no such link")
+            return Message(400, "Invalid link")
         if code.startswith(_MISSING):
             text = "It was removed or renamed."
-            return Message(404, f"{_GROUP} is not there any more", text)
+            return Message(404, f"{_GROUP} no longer exists", text)
         if code.startswith(_UNKNOWN):
-            text = "These pages need a felixresp of their own version or a later one."
-            return Message(502, f"{self._server} does not tell this", text, code)
-        return Message(502, "The server refused", code=code)
+            text = "The dashboard needs a felixresp server of its own version or later."
+            return Message(
+                502, f"{self._server} does not support this page", text, code
+            )
+        return Message(502, "The server refused the request", code=code)
 
 
 def _recall(session: Session, name: str) -> Flash | Page | None:

@@ -67,8 +67,8 @@ def test_a_list_has_reasons_and_then_letters(queue: Queue, call: Calls) -> None:
 
     assert title == "2 dead letters of mail senders"
     assert reasons.split() == ["Count", "Last", "Cause", "Reason"]
-    assert rest[0].endswith(f"a worker gave up    {SHOWN}")
-    assert rest[1].endswith("all attempts spent  timeout")
+    assert rest[0].endswith(f"failed permanently  {SHOWN}")
+    assert rest[1].endswith("attempts exhausted  timeout")
     assert rest[4].split()[0] == second
     assert rest[4].endswith(f"body={SHOWN} picture=89 50 4e 47 0d 0a (6 bytes)")
     assert rest[5].split()[0] == first
@@ -144,7 +144,7 @@ def test_an_entry_is_shown_with_its_attempts_and_fields(
         "  }",
         "picture  89 50 4e 47 0d 0a (6 bytes)",
     ]
-    assert lines[-1] == f"Put it back: felixresp dead redrive mail senders {id_}"
+    assert lines[-1] == f"Redrive it: felixresp dead redrive mail senders {id_}"
     entry = call.json("dead", "show", "mail", "senders", id_)
     assert entry["fields"] == [
         ["body", '{"order":1.10}'],
@@ -158,12 +158,12 @@ def test_what_dies_after_the_preview_stays(queue: Queue, call: Calls) -> None:
     other = queue.kill("gone")
 
     with call.typed("dead", "redrive", "mail", "senders", "--reason", "time") as screen:
-        screen.wait_for("Put back 5? [y/N] ")
+        screen.wait_for("Redrive 5? [y/N] ")
         later = queue.kill("timeout")
         screen.press("y\n")
         assert screen.end() == 0
 
-    assert "5 put back." in screen.text
+    assert "5 redriven." in screen.text
     assert queue.dead() == [other, later]
     assert queue.client.xreadgroup("senders", "w", {"mail": ">"})[0][1][0][0] == (
         ids[0].encode()
@@ -181,7 +181,10 @@ def test_nothing_is_done_without_a_yes(queue: Queue, call: Calls) -> None:
     assert "Nothing was discarded." in screen.text
     done = call(*words, "--all")
     assert done.returncode == 1
-    assert done.stderr == "felixresp: nobody can be asked: say --yes, or --dry-run\n"
+    assert (
+        done.stderr
+        == "felixresp: cannot ask for confirmation: pass --yes or --dry-run\n"
+    )
     assert call(*words).returncode == 1
     assert call(*words, "--all", id_, "--yes").returncode == 1
     assert call.json(*words, "--all", "--dry-run")["found"] == 1
@@ -211,8 +214,8 @@ def test_an_entry_that_is_gone_can_only_be_discarded(queue: Queue, call: Calls) 
     preview = call.lines(*words, "--dry-run")
 
     assert preview[0] == "1 dead letter"
-    assert preview[-1] == "The entries of 1 more are gone: discard those."
-    assert call.lines(*words, "--yes") == ["1 put back."]
+    assert preview[-1] == "1 more can only be discarded: deleted from the stream."
+    assert call.lines(*words, "--yes") == ["1 redriven."]
     assert queue.dead() == [gone]
     done = call.json("dead", "discard", "mail", "senders", "--all", "--yes")
     assert (done["found"], done["done"]) == (1, 1)
@@ -239,7 +242,7 @@ def test_rights_as_the_manual_has_them(queue: Queue, call: Calls) -> None:
         assert call(*words).stderr == "", words
     assert "NOPERM" in call(*change).stderr
     queue.ask("ACL SETUSER ann", changing)
-    assert call.lines(*change) == ["1 put back."]
+    assert call.lines(*change) == ["1 redriven."]
 
 
 def test_names_may_be_any_bytes(queue: Queue, call: Calls) -> None:

@@ -42,13 +42,13 @@ def test_a_group_says_what_it_waits_for(client: Redis, call: Calls) -> None:
 
     lines = call.lines("explain", "mail")
 
-    assert lines[0].startswith("● Runs  mail senders")
-    assert lines[1] == "  1 waits, 2 in work."
+    assert lines[0].startswith("● Active  mail senders")
+    assert lines[1] == "  1 job waiting, 2 in progress."
     assert lines[4:6] == [
-        "Handed out  2 in work, 0 delayed, 0 to be tried again",
-        "New         1",
+        "Pending       2 in progress, 0 delayed, 0 awaiting redelivery",
+        "New           1",
     ]
-    told = f"The position waits for one entry, {first.decode()}. w-1 has had it for "
+    told = f"Oldest unfinished job: {first.decode()}. w-1 has held the job for "
     assert lines[7].startswith(told)
     assert [line.split()[:2] for line in lines[10:12]] == [["w-1", "1"], ["w-2", "1"]]
 
@@ -59,10 +59,10 @@ def test_the_advice_can_be_typed(client: Redis, call: Calls) -> None:
 
     *_, advice = call.lines("explain", "new mail", "senders")
 
-    found = re.fullmatch("Let it go on: redis-cli (.+)", advice)
+    found = re.fullmatch("Resume delivery: redis-cli (.+)", advice)
     assert found, advice
     assert client.execute_command(*shlex.split(found[1])) == b"OK"
-    assert call.lines("explain", "new mail")[0].startswith("● Runs")
+    assert call.lines("explain", "new mail")[0].startswith("● Active")
 
 
 def test_each_group_has_its_sentence(client: Redis, call: Calls) -> None:
@@ -71,9 +71,9 @@ def test_each_group_has_its_sentence(client: Redis, call: Calls) -> None:
     lines = call.lines("explain", "mail")
 
     assert [line for line in lines if "mail" in line] == [
-        "● Runs  mail senders",
+        "● Active  mail senders",
         "  Idle  mail archive",
-        "More: felixresp explain mail senders",
+        "Details: felixresp explain mail senders",
     ]
     assert {group["name"] for group in call.json("explain", "mail")["groups"]} == {
         "senders",

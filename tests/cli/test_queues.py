@@ -53,10 +53,10 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
 
     lines = done.stdout.splitlines()
     assert done.returncode == LOOK
-    assert lines[0].startswith("1 of 3 queues needs a look  ")
+    assert lines[0].startswith("1 of 3 queues needs attention  ")
     assert lines[2] == "‖ Paused  mail senders"
-    assert lines[3].startswith("  3 wait, the oldest for ")
-    assert lines[4] == "What to do: felixresp explain mail senders"
+    assert lines[3].startswith("  3 jobs are waiting, the oldest for ")
+    assert lines[4] == "Details: felixresp explain mail senders"
     assert cells(lines[7:]) == [
         [
             "‖",
@@ -88,6 +88,11 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
         (["--sort", "name"], ["log", "mail", "push"]),
         (["--match", "*l*"], ["mail", "log"]),
         (["--state", "look"], ["mail"]),
+        (["--state", "attention"], ["mail"]),
+        (["--state", "Paused"], ["mail"]),
+        (["--state", "No group"], ["log"]),
+        (["--state", "idle"], ["log", "push"]),
+        (["--sort", "queue"], ["log", "mail", "push"]),
         (["--count", "1"], ["mail"]),
         (["--count", "1", "--all", "--sort", "name"], ["log", "mail", "push"]),
     ],
@@ -98,6 +103,26 @@ def test_which_queues_are_shown(
     assert client.ping()
 
     assert [row["key"] for row in call.json("queues", *words)["rows"]] == keys
+
+
+@pytest.mark.parametrize("state", ["runs", "active", "Active"])
+def test_a_state_is_named_as_on_the_wire_or_in_the_table(
+    client: Redis, call: Calls, state: str
+) -> None:
+    client.execute_command("XGROUP", "RESUME", "mail", "senders")
+
+    assert [row["key"] for row in call.json("queues", "--state", state)["rows"]] == [
+        "mail"
+    ]
+
+
+def test_a_pipe_gets_the_whole_reason(client: Redis, call: Calls) -> None:
+    client.execute_command("XGROUP", "RESUME", "mail", "senders")
+    [[_, [(id_, _), *_]]] = client.xreadgroup("senders", "w", {"mail": ">"})
+    reason = "x" * 200
+    client.execute_command("XNACK mail senders FATAL IDS 1", id_, "REASON", reason)
+
+    assert f"“{reason}”" in call("queues").stdout
 
 
 def test_a_pattern_that_no_queue_has(client: Redis, call: Calls) -> None:
@@ -116,7 +141,9 @@ def test_more_queues_than_a_reply_has(client: Redis, call: Calls) -> None:
     rows = call.json("queues", "--all")["rows"]
 
     assert len({row["key"] for row in rows}) == len(rows) == 1103
-    assert call("queues").stdout.endswith("These are 20 of 1,103; --all shows them.\n")
+    assert call("queues").stdout.endswith(
+        "Showing 20 of 1,103; --all shows every queue.\n"
+    )
 
 
 def test_more_queues_than_a_server_skips(client: Redis, call: Calls) -> None:
@@ -142,7 +169,7 @@ raise SystemExit(queues.run(["--all", "--sort", "name"]))
     assert [name for name in names if name.startswith("q")] == [
         f"q{number:02}" for number in range(15)
     ]
-    assert done.stdout.endswith("These are 15 of 17.\n")
+    assert done.stdout.endswith("Showing 15 of 17.\n")
 
 
 def test_new_dead_letters_say_why(client: Redis, call: Calls) -> None:
@@ -155,7 +182,8 @@ def test_new_dead_letters_say_why(client: Redis, call: Calls) -> None:
         client.execute_command(*words)
 
     assert (
-        "  3 in the last hour. Most often: “no disk\\x1b”.\n" in call("queues").stdout
+        "  3 dead letters in the last hour. Top reason: “no disk\\x1b”.\n"
+        in call("queues").stdout
     )
 
 
@@ -167,7 +195,7 @@ def test_a_terminal_gets_what_fits(client: Redis, call: Calls) -> None:
     with call.typed("queues", columns=70) as screen:
         assert screen.end() == LOOK
 
-    table = screen.text.split("What to do")[1].splitlines()[2:]
+    table = screen.text.split("Details")[1].splitlines()[2:]
     assert table[1].startswith("‖  注文:注文:")
     assert re.search("…  +senders ", table[1])
     wide = sum(map(table[1].count, "注文"))
@@ -183,12 +211,12 @@ def test_watching_goes_on_until_ctrl_c(client: Redis, call: Calls) -> None:
     with call.typed("queues", "--watch", "--every", "0.1") as screen:
         screen.wait_for("Paused")
         client.execute_command("XGROUP", "RESUME", "mail", "senders")
-        screen.wait_for("All 3 queues are well")
+        screen.wait_for("All 3 queues are healthy")
         screen.press("\x03")
         assert screen.end() == 0
 
     _, last = screen.written.split(LEAVES)
-    assert "All 3 queues are well" in last
+    assert "All 3 queues are healthy" in last
     assert "Paused" not in last
 
 
@@ -199,7 +227,7 @@ def test_old_figures_do_not_look_new(tmp_path: Path) -> None:
         with call.typed("queues", "--watch", "--every", "0.1") as screen:
             screen.wait_for("No queues yet")
             server.kill()
-            screen.wait_for("No answer since ")
+            screen.wait_for("Server unreachable since ")
             with ServerProcess.start(tmp_path, port=port):
                 screen.wait_for("No queues yet")
                 screen.press("\x03")
@@ -243,7 +271,7 @@ def test_another_server_is_told_from_an_old_one(tmp_path: Path) -> None:
 
     assert done.returncode == 1
     assert done.stderr == (
-        "felixresp: the server is no felixresp, or an older one:"
+        "felixresp: the server is not felixresp, or is too old:"
         " unknown command 'XOVERVIEW'\n"
     )
 

@@ -40,18 +40,18 @@ def test_figures(written: str, expected: str) -> None:
 
 
 SENTENCES = {
-    "full": "100,000 dead letters, the most it may hold. It hands out nothing until"
-    " some are gone. 18,442 wait.",
-    "stuck": "Very many entries are finished after one that is not. Until it is, no new"
-    " ones are handed out. 18,442 wait.",
-    "unread": "18,442 wait, and nobody has asked for any since 02:31:20.",
-    "behind": "42 a second come in, 17 get done. 18,442 wait.",
-    "cap": "Workers hold 9,990 entries and 10 are delayed, the most there may be. The"
-    " oldest since 02:12:20.",
-    "dying": "298 in the last hour.",
-    "paused": "18,442 wait, the oldest for 41 min.",
-    "runs": "18,442 wait, 9,990 in work.",
-    "idle": "18,442 wait, 9,990 in work.",
+    "full": "100,000 dead letters, the limit. Delivery stops until some are redriven or"
+    " discarded. 18,442 jobs are waiting.",
+    "stuck": "Too many jobs were acknowledged out of order. No new jobs are delivered"
+    " until the oldest unfinished one is done. 18,442 jobs are waiting.",
+    "unread": "No worker has polled since 02:31:20. 18,442 jobs are waiting.",
+    "behind": "42 enqueued and 17 acknowledged per second. 18,442 jobs are waiting.",
+    "cap": "9,990 jobs in progress and 10 delayed, the max-in-flight limit. The oldest"
+    " was enqueued at 02:12:20.",
+    "dying": "298 dead letters in the last hour.",
+    "paused": "18,442 jobs are waiting, the oldest for 41 min.",
+    "runs": "18,442 jobs waiting, 9,990 in progress.",
+    "idle": "18,442 jobs waiting, 9,990 in progress.",
 }
 
 
@@ -75,7 +75,7 @@ def test_each_state_says_what_is_wrong(state: str) -> None:
 def test_a_reason_is_told_with_new_dead_letters() -> None:
     told = sentence(Stream(), Group(state="dying", dead_hour=2), NOW, "no disk")
 
-    assert told == "2 in the last hour. Most often: “no disk”."
+    assert told == "2 dead letters in the last hour. Top reason: “no disk”."
 
 
 def test_a_state_of_a_later_server_needs_a_look() -> None:
@@ -85,7 +85,7 @@ def test_a_state_of_a_later_server_needs_a_look() -> None:
 
     assert found.look == look("upside-down")
     assert found.look.word == "Upside-down"
-    assert found.sentence == "1 waits, 0 in work."
+    assert found.sentence == "1 job waiting, 0 in progress."
 
 
 def test_a_pause_needs_a_look_if_entries_wait() -> None:
@@ -103,10 +103,10 @@ def test_a_pause_needs_a_look_if_entries_wait() -> None:
 @pytest.mark.parametrize(
     ("added", "finished", "told"),
     [
-        (42.0, 0.0, "42 a second come in, 0 get done"),
-        (0.5, 0.1, "30 a minute come in, 6 get done"),
-        (1 / 60, 0.0, "1 a minute comes in, 0 get done"),
-        (1 / 7200, 0.0, "<1 an hour come in, 0 get done"),
+        (42.0, 0.0, "42 enqueued and 0 acknowledged per second"),
+        (0.5, 0.1, "30 enqueued and 6 acknowledged per minute"),
+        (1 / 60, 0.0, "1 enqueued and 0 acknowledged per minute"),
+        (1 / 7200, 0.0, "<1 enqueued and 0 acknowledged per hour"),
     ],
 )
 def test_slow_queues_are_told_by_the_minute(
@@ -119,11 +119,11 @@ def test_slow_queues_are_told_by_the_minute(
     ("streams", "to_look_at", "told"),
     [
         (0, 0, "No queues yet"),
-        (1, 0, "The only queue is well"),
-        (10_214, 0, "All 10,214 queues are well"),
-        (10_214, 5, "5 of 10,214 queues need a look"),
-        (1, 1, "The only queue needs a look"),
-        (3, 1, "1 of 3 queues needs a look"),
+        (1, 0, "1 queue is healthy"),
+        (10_214, 0, "All 10,214 queues are healthy"),
+        (10_214, 5, "5 of 10,214 queues need attention"),
+        (1, 1, "1 queue needs attention"),
+        (3, 1, "1 of 3 queues needs attention"),
     ],
 )
 def test_the_headline(streams: int, to_look_at: int, told: str) -> None:

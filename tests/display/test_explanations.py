@@ -26,41 +26,46 @@ DEAD = {"state": "dead", "present": 1, "attempts": 5, "last_reason": b"410 Gone\
             {"state": "new", "present": 1},
             None,
             "New",
-            "It has not been handed out yet.",
+            "The job has not been delivered yet.",
         ),
-        ({"state": "finished"}, None, "Finished", "Its history is not kept."),
-        ({"state": "absent"}, None, "Gone", "It is no longer in the stream."),
+        (
+            {"state": "finished"},
+            None,
+            "Acknowledged",
+            "The history of a finished job is not kept.",
+        ),
+        ({"state": "absent"}, None, "Deleted", "The entry is no longer in the stream."),
         (
             {"state": "dead"},
             Letter(),
-            "Gone",
-            "It is no longer in the stream; the list of dead letters still has it.",
+            "Deleted",
+            "The entry is no longer in the stream, but still in the dead-letter queue.",
         ),
         (
             {"state": "delayed", "present": 1, "attempts": 2, "until": NOW + 9000},
             None,
-            "Waits",
-            "It waits until 02:53:29. Then comes attempt 3 of 5.",
+            "Delayed",
+            "The job is delayed until 02:53:29. Next is attempt 3 of 5.",
         ),
         (
             {"state": "owed", "present": 1, "attempts": 2},
             None,
-            "Next in line",
-            "The next worker that asks gets it: attempt 3 of 5.",
+            "Awaiting redelivery",
+            "The next worker that polls gets the job: attempt 3 of 5.",
         ),
         (
             DEAD,
             Letter(cause="attempts", dead_at=NOW - 20_000),
             "Dead",
             "Attempt 5, the last one, ended at 02:53:00: “410 Gone\\x1b”."
-            " Nobody gets it again until it is put back.",
+            " It is not delivered again unless it is redriven.",
         ),
         (
             DEAD,
             Letter(cause="consumer", last_consumer=b"hook-3", dead_at=NOW - 20_000),
             "Dead",
-            "hook-3 gave up on it at 02:53:00: “410 Gone\\x1b”."
-            " Nobody gets it again until it is put back.",
+            "hook-3 failed the job permanently at 02:53:00: “410 Gone\\x1b”."
+            " It is not delivered again unless it is redriven.",
         ),
     ],
 )
@@ -73,9 +78,13 @@ def test_each_state_says_why(
 @pytest.mark.parametrize(
     ("attempts_max", "told"),
     [
-        (5, "attempt 3 of 5. If it is not done by 02:53:38, another worker gets it."),
-        (3, "attempt 3 of 3. If it is not done by 02:53:38, it is a dead letter."),
-        (0, "attempt 3. If it is not done by 02:53:38, another worker gets it."),
+        (5, "attempt 3 of 5. Unless acknowledged by 02:53:38, it is redelivered."),
+        (
+            3,
+            "attempt 3 of 3. Unless acknowledged by 02:53:38,"
+            " it becomes a dead letter.",
+        ),
+        (0, "attempt 3. Unless acknowledged by 02:53:38, it is redelivered."),
     ],
 )
 def test_work_says_what_follows(attempts_max: int, told: str) -> None:
@@ -91,8 +100,8 @@ def test_work_says_what_follows(attempts_max: int, told: str) -> None:
 
     _, why = entry_state(story, None, attempts_max, NOW)
 
-    assert why == f"hook-3 has had it for 12 s: {told}"
-    start = "The position waits for one entry, 1797907651204-0. "
+    assert why == f"hook-3 has held the job for 12 s: {told}"
+    start = "Oldest unfinished job: 1797907651204-0. "
     assert holdup(story, attempts_max, NOW) == start + why
 
 
@@ -120,12 +129,12 @@ def test_an_id_is_a_time_if_it_can_be(id_: bytes, told: str) -> None:
 @pytest.mark.parametrize(
     ("blocked_by", "told"),
     [
-        ((), "The next worker that asks gets it: attempt 3 of 5."),
-        (("acked-ahead",), "The next worker that asks gets it: attempt 3 of 5."),
-        (("paused",), "It comes first when the group hands out again: attempt 3 of 5."),
+        ((), "The next worker that polls gets the job: attempt 3 of 5."),
+        (("acked-ahead",), "The next worker that polls gets the job: attempt 3 of 5."),
+        (("paused",), "The job goes first when delivery resumes: attempt 3 of 5."),
         (
             ("cap", "dead-letters"),
-            "It comes first when the group hands out again: attempt 3 of 5.",
+            "The job goes first when delivery resumes: attempt 3 of 5.",
         ),
     ],
 )
@@ -134,12 +143,12 @@ def test_nobody_is_promised_what_a_group_holds_back(
 ) -> None:
     story = EntryStory(id=ID, state="owed", present=1, attempts=2)
 
-    assert entry_state(story, None, 5, NOW, blocked_by) == ("Next in line", told)
+    assert entry_state(story, None, 5, NOW, blocked_by) == ("Awaiting redelivery", told)
     assert holdup(story, 5, NOW, blocked_by).endswith(f"{ID.decode()}. {told}")
 
 
 def test_an_attempt_says_how_it_ended() -> None:
     assert attempt_end(Attempt(ended="fail", reason=b"no disk")) == "Failed: “no disk”"
-    assert attempt_end(AT_WORK) == "Still at work"
-    assert attempt_end(Attempt(ended="seek")) == "The group was moved"
+    assert attempt_end(AT_WORK) == "In progress"
+    assert attempt_end(Attempt(ended="seek")) == "Group repositioned"
     assert attempt_end(Attempt(ended="evaporated")) == "Evaporated"

@@ -57,7 +57,9 @@ def test_forms_come_from_these_pages() -> None:
     ],
 )
 def test_what_is_no_address_of_pages_is_refused(url: str) -> None:
-    with pytest.raises(ValueError, match=r"^--url is not like https://HOST/PATH$"):
+    with pytest.raises(
+        ValueError, match=r"^--public-url must have the form https://HOST/PATH$"
+    ):
         PublicURL.read(url)
 
 

@@ -16,17 +16,17 @@ def test_the_last_figures_stay_and_say_how_old_they_are(tmp_path: Path) -> None:
     with ServerProcess.start(tmp_path) as server, Reader(server.url) as reader:
         with Redis(HOST, server.port) as redis:
             redis.xadd("mail", {"to": "alice"})
-        assert "No answer" not in visible(reader.get("/").html)
+        assert "unreachable" not in visible(reader.get("/").html)
         server.terminate()
 
         found = reader.get("/")
 
         assert found.status == 503
-        assert f"No answer from {HOST}:{server.port} since" in found.text
+        assert f"{HOST}:{server.port} unreachable since" in found.text
         assert "mail" in found.links
         assert 'http-equiv="refresh"' in found.html
         assert "mail" not in reader.get("/?q=mail").links
-        assert "does not answer" in reader.sign_in("ops", "x").text
+        assert "is unreachable" in reader.sign_in("ops", "x").text
         with ServerProcess.start(tmp_path, port=server.port):
             assert reader.get("/").status == 200
 
@@ -49,7 +49,7 @@ def test_an_answer_may_take_longer_than_redis_py_waits_by_itself(
 
 def visible(html: str) -> str:
     """Without what waits for the script."""
-    return html.replace("No answer since", "") if "hidden" in html else html
+    return html.replace("Server unreachable since", "") if "hidden" in html else html
 
 
 def test_a_server_without_these_commands_is_told(tmp_path: Path) -> None:
@@ -57,4 +57,4 @@ def test_a_server_without_these_commands_is_told(tmp_path: Path) -> None:
         found = reader.get("/")
 
         assert found.status == 502
-        assert "These pages need a felixresp" in found.text
+        assert "The dashboard needs a felixresp" in found.text

@@ -82,14 +82,14 @@ def test_chosen_ones_are_put_back_and_no_other(
 ) -> None:
     question = choose(reader.get(PAGE), reader, "redrive", ids[0], ids[25])
 
-    assert "Put back 2 dead letters?" in question.text
+    assert "Retry 2 dead letters?" in question.text
     assert left(redis) == 30
     done = reader.send(question.forms["do"])
-    assert "2 put back." in done.text
+    assert "2 queued for retry." in done.text
     assert left(redis) == 28
     assert ids[0] not in done.links
     again = reader.send(question.forms["do"])
-    assert "0 put back. 2 of the 2 were no longer there." in again.text
+    assert "0 queued for retry. 2 of the 2 had already been removed." in again.text
 
 
 def test_all_that_match_are_discarded(
@@ -115,7 +115,7 @@ def test_what_died_since_is_left(
     redis.execute_command("XGROUP", "SETID", "webhook", "deliver", "$")
     bury(redis, "webhook", "deliver", [TIMEOUT])
 
-    assert "30 put back." in reader.send(question.forms["do"]).text
+    assert "30 queued for retry." in reader.send(question.forms["do"]).text
     assert left(redis) == 1
 
 
@@ -129,7 +129,7 @@ def test_nothing_is_done_if_more_match_than_it_said(
     again = reader.post(form.action, [*form.fields, ("count", "7")])
 
     assert "Nothing was discarded yet." in again.text
-    assert "It was 7 when you were asked, now it is 30." in again.text
+    assert "7 matched when you confirmed; 30 match now." in again.text
     assert "Discard 30 dead letters?" in again.text
     assert left(redis) == 30
     assert "30 discarded." in reader.send(again.forms["do"]).text
@@ -144,7 +144,7 @@ def test_a_few_may_be_put_back_first(
 
     done = reader.send(question.forms["do"], ("limit", "10"))
 
-    assert "10 put back." in done.text
+    assert "10 queued for retry." in done.text
     assert left(redis) == 20
 
 
@@ -170,7 +170,7 @@ def test_nothing_chosen_is_told(reader: Reader, ids: Sequence[str]) -> None:  # 
 
     found = reader.get(query(page.forms["ask"].action, fields))
 
-    assert "Nothing was chosen. Tick some, or take all that match." in found.text
+    assert "Nothing was selected." in found.text
     assert "30 dead letters" in found.text
 
 
@@ -196,7 +196,7 @@ def test_a_text_is_searched_in_turns_that_end(
     assert "Discard 30 dead letters?" in question.text
     assert "30 discarded." in reader.send(question.forms["do"]).text
     assert left(redis) == 30
-    assert "No dead letter is like this." in reader.get(f"{PAGE}&text=partner-44").text
+    assert "No dead letters match." in reader.get(f"{PAGE}&text=partner-44").text
 
 
 def created(redis: Redis) -> tuple[str, str]:
@@ -212,11 +212,11 @@ def test_an_age_is_fixed_when_the_page_is_made(
 ) -> None:
     page = reader.get(f"{PAGE}&age=15min")
     assert "All reasons 30" in page.text
-    assert "No dead letter is like this." in reader.get(f"{PAGE}&age=before-1h").text
+    assert "No dead letters match." in reader.get(f"{PAGE}&age=before-1h").text
 
     question = choose(page, reader, "discard")
 
-    assert "Died since" in question.text
+    assert "Failed since" in question.text
     assert "30 discarded." in reader.send(question.forms["do"]).text
     assert left(redis) == 0
 

@@ -27,8 +27,11 @@ def test_what_needs_a_look_is_told_with_the_button_that_helps(
 
     found = reader.get("/")
 
-    assert "2 of 3 queues need a look" in found.text
-    assert "2 in the last hour. Most often: “tax id is not valid”." in found.text
+    assert "2 of 3 queues need attention" in found.text
+    assert (
+        "2 dead letters in the last hour. Top reason: “tax id is not valid”."
+        in found.text
+    )
     assert "2 dead letters" in reader.get(found.links["Dead letters"]).text
     assert "Resume senders?" in reader.get(found.links["Resume…"]).text
 
@@ -39,8 +42,8 @@ def test_all_is_well_without_a_list_of_findings(reader: Reader, redis: Redis) ->
 
     found = reader.get("/")
 
-    assert "All 2 queues are well" in found.text
-    assert "Nothing waits." in found.text
+    assert "All 2 queues are healthy" in found.text
+    assert "No jobs are waiting." in found.text
 
 
 def test_a_queue_is_found_by_a_part_of_its_name(reader: Reader, redis: Redis) -> None:

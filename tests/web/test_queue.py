@@ -31,13 +31,13 @@ def test_a_queue_tells_what_its_position_waits_for(
 ) -> None:
     found = reader.get(f"{PAGE}&group=thumbs")
 
-    assert f"The position waits for {ids[0]} ." in found.text
-    assert "thumbs-7 has had it for 0 s: attempt 2 of 5." in found.text
-    assert "1 handed out" in found.text
+    assert f"Oldest unfinished job: {ids[0]} ." in found.text
+    assert "thumbs-7 has held the job for 0 s: attempt 2 of 5." in found.text
+    assert "1 pending" in found.text
     assert "1 new" in found.text
-    assert "2 workers, longest held first" in found.text
+    assert "2 workers, longest-running job first" in found.text
     held = reader.get(found.links["thumbs-7"].partition("#")[0])
-    assert "thumbs-7 holds these" in held.text
+    assert "Jobs claimed by thumbs-7" in held.text
 
 
 def test_a_worker_that_is_gone_is_told(reader: Reader, redis: Redis) -> None:
@@ -54,14 +54,14 @@ def test_a_worker_that_is_gone_is_told(reader: Reader, redis: Redis) -> None:
 def test_another_group_can_be_looked_at(reader: Reader, ids: list[str]) -> None:  # noqa: ARG001
     found = reader.get(f"{PAGE}&group=thumbs")
 
-    other = reader.get(found.links["Look at archive"])
+    other = reader.get(found.links["Show archive"])
 
-    assert "No worker has asked for entries yet." in other.text
+    assert "No worker has polled yet." in other.text
     assert "3 new" in other.text
 
 
 def test_a_group_is_paused_and_resumed(reader: Reader, ids: list[str]) -> None:  # noqa: ARG001
-    for button, words in (("Pause…", "It is paused."), ("Resume…", "It is resumed.")):
+    for button, words in (("Pause…", "Group paused."), ("Resume…", "Group resumed.")):
         page = reader.get(f"{PAGE}&group=thumbs")
         question = reader.get(page.links[button])
         assert "thumbs?" in question.text
@@ -73,25 +73,27 @@ def test_a_queue_says_first_that_it_is_paused(reader: Reader, redis: Redis) -> N
     redis.execute_command("XGROUP", "PAUSE", "invoice", "pdf")
     redis.xadd("invoice", {"job": "x"})
 
-    assert "pdf has been paused since " in reader.get("/queue?key=invoice").text
+    assert "pdf: Paused since " in reader.get("/queue?key=invoice").text
     redis.copy("invoice", "bill")  # Since when is not known there.
-    assert "pdf has been paused: 1 waits" in reader.get("/queue?key=bill").text
+    assert "pdf: Paused. 1 job is waiting" in reader.get("/queue?key=bill").text
 
 
 def test_an_entry_has_its_history(reader: Reader, ids: list[str]) -> None:
     found = reader.get(f"/entry?key=resize&group=thumbs&id={ids[0]}")
 
-    assert "In work" in found.text
+    assert "In progress" in found.text
     assert "Failed: “no disk”" in found.text
-    question = reader.get(found.links["Give up on it…"])
+    question = reader.get(found.links["Dead-letter this job…"])
     done = reader.send(question.forms["do"])
     assert "Dead" in done.text
     assert "given up by default" in done.text
-    assert "1 put back." in reader.send(done.forms["do"], ("do", "redrive")).text
+    assert (
+        "1 queued for retry." in reader.send(done.forms["do"], ("do", "redrive")).text
+    )
 
 
 @pytest.mark.parametrize(
-    ("number", "word"), [(0, "In work"), (1, "Finished"), (2, "New")]
+    ("number", "word"), [(0, "In progress"), (1, "Acknowledged"), (2, "New")]
 )
 def test_an_entry_tells_its_state(
     reader: Reader, ids: list[str], number: int, word: str
@@ -109,18 +111,18 @@ def test_an_entry_that_is_gone_can_only_be_discarded(
 
     found = reader.get(f"/entry?key=invoice&group=pdf&id={id_.decode()}")
 
-    assert "It is no longer in the stream" in found.text
-    assert "Discard this entry" in found.text
-    assert "Put back this entry" not in found.text
+    assert "The entry is no longer in the stream" in found.text
+    assert "Discard this job" in found.text
+    assert "Retry this job" not in found.text
 
 
 @pytest.mark.parametrize(
     ("path", "words"),
     [
         ("/queue?key=nothing", "No queue nothing"),
-        ("/queue?key=resize&group=pdf", "pdf on resize is not there any more"),
-        ("/dead?key=resize&group=pdf", "pdf on resize is not there any more"),
-        ("/entry?key=gone&group=pdf&id=1-0", "pdf on gone is not there any more"),
+        ("/queue?key=resize&group=pdf", "pdf on resize no longer exists"),
+        ("/dead?key=resize&group=pdf", "pdf on resize no longer exists"),
+        ("/entry?key=gone&group=pdf&id=1-0", "pdf on gone no longer exists"),
     ],
 )
 def test_an_old_link_says_what_is_gone(
@@ -144,6 +146,6 @@ def test_what_was_done_is_told_for_a_while(
     ask = reader.get("/ask?do=pause&key=resize&group=thumbs")
     done = reader.send(ask.forms["do"])
 
-    assert "It is paused." in reader.get(done.path).text
+    assert "Group paused." in reader.get(done.path).text
     monkeypatch.setattr(responses, "_NOTE_S", -1)
-    assert "It is paused." not in reader.send(ask.forms["do"]).text
+    assert "Group paused." not in reader.send(ask.forms["do"]).text

@@ -52,7 +52,7 @@ def test_a_page_of_somebody_else_cannot_read_these(reader: Reader) -> None:
     found = reader.get("/", Host="evil.example")
 
     assert found.status == 403
-    assert "Not by this name" in found.text
+    assert "Unknown host name" in found.text
 
 
 def test_the_pages_answer_to_the_name_that_was_given(server: ServerProcess) -> None:
@@ -78,7 +78,7 @@ def test_a_form_of_ours_changes_something(
 ) -> None:
     found = reader.send(pause)
 
-    assert "It is paused." in found.text
+    assert "Group paused." in found.text
     assert is_paused(redis)
 
 
@@ -132,7 +132,7 @@ def test_names_of_any_bytes_lead_where_they_should(
     entry = reader.get(letters.links[id_.decode()])
     found = reader.send(entry.forms["do"], ("do", "redrive"))
 
-    assert "1 put back." in found.text
+    assert "1 queued for retry." in found.text
     assert redis.execute_command("XDLQ", "LEN", RAW, RAW) == 0
 
 
@@ -142,7 +142,7 @@ def test_a_damaged_link_is_told_and_no_more(reader: Reader, redis: Redis) -> Non
     for which in ("chosen", "match"):
         path = f"/ask?do=give-up&key=mail&group=senders&which={which}"
         found = reader.get(path)
-        assert (found.status, found.heading) == (400, "These pages have no such link")
+        assert (found.status, found.heading) == (400, "Invalid link")
 
 
 def test_long_entries_take_little_memory(tmp_path: Path) -> None:

@@ -58,7 +58,7 @@ def test_signing_in_leads_to_the_page_that_was_wanted(outside: Reader) -> None:
     assert found.path == LETTERS
     assert "1 dead letter" in found.text
     assert "ops" in found.text
-    assert "Put back…" in found.text
+    assert "Retry…" in found.text
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_a_wrong_password_is_told_and_limited(outside: Reader) -> None:
     for _ in range(TRIES):
         found = outside.sign_in("ops", "guess")
         assert found.status == 403
-        assert "User and password do not match." in found.text
+        assert "Wrong user name or password." in found.text
 
     found = outside.sign_in("ops", "SECRET")
     assert found.status == 429
@@ -95,8 +95,8 @@ def test_who_may_only_look_gets_no_buttons(outside: Reader) -> None:
     found = outside.get(LETTERS)
 
     assert "no such address" in found.text
-    assert "You may look." in found.text
-    assert "Put back…" not in found.text
+    assert "Read-only access." in found.text
+    assert "Retry…" not in found.text
     assert "checkbox" not in found.html
 
 
@@ -127,7 +127,7 @@ def test_no_button_is_shown_in_vain(outside: Reader, closed: Redis) -> None:
         ("give-up&id=1-0", "@consume"),
     ):
         asked = outside.get(f"/ask?do={do}&key=mail&group=senders")
-        assert f"User viewer needs the right {right}." in asked.text
+        assert f"User viewer needs the permission {right}." in asked.text
         assert "do" not in asked.forms
 
     outside.sign_in("ops", "SECRET")
@@ -143,7 +143,8 @@ def test_a_change_is_made_with_the_rights_of_who_signed_in(
 
     found = outside.post("/do", [*place, ("do", "discard"), ("count", "1")])
 
-    assert "Nothing was discarded. User viewer has no right to do that." in found.text
+    refusal = "Nothing was discarded. User viewer lacks the permission for this."
+    assert refusal in found.text
     assert closed.execute_command("XDLQ", "LEN", "mail", "senders") == 1
 
 
@@ -152,7 +153,7 @@ def test_what_a_user_may_not_read_is_not_shown(outside: Reader) -> None:
     found = outside.get(LETTERS)
 
     assert found.status == 403
-    assert "senders on mail is not open to you" in found.text
+    assert "senders on mail is not accessible" in found.text
     assert "no such address" not in found.text
 
 

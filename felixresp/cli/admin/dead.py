@@ -18,7 +18,8 @@ def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
     """That of the whole, and those of its commands."""
     made = Parser(
         prog="felixresp dead",
-        description="Dead letters are entries that a group gave up on.",
+        description="Inspect, redrive or discard the jobs in a dead-letter queue (DLQ):"
+        " those that used up their attempts or failed permanently.",
     )
     commands = made.add_subparsers(required=True, metavar="COMMAND")
     dead_list.add_parser(commands)

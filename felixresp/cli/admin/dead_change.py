@@ -32,8 +32,9 @@ examples:
   felixresp dead {0} mail senders 1797906491730-0
   felixresp dead {0} mail senders --reason timeout --until 10m --yes
 
-It shows how many there are, why they died and the latest of them, and asks before it
-does anything. What dies after that is not touched.
+Select dead letters by ID, by filters, or with --all. The command previews the
+selection and asks for confirmation. Jobs that fail after the preview are not
+affected.
 """
 _LATEST = 3  # So many are shown of those that a filter finds.
 _SHOWN_MAX = 20  # So many of those that were named.
@@ -43,6 +44,7 @@ _AT_ONCE = 1000  # So many IDs go into one request.
 @dataclass(frozen=True, slots=True)
 class _Change:
     name: str
+    summary: str
     description: str
     question: str
     done: str
@@ -62,16 +64,18 @@ class _Plan:
 _CHANGES = (
     _Change(
         "redrive",
-        "Puts dead letters back: they are handed out before new entries, with all their"
-        " attempts.",
-        "Put back",
-        "put back",
+        "retry dead letters",
+        "Redrive dead letters: they are redelivered before new jobs, with their attempt"
+        " count reset.",
+        "Redrive",
+        "redriven",
         needs_entry=True,
     ),
     _Change(
         "discard",
-        "Takes dead letters off the list for good: the group never gets them again."
-        " Their entries stay in the stream.",
+        "remove dead letters permanently",
+        "Remove jobs from the dead-letter queue permanently: they are not delivered to"
+        " the group again. Their entries stay in the stream.",
         "Discard",
         "discarded",
         needs_entry=False,
@@ -81,23 +85,36 @@ _CHANGES = (
 
 def add_parsers(commands: Subparsers) -> None:
     for change in _CHANGES:
-        made = commands.add_parser(change.name, help=change.description.split(":")[0])
+        made = commands.add_parser(change.name, help=change.summary)
         describe(made, change.description, _MORE.format(change.name))
-        made.add_argument("key", help="the queue")
-        made.add_argument("group")
-        made.add_argument("id", nargs="*", help="these; without one, a filter or --all")
+        made.add_argument("key", help="name of the queue (the stream's key)")
+        made.add_argument("group", help="name of the consumer group")
+        made.add_argument(
+            "id", nargs="*", help=f"entry IDs of the dead letters to {change.name}"
+        )
         add_filters(made)
-        made.add_argument("--all", action="store_true", help="whatever is on the list")
-        made.add_argument("--limit", type=int, metavar="N", help="at most so many")
-        made.add_argument("--dry-run", action="store_true", help="only show them")
-        made.add_argument("--yes", action="store_true", help="do not ask")
+        made.add_argument("--all", action="store_true", help="select every dead letter")
+        made.add_argument(
+            "--limit",
+            type=int,
+            metavar="N",
+            help=f"{change.name} at most N dead letters",
+        )
+        made.add_argument(
+            "--dry-run",
+            action="store_true",
+            help="preview the selection and change nothing",
+        )
+        made.add_argument(
+            "--yes", action="store_true", help="do not ask for confirmation"
+        )
         made.set_defaults(act=_run, change=change)
 
 
 def _run(server: Client, given: Namespace) -> int:
     wanted, change = search(server, given), given.change
     if bool(given.id) + bool(wanted.filters) + given.all != 1:
-        msg = "which dead letters? Say their IDs, a filter or --all"
+        msg = "select dead letters in one way: by IDs, by filters or with --all"
         raise FatalError(msg)
     terminal = Terminal()
     if given.id:
@@ -168,12 +185,12 @@ def _preview(terminal: Terminal, plan: _Plan, now: int) -> Iterator[str]:
         yield from letter_lines(terminal, plan.latest, now)
     gone = sum(one.count for one in plan.reasons) - plan.count
     if gone > 0:
-        yield f"The entries of {number(gone)} more are gone: discard those."
+        yield f"{number(gone)} more can only be discarded: deleted from the stream."
 
 
 def _agreed(change: _Change, count: int, given: Namespace) -> bool:
     if given.json or not sys.stdin.isatty():
-        msg = "nobody can be asked: say --yes, or --dry-run"
+        msg = "cannot ask for confirmation: pass --yes or --dry-run"
         raise FatalError(msg)
     try:
         answer = input(f"\n{change.question} {number(count)}? [y/N] ")
@@ -186,5 +203,5 @@ def _agreed(change: _Change, count: int, given: Namespace) -> bool:
 def _result(change: _Change, count: int, done: int) -> str:
     told = f"{number(done)} {change.done}."
     if done < count:
-        return f"{told} {number(count - done)} were no longer there."
+        return f"{told} {number(count - done)} had already been removed."
     return told

@@ -27,28 +27,42 @@ from felixresp.client.reply_maps import named
 from felixresp.display.escaping import shown
 from felixresp.display.formatting import counted, number
 
-_DESCRIPTION = "Shows the dead letters of a group, latest first, and why they died."
+_DESCRIPTION = "List a group's dead letters, newest first, with their failure reasons."
 _MORE = """
 examples:
-  felixresp dead list                   which groups have some
+  felixresp dead list                   the groups that have dead letters
   felixresp dead list mail senders --since 1h --reason timeout
 
-With --json each is a line.
+With --json, each dead letter is one line.
 """
 _GROUPS_MAX = 10_000  # A server shows no more at once.
 _TABLE_ROWS = 1000
 
 
 def add_parser(commands: Subparsers) -> None:
-    made = commands.add_parser("list", help="which there are, and why")
+    made = commands.add_parser("list", help="list dead letters and their reasons")
     describe(made, _DESCRIPTION, _MORE)
     made.add_argument(
-        "key", nargs="?", help="the queue; without it, all that have some"
+        "key",
+        nargs="?",
+        help="name of the queue; without it, list the groups that have dead letters",
     )
-    made.add_argument("group", nargs="?", help="needed if the queue has several")
+    made.add_argument(
+        "group",
+        nargs="?",
+        help="name of the consumer group; required if the queue has several",
+    )
     add_filters(made)
-    made.add_argument("--count", type=int, default=20, metavar="N", help="so many (20)")
-    made.add_argument("--all", action="store_true", help="all of them")
+    made.add_argument(
+        "--count",
+        type=int,
+        default=20,
+        metavar="N",
+        help="number of dead letters to list (default: 20)",
+    )
+    made.add_argument(
+        "--all", action="store_true", help="list every matching dead letter"
+    )
     made.set_defaults(act=_list)
 
 

@@ -23,26 +23,35 @@ _END = b"0"  # It is the first cursor too.
 
 
 def add_filters(parser: ArgumentParser) -> None:
-    group = parser.add_argument_group("which dead letters")
-    group.add_argument("--reason", metavar="TEXT", help="its reason begins so")
+    group = parser.add_argument_group("filters")
     group.add_argument(
-        "--reason-is", metavar="TEXT", help="it is this one; '' is for no reason"
+        "--reason", metavar="TEXT", help="the failure reason starts with TEXT"
+    )
+    group.add_argument(
+        "--reason-is",
+        metavar="TEXT",
+        help="the failure reason is exactly TEXT; '' matches jobs without a reason",
     )
     group.add_argument(
         "--cause",
         choices=["attempts", "consumer"],
-        help="all attempts were spent, or a worker gave it up",
+        help="why the job was dead-lettered: it used up its attempts, or a consumer"
+        " failed it permanently",
     )
     group.add_argument(
         "--since",
         type=_moment,
         metavar="WHEN",
-        help="it died in the last 30s, 15m, 2h or 7d, or since 2030-01-31T23:59 (UTC)",
+        help="dead-lettered since WHEN: an age such as 30s, 15m, 2h or 7d, or a UTC"
+        " time such as 2030-01-31T23:59",
     )
     group.add_argument(
-        "--until", type=_moment, metavar="WHEN", help="it died before that"
+        "--until",
+        type=_moment,
+        metavar="WHEN",
+        help="dead-lettered before WHEN: an age such as 2h, or a UTC time",
     )
-    group.add_argument("--text", help="some field has this text")
+    group.add_argument("--text", help="a field of the job contains TEXT")
 
 
 def _moment(text: str) -> int:
@@ -52,7 +61,7 @@ def _moment(text: str) -> int:
     try:
         then = datetime.fromisoformat(text)
     except ValueError:
-        msg = f"{text!r} is neither an age as 15m nor a time as 2030-01-31T23:59"
+        msg = f"{text!r} is neither an age like 15m nor a time like 2030-01-31T23:59"
         raise ArgumentTypeError(msg) from None
     return int((then if then.tzinfo else then.replace(tzinfo=UTC)).timestamp() * 1000)
 

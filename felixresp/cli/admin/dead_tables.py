@@ -11,7 +11,7 @@ from felixresp.display.escaping import shown, shown_value, whole_characters
 from felixresp.display.formatting import age, number
 
 _SHOWN = 10
-_CAUSES = {"attempts": "all attempts spent", "consumer": "a worker gave up"}
+_CAUSES = {"attempts": "attempts exhausted", "consumer": "failed permanently"}
 _GONE = "(no longer in the stream)"
 
 
@@ -45,7 +45,7 @@ def letter_lines(
 ) -> Iterator[str]:
     columns = (
         Column("Entry"),
-        Column("Died"),
+        Column("Failed"),
         Column("Attempts", leaves=2),
         Column("Last worker", is_name=True, leaves=1),
         Column("Reason", is_name=True),

@@ -19,7 +19,7 @@ from felixresp.display.escaping import shown, shown_whole, typed
 from felixresp.display.explanations import attempt_end, entry_state
 from felixresp.display.formatting import age, moment
 
-_DESCRIPTION = "Shows an entry: what became of it, each attempt, and its fields."
+_DESCRIPTION = "Show one job: its state, its delivery attempts and its fields."
 _MORE = """
 examples:
   felixresp dead show mail senders 1797906491730-0
@@ -39,11 +39,11 @@ class Entry:
 
 
 def add_parser(commands: Subparsers) -> None:
-    made = commands.add_parser("show", help="what became of one, and its fields")
+    made = commands.add_parser("show", help="show one job with its attempts and fields")
     describe(made, _DESCRIPTION, _MORE)
-    made.add_argument("key", help="the queue")
-    made.add_argument("group")
-    made.add_argument("id", help="the entry's")
+    made.add_argument("key", help="name of the queue (the stream's key)")
+    made.add_argument("group", help="name of the consumer group")
+    made.add_argument("id", help="entry ID of the job")
     made.set_defaults(act=show_entry)
 
 
@@ -59,7 +59,7 @@ def show_entry(server: Client, given: Namespace) -> int:
         print(line)
     if entry.story.state == "dead":
         place = f"{typed(key)} {typed(group)} {typed(id_)}"
-        print(f"\nPut it back: felixresp dead redrive {place}")
+        print(f"\nRedrive it: felixresp dead redrive {place}")
     return 0
 
 
@@ -104,9 +104,9 @@ def _history(terminal: Terminal, entry: Entry) -> Iterator[str]:
     columns = (
         Column("Attempt"),
         Column("Worker", is_name=True),
-        Column("Began"),
-        Column("Held"),
-        Column("How it ended", is_name=True),
+        Column("Started"),
+        Column("Duration"),
+        Column("Outcome", is_name=True),
     )
     first = entry.story.attempts - len(entry.story.history) + 1
     rows = [

@@ -24,7 +24,7 @@ from felixresp.display.escaping import shown, typed, wrapped
 from felixresp.display.explanations import finished_part, holdup
 from felixresp.display.formatting import age, counted, moment, number
 
-_DESCRIPTION = "Says what holds up a queue, a group or an entry, and what helps."
+_DESCRIPTION = "Explain the state of a queue, a group or a job, and what to do next."
 _MORE = """
 examples:
   felixresp explain mail
@@ -34,19 +34,19 @@ _WORKERS_MAX = 10
 # What helps in each state: words, and a command with the place of the group.
 _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
     "full": (
-        ("See why they died", "felixresp dead list {}"),
-        ("Put them back", "felixresp dead redrive {} --all"),
+        ("See why jobs failed", "felixresp dead list {}"),
+        ("Redrive the dead letters", "felixresp dead redrive {} --all"),
     ),
-    "unread": (("Start workers, or see why they do not ask", ""),),
-    "behind": (("Start more workers, or see what takes them so long", ""),),
+    "unread": (("Start workers, or check why they do not poll", ""),),
+    "behind": (("Start more workers, or check why jobs are slow", ""),),
     "cap": (
         (
-            "Let workers hold more",
+            "Raise the limit",
             "redis-cli XGROUP CONFIG SET {} max-in-flight NUMBER",
         ),
     ),
-    "dying": (("See why they died", "felixresp dead list {} --since 1h"),),
-    "paused": (("Let it go on", "redis-cli XGROUP RESUME {}"),),
+    "dying": (("See why jobs failed", "felixresp dead list {} --since 1h"),),
+    "paused": (("Resume delivery", "redis-cli XGROUP RESUME {}"),),
 }
 
 
@@ -64,9 +64,11 @@ class Explained:
 def parser() -> ArgumentParser:
     made = Parser(prog="felixresp explain")
     describe(made, _DESCRIPTION, _MORE)
-    made.add_argument("key", help="the queue")
-    made.add_argument("group", nargs="?", help="without it, each group")
-    made.add_argument("id", nargs="?", help="an entry's")
+    made.add_argument("key", help="name of the queue (the stream's key)")
+    made.add_argument(
+        "group", nargs="?", help="name of the consumer group (default: every group)"
+    )
+    made.add_argument("id", nargs="?", help="entry ID of one job to explain")
     return made
 
 
@@ -148,7 +150,7 @@ def _groups(terminal: Terminal, stream: Stream, now: int) -> Iterator[str]:
         yield f"and {counted(more, 'more group')}"
     if stream.groups:
         place = f"{typed(stream.key)} {typed(stream.groups[0].name)}"
-        yield f"More: felixresp explain {place}"
+        yield f"Details: felixresp explain {place}"
 
 
 def _state(terminal: Terminal, stream: Stream, group: Group, now: int) -> Iterator[str]:
@@ -161,12 +163,13 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     described = explained.description
     yield from _state(terminal, explained.stream, explained.group, now)
     yield ""
-    yield f"Finished    {finished_part(explained.position, now)}"
+    yield f"Acknowledged  {finished_part(explained.position, now)}"
     yield (
-        f"Handed out  {number(described.claimed)} in work, {number(described.delayed)}"
-        f" delayed, {number(described.owed)} to be tried again"
+        f"Pending       {number(described.claimed)} in progress,"
+        f" {number(described.delayed)} delayed,"
+        f" {number(described.owed)} awaiting redelivery"
     )
-    yield f"New         {number(max(described.lag - described.owed, 0))}"
+    yield f"New           {number(max(described.lag - described.owed, 0))}"
     if entry := explained.position.waits_for:
         attempts_max = int(described.settings.get("max-attempts", 0))
         told = holdup(entry, attempts_max, now, described.blocked_by)
@@ -187,11 +190,11 @@ def _workers(terminal: Terminal, workers: Sequence[Worker], now: int) -> Iterato
     """Those who hold something for longest come first."""
     columns = (
         Column("Worker", is_name=True),
-        Column("Holds"),
-        Column("Oldest of them", leaves=3),
+        Column("Jobs"),
+        Column("Oldest job", leaves=3),
         Column("Attempt", leaves=2),
-        Column("For"),
-        Column("Last asked", leaves=1),
+        Column("Running for"),
+        Column("Last poll", leaves=1),
         Column("Connected", leaves=4),
     )
     rows = [

@@ -7,6 +7,7 @@ import signal
 from argparse import ArgumentParser, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Callable
 from contextlib import closing
+from textwrap import fill
 from typing import Any
 
 from felixresp.cli.failures import fail
@@ -19,21 +20,24 @@ Subparsers = Any  # What add_subparsers returns has no public name.
 _URL, _PASSWORD = "FELIXRESP_URL", "FELIXRESP_PASSWORD"
 _OWN_PASSWORD = "FELIX_REQUIREPASS"  # In a container, the server's variables are here.
 _SERVER = f"""
-The server is this machine's, or that of --url or {_URL}. Its password may stand in
-{_PASSWORD}; else it is asked for."""
+The server is the one in --url or {_URL}, or else the local one. Its
+password can be given in {_PASSWORD}; otherwise you are prompted."""
 _UNKNOWN = "unknown command", "unknown subcommand", "syntax error"
 
 
 def describe(parser: ArgumentParser, description: str, more: str) -> ArgumentParser:
     """Its manual, and the flags that each command has. ``more`` has the examples."""
-    parser.description = description
+    parser.description = fill(description, 79)
     parser.epilog = f"{more.strip()}\n{_SERVER}"
     parser.formatter_class = RawDescriptionHelpFormatter
     parser.allow_abbrev = False
     parser.add_argument(
-        "--url", help="redis://USER@HOST:PORT/DATABASE, rediss:// or unix://PATH"
+        "--url",
+        help="server URL: redis://USER@HOST:PORT/DATABASE, rediss://... or unix://PATH",
     )
-    parser.add_argument("--json", action="store_true", help="for programs")
+    parser.add_argument(
+        "--json", action="store_true", help="print JSON instead of text"
+    )
     return parser
 
 
@@ -56,5 +60,5 @@ def perform(act: Callable[[Client, Namespace], int], given: Namespace) -> int:
         reason = shown(str(error).encode())
         if any(words in reason.lower() for words in _UNKNOWN):
             told = reason.partition(", with args")[0]
-            reason = f"the server is no felixresp, or an older one: {told}"
+            reason = f"the server is not felixresp, or is too old: {told}"
     return fail(reason)

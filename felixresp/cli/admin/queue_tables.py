@@ -32,7 +32,7 @@ def lines(
     if len(overview.rows) < overview.matching:
         some = f"{number(len(overview.rows))} of {number(overview.matching)}"
         yield ""
-        yield f"These are {some}{'.' if is_all else '; --all shows them.'}"
+        yield f"Showing {some}{'.' if is_all else '; --all shows every queue.'}"
 
 
 def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator[str]:
@@ -46,9 +46,9 @@ def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator
 
 def _what_to_do(first: Finding, more: int) -> Iterator[str]:
     if more > 0:
-        yield f"and {number(more)} more: felixresp queues --state look --all"
+        yield f"and {number(more)} more: felixresp queues --state attention --all"
     place = f"{typed(first.stream.key)} {typed(first.group.name)}"
-    yield f"What to do: felixresp explain {place}"
+    yield f"Details: felixresp explain {place}"
 
 
 def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
@@ -64,12 +64,12 @@ def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
         Column("Group", is_name=True),
         Column("State", is_name=True, leaves=7),
         Column("Waiting", paint=figure),
-        Column("In work", leaves=4, paint=figure),
+        Column("In progress", leaves=4, paint=figure),
         Column("Delayed", leaves=5, paint=figure),
         Column("Dead", paint=figure),
         Column("Oldest", leaves=1, paint=figure),
         Column("In/s", leaves=3, paint=figure),
-        Column("Done/s", leaves=2, paint=figure),
+        Column("Acked/s", leaves=2, paint=figure),
         Column("Workers", leaves=6, paint=figure),
     )
     rows = [row for stream in overview.rows for row in _rows(stream)]

@@ -20,26 +20,35 @@ from felixresp.display.diagnosis import LOOKS, Finding, finding, findings
 from felixresp.display.escaping import cut, shown
 from felixresp.display.formatting import moment
 
-_DESCRIPTION = "Shows which queues need a look and why, then all of them, worst first."
+_DESCRIPTION = "Show which queues need attention and why, then list them, worst first."
 _MORE = """
 examples:
   felixresp queues --watch
   felixresp queues --match 'mail*' --sort waiting --json
 
-It ends with 0 if all is well, with 3 if a queue needs a look, with 1 if nobody knows.
+Exits with status 0 if all queues are healthy, 3 if a queue needs attention,
+and 1 if the server is unreachable or refuses the request.
 """
 _NEEDS_A_LOOK = 3
-_STATES = ("look", "dead", *LOOKS)  # The first two are of several states.
+_NO_GROUP = "no-group"  # XOVERVIEW counts these streams as idle.
+# The values of --state, mapped to those of XOVERVIEW, which are accepted as well.
+_STATES = {
+    "attention": "look",
+    "dead": "dead",
+    **{one.word.lower().replace(" ", "-"): state for state, one in LOOKS.items()},
+    _NO_GROUP: _NO_GROUP,
+}
 _SORTS = {
     "state": "state",
     "name": "key",
     "waiting": "waiting",
-    "work": "in-work",
+    "in-progress": "in-work",
     "oldest": "oldest",
     "in": "added-rate",
-    "done": "finished-rate",
+    "acked": "finished-rate",
     "dead": "dead-letters",
 }
+_SORT_ALIASES = {"queue": "name", "work": "in-progress", "done": "acked"}
 _PAGE, _SKIP_MAX = 10_000, 100_000  # A server shows no more at once, and skips no more.
 _FINDINGS_MAX = 7
 _EVERY_MIN_S, _EVERY_MAX_S = 0.1, 86_400
@@ -51,32 +60,55 @@ _REASON_COLUMNS = 60
 def parser() -> ArgumentParser:
     made = Parser(prog="felixresp queues")
     invocation.describe(made, _DESCRIPTION, _MORE)
-    made.add_argument("url", nargs="?", default=SUPPRESS, help="the same as --url")
-    made.add_argument("--match", metavar="PATTERN", help="only names like 'mail*'")
+    made.add_argument(
+        "url", nargs="?", default=SUPPRESS, help="server URL, the same as --url"
+    )
+    made.add_argument(
+        "--match",
+        metavar="PATTERN",
+        help="only queues whose name matches this glob, such as 'mail*'",
+    )
     made.add_argument(
         "--state",
+        type=_state,
         choices=_STATES,
         metavar="STATE",
-        help=f"only these: {', '.join(_STATES)}",
+        help=f"only queues in this state: {', '.join(_STATES)}. 'attention' is every"
+        " queue that needs attention, 'dead' every queue with dead letters",
     )
     made.add_argument(
         "--sort",
+        type=lambda name: _SORT_ALIASES.get(name, name),
         choices=_SORTS,
         default="state",
         metavar="COLUMN",
-        help=f"first by one of {', '.join(_SORTS)}",
+        help=f"column to sort by: {', '.join(_SORTS)} (default: state)",
     )
     made.add_argument(
-        "--count", type=int, default=20, metavar="N", help="so many queues (20)"
+        "--count",
+        type=int,
+        default=20,
+        metavar="N",
+        help="number of queues to list (default: 20)",
     )
-    made.add_argument("--all", action="store_true", help="every queue")
+    made.add_argument("--all", action="store_true", help="list every queue")
     made.add_argument(
-        "--watch", action="store_true", help="show them again and again, until Ctrl-C"
+        "--watch", action="store_true", help="refresh the display until Ctrl-C"
     )
     made.add_argument(
-        "--every", type=float, default=2.0, metavar="SECONDS", help="for --watch (2)"
+        "--every",
+        type=float,
+        default=2.0,
+        metavar="SECONDS",
+        help="refresh interval of --watch (default: 2)",
     )
     return made
+
+
+def _state(text: str) -> str:
+    """Accept a state as the table prints it, or as XOVERVIEW names it."""
+    name = text.lower().replace(" ", "-")
+    return next((key for key, state in _STATES.items() if state == name), name)
 
 
 def run(words: Sequence[str]) -> int:
@@ -115,7 +147,7 @@ class _View:
             if not self._last or self._given.json:
                 raise
             since = moment(self._last_ms, self._last_ms)
-            away = f"No answer since {since}. What you see is from then."
+            away = f"Server unreachable since {since}. These figures are stale."
             return [self.terminal.paint(away, RED), *self._last[1:]]
         return self._last
 
@@ -145,10 +177,18 @@ class _View:
         words += ["WORST", self._findings_max]
         if given.match:
             words += ["MATCH", os.fsencode(given.match)]
+        if given.state == _NO_GROUP:
+            idle = self._all_pages([*words, "STATE", "idle"])
+            rows = [row for row in idle.rows if not row.groups]
+            listed = rows if given.all else rows[: max(given.count, 0)]
+            return replace(idle, rows=listed, matching=len(rows))
         if given.state:
-            words += ["STATE", given.state]
-        if not given.all:
-            return read_overview(self._server.ask(*words, "COUNT", given.count))
+            words += ["STATE", _STATES[given.state]]
+        if given.all:
+            return self._all_pages(words)
+        return read_overview(self._server.ask(*words, "COUNT", given.count))
+
+    def _all_pages(self, words: Sequence[Word]) -> Overview:
         # A row may move to another page meanwhile; each stream is shown once.
         rows: dict[bytes, Stream] = {}
         for skip in range(0, _SKIP_MAX + 1, _PAGE):
@@ -169,5 +209,7 @@ class _View:
         except ReplyError:
             return found
         reason = read_map(Reason, reasons[0]).reason if reasons else b""
-        text = cut(shown(reason), _REASON_COLUMNS)
+        text = shown(reason)
+        if self.terminal.is_there:
+            text = cut(text, _REASON_COLUMNS)
         return finding(found.stream, found.group, now, text)

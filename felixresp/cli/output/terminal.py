@@ -59,7 +59,7 @@ class Terminal:
         yield from (f"{_INDENT}{line}" for line in wrapped(text, room))
 
     def tell_looked_at(self, count: int) -> None:
-        self.tell(f"{number(count)} looked at")
+        self.tell(f"{number(count)} scanned")
 
     def tell(self, progress: str) -> None:
         """On the line that comes next; an empty one clears it."""

@@ -25,33 +25,33 @@ async def change(visit: Visit) -> Redirect:
     except ReplyError as error:
         return Redirect(*back, _refusal(plan, visit.session.user, error))
     except Unreachable:
-        text = f"It is not known what was {plan.deed.done}: look before you try again."
-        return Redirect(*back, Flash("No answer from the server.", text, is_bad=True))
+        text = "The outcome is unknown: check before you try again."
+        return Redirect(*back, Flash("The server did not reply.", text, is_bad=True))
     return Redirect(*back, _result(plan, reply, limit))
 
 
 def _more(plan: Plan, count: int) -> Flash:
     """The question is asked again, with the new number."""
     were, are = number(plan.count), number(count)
-    text = f"It was {were} when you were asked, now it is {are}."
+    text = f"{were} matched when you confirmed; {are} match now."
     return Flash(f"Nothing was {plan.deed.done} yet.", text)
 
 
 def _result(plan: Plan, reply: object, limit: int) -> Flash:
     if not isinstance(reply, int):
-        return Flash(f"It is {plan.deed.done}.")
+        return Flash(f"Group {plan.deed.done}.")
     said = len(plan.ids) or limit
     gone = said - reply
-    text = f"{number(gone)} of the {number(said)} were no longer there" if gone else ""
+    text = (
+        f"{number(gone)} of the {number(said)} had already been removed" if gone else ""
+    )
     return Flash(f"{number(reply)} {plan.deed.done}.", f"{text}." if text else "")
 
 
 def _refusal(plan: Plan, user: str, error: ReplyError) -> Flash:
     code, text = str(error), ""
     if isinstance(error, NotAllowed):
-        text = f"User {user or 'default'} has no right to do that."
+        text = f"User {user or 'default'} lacks the permission for this."
     elif code.startswith("MISCONF"):
-        text = (
-            "The disk of the server is full: it takes no changes until there is room."
-        )
+        text = "The server's disk is full. Writes are refused until space is freed."
     return Flash(f"Nothing was {plan.deed.done}.", text, code, is_bad=True)

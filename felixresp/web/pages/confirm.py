@@ -22,21 +22,23 @@ async def question(visit: Visit) -> Page | Redirect | Message:
     plan = Plan.read(visit, now)
     if visit.text("which") == "chosen" and not plan.ids:
         values = {**plan.place(), **plan.wanted.values()}
-        text = "Tick some, or take all that match."
-        return Redirect("dead", values, Flash("Nothing was chosen.", text))
+        text = "Select some dead letters, or all that match."
+        return Redirect("dead", values, Flash("Nothing was selected.", text))
     place = plan.key, plan.group
     group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *place))
     if plan.deed.right not in group.allowed:
         right = "@consume" if plan.do == "give-up" else "@manage"
         user = visit.session.user or "default"
-        return Message(403, "You may look", f"User {user} needs the right {right}.")
+        return Message(
+            403, "Read-only access", f"User {user} needs the permission {right}."
+        )
     if plan.may_grow:
         wanted = plan.wanted.fixed(now)
         count = int(await visit.ask(*replace(plan, wanted=wanted).dry_run()))
         plan = replace(plan, wanted=wanted, count=count)
     if not plan.amount and plan.is_for_letters:
-        text = "Somebody else was quicker, or their entries are gone."
-        return Redirect("dead", plan.place(), Flash("None of them is there.", text))
+        text = "They were already retried or discarded, or their entries were deleted."
+        return Redirect("dead", plan.place(), Flash("No dead letters match.", text))
     words = plan.words(visit.session.user, plan.count)
     facts = {
         "plan": plan,
@@ -62,37 +64,37 @@ def _rows(plan: Plan, group: Description, now: int) -> _Rows:
         return _letter_rows(plan, group, now)
     if plan.do == "give-up":
         then = (
-            "It is a dead letter at once, whatever attempts are left. What the worker"
-            " still says of it does not count. It can be put back later."
+            "The job moves to the dead-letter queue at once, even if attempts are left."
+            " A later ack or nack from its worker is ignored. It can be retried later."
         )
-        return [("Which", shown(plan.ids[0])), ("Then", then)]
-    then = "It hands out again at once."
+        return [("Selection", shown(plan.ids[0])), ("Effect", then)]
+    then = "Delivery resumes at once."
     if plan.do == "pause":
         then = (
-            "It hands out nothing until somebody resumes it. Workers may finish what"
-            " they hold."
+            "No jobs are delivered until the group is resumed. Workers can finish the"
+            " jobs in progress."
         )
-    return [("Then", then), ("Waiting", counted(group.lag, "entry", "entries"))]
+    return [("Effect", then), ("Waiting", counted(group.lag, "job"))]
 
 
 def _letter_rows(plan: Plan, group: Description, now: int) -> _Rows:
     which = ", ".join(map(shown, plan.ids)) or plan.wanted.told(now)
     then = _put_back(plan, group) if plan.do == "redrive" else _discarded(plan)
-    rows = [("Which", which), ("Then", then)]
+    rows = [("Selection", which), ("Effect", then)]
     if not plan.ids:
-        rows.append(("Not touched", "What dies from now on, and what is not like this"))
+        rows.append(("Not affected", "Jobs that fail from now on or do not match"))
     return rows
 
 
 def _put_back(plan: Plan, group: Description) -> str:
     attempts = int(group.settings.get("max-attempts", 0))
     fresh = f", each with {attempts} fresh attempts" if attempts else ""
-    told = f"They are handed out again before new ones{fresh}."
+    told = f"The jobs are redelivered before new ones{fresh}."
     if plan.amount == 1:
-        told = f"It is handed out again before new ones{fresh.replace(' each', '')}."
+        told = f"The job is redelivered before new ones{fresh.replace(' each', '')}."
     if "dead-letters" in group.blocked_by:
         left = counted(group.dead_letters - plan.amount, "dead letter")
-        told += f" {shown(plan.group)} goes on at once, with {left} left."
+        told += f" Delivery to {shown(plan.group)} resumes at once, with {left} left."
     return told
 
 
@@ -100,12 +102,12 @@ def _discarded(plan: Plan) -> str:
     name = shown(plan.group)
     if plan.amount == 1:
         return (
-            "It leaves the list for good. The entry stays in the stream, and"
-            f" {name} never gets it again."
+            "The job leaves the dead-letter queue permanently. Its entry stays in the"
+            f" stream, but is not delivered to {name} again."
         )
     return (
-        "They leave the list for good. The entries stay in the stream, and"
-        f" {name} never gets them again."
+        "The jobs leave the dead-letter queue permanently. Their entries stay in the"
+        f" stream, but are not delivered to {name} again."
     )
 
 

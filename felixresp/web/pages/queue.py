@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from felixresp.client.details import Claim, Description, Hour, Position, Worker
 from felixresp.client.overview import Stream, exactly, read_overview
 from felixresp.client.reply_maps import named, read_map
-from felixresp.display.diagnosis import needs_look, sentence
+from felixresp.display.diagnosis import look, needs_look, sentence
 from felixresp.display.escaping import shown
 from felixresp.display.explanations import entry_state
 from felixresp.display.formatting import age, moment, number
@@ -16,15 +16,6 @@ from felixresp.web.visit import Message, Page, Visit
 
 ROWS = 20
 _CLAIMS = 100
-_SINCE = {
-    "full": "has stood still",
-    "stuck": "has stood still",
-    "unread": "has had nobody who asks",
-    "behind": "has been falling behind",
-    "cap": "has been at its cap",
-    "dying": "has had new dead letters",
-    "paused": "has been paused",
-}
 
 
 async def queue(visit: Visit) -> Page | Message:
@@ -32,7 +23,7 @@ async def queue(visit: Visit) -> Page | Message:
     words = "MATCH", exactly(key), "COUNT", 1, "HOUR"
     found = read_overview(await visit.ask("XOVERVIEW", *words))
     if not found.rows:
-        text = "It was removed or renamed, or you may not see it."
+        text = "It was removed or renamed, or you lack the permission to view it."
         return Message(404, f"No queue {shown(key)}", text)
     stream = found.rows[0]
     first = stream.groups[0].name if stream.groups else None
@@ -95,26 +86,29 @@ async def _more(visit: Visit, stream: Stream, chosen: bytes | None) -> Sequence[
 def _lead(stream: Stream, now: int) -> str:
     """What one wants to know first of all its groups."""
     if not stream.groups:
-        return "No group reads it."
+        return "No consumer group reads this queue."
     worst, others = stream.groups[0], stream.group_count - 1
     if not needs_look(worst):
         return f"{sentence(stream, worst, now)} {_are_well(stream.group_count)}"
-    name, words = shown(worst.name), _SINCE.get(worst.state)
-    told = sentence(stream, worst, now)
     since = f" since {moment(worst.since, now)}" if worst.since else ""
-    told = f"{name} {words}{since}: {told}" if words else f"{name}: {told}"
+    state = f"{look(worst.state).word}{since}"
+    told = f"{shown(worst.name)}: {state}. {sentence(stream, worst, now)}"
     too = sum(needs_look(group) for group in stream.groups[1:])
     if too:
-        return f"{told} {number(too)} more of its groups need{'s' * (too == 1)} a look."
+        return (
+            f"{told} {number(too)} more of its groups need{'s' * (too == 1)} attention."
+        )
     return f"{told} {_are_well(others, 'other ')}" if others else told
 
 
 def _are_well(count: int, other: str = "") -> str:
     if count == 1:
-        return f"The {other or 'only '}group keeps up."
+        return f"The {other or 'only '}group is healthy."
     if other:
-        return f"The {other}groups keep up."
-    return "Both groups keep up." if count == 2 else f"All {count} groups keep up."
+        return f"The {other}groups are healthy."
+    return (
+        "Both groups are healthy." if count == 2 else f"All {count} groups are healthy."
+    )
 
 
 def settings(group: Description) -> Sequence[tuple[str, str]]:
@@ -122,11 +116,11 @@ def settings(group: Description) -> Sequence[tuple[str, str]]:
     told = {name: value.decode() for name, value in group.settings.items()}
     attempts = told.get("max-attempts", "0")
     return [
-        ("A worker has", age(group.visibility_ms)),
-        ("Attempts", attempts if attempts != "0" else "no limit"),
-        ("Wait after a failure", _backoff(told.get("backoff", "auto").split())),
-        ("In work at most", number(int(told.get("max-in-flight", 0)))),
-        ("Dead letters at most", number(int(told.get("max-dead-letters", 0)))),
+        ("Visibility timeout", age(group.visibility_ms)),
+        ("Max attempts", attempts if attempts != "0" else "no limit"),
+        ("Backoff", _backoff(told.get("backoff", "auto").split())),
+        ("Max in flight", number(int(told.get("max-in-flight", 0)))),
+        ("Max dead letters", number(int(told.get("max-dead-letters", 0)))),
     ]
 
 
@@ -134,7 +128,7 @@ def _backoff(words: Sequence[str]) -> str:
     """The words are those that the setting takes."""
     match words:
         case ["auto"]:
-            return "1 s from the second on, doubled, at most 1 min"
+            return "1 s from the second failure on, doubled, at most 1 min"
         case ["fixed", wait]:
             return age(int(wait))
         case ["linear", wait, most]:
