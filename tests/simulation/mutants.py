@@ -46,8 +46,8 @@ MUTANTS = (
         [
             Edit(
                 "groups/settle.py",
-                "if wish.mode == SILENT:",
-                "if wish.mode in (SILENT, FAIL):",
+                "if options.mode == SILENT:",
+                "if options.mode in (SILENT, FAIL):",
             )
         ],
     ),
@@ -129,8 +129,8 @@ MUTANTS = (
             ),
             Edit(
                 "groups/members.py",
-                "while kept and reserved.get(kept[-1]) != client_id:",
-                "while kept and kept[-1] not in group.pending:",
+                "while ids and reserved.get(ids[-1]) != client_id:",
+                "while ids and ids[-1] not in group.pending:",
             ),
         ],
     ),
@@ -160,7 +160,7 @@ MUTANTS = (
             Edit(
                 "groups/applying.py",
                 '''\
-    """Dead letters stay; redriven entries go out once more, as owed."""
+    """Void all claims. Dead letters stay, and redriven entries are owed again."""
     group.touch_all()
 ''',
                 """\
@@ -175,7 +175,11 @@ MUTANTS = (
     ),
     Mutant(
         "cap off by one",
-        [Edit("groups/poll.py", "        room = left\n", "        room = left + 1\n")],
+        [
+            Edit(
+                "groups/poll.py", "        limit = left\n", "        limit = left + 1\n"
+            )
+        ],
     ),
 )
 

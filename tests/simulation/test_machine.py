@@ -26,7 +26,7 @@ from tests.simulation.words import GROUPS, REDIS
 
 RUNS = int(os.environ.get("FELIXRESP_SIMULATION_RUNS", "150"))
 SLACK = idle_module._SLACK
-USUAL_BACK_MS = following_module._BACK_MS
+USUAL_BACK_MS = following_module._RECONNECT_GRACE_MS
 
 
 class GroupMachine(
@@ -56,7 +56,7 @@ class GroupMachine(
         switches: bool,
     ) -> None:
         idle_module._SLACK = 2  # orders are rebuilt often, not after a thousand
-        following_module._BACK_MS = BACK_MS
+        following_module._RECONNECT_GRACE_MS = BACK_MS
         server: dict[str, int | str] = {
             "visibility-timeout-ms": 100,
             "max-visibility-ms": 2000,
@@ -86,7 +86,7 @@ class GroupMachine(
             super().teardown()
         finally:
             idle_module._SLACK = SLACK
-            following_module._BACK_MS = USUAL_BACK_MS
+            following_module._RECONNECT_GRACE_MS = USUAL_BACK_MS
 
 
 def run_settings(runs: int, steps: int) -> settings:

@@ -1,4 +1,4 @@
-"""What the user may do with a group, so that nobody is offered what is refused then."""
+"""Which actions on a group the user's ACL permits, so that tools offer only those."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from felixresp.commands.command import narrow
 from felixresp.commands.context import Context
 
 _KEY, _GROUP = b"<key>", b"<group>"
-# One request for each, as it would be sent.
+# A sample request for each action, to check against the ACL.
 _REQUESTS = {
     name: line.split()
     for name, line in (
@@ -24,13 +24,13 @@ _REQUESTS = {
 
 
 def allowed(ctx: Context, key: bytes, group: bytes) -> Sequence[bytes]:
-    """The names of those that the user has the right to."""
+    """The names of the actions that the user has permission for."""
     users = ctx.server.users
     user = users.effective_user(ctx.client)
     commands = users.catalog.commands
     found = []
-    for name, words in _REQUESTS.items():
-        request = [{_KEY: key, _GROUP: group}.get(word, word) for word in words]
+    for name, template in _REQUESTS.items():
+        request = [{_KEY: key, _GROUP: group}.get(arg, arg) for arg in template]
         command = narrow(commands[request[0].lower()], request)
         if user is not None and user.check(command, request) is None:
             found.append(name)

@@ -1,4 +1,4 @@
-"""SKIP and COUNT: which part of a long list a request wants."""
+"""Parse the paging options SKIP and COUNT."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from felixresp.commands.error_texts import (
     CommandError,
 )
 
-_SKIP_MAX: Final = 100_000  # What is skipped is put in order too, and takes memory.
+_SKIP_MAX: Final = 100_000  # Skipped rows are sorted too, and take memory.
 _COUNT_MAX: Final = 1000
 
 
@@ -23,7 +23,7 @@ def read_skip(args: Args) -> int:
 
 
 def read_count(args: Args, at_most: int = _COUNT_MAX) -> int:
-    """No reply has more than ``at_most``, whatever is asked for."""
+    """Parse COUNT, silently capped at ``at_most``."""
     count = args.int(error=COUNT_NOT_POSITIVE)
     if count <= 0:
         raise CommandError(COUNT_NOT_POSITIVE)

@@ -1,7 +1,4 @@
-"""What is pending in a group: settled, kept longer, shown and taken over.
-
-XACK, XNACK, XEXTEND, XPENDING, XCLAIM and XAUTOCLAIM.
-"""
+"""Commands on pending entries: XACK, XNACK, XEXTEND, XPENDING, XCLAIM, XAUTOCLAIM."""
 
 from __future__ import annotations
 
@@ -63,20 +60,20 @@ from felixresp.engine.ids import EntryID, InvalidID, format_id, parse_id
 from felixresp.protocol.reply import NIL_ARRAY, Entries, Reply
 
 _AUTOCLAIM_COUNT = 100
-_COUNT_BYTES = 16  # Redis sets aside so many for each of COUNT.
+_COUNT_BYTES = 16  # Bytes that Redis allocates per unit of COUNT.
 _MEMORY_BYTES_MAX = 2**47
-_PENDING_WORDS_MAX = 9
+_PENDING_ARGS_MAX = 9
 _REASON_BYTES_MAX = 1024
 _OWN_OPTIONS = (b"CONSUMER", b"DELAY", b"REASON")
 
 
 def xack(ctx: Context, args: Args) -> Reply:
     """XACK key group <id | receipt> [<id | receipt> ...]"""
-    words = args.argv
-    group = find_group(ctx, words[1], words[2])
+    argv = args.argv
+    group = find_group(ctx, argv[1], argv[2])
     if group is None:
         return 0
-    marks = [settled_mark(word) for word in words[3:]]
+    marks = [settled_mark(arg) for arg in argv[3:]]
     return ack(group, list(standing_ids(group, marks, ctx.now_ms)))
 
 
@@ -86,7 +83,7 @@ def xpending(ctx: Context, args: Args) -> Reply:
     if not args:
         return _summary(existing_group(ctx, key, name))
     min_idle_ms = 0
-    if len(args.argv) > _PENDING_WORDS_MAX:
+    if len(args.argv) > _PENDING_ARGS_MAX:
         raise CommandError(SYNTAX)
     if args.peek().upper() == b"IDLE":
         args.bytes()
@@ -102,13 +99,13 @@ def xpending(ctx: Context, args: Args) -> Reply:
     if args:
         consumer = group.consumers.get(args.bytes())
         ids = group.held_from(consumer, first) if consumer else iter(())
-    shown: list[Reply] = []
+    listed: list[Reply] = []
     for id_ in ids:
-        if id_ > last or len(shown) >= count:
+        if id_ > last or len(listed) >= count:
             break
         if _idle_ms(ctx, group, id_) >= min_idle_ms:
-            shown.append(_pending_row(ctx, group, id_))
-    return shown
+            listed.append(_pending_row(ctx, group, id_))
+    return listed
 
 
 def xclaim(ctx: Context, args: Args) -> Reply:
@@ -118,30 +115,30 @@ def xclaim(ctx: Context, args: Args) -> Reply:
     min_idle_ms = max(args.int(error=bad_min_idle(b"XCLAIM")), 0)
     ids = _leading_ids(args)
     options = _claim_options(ctx, args, min_idle_ms)
-    if (options.force or options.last_id) and _is_limited(ctx, group):
-        # To redrive, and to move the group, takes the right to manage it.
+    if (options.force or options.last_id) and _is_consumer_only(ctx, group):
+        # Redriving and moving the head need permission to manage the group.
         ids = [id_ for id_ in ids if id_ in group.pending]
         options = replace(options, last_id=0)
-    # Who forces a claim without asking for the entry makes it for somebody else, as a
-    # copy from another server does: the connection says nothing of its consumer.
+    # FORCE with JUSTID claims on another client's behalf, as a copy from another server
+    # does, so this connection is not attached to the consumer.
     client_id = 0 if options.force and options.just_id else ctx.client.id
     member = member_named(group, name, ctx.now_ms, client_id, ctx.client.user.name)
     found: list[dict[EntryID, bytes]] = []
-    for some in _rounds(ids):
+    for batch in _rounds(ids):
         where = ctx.now_ms, client_id
-        step = partial(claim, group, member, some, options, *where)
+        step = partial(claim, group, member, batch, options, *where)
         taken = ctx.at_once(step) if found else step()
         found.append(dict(zip(taken.ids, taken.entries, strict=True)))
     times: Counter[EntryID] = Counter()
-    shown: list[EntryID] = []
+    listed: list[EntryID] = []
     entries: list[bytes] = []
     for id_ in ids:
         claimed = found[times[id_]]
         times[id_] += 1
         if id_ in claimed:
-            shown.append(id_)
+            listed.append(id_)
             entries.append(claimed[id_])
-    return _claimed(shown, entries, just_id=options.just_id)
+    return _claimed(listed, entries, just_id=options.just_id)
 
 
 def xautoclaim(ctx: Context, args: Args) -> Reply:
@@ -197,7 +194,7 @@ def _summary(group: Group) -> Reply:
 
 
 def _idle_ms(ctx: Context, group: Group, id_: EntryID) -> int:
-    """What nobody holds is idle for ever."""
+    """The entry's idle time. Unowned entries count as idle forever."""
     handout = group.pending[id_]
     if handout.consumer is None:
         return INT64_MAX
@@ -205,7 +202,7 @@ def _idle_ms(ctx: Context, group: Group, id_: EntryID) -> int:
 
 
 def _pending_row(ctx: Context, group: Group, id_: EntryID) -> Reply:
-    """What is idle for ever shows as -1."""
+    """One row of XPENDING. Unowned entries show an idle time of -1."""
     consumer, deliveries = group.pending[id_].consumer, group.tally(id_).deliveries
     if consumer is None:
         return [format_id(id_), b"", -1, deliveries]
@@ -213,7 +210,8 @@ def _pending_row(ctx: Context, group: Group, id_: EntryID) -> Reply:
 
 
 def _rounds(ids: Sequence[EntryID]) -> Sequence[Sequence[EntryID]]:
-    """One that is given twice is claimed twice, as in Redis."""
+    """Split IDs into rounds without duplicates. A repeated ID is claimed once per
+    occurrence, as in Redis."""
     rounds: list[list[EntryID]] = [[]]
     times: Counter[EntryID] = Counter()
     for id_ in ids:
@@ -225,7 +223,7 @@ def _rounds(ids: Sequence[EntryID]) -> Sequence[Sequence[EntryID]]:
 
 
 def _leading_ids(args: Args) -> Sequence[EntryID]:
-    """The words up to the first that is no ID."""
+    """Parse arguments as IDs, up to the first that is not one."""
     ids = []
     while args:
         try:
@@ -242,8 +240,8 @@ def _claim_options(ctx: Context, args: Args, min_idle_ms: int) -> ClaimOptions:
     force = just_id = False
     last_id = 0
     while args:
-        word = args.bytes()
-        option = word.upper()
+        arg = args.bytes()
+        option = arg.upper()
         if option == b"FORCE":
             force = True
         elif option == b"JUSTID":
@@ -256,11 +254,11 @@ def _claim_options(ctx: Context, args: Args, min_idle_ms: int) -> ClaimOptions:
                 retry_count = value if value >= 0 else None
             elif option == b"IDLE":
                 handed_ms = now_ms - value
-            else:  # TIME is of the wall clock, which may be ahead of the other one.
+            else:  # TIME is wall-clock time, which may be ahead of the server's clock.
                 since_ms = max(value - ctx.wall_ms + now_ms, 0)
                 handed_ms = since_ms if value >= 0 else now_ms
         else:
-            raise bad_xclaim_option(word)
+            raise bad_xclaim_option(arg)
     if not 0 <= handed_ms <= now_ms:
         handed_ms = now_ms
     return ClaimOptions(min_idle_ms, handed_ms, retry_count, force, just_id, last_id)
@@ -275,7 +273,7 @@ def _claimed(
 
 
 @dataclass(slots=True)
-class _Options:
+class _NackOptions:
     marks: Sequence[Mark] = ()
     retry_count: int | None = None
     force: bool = False
@@ -295,9 +293,9 @@ def xnack(ctx: Context, args: Args) -> Reply:
     options = _nack_options(group, args)
     if options.delay_ms is not None and mode == FATAL:
         raise CommandError(DELAY_WITH_FATAL)
-    if _is_limited(ctx, group):
-        _leave_others(ctx, group, options)
-    wish = Nack(
+    if _is_consumer_only(ctx, group):
+        _restrict_to_own(ctx, group, options)
+    request = Nack(
         mode,
         options.retry_count,
         options.force,
@@ -307,7 +305,7 @@ def xnack(ctx: Context, args: Args) -> Reply:
         options.consumer is not None,
     )
     ids = standing_ids(group, options.marks, ctx.now_ms)
-    return nack(group, ids, wish, ctx.now_ms)
+    return nack(group, ids, request, ctx.now_ms)
 
 
 def xextend(ctx: Context, args: Args) -> Reply:
@@ -323,7 +321,7 @@ def xextend(ctx: Context, args: Args) -> Reply:
         raise CommandError(EXTEND_NOT_POSITIVE)
     if args.token() != b"IDS":
         raise CommandError(IDS_EXPECTED)
-    marks = [settled_mark(word) for word in _counted(args)]
+    marks = [settled_mark(arg) for arg in _counted_ids(args)]
     consumer = None
     if args:
         if args.token() != b"CONSUMER" or args.remaining() != 1:
@@ -345,14 +343,14 @@ def xextend(ctx: Context, args: Args) -> Reply:
     return granted
 
 
-def _is_limited(ctx: Context, group: Group) -> bool:
-    """Whether the user consumes from the group, and does not manage it."""
+def _is_consumer_only(ctx: Context, group: Group) -> bool:
+    """Whether the user lacks permission to manage the group, in a mode that checks."""
     return group.mode.by_user and not ctx.may_manage(group.stream.key, group.name)
 
 
-def _leave_others(ctx: Context, group: Group, options: _Options) -> None:
-    """Another user's claim is not the user's to end, unless its receipt is shown; and
-    FORCE would redrive what is over."""
+def _restrict_to_own(ctx: Context, group: Group, options: _NackOptions) -> None:
+    """Restrict a nack by a user who may only consume: another user's claim needs its
+    receipt, and FORCE is ignored because it would redrive finished entries."""
     expire(group, ctx.now_ms)
     options.force = False
     options.marks = [
@@ -367,15 +365,15 @@ def _holder(ctx: Context, group: Group, name: bytes | None) -> Member | None:
     return consumer.members.get(ctx.client.user.name) if consumer else None
 
 
-def _nack_options(group: Group, args: Args) -> _Options:
-    """The options, in any order; Redis's own ones only, in mode redis."""
-    options = _Options()
+def _nack_options(group: Group, args: Args) -> _NackOptions:
+    """Parse XNACK's options, in any order. Mode redis accepts only Redis's."""
+    options = _NackOptions()
     ids: Sequence[bytes] = ()
     while args:
-        word = args.bytes()
-        option = word.upper()
+        arg = args.bytes()
+        option = arg.upper()
         if option == b"IDS" and args:
-            ids = _counted(args)
+            ids = _counted_ids(args)
         elif option == b"FORCE":
             options.force = True
         elif option == b"RETRYCOUNT" and args:
@@ -385,14 +383,14 @@ def _nack_options(group: Group, args: Args) -> _Options:
         elif option in _OWN_OPTIONS and args and group.mode.leases:
             _own_option(options, option, args.bytes())
         else:
-            raise bad_xnack_option(word)
+            raise bad_xnack_option(arg)
     if not ids:
         raise CommandError(IDS_EXPECTED)
-    options.marks = [settled_mark(word) for word in ids]
+    options.marks = [settled_mark(arg) for arg in ids]
     return options
 
 
-def _own_option(options: _Options, option: bytes, value: bytes) -> None:
+def _own_option(options: _NackOptions, option: bytes, value: bytes) -> None:
     if option == b"CONSUMER":
         options.consumer = value
     elif option == b"REASON":
@@ -405,8 +403,8 @@ def _own_option(options: _Options, option: bytes, value: bytes) -> None:
             raise CommandError(DELAY_NEGATIVE)
 
 
-def _counted(args: Args) -> Sequence[bytes]:
-    """``numids id [id ...]``"""
+def _counted_ids(args: Args) -> Sequence[bytes]:
+    """Parse ``numids id [id ...]``."""
     count = args.int(error=NUMIDS_NOT_POSITIVE)
     if not 0 < count <= INT64_MAX:
         raise CommandError(NUMIDS_NOT_POSITIVE)

@@ -1,4 +1,4 @@
-"""XDLQ: look at a group's dead letters, put them back, or take them off the list."""
+"""XDLQ: list, redrive and discard the dead letters of a group."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ from felixresp.engine.streams.nodes import decode_fields
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply, Simple
 
-_ROWS_MAX = 1000  # SCAN and REASONS answer so many at most.
+_ROWS_MAX = 1000  # Most rows that SCAN and REASONS return.
 _SCAN_ROWS = 20
-_SCAN_STEPS = 10  # A call does no more, however few it has found.
+_SCAN_STEPS = 10  # Most steps per SCAN call, however few rows it found.
 _REASONS_ROWS = 100
-_SCAN_BYTES = 1000  # SCAN shows so much of each name and value.
-_SCAN_WORDS = 100  # It shows so many of them.
+_SCAN_BYTES = 1000  # SCAN truncates each field name and value to this.
+_SCAN_STRINGS = 100  # Most names and values that SCAN shows per entry.
 
 _HELP = (
     b"XDLQ <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -58,7 +58,7 @@ _HELP = (
     b"    SINCE <ms>, UNTIL <ms>, TEXT <text>",
 )
 
-_Verb = Callable[[Group, Iterable[EntryID]], int]
+_Action = Callable[[Group, Iterable[EntryID]], int]
 
 
 def list_(ctx: Context, args: Args) -> Answer | Unfinished:
@@ -69,19 +69,20 @@ def list_(ctx: Context, args: Args) -> Answer | Unfinished:
     start, end = MIN_ID, MAX_ID
     if args and (args.peek().upper() not in OPTIONS | {b"COUNT"}):
         start, end = start_id(args.bytes()), end_id(args.bytes())
-    filters, count = _narrowed(args)
-    walk, shown = by_id(filters, start, end), Entries(0, parts := list[bytes]())
+    filters, count = _parse_filters(args)
+    walk, reply = by_id(filters, start, end), Entries(0, parts := list[bytes]())
 
     def step(ctx: Context) -> Reply | None:
-        """What was found is encoded at once, as that of a long list takes long."""
+        """Encode each batch right away: a long list would be slow to encode at the
+        end."""
         group = existing_group(ctx, key, name)
-        left = min(count - shown.count, MOST) if count else MOST
+        left = min(count - reply.count, MOST) if count else MOST
         letters = walk.step(ctx, group, left, Look.PRESENCE)
         gone = _gone(ctx, group, ids_of(letters))
         rows = [Map(_row(each, present=each.id not in gone)) for each in letters]
         parts.append(b"".join([encode(row, ctx.client.resp) for row in rows]))
-        shown.count += len(rows)
-        return shown if walk.ended or 0 < count == shown.count else None
+        reply.count += len(rows)
+        return reply if walk.ended or 0 < count == reply.count else None
 
     return step_by_step(step, ctx)
 
@@ -91,24 +92,24 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name, cursor = args.bytes(), args.bytes(), args.bytes()
-    filters, given = _narrowed(args)
-    count = min(given or _SCAN_ROWS, _ROWS_MAX)
-    walk, shown, steps = by_death(filters), list[Reply](), 0
+    filters, requested = _parse_filters(args)
+    count = min(requested or _SCAN_ROWS, _ROWS_MAX)
+    walk, rows, steps = by_death(filters), list[Reply](), 0
     if cursor != b"0":
-        walk.looked, place = _read_cursor(cursor)
-        walk.place = min(place, walk.place)
+        walk.scanned, position = _read_cursor(cursor)
+        walk.position = min(position, walk.position)
 
     def step(ctx: Context) -> Reply | None:
         nonlocal steps
         steps += 1
         group = existing_group(ctx, key, name)
-        for letter in walk.step(ctx, group, count - len(shown), Look.ENTRY):
-            shown.append(_row_with_entry(letter, group.stream.entry(letter.id)))
+        for letter in walk.step(ctx, group, count - len(rows), Look.ENTRY):
+            rows.append(_row_with_entry(letter, group.stream.entry(letter.id)))
         if walk.ended:
-            return [b"0", walk.looked, shown]
-        if len(shown) < count and steps < _SCAN_STEPS:
+            return [b"0", walk.scanned, rows]
+        if len(rows) < count and steps < _SCAN_STEPS:
             return None
-        return [_cursor(walk.looked, walk.place), walk.looked, shown]
+        return [_cursor(walk.scanned, walk.position), walk.scanned, rows]
 
     return step_by_step(step, ctx)
 
@@ -118,7 +119,7 @@ def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
-    filters, count = _narrowed(args)
+    filters, count = _parse_filters(args)
     sample = existing_group(ctx, key, name).dead_letters.by_death.sample(SAMPLE)
     found, walk = Reasons(sample), by_death(filters)
 
@@ -151,8 +152,8 @@ def help_(_ctx: Context, _args: Args) -> Reply:
     return [Simple(line) for line in _HELP]
 
 
-def _narrowed(args: Args) -> tuple[Filters, int]:
-    """The filters, and COUNT; 0 where it is not given."""
+def _parse_filters(args: Args) -> tuple[Filters, int]:
+    """Parse the filters and COUNT, which is 0 if absent."""
     filters, count = Filters(), 0
     while args:
         option = args.token()
@@ -165,24 +166,24 @@ def _narrowed(args: Args) -> tuple[Filters, int]:
     return filters, count
 
 
-def _cursor(looked: int, place: tuple[int, EntryID]) -> bytes:
-    """So many letters were looked at, down to the one that died then."""
-    return b"%d-%d-%b" % (looked, place[0], format_id(place[1]))
+def _cursor(scanned: int, position: tuple[int, EntryID]) -> bytes:
+    """Encode a SCAN cursor: the number of letters scanned, and the last one's key."""
+    return b"%d-%d-%b" % (scanned, position[0], format_id(position[1]))
 
 
-def _read_cursor(word: bytes) -> tuple[int, tuple[int, EntryID]]:
-    if word.count(b"-") != 3:
+def _read_cursor(text: bytes) -> tuple[int, tuple[int, EntryID]]:
+    if text.count(b"-") != 3:
         raise CommandError(INVALID_CURSOR)
-    looked, dead_ms, id_ = word.split(b"-", 2)
+    scanned, dead_ms, id_ = text.split(b"-", 2)
     try:
-        place = integer(dead_ms, INVALID_CURSOR), parse_id(id_)
+        position = integer(dead_ms, INVALID_CURSOR), parse_id(id_)
     except InvalidID:
         raise CommandError(INVALID_CURSOR) from None
-    return integer(looked, INVALID_CURSOR), place
+    return integer(scanned, INVALID_CURSOR), position
 
 
 def _gone(ctx: Context, group: Group, ids: Sequence[EntryID]) -> Collection[EntryID]:
-    """Those whose entries the stream does not have any more."""
+    """The IDs whose entries were deleted from the stream."""
     return ctx.at_once(partial(gone_among, group.stream, ids))
 
 
@@ -204,13 +205,13 @@ def _row_with_entry(letter: DeadLetter, entry: bytes | None) -> Reply:
     row = _row(letter, present=entry is not None)
     if entry is None:
         return Map((*row, (b"fields", None), (b"cut", 0)))
-    words = decode_fields(entry)
-    shown = [word[:_SCAN_BYTES] for word in words[:_SCAN_WORDS]]
-    return Map((*row, (b"fields", shown), (b"cut", int(shown != words))))
+    fields = decode_fields(entry)
+    truncated = [text[:_SCAN_BYTES] for text in fields[:_SCAN_STRINGS]]
+    return Map((*row, (b"fields", truncated), (b"cut", int(truncated != fields))))
 
 
 def _for_letters(
-    ctx: Context, args: Args, verb: _Verb, look: Look
+    ctx: Context, args: Args, action: _Action, look: Look
 ) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
@@ -219,16 +220,16 @@ def _for_letters(
         ids = [args.id() for _ in range(args.remaining())]
         walk, filters, limit, dry_run = named(ids), Filters(), 0, False
     else:
-        filters, limit, dry_run = _chosen(args)
+        filters, limit, dry_run = _parse_all(args)
         walk = by_id(filters)
     listed = existing_group(ctx, key, name).dead_letters
     if filters.until_ms > listed.deaths.newest_ms:
-        filters.until_ms = TOO_LATE_MS  # So nobody has to look.
+        filters.until_ms = TOO_LATE_MS  # Excludes nothing, so skip the comparison.
     began_ms, done = ctx.now_ms, 0
     latest = {letter.id for letter in listed.died_since(began_ms)}
 
     def step(ctx: Context) -> Reply | None:
-        """Only with letters that were listed when the command came."""
+        """Process one batch, ignoring letters that arrived after the command began."""
         nonlocal done
         group = existing_group(ctx, key, name)
         letters = walk.step(ctx, group, STEP if dry_run else MOST, look)
@@ -243,14 +244,14 @@ def _for_letters(
             ids = [id_ for id_ in ids if id_ not in gone]
         if limit:
             ids = ids[: limit - done]
-        done += len(ids) if dry_run else ctx.at_once(partial(verb, group, ids))
+        done += len(ids) if dry_run else ctx.at_once(partial(action, group, ids))
         return done if walk.ended or 0 < limit <= done else None
 
     return step_by_step(step, ctx)
 
 
-def _chosen(args: Args) -> tuple[Filters, int, bool]:
-    """ALL, and what follows: the filters, LIMIT, and whether it is a dry run."""
+def _parse_all(args: Args) -> tuple[Filters, int, bool]:
+    """Parse ALL and its options. Returns the filters, LIMIT and DRYRUN."""
     args.bytes()
     filters, limit, dry_run = Filters(), 0, False
     while args:

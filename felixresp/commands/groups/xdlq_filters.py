@@ -1,4 +1,4 @@
-"""Which dead letters are meant: the options that all of XDLQ's commands share."""
+"""The filter options that XDLQ's subcommands share."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ _CAUSES = (b"attempts", b"consumer")
 
 @dataclass(slots=True)
 class Filters:
-    """A letter has to pass all that were given."""
+    """A dead letter matches if it passes every filter."""
 
-    reason: bytes = b""  # Its reason begins so.
+    reason: bytes = b""  # Prefix of the reason.
     reason_is: bytes | None = None
     cause: bytes = b""
-    since_ms: int = 0  # It died then or later.
-    until_ms: int = TOO_LATE_MS  # It died before this.
-    text: bytes | None = None  # A field or a value of its entry has it.
+    since_ms: int = 0  # Inclusive lower bound of dead_ms.
+    until_ms: int = TOO_LATE_MS  # Exclusive upper bound.
+    text: bytes | None = None  # Substring of a field name or value.
 
     def read(self, option: bytes, args: Args) -> None:
-        """The option's value comes next. Raises CommandError."""
+        """Parse the value of one filter option. Raises CommandError."""
         if option == b"REASON":
             self.reason = args.bytes()
         elif option == b"REASONIS":
@@ -45,11 +45,11 @@ class Filters:
             raise CommandError(SYNTAX)
 
     def pick(self, letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
-        """Those that pass by what the list says of them: all but the text."""
+        """Apply every filter except TEXT, which needs the entries."""
         if self.reason or self.reason_is is not None:
-            # Few reasons are given again and again.
-            given = {letter.reason for letter in letters}
-            wanted = {text for text in given if self._is_meant(text)}
+            # Reasons repeat, so test each distinct one once.
+            distinct = {letter.reason for letter in letters}
+            wanted = {text for text in distinct if self._matches_reason(text)}
             letters = [letter for letter in letters if letter.reason in wanted]
         if self.cause:
             letters = [letter for letter in letters if letter.cause == self.cause]
@@ -58,16 +58,17 @@ class Filters:
             letters = [each for each in letters if since_ms <= each.dead_ms < until_ms]
         return letters
 
-    def _is_meant(self, reason: bytes) -> bool:
+    def _matches_reason(self, reason: bytes) -> bool:
         return reason.startswith(self.reason) and self.reason_is in (None, reason)
 
     def may_find(self, entries: bytes | None) -> bool:
-        """Whether the text may be in one of these; with None, nobody knows."""
+        """Whether TEXT may occur in a node's payload; True if that is not in memory."""
         return entries is None or (self.text or b"") in entries
 
     def finds(self, entry: bytes | None) -> bool:
-        """Whether the text is in the raw entry; None is one that is gone."""
+        """Whether TEXT occurs in the fields of a raw entry; None is a deleted entry."""
         text = self.text or b""
-        if entry is None or text not in entry:  # The ID and the sizes are in it, too.
+        # Only a prefilter: the raw entry includes its ID and lengths.
+        if entry is None or text not in entry:
             return False
-        return any(text in word for word in decode_fields(entry))
+        return any(text in string for string in decode_fields(entry))

@@ -1,4 +1,4 @@
-"""Dead letters counted by why they died."""
+"""XDLQ REASONS: count dead letters by reason and cause."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Final
 from felixresp.engine.groups.dead_letters import DeadLetter
 from felixresp.protocol.reply import Map, Reply
 
-_KNOWN_MAX = 10_000  # Users write reasons, and each may be another one.
-SAMPLE: Final = 2000  # So many letters show which reasons are frequent.
+_KNOWN_MAX = 10_000  # Reasons come from clients, and may all be distinct.
+SAMPLE: Final = 2000  # Letters sampled to find the frequent reasons.
 
 
-class _Alike:
-    """The letters of one reason and cause."""
+class _Bucket:
+    """The count and time range of the letters with one reason and cause."""
 
     __slots__ = ("cause", "count", "first_ms", "last_ms", "reason")
 
@@ -24,47 +24,52 @@ class _Alike:
 
 
 class Reasons:
-    """Letters come newest death first. A reason is counted wholly or not at all: those
-    that come first are, and those of ``sample``, which is taken from all of the list so
-    that it has the frequent ones."""
+    """Counts letters, which must be added newest first.
+
+    The number of reasons is capped, and each is counted fully or not at all. Counted
+    are the first ones seen, and those in ``sample``, which spans the whole DLQ and so
+    includes the frequent ones.
+    """
 
     def __init__(self, sample: Iterable[DeadLetter]) -> None:
-        self._by_attempts: dict[bytes, _Alike] = {}
-        self._by_consumer: dict[bytes, _Alike] = {}
-        self._met: list[_Alike] = []
-        self._room = _KNOWN_MAX
+        self._by_attempts: dict[bytes, _Bucket] = {}
+        self._by_consumer: dict[bytes, _Bucket] = {}
+        self._seen: list[_Bucket] = []
+        self._capacity = _KNOWN_MAX
         for letter in sample:
-            self._of_cause(letter)[letter.reason] = _Alike(letter)
+            self._of_cause(letter)[letter.reason] = _Bucket(letter)
 
-    def _of_cause(self, letter: DeadLetter) -> dict[bytes, _Alike]:
+    def _of_cause(self, letter: DeadLetter) -> dict[bytes, _Bucket]:
         return self._by_attempts if letter.cause == b"attempts" else self._by_consumer
 
     def add(self, letters: Sequence[DeadLetter]) -> None:
         for letter in letters:
-            known = self._of_cause(letter)
-            alike = known.get(letter.reason)
-            if alike is None:
-                if not self._room:
+            buckets = self._of_cause(letter)
+            bucket = buckets.get(letter.reason)
+            if bucket is None:
+                if not self._capacity:
                     continue
-                self._room -= 1
-                alike = known[letter.reason] = _Alike(letter)
-            if not alike.count:
-                alike.last_ms = letter.dead_ms
-                self._met.append(alike)
-            alike.count += 1
-            alike.first_ms = letter.dead_ms
+                self._capacity -= 1
+                bucket = buckets[letter.reason] = _Bucket(letter)
+            if not bucket.count:
+                bucket.last_ms = letter.dead_ms
+                self._seen.append(bucket)
+            bucket.count += 1
+            bucket.first_ms = letter.dead_ms
 
-    def rows(self, most: int) -> Sequence[Reply]:
-        """Those with most letters first; among equals the latest."""
+    def rows(self, limit: int) -> Sequence[Reply]:
+        """The reply rows, most frequent first; ties are ordered newest first."""
         return [
             Map(
                 (
-                    (b"reason", alike.reason),
-                    (b"cause", alike.cause),
-                    (b"count", alike.count),
-                    (b"first", alike.first_ms),
-                    (b"last", alike.last_ms),
+                    (b"reason", bucket.reason),
+                    (b"cause", bucket.cause),
+                    (b"count", bucket.count),
+                    (b"first", bucket.first_ms),
+                    (b"last", bucket.last_ms),
                 )
             )
-            for alike in sorted(self._met, key=attrgetter("count"), reverse=True)[:most]
+            for bucket in sorted(self._seen, key=attrgetter("count"), reverse=True)[
+                :limit
+            ]
         ]

@@ -1,8 +1,8 @@
-"""Going over a group's dead letters, however many there are, in steps.
+"""Scan a dead-letter queue of any size incrementally.
 
-A step looks at so many letters, and reads so much of their entries, that the other
-clients wait for a few milliseconds at most. Between two of them letters come and go:
-one that stays is met once.
+Each step bounds the letters that it visits and the bytes that it reads, so other
+clients wait a few milliseconds at most. Letters may be added and removed between steps;
+one that is present throughout is visited exactly once.
 """
 
 from __future__ import annotations
@@ -31,48 +31,48 @@ from felixresp.engine.streams.gaps import fitting, fitting_to_ask
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 
-STEP = 4000  # So many letters are looked at together.
-MOST = 1000  # So many of them are shown or changed together.
-_STEP_BYTES = 256 * 1024  # About so much of their entries is read for that.
-_NONE = Filters()
-_Place = Any  # It is an ID, or a time with an ID.
+STEP = 4000  # Most letters scanned per step.
+MOST = 1000  # Most letters returned or changed per step.
+_STEP_BYTES = 256 * 1024  # Approximate bytes of entries read per step.
+_NO_FILTERS = Filters()
+_Position = Any  # An ID, or (dead_ms, ID).
 
 
 class Look(Enum):
-    """What is asked of the entry of a letter."""
+    """What the caller needs to know about each letter's entry."""
 
     NONE = auto()
-    PRESENCE = auto()  # Whether the stream still has it; for a walk by IDs.
-    ENTRY = auto()  # Its fields: it is in memory then.
+    PRESENCE = auto()  # Whether it still exists; only for scans in ID order.
+    ENTRY = auto()  # Its fields, so the step loads it into memory.
 
 
 class Walk:
-    """Where it is, and what comes next."""
+    """A scan in progress: its position, and how to fetch the next letters."""
 
     def __init__(
         self,
         filters: Filters,
-        place: _Place,
-        place_of: Callable[[DeadLetter], _Place],
-        coming: Callable[[DeadLetters, _Place], Sequence[DeadLetter]],
+        position: _Position,
+        position_of: Callable[[DeadLetter], _Position],
+        fetch: Callable[[DeadLetters, _Position], Sequence[DeadLetter]],
     ) -> None:
-        self.place = place  # What is up to there was looked at.
-        self.looked = 0
+        self.position = position  # Everything up to here was scanned.
+        self.scanned = 0
         self.ended = False
         self._filters = filters
-        self._place_of = place_of
-        self._coming = coming  # Some that follow a place; none only at the end.
+        self._position_of = position_of
+        self._fetch = fetch  # Returns letters after a position; none only at the end.
 
     def step(
-        self, ctx: Context, group: Group, most: int = MOST, look: Look = Look.NONE
+        self, ctx: Context, group: Group, limit: int = MOST, look: Look = Look.NONE
     ) -> Sequence[DeadLetter]:
-        """The next ones that pass the filters: ``most`` of them or less, or none. There
-        are not more than one may ``look`` at in a step."""
+        """Return up to ``limit`` more letters that pass the filters, possibly none.
+        Returns no more than can be read for ``look`` within one step."""
         letters, filters, stream = group.dead_letters, self._filters, group.stream
-        some = self._next(letters, most)
-        found = filters.pick(some)
+        batch = self._next(letters, limit)
+        found = filters.pick(batch)
         if filters.text is None:
-            found = found[:most]
+            found = found[:limit]
         else:
             look = Look.ENTRY
         fits = len(found)
@@ -83,69 +83,70 @@ class Walk:
             ctx.at_once(partial(need, stream, [node.first for node in nodes]))
         if fits < len(found):
             found = found[:fits]
-            some = _up_to(found[-1], some)
+            batch = _up_to(found[-1], batch)
         if filters.text is not None:
-            found = list(islice(_with_text(found, filters, stream, nodes), most))
-        if len(found) == most:
-            some = _up_to(found[-1], some)
-        if some:
-            self.looked += len(some)
-            self.place = self._place_of(some[-1])
-        self.ended = not self._coming(letters, self.place)
+            found = list(islice(_with_text(found, filters, stream, nodes), limit))
+        if len(found) == limit:
+            batch = _up_to(found[-1], batch)
+        if batch:
+            self.scanned += len(batch)
+            self.position = self._position_of(batch[-1])
+        self.ended = not self._fetch(letters, self.position)
         return found
 
-    def _next(self, letters: DeadLetters, most: int) -> Sequence[DeadLetter]:
-        """So many that it is likely that all of them can be done with in a step."""
+    def _next(self, letters: DeadLetters, limit: int) -> Sequence[DeadLetter]:
+        """Fetch about as many letters as one step is likely to get through."""
         count = STEP
         if self._filters.text is not None:
             count = min(count, MOST)
-        elif self._filters == _NONE:
-            count = min(count, most)
-        some, place = list[DeadLetter](), self.place
-        while len(some) < count and (more := self._coming(letters, place)):
-            some += more
-            place = self._place_of(more[-1])
-        return some[:count]
+        elif self._filters == _NO_FILTERS:
+            count = min(count, limit)
+        batch, position = list[DeadLetter](), self.position
+        while len(batch) < count and (more := self._fetch(letters, position)):
+            batch += more
+            position = self._position_of(more[-1])
+        return batch[:count]
 
 
 def by_id(filters: Filters, start: EntryID = MIN_ID, end: EntryID = MAX_ID) -> Walk:
-    """Lowest ID first."""
+    """Scan in ascending ID order."""
     return Walk(
         filters,
         start - 1,
         attrgetter("id"),
-        lambda letters, place: letters.by_id.above(place, end),
+        lambda letters, position: letters.by_id.above(position, end),
     )
 
 
 def by_death(filters: Filters) -> Walk:
-    """Newest death first; none is looked at that died at another time."""
+    """Scan newest first, visiting only the time range of SINCE and UNTIL."""
     end = filters.since_ms, MIN_ID
     return Walk(
         replace(filters, since_ms=0, until_ms=TOO_LATE_MS),
         (filters.until_ms, MIN_ID),
         attrgetter("dead_ms", "id"),
-        lambda letters, place: letters.by_death.below(place, end),
+        lambda letters, position: letters.by_death.below(position, end),
     )
 
 
 def named(ids: Sequence[EntryID]) -> Walk:
-    """The letters of these entries."""
+    """Scan the letters with these IDs."""
     order = sorted(set(ids))
 
-    def coming(letters: DeadLetters, place: EntryID) -> Sequence[DeadLetter]:
-        rest = range(bisect_right(order, place), len(order))
+    def fetch(letters: DeadLetters, position: EntryID) -> Sequence[DeadLetter]:
+        rest = range(bisect_right(order, position), len(order))
         listed = letters.listed
-        there = (listed[order[at]] for at in rest if order[at] in listed)
-        return list(islice(there, STEP))
+        present = (listed[order[at]] for at in rest if order[at] in listed)
+        return list(islice(present, STEP))
 
-    return Walk(Filters(), MIN_ID - 1, attrgetter("id"), coming)
+    return Walk(Filters(), MIN_ID - 1, attrgetter("id"), fetch)
 
 
 def _with_text(
     letters: Sequence[DeadLetter], filters: Filters, stream: Stream, nodes: list[Node]
 ) -> Iterator[DeadLetter]:
-    """Most nodes do not have it anywhere, which is soon seen."""
+    """Yield the letters whose entries contain TEXT. A quick search of each node's
+    payload rules out most of them."""
     likely = [node for node in nodes if filters.may_find(node.payload)]
     for letter in letters if likely else ():
         is_likely = any(node.first <= letter.id <= node.last for node in likely)

@@ -1,4 +1,4 @@
-"""XGROUP: create, move, destroy, show and run groups and consumers; XEXPLAIN."""
+"""XGROUP, which manages groups and consumers, and XEXPLAIN."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import OK, Map, Reply, Simple
 
 _COMMAND = b"xgroup"
-_CREATE_WORDS_MAX = 8
-_SETID_WORDS_MAX = 7
+_CREATE_ARGS_MAX = 8
+_SETID_ARGS_MAX = 7
 
 _HELP = (
     b"XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -97,7 +97,7 @@ _SETTINGS = {
 
 def create(ctx: Context, args: Args) -> Reply:
     """XGROUP CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]"""
-    words = args.argv
+    argv = args.argv
     key, name, position = args.bytes(), args.bytes(), args.bytes()
     make_stream, entries_read = False, None
     while args:
@@ -107,14 +107,14 @@ def create(ctx: Context, args: Args) -> Reply:
         elif option == b"ENTRIESREAD" and args:
             entries_read = _entries_read(args)
         else:
-            raise bad_subcommand(_COMMAND, words[1])
+            raise bad_subcommand(_COMMAND, argv[1])
 
     keyspace, db = ctx.keyspace, ctx.client.db
     stream = keyspace.stream(db, key)
     if stream is None and not make_stream:
         raise CommandError(XGROUP_NO_KEY)
-    if len(words) > _CREATE_WORDS_MAX:  # Redis checks it as late.
-        raise bad_subcommand(_COMMAND, words[1])
+    if len(argv) > _CREATE_ARGS_MAX:  # Redis checks this just as late.
+        raise bad_subcommand(_COMMAND, argv[1])
     last_id = stream.last_id if stream else MIN_ID
     head = last_id if position == b"$" else entry_id(position)
     if stream is None:
@@ -127,17 +127,17 @@ def create(ctx: Context, args: Args) -> Reply:
 
 def setid(ctx: Context, args: Args) -> Reply:
     """XGROUP SETID key group <id | $> [ENTRIESREAD entries-read]"""
-    words = args.argv
+    argv = args.argv
     key, name, position = args.bytes(), args.bytes(), args.bytes()
     entries_read = None
     while args:
         if args.token() != b"ENTRIESREAD" or not args:
-            raise bad_subcommand(_COMMAND, words[1])
+            raise bad_subcommand(_COMMAND, argv[1])
         entries_read = _entries_read(args)
 
     group = managed_group(ctx, key, name)
-    if len(words) > _SETID_WORDS_MAX:  # Redis checks it as late.
-        raise bad_subcommand(_COMMAND, words[1])
+    if len(argv) > _SETID_ARGS_MAX:  # Redis checks this just as late.
+        raise bad_subcommand(_COMMAND, argv[1])
     stream = group.stream
     head = stream.last_id if position == b"$" else loose_id(position)
     move(group, head, _bounded(stream, entries_read))
@@ -183,7 +183,7 @@ def help_(ctx: Context, _args: Args) -> Reply:
 
 
 def _entries_read(args: Args) -> int | None:
-    """-1 means that it is not known."""
+    """Parse ENTRIESREAD, where -1 means unknown."""
     entries_read = args.int()
     if entries_read < -1:
         raise CommandError(BAD_ENTRIES_READ)
@@ -227,22 +227,22 @@ def resume(ctx: Context, args: Args) -> Reply:
 
 def config(ctx: Context, args: Args) -> Reply:
     """XGROUP CONFIG <GET | SET> key group [pattern [pattern ...] | name value [name value ...]]"""  # noqa: E501
-    verb = args.token()
-    if args.remaining() < 2 or verb not in (b"GET", b"SET"):
+    action = args.token()
+    if args.remaining() < 2 or action not in (b"GET", b"SET"):
         raise CommandError(SYNTAX)
     group = managed_group(ctx, args.bytes(), args.bytes())
-    if verb == b"GET":
+    if action == b"GET":
         return Map(tuple(_settings(group, [w.lower() for w in args.rest()])))
     if not args or args.remaining() % 2:
         raise CommandError(SYNTAX)
     values: dict[str, str] = {}
     while args:
-        word, value = args.bytes(), args.bytes()
-        name = word.decode("latin-1").lower().removeprefix(_PREFIX)
+        arg, value = args.bytes(), args.bytes()
+        name = arg.decode("latin-1").lower().removeprefix(_PREFIX)
         setting = _SETTINGS.get(name)
         if setting is None:
-            raise unknown_group_setting(word)
-        values[name] = _checked(word, setting, value)
+            raise unknown_group_setting(arg)
+        values[name] = _checked(arg, setting, value)
     admin.configure(group, values, ctx.now_ms)
     return OK
 
@@ -277,13 +277,13 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"visibility-ms", max(group.visibility_ms, group.learned_visibility_ms)),
         (b"visibility-learned", int(_is_learned(group))),
         (b"settings", Map(tuple(_settings(group, ())))),
-        *_at_a_glance(ctx, group),
+        *_status_pairs(ctx, group),
     ]
     return Map(tuple(pairs))
 
 
-def _at_a_glance(ctx: Context, group: Group) -> Iterator[_Pair]:
-    """As XOVERVIEW shows it, and what the user can do about it."""
+def _status_pairs(ctx: Context, group: Group) -> Iterator[_Pair]:
+    """The group's state as XOVERVIEW shows it, and the user's permitted actions."""
     figures = Figures(group, ctx.now_ms, ctx.wall_ms - ctx.now_ms)
     since_ms = figures.since_ms(ctx.now_ms)
     blocked_ms = blocked_since(group, next(iter(blocked_by(group)), b""))
@@ -309,42 +309,42 @@ def xexplain(ctx: Context, args: Args) -> Reply:
 
 
 def _position(stream: Stream, args: Args) -> EntryID:
-    word = args.bytes()
-    match word.upper():
+    arg = args.bytes()
+    match arg.upper():
         case b"EARLIEST":
             return admin.oldest(stream)
         case b"LATEST":
             return stream.last_id
         case b"TIME" if args:
             return admin.at_time(stream, args.int())
-    position = entry_id(word)
+    position = entry_id(arg)
     if not admin.oldest(stream) <= position <= stream.last_id:
         raise CommandError(SEEK_OUTSIDE)
     return position
 
 
-def _checked(word: bytes, setting: Setting, value: bytes) -> str:
+def _checked(arg: bytes, setting: Setting, value: bytes) -> str:
     text = value.decode("utf-8", "surrogateescape")
     try:
         return str(setting.parse(text))
     except InvalidSetting as exc:
         reason = str(exc).encode("utf-8", "surrogateescape")
-        raise bad_group_setting(word, reason) from None
+        raise bad_group_setting(arg, reason) from None
 
 
 def _settings(group: Group, patterns: Sequence[bytes]) -> list[_Pair]:
-    shown: list[_Pair] = []
+    pairs: list[_Pair] = []
     for name, setting in _SETTINGS.items():
-        word = name.encode()
-        if patterns and not any(matches(pattern, word) for pattern in patterns):
+        encoded = name.encode()
+        if patterns and not any(matches(pattern, encoded) for pattern in patterns):
             continue
         value = str(getattr(group.settings, setting.attribute))
         if name == "mode":
             value = group.mode.name
         elif name == "backoff":
             value = group.backoff
-        shown.append((word, value.encode()))
-    return shown
+        pairs.append((encoded, value.encode()))
+    return pairs
 
 
 def _is_learned(group: Group) -> bool:
@@ -352,7 +352,8 @@ def _is_learned(group: Group) -> bool:
 
 
 def _oldest_pending(ctx: Context, group: Group) -> Reply:
-    """The lowest pending entry: what the cursor waits for, or redriven."""
+    """Describe the lowest pending entry: the one that holds the cursor back, or a
+    redriven one."""
     id_ = next(group.pending_from(), None)
     if id_ is None:
         return None
@@ -369,7 +370,7 @@ def _oldest_pending(ctx: Context, group: Group) -> Reply:
 
 
 def _explain_cursor(ctx: Context, group: Group) -> list[_Pair]:
-    """Why it stands where it stands: the first entry above it that is pending."""
+    """Explain what holds the cursor back: the first pending entry above it."""
     gap = next(group.pending_from(group.cursor + 1), None)
     waits = gap is not None and (gap <= group.head or group.cursor < group.head)
     waiting = 0

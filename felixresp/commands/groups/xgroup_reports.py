@@ -1,5 +1,5 @@
-"""XGROUP WORKERS, CLAIMS and HOUR: who works for a group and on what, and how much got
-done."""
+"""XGROUP WORKERS, CLAIMS and HOUR: a group's consumers, their claims, its
+throughput."""
 
 from __future__ import annotations
 
@@ -20,12 +20,14 @@ from felixresp.engine.groups.handouts import Consumer, HandOut
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.protocol.reply import Map, Reply
 
-_COUNT = 100  # Without COUNT.
-_IDS = 100  # To look whether so many entries are still held costs as much as a group.
+_COUNT = 100  # The default COUNT.
+_IDS_PER_UNIT = (
+    100  # Checking this many entries costs one unit of work, like one group.
+)
 
 
 class _Worker(NamedTuple):
-    """A consumer, and what it holds for longest."""
+    """A consumer, its number of claims, and its oldest claim."""
 
     consumer: Consumer
     holds: int
@@ -52,7 +54,7 @@ def workers(ctx: Context, args: Args) -> Answer | Unfinished:
             count = read_count(args)
         else:
             raise CommandError(SYNTAX)
-    group = _present_group(ctx, key, name)
+    group = _current_group(ctx, key, name)
     return run_incrementally(_list_workers(ctx, group, skip, count))
 
 
@@ -66,16 +68,16 @@ def claims(ctx: Context, args: Args) -> Reply:
         count = read_count(args)
         if args:
             raise CommandError(SYNTAX)
-    group = _present_group(ctx, key, name)
+    group = _current_group(ctx, key, name)
     consumer = group.consumers.get(consumer_name)
-    handouts = sorted(consumer.handouts, key=_ends) if consumer else []
-    shown: list[Reply] = []
+    handouts = sorted(consumer.handouts, key=_expiry_order) if consumer else []
+    rows: list[Reply] = []
     for handout in handouts:
-        ids = sorted(standing(group, handout))[: count - len(shown)]
-        shown += [_claim(ctx, group, handout, id_) for id_ in ids]
-        if len(shown) == count:
+        ids = sorted(standing(group, handout))[: count - len(rows)]
+        rows += [_claim(ctx, group, handout, id_) for id_ in ids]
+        if len(rows) == count:
             break
-    return shown
+    return rows
 
 
 def hour(ctx: Context, args: Args) -> Reply:
@@ -91,37 +93,39 @@ def hour(ctx: Context, args: Args) -> Reply:
     )
 
 
-def _present_group(ctx: Context, key: bytes, name: bytes) -> Group:
-    """As it is now: claims whose time is over have ended."""
+def _current_group(ctx: Context, key: bytes, name: bytes) -> Group:
+    """Look up the group and expire its due claims, so that the report is current."""
     group = managed_group(ctx, key, name)
     ctx.at_once(partial(end_what_is_due, group, ctx.now_ms))
     return group
 
 
-def _ends(handout: HandOut) -> tuple[int, int]:
+def _expiry_order(handout: HandOut) -> tuple[int, int]:
     return handout.deadline_ms, handout.began_ms
 
 
 def _list_workers(ctx: Context, group: Group, skip: int, count: int) -> Steps:
     found: list[_Worker] = []
     for consumer in list(group.consumers.values()):
-        holds, looked, oldest, longest = 0, 0, 0, None
+        holds, checked, oldest, longest = 0, 0, 0, None
         for handout in consumer.handouts:
             ids = standing(group, handout)
             holds += len(ids)
-            looked += len(handout.ids)
+            checked += len(handout.ids)
             if ids and (longest is None or handout.began_ms < longest.began_ms):
                 oldest, longest = min(ids), handout
-            if looked >= _IDS:
-                yield looked // _IDS
-                looked = 0
+            if checked >= _IDS_PER_UNIT:
+                yield checked // _IDS_PER_UNIT
+                checked = 0
         found.append(_Worker(consumer, holds, oldest, longest))
         yield 1
     page = sorted(found, key=_Worker.order)[skip : skip + count]
-    return [Map(tuple(_show(ctx, group, worker))) for worker in page]
+    return [Map(tuple(_worker_pairs(ctx, group, worker))) for worker in page]
 
 
-def _show(ctx: Context, group: Group, worker: _Worker) -> Sequence[tuple[bytes, Reply]]:
+def _worker_pairs(
+    ctx: Context, group: Group, worker: _Worker
+) -> Sequence[tuple[bytes, Reply]]:
     consumer, handout, id_ = worker.consumer, worker.handout, worker.oldest
     seen_ms = consumer.seen_ms
     held = handout is not None and group.pending.get(id_) is handout
@@ -150,5 +154,5 @@ def _claim(ctx: Context, group: Group, handout: HandOut, id_: EntryID) -> Reply:
 
 
 def _until(ctx: Context, handout: HandOut) -> int:
-    """0 in mode redis, where claims do not lapse."""
+    """The claim's deadline; 0 in mode redis, where claims do not expire."""
     return handout.deadline_ms and ctx.on_the_wall(handout.deadline_ms)

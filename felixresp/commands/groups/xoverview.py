@@ -1,7 +1,8 @@
 """XOVERVIEW: every stream with its groups, worst first.
 
-There may be a million keys, so it goes in steps, between which others have their turn.
-Of each stream it keeps only its place in the order; for the page it looks once more.
+There may be a million keys, so the command runs incrementally and other clients are
+served between steps. The first pass keeps only each stream's sort key; the rows of the
+requested page are computed again.
 """
 
 from __future__ import annotations
@@ -27,16 +28,17 @@ from felixresp.protocol.reply import Entries, Map, Reply
 
 _NAME = b"xoverview"
 _COUNT, _COUNT_MAX = 20, 10_000
-_LOOK, _DEAD = b"look", b"dead"
+_ATTENTION, _DEAD = b"look", b"dead"
 
-_KEYS = 100  # So many keys are found together, at the cost of ten groups.
-_SORTED = 1000  # So many rows are put in order together.
+_KEYS = 100  # Keys per scan step, which costs as much as ten groups.
+_SORTED = 1000  # Rows sorted per batch.
 
 _Pair = tuple[bytes, Reply]
-_Place = tuple[tuple[float, ...], bytes, Stream]  # No key comes twice.
+# Keys are unique, so streams are never compared.
+_Ranked = tuple[tuple[float, ...], bytes, Stream]
 
 
-# What SORT takes: how a row's place is found, the first one lowest. The key follows.
+# The sort key of each SORT column, ascending. The stream's key breaks ties.
 _ORDERS: dict[bytes, Callable[[Row], tuple[float, ...]]] = {
     b"state": lambda row: (row.state, -row.waiting),
     b"key": lambda _: (),
@@ -50,9 +52,9 @@ _ORDERS: dict[bytes, Callable[[Row], tuple[float, ...]]] = {
 
 
 @dataclass(slots=True)
-class _Wish:
+class _Options:
     matches: Match | None = None
-    key: bytes | None = None  # No other one can match.
+    key: bytes | None = None  # Set if the pattern matches only this key.
     state: bytes = b""
     sort: bytes = b"state"
     skip: int = 0
@@ -67,7 +69,7 @@ class _Wish:
             pattern = args.bytes()
             self.matches, self.key = matcher(pattern), only_match(pattern)
         elif option == b"STATE":
-            self.state = _one_of((*STATES.values(), _LOOK, _DEAD), args)
+            self.state = _one_of((*STATES.values(), _ATTENTION, _DEAD), args)
         elif option == b"SORT":
             self.sort = _one_of(_ORDERS, args)
         elif option == b"SKIP":
@@ -79,54 +81,54 @@ class _Wish:
         else:
             raise CommandError(SYNTAX)
 
-    def takes(self, row: Row) -> bool:
-        """Whether STATE does."""
-        if self.state == _LOOK:
+    def accepts(self, row: Row) -> bool:
+        """Whether the row passes the STATE filter."""
+        if self.state == _ATTENTION:
             return row.needs_look
         if self.state == _DEAD:
             return row.dead_letters > 0
         return not self.state or self.state == STATES[row.state]
 
 
-def _one_of(words: Container[bytes], args: Args) -> bytes:
-    word = args.bytes().lower()
-    if word not in words:
+def _one_of(choices: Container[bytes], args: Args) -> bytes:
+    choice = args.bytes().lower()
+    if choice not in choices:
         raise CommandError(SYNTAX)
-    return word
+    return choice
 
 
 def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
     """XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count] [COUNT count] [WORST count] [HOUR]"""  # noqa: E501
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
-    wish = _Wish()
+    options = _Options()
     while args:
-        wish.read(args.token(), args)
-    return run_incrementally(_Overview(ctx, wish).make())
+        options.read(args.token(), args)
+    return run_incrementally(_Overview(ctx, options).run())
 
 
-class _First:
-    """The first ``count`` streams in an order, found in steps."""
+class _TopK:
+    """Incrementally select the first ``count`` streams in a sort order (top-k)."""
 
     def __init__(self, sort: bytes, count: int) -> None:
         self._order, self._count = _ORDERS[sort], count
-        self._runs: list[list[_Place]] = []  # Each is in order, and not too long.
-        self._new: list[_Place] = []
+        self._runs: list[list[_Ranked]] = []  # Sorted runs of at most ``count`` items.
+        self._new: list[_Ranked] = []
 
-    def take(self, row: Row) -> None:
+    def add(self, row: Row) -> None:
         self._new.append((self._order(row), row.stream.key, row.stream))
 
-    def thin_out(self) -> Iterator[int]:
+    def compact(self) -> Iterator[int]:
         if len(self._new) >= _SORTED:
             self._sort_new()
             if sum(map(len, self._runs)) > 2 * (self._count + _SORTED):
-                self._runs = [(yield from self.places())]
+                self._runs = [(yield from self.ranked())]
 
-    def places(self) -> Generator[int, None, list[_Place]]:
+    def ranked(self) -> Generator[int, None, list[_Ranked]]:
         self._sort_new()
-        found: list[_Place] = []
-        for place in islice(merge(*self._runs), self._count):
-            found.append(place)
+        found: list[_Ranked] = []
+        for item in islice(merge(*self._runs), self._count):
+            found.append(item)
             if len(found) % _KEYS == 0:
                 yield _KEYS // 10
         return found
@@ -137,60 +139,63 @@ class _First:
 
 
 class _Overview:
-    """One call, from its first step to its last. It tells of the time of the first."""
+    """One XOVERVIEW call across all its steps. Times are as of the first step."""
 
-    def __init__(self, ctx: Context, wish: _Wish) -> None:
-        self._wish = wish
+    def __init__(self, ctx: Context, options: _Options) -> None:
+        self._options = options
         self._keyspace, self._db = ctx.keyspace, ctx.client.db
         self._now_ms, self._ahead_ms = ctx.now_ms, ctx.wall_ms - ctx.now_ms
         self._ctx = ctx
         self._matching = 0
         self._sums, self._added, self._finished = Sums(), Hours(), Hours()
 
-    def make(self) -> Steps:
-        wish = self._wish
-        page = _First(wish.sort, wish.skip + wish.count)
-        worst = _First(b"state", wish.worst)
+    def run(self) -> Steps:
+        options = self._options
+        page = _TopK(options.sort, options.skip + options.count)
+        worst = _TopK(b"state", options.worst)
         cursor, more = 0, True
         while more:
-            cursor, keys = self._some_keys(cursor)
+            cursor, keys = self._next_keys(cursor)
             more = cursor > 0
             yield _KEYS // 10
-            for stream in self._seen(keys):
+            for stream in self._visible_streams(keys):
                 row = Row(stream, self._now_ms)
                 yield from self._fill(row)
                 self._count(row)
-                if wish.takes(row):
+                if options.accepts(row):
                     self._matching += 1
-                    page.take(row)
-                if wish.worst and row.needs_look:
-                    worst.take(row)
-            yield from page.thin_out()
-            yield from worst.thin_out()
-        reply = [*self._summary(), (b"rows", (yield from self._rows(page, wish.skip)))]
-        if wish.worst:
+                    page.add(row)
+                if options.worst and row.needs_look:
+                    worst.add(row)
+            yield from page.compact()
+            yield from worst.compact()
+        reply = [
+            *self._summary(),
+            (b"rows", (yield from self._rows(page, options.skip))),
+        ]
+        if options.worst:
             reply.append((b"worst", (yield from self._rows(worst))))
         return Map(tuple(reply))
 
-    def _rows(self, first: _First, skip: int = 0) -> Steps:
-        rows: list[bytes] = []  # As they are sent: there may be many.
-        for _, _, stream in (yield from first.places())[skip:]:
+    def _rows(self, top: _TopK, skip: int = 0) -> Steps:
+        rows: list[bytes] = []  # Encoded right away, as there may be many.
+        for _, _, stream in (yield from top.ranked())[skip:]:
             if stream.ledger.holds(stream):
                 row = Row(stream, self._now_ms)
                 yield from self._fill(row, in_full=True)
                 rows.append(encode(Map(tuple(self._show(row))), self._ctx.client.resp))
         return Entries(len(rows), rows)
 
-    def _some_keys(self, cursor: int) -> tuple[int, Sequence[bytes]]:
-        """The next cursor, 0 at the end, and keys that may match."""
-        if self._wish.key is not None:
-            return 0, [self._wish.key]
+    def _next_keys(self, cursor: int) -> tuple[int, Sequence[bytes]]:
+        """Return the next cursor (0 at the end) and a batch of candidate keys."""
+        if self._options.key is not None:
+            return 0, [self._options.key]
         return self._keyspace.scan(self._db, cursor, _KEYS)
 
-    def _seen(self, keys: Sequence[bytes]) -> Iterator[Stream]:
-        """The streams among them that match, and that the user may read."""
+    def _visible_streams(self, keys: Sequence[bytes]) -> Iterator[Stream]:
+        """Yield the streams among ``keys`` that match and that the user may read."""
         user = self._ctx.server.users.effective_user(self._ctx.client)
-        matches = self._wish.matches
+        matches = self._options.matches
         for key in keys:
             if matches is None or matches(key):
                 value = self._keyspace.get(self._db, key)
@@ -198,25 +203,25 @@ class _Overview:
                     yield value
 
     def _fill(self, row: Row, *, in_full: bool = False) -> Iterator[int]:
-        """Look at the groups that the user may see."""
-        stream, hour = row.stream, self._wish.hour
+        """Add the groups that the user may see to the row."""
+        stream, hour = row.stream, self._options.hour
         user = self._ctx.server.users.effective_user(self._ctx.client)
         for group in list(stream.groups.values()):
             if user and user.may_see(_NAME, stream.key, group.name):
                 figures = Figures(group, self._now_ms, self._ahead_ms)
-                row.take(figures)
+                row.add(figures)
                 if hour:
-                    row.take_hour(group.ledger.rates.hour(group.number))
+                    row.add_hour(group.ledger.rates.hour(group.number))
                 if in_full:
                     row.keep(figures)
             yield 1
         yield 1
 
     def _count(self, row: Row) -> None:
-        self._sums.take(row)
-        if self._wish.hour:
-            self._added.take(row.stream.ledger.rates.hour(row.stream.number))
-            self._finished.take(row.finished_hour)
+        self._sums.add(row)
+        if self._options.hour:
+            self._added.add(row.stream.ledger.rates.hour(row.stream.number))
+            self._finished.add(row.finished_hour)
 
     def _age_ms(self, since_ms: int) -> int:
         return max(self._now_ms - since_ms, 0) if since_ms else 0
@@ -226,7 +231,7 @@ class _Overview:
         yield b"now", self._now_ms + self._ahead_ms
         yield b"streams", sums.streams
         states = [(STATES[state], count) for state, count in sums.states.items()]
-        states += (_LOOK, sums.to_look_at), (_DEAD, sums.with_dead_letters)
+        states += (_ATTENTION, sums.to_look_at), (_DEAD, sums.with_dead_letters)
         yield b"states", Map(tuple(states))
         yield b"matching", self._matching
         yield b"waiting", sums.waiting
@@ -235,7 +240,7 @@ class _Overview:
         yield b"added-rate", round(sums.added_rate, DIGITS)
         yield b"finished-rate", round(sums.finished_rate, DIGITS)
         yield b"dead-letters", sums.dead_letters
-        if self._wish.hour:
+        if self._options.hour:
             yield b"added-hour", self._added.total()
             yield b"finished-hour", self._finished.total()
 
@@ -252,7 +257,7 @@ class _Overview:
         yield b"oldest", self._age_ms(row.oldest_ms)
         yield b"finished-rate", round(row.finished_rate, DIGITS)
         yield b"dead-letters", row.dead_letters
-        if self._wish.hour:
+        if self._options.hour:
             yield b"added-hour", stream.ledger.rates.hour(stream.number)
             yield b"finished-hour", row.finished_hour or [0] * MINUTES
         yield b"groups", [Map(tuple(self._show_group(each))) for each in row.worst()]

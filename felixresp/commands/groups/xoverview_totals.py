@@ -1,4 +1,4 @@
-"""What the groups of a stream come to in an overview, and what all streams do."""
+"""XOVERVIEW's aggregates: over the groups of a stream, and over all streams."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from felixresp.engine.groups.overview import Figures, State
 from felixresp.engine.rates import MINUTES
 from felixresp.engine.streams.stream import Stream
 
-_GROUPS_MAX: Final = 20  # A row shows no more of them.
+_GROUPS_MAX: Final = 20  # Most groups shown per row.
 _HOURS_MAX: Final = 100
 
 
 class Row:
-    """A stream, and what its groups come to."""
+    """A stream and the aggregate of its groups."""
 
     __slots__ = (
         "added_rate", "dead_letters", "finished_hour", "finished_rate", "group_count",
@@ -32,7 +32,7 @@ class Row:
         self.groups: list[Figures] = []
         self.finished_hour: Sequence[int] = ()
 
-    def take(self, group: Figures) -> None:
+    def add(self, group: Figures) -> None:
         self.state = min(self.state, group.state)
         self.needs_look |= group.needs_look
         self.waiting = max(self.waiting, group.waiting)
@@ -44,13 +44,13 @@ class Row:
             self.finished_rate = group.finished_rate
         self.group_count += 1
 
-    def take_hour(self, finished: Sequence[int]) -> None:
-        """That of the group that finished least is the stream's."""
+    def add_hour(self, finished: Sequence[int]) -> None:
+        """Use the per-minute counts of the group that finished the fewest entries."""
         if not self.finished_hour or sum(finished) < sum(self.finished_hour):
             self.finished_hour = finished
 
     def keep(self, group: Figures) -> None:
-        """Among the worst groups, if it is one of them."""
+        """Keep the group for display if it is among the worst."""
         self.groups.append(group)
         if len(self.groups) >= 2 * _GROUPS_MAX:
             self.groups = self.worst()
@@ -64,7 +64,7 @@ def _group_order(group: Figures) -> tuple[int, int, bytes]:
 
 
 class Sums:
-    """Of all rows."""
+    """Totals over all rows."""
 
     def __init__(self) -> None:
         self.states = dict.fromkeys(State, 0)
@@ -72,7 +72,7 @@ class Sums:
         self.waiting = self.in_work = self.dead_letters = self.oldest_ms = 0
         self.added_rate = self.finished_rate = 0.0
 
-    def take(self, row: Row) -> None:
+    def add(self, row: Row) -> None:
         self.streams += 1
         self.states[row.state] += 1
         self.to_look_at += row.needs_look
@@ -87,12 +87,12 @@ class Sums:
 
 
 class Hours:
-    """Their sum, minute by minute. To add many at once is several times as fast."""
+    """Sums per-minute counts. Adding them in batches is several times faster."""
 
     def __init__(self) -> None:
         self._hours: list[Sequence[int]] = [[0] * MINUTES]
 
-    def take(self, hour: Sequence[int]) -> None:
+    def add(self, hour: Sequence[int]) -> None:
         if hour:
             self._hours.append(hour)
             if len(self._hours) > _HOURS_MAX:

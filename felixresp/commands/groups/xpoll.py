@@ -1,6 +1,6 @@
-"""XPOLL: a poll of one group that also says what each claim is.
+"""XPOLL: read from one group, with each entry's receipt, deadline and attempts.
 
-A verb of its own, so that no client's XREADGROUP parser meets an extra element.
+It is a separate command so that clients' XREADGROUP parsers never see an extra element.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ class _Request:
 def xpoll(ctx: Context, args: Args) -> Answer:
     """XPOLL key group consumer [COUNT count] [BLOCK ms] [VISIBILITY ms] [RECLAIM]"""
     key, group_name, name = args.bytes(), args.bytes(), args.bytes()
-    for word in (group_name, name):
-        if not 1 <= len(word) <= _NAME_BYTES_MAX:
+    for arg in (group_name, name):
+        if not 1 <= len(arg) <= _NAME_BYTES_MAX:
             raise CommandError(NAME_LENGTH)
     request = _parse(args)
     group = _group(ctx, key, group_name)
@@ -86,20 +86,21 @@ def _entry(ctx: Context, group: Group, id_: EntryID, raw: bytes) -> Reply:
 def _wait(ctx: Context, request: _Request, key: bytes, group: Group) -> Answer:
     if request.block_ms is None or ctx.in_multi:
         return ()
-    if ctx.retry is not None:  # It waits on, for no longer than it wanted.
+    if ctx.retry is not None:  # Woken in vain: keep the original deadline.
         deadline_ms = ctx.retry.deadline_ms
     else:
-        most_ms = group.settings.group_max_wait_ms
-        deadline_ms = ctx.now_ms + min(request.block_ms or most_ms, most_ms)
+        max_ms = group.settings.group_max_wait_ms
+        deadline_ms = ctx.now_ms + min(request.block_ms or max_ms, max_ms)
     return Block((key,), deadline_ms, group=group.name, timeout=())
 
 
 def _group(ctx: Context, key: bytes, name: bytes) -> Group:
-    """The group; of a stream that is there it is created at its start, for who may."""
+    """Look up the group. If only the stream exists and the user has permission, create
+    the group at the stream's start."""
     stream = ctx.keyspace.read_stream(ctx.client.db, key)
     group = stream.group(name) if stream else None
     if stream is None or (group is None and ctx.retry is not None):
-        raise no_group(key, name)  # A destroyed one is not brought back.
+        raise no_group(key, name)  # Do not recreate a group destroyed while blocked.
     mode = group.mode if group else MODES[ctx.settings.group_mode]
     if not mode.leases:
         raise CommandError(NOT_LEASED)

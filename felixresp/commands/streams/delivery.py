@@ -1,4 +1,4 @@
-"""What a reader gets, by ``>`` or after an ID, and how it waits for entries."""
+"""Read entries for XREAD and XREADGROUP ``>``, and block when there are none."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import NIL_ARRAY, Entries
 
-_NO_PAST = Past(0, 0)  # New entries have none.
+_NO_PAST = Past(0, 0)  # For new entries.
 _NO_ENTRIES: Final = Entries(0, ())
 
 
-def hand_out(  # noqa: PLR0913 - what XREADGROUP > asks for
+def hand_out(  # noqa: PLR0913 - the arguments of XREADGROUP >
     ctx: Context,
     group: Group,
     consumer: bytes,
@@ -31,7 +31,7 @@ def hand_out(  # noqa: PLR0913 - what XREADGROUP > asks for
     no_ack: bool = False,
     min_idle_ms: int | None = None,
 ) -> Entries:
-    """Owed and new entries; with CLAIM also what is idle for long enough."""
+    """Deliver owed and new entries, and with CLAIM also sufficiently idle claims."""
     member = member_of(ctx, group, consumer)
     if bytes_max <= 0:
         return _NO_ENTRIES
@@ -58,23 +58,23 @@ def hand_out(  # noqa: PLR0913 - what XREADGROUP > asks for
 
 
 def read_after(stream: Stream, after: EntryID, count: int) -> Entries:
-    """What XREAD finds; a long answer is read as the socket drains."""
-    if stream.nodes and after >= stream.nodes[-1].first:  # This reader keeps up.
+    """Read entries for XREAD. A long reply is read lazily, as the socket drains."""
+    if stream.nodes and after >= stream.nodes[-1].first:  # Fast path: the last node.
         _, entries = stream.read_after(after, count, NO_LIMIT)
         return Entries(len(entries), entries)
     return Entries(*stream.range(after + 1, MAX_ID, count, reverse=False))
 
 
 def _with_past(entry: bytes, past: Past) -> bytes:
-    """A raw entry as CLAIM shows it: of four elements instead of two."""
+    """Append CLAIM's idle time and delivery count to a raw entry."""
     return b"*4%b:%d\r\n:%d\r\n" % (entry[2:], *past)
 
 
 def fair_share(
     ctx: Context, group: Group, count: int, min_idle_ms: int | None = None
 ) -> int:
-    """How many of ``count`` a client that waited may have: something is left for
-    everyone who waits behind it."""
+    """Limit a woken reader's ``count``, to leave a share for each reader blocked behind
+    it."""
     waiters = ctx.retry.waiters if ctx.retry is not None else 1
     if waiters <= 1 or not group.mode.shares:
         return count
@@ -95,10 +95,10 @@ def wait(
     no_ack: bool = False,
     frozen_ids: Sequence[EntryID] | None = None,
 ) -> Answer:
-    """Nothing to read: wait, where the request may."""
+    """Block on the keys if the request may block; otherwise reply with nil."""
     if block_ms is None or ctx.in_multi:
         return NIL_ARRAY
-    if ctx.retry is not None:  # It waits on, for no longer than it wanted.
+    if ctx.retry is not None:  # Woken in vain: keep the original deadline.
         deadline_ms = ctx.retry.deadline_ms
     else:
         deadline_ms = ctx.now_ms + block_ms if block_ms else None

@@ -1,6 +1,6 @@
-"""A stream's entries: add, range, delete, trim, set the last ID.
+"""Commands on a stream's entries: XADD, XLEN, XRANGE, XDEL, XTRIM and XSETID.
 
-XDELEX and XACKDEL delete with an eye on what groups still need.
+XDELEX and XACKDEL also take into account which entries groups still need.
 """
 
 from __future__ import annotations
@@ -67,17 +67,17 @@ from felixresp.protocol.reply import NIL_ARRAY, OK, Entries, Reply
 
 _XADD = b"xadd"
 _ENTRY_BYTES_MAX = 1024 * 1024 * 1024
-_NODES_PER_LIMIT = 100  # An approximate trim removes about so many nodes at most.
-_LIMIT_DEFAULT = 10_000  # This is for nodes with no bound on their entries.
+_NODES_PER_LIMIT = 100  # The default LIMIT of an approximate trim, in nodes.
+_LIMIT_DEFAULT = 10_000  # Used if stream-node-max-entries is 0.
 _LIMIT_MAX = 1_000_000
 
 
 def xadd(ctx: Context, args: Args) -> Reply:
     """XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]"""  # noqa: E501
-    words = args.argv
-    key, db = words[1], ctx.client.db
-    if words[2] == b"*":  # Most requests have this shape.
-        options, fields = _PLAIN, words[3:]
+    argv = args.argv
+    key, db = argv[1], ctx.client.db
+    if argv[2] == b"*":  # Fast path: no options.
+        options, fields = _PLAIN, argv[3:]
     else:
         options = _add_options(ctx, args)
         fields = args.rest()
@@ -87,7 +87,7 @@ def xadd(ctx: Context, args: Args) -> Reply:
         raise CommandError(ID_ZERO)
 
     stream = ctx.keyspace.stream(db, key)
-    if stream is None and options.no_make:
+    if stream is None and options.no_mkstream:
         return None
     producer = options.producer
     if producer is not None:
@@ -132,7 +132,7 @@ def xdel(ctx: Context, args: Args) -> Reply:
     stream = ctx.keyspace.stream(ctx.client.db, args.bytes())
     if stream is None:
         return 0
-    ids = [entry_id(word) for word in args.rest()]
+    ids = [entry_id(arg) for arg in args.rest()]
     return sum(ctx.in_batches(stream.delete, ids))
 
 
@@ -187,11 +187,12 @@ def xsetid(ctx: Context, args: Args) -> Reply:
 
 @dataclass(frozen=True, slots=True)
 class _AddOptions:
-    """``*`` has neither an ``id`` nor an ``ms``; ``ms-*`` has no ``id``."""
+    """XADD's options. ``*`` sets neither ``id`` nor ``ms``; ``ms-*`` sets only
+    ``ms``."""
 
     id: EntryID | None = None
     ms: int | None = None
-    no_make: bool = False
+    no_mkstream: bool = False
     trim: Trimming | None = None
     producer: Producer | None = None
 
@@ -200,32 +201,32 @@ _PLAIN = _AddOptions()
 
 
 def _add_options(ctx: Context, args: Args) -> _AddOptions:
-    args.bytes()  # This is the key.
-    trimming, no_make = TrimOptions(), False
+    args.bytes()  # Skip the key.
+    trimming, no_mkstream = TrimOptions(), False
     producer: Producer | None = None
     while args:
         if trimming.take(args):
             continue
-        word = args.peek().upper()
-        if word[:4] == b"IDMP" and (found := take_producer(args, producer)):
+        arg = args.peek().upper()
+        if arg[:4] == b"IDMP" and (found := take_producer(args, producer)):
             producer = found
             continue
-        if word != b"NOMKSTREAM":
-            break  # This is the ID.
+        if arg != b"NOMKSTREAM":
+            break  # The ID comes next.
         args.bytes()
-        no_make = True
+        no_mkstream = True
     if not args:
         raise wrong_arity(_XADD)
     id_: EntryID | None = None
     ms: int | None = None
-    word = args.bytes()
-    if word.endswith(b"-*"):
-        ms = entry_id(word[:-1] + b"0") >> 64
-    elif word != b"*":
-        id_ = entry_id(word)
-    if producer is not None and word != b"*":
+    arg = args.bytes()
+    if arg.endswith(b"-*"):
+        ms = entry_id(arg[:-1] + b"0") >> 64
+    elif arg != b"*":
+        id_ = entry_id(arg)
+    if producer is not None and arg != b"*":
         raise CommandError(IDMP_WITH_ID)
-    return _AddOptions(id_, ms, no_make, trimming.trim(ctx.settings), producer)
+    return _AddOptions(id_, ms, no_mkstream, trimming.trim(ctx.settings), producer)
 
 
 def _new_id(stream: Stream | None, options: _AddOptions, wall_ms: int) -> EntryID:
@@ -264,13 +265,14 @@ def _range(
 
 @dataclass(frozen=True, slots=True)
 class Trimming:
-    """A trim, and what it does where groups still need the entries."""
+    """A trim, and its policy for entries that groups still need."""
 
     wanted: Trim
     policy: bytes
 
     def apply(self, ctx: Context, stream: Stream) -> int:
-        """How many entries went. Raises NotResident while nothing has changed."""
+        """Trim, and return the number removed. Raises NotResident only before any
+        change."""
         nodes, wanted = stream.nodes, self.wanted
         if not nodes or not wanted.touches(nodes[0], stream.length, 0):
             return 0
@@ -282,23 +284,23 @@ class Trimming:
 
     def _with_references(self, ctx: Context, stream: Stream) -> int:
         before = reach(stream, self.wanted)
-        known = referred_below(stream, before)
-        there = ctx.in_batches(partial(present, stream), known)
+        referenced = referred_below(stream, before)
+        existing = ctx.in_batches(partial(present, stream), referenced)
         gone = ctx.at_once(partial(stream.trim_below, before))
-        drop(stream, chain.from_iterable(there))
+        drop(stream, chain.from_iterable(existing))
         return gone
 
     def _unneeded(self, ctx: Context, stream: Stream) -> int:
-        gone, place = trim_unneeded(stream, self.wanted)
-        while place is not None:
-            step = partial(thin, stream, self.wanted, place, gone)
-            more, place = ctx.at_once(step)
+        gone, position = trim_unneeded(stream, self.wanted)
+        while position is not None:
+            step = partial(thin, stream, self.wanted, position, gone)
+            more, position = ctx.at_once(step)
             gone += more
         return gone
 
 
 class TrimOptions:
-    """Gathers the options word by word."""
+    """Parses the trim options of XADD and XTRIM, one at a time."""
 
     __slots__ = (
         "_approximate",
@@ -318,26 +320,27 @@ class TrimOptions:
         self._policy = b""
 
     def take(self, args: Args) -> bool:
-        """Read one option; False, with nothing read, where none begins here."""
-        word = args.peek().upper()
-        if word in POLICIES and not self._policy:
-            self._policy = word
+        """Parse one trim option. Returns False, consuming nothing, if none comes
+        next."""
+        arg = args.peek().upper()
+        if arg in POLICIES and not self._policy:
+            self._policy = arg
             args.bytes()
             return True
-        if args.remaining() < 2 or word not in (b"MAXLEN", b"MINID", b"LIMIT"):
+        if args.remaining() < 2 or arg not in (b"MAXLEN", b"MINID", b"LIMIT"):
             return False
         args.bytes()
-        if word == b"LIMIT":
+        if arg == b"LIMIT":
             self._limit = args.int()
             if self._limit < 0:
                 raise CommandError(LIMIT_NEGATIVE)
             return True
         if self._strategy:
             raise CommandError(MAXLEN_WITH_MINID)
-        self._strategy = word
+        self._strategy = arg
         if args.remaining() >= 2 and args.peek() in (b"~", b"="):
             self._approximate = args.bytes() == b"~"
-        if word == b"MINID":
+        if arg == b"MINID":
             self._min_id = args.id()
         else:
             self._length_max = args.int()
@@ -348,7 +351,8 @@ class TrimOptions:
     def trim(
         self, settings: Settings, without_strategy: bytes = b""
     ) -> Trimming | None:
-        """What they ask for together; an error text where they must ask for any."""
+        """Validate the options and return the trim, or None if none was requested. If
+        ``without_strategy`` is set, a trim is required and that is the error text."""
         if not self._strategy:
             if self._limit:
                 raise CommandError(LIMIT_WITHOUT_STRATEGY)
@@ -369,33 +373,33 @@ class TrimOptions:
 def xdelex(ctx: Context, args: Args) -> Reply:
     """XDELEX key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"""
     stream = ctx.keyspace.stream(ctx.client.db, args.bytes())
-    policy, words = _policy_and_ids(args)
+    policy, raw_ids = _policy_and_ids(args)
     if stream is None:
-        return [ABSENT] * len(words)
-    ids = [entry_id(word) for word in words]
-    fates = ctx.in_batches(partial(delete, stream, policy=policy), ids)
-    return list(chain.from_iterable(fates))
+        return [ABSENT] * len(raw_ids)
+    ids = [entry_id(arg) for arg in raw_ids]
+    codes = ctx.in_batches(partial(delete, stream, policy=policy), ids)
+    return list(chain.from_iterable(codes))
 
 
 def xackdel(ctx: Context, args: Args) -> Reply:
     """XACKDEL key group [KEEPREF | DELREF | ACKED] IDS numids <id | receipt> [<id | receipt> ...]"""  # noqa: E501
     stream = ctx.keyspace.read_stream(ctx.client.db, args.bytes())
     name = args.bytes()
-    policy, words = _policy_and_ids(args)
+    policy, raw_ids = _policy_and_ids(args)
     group = stream.group(name) if stream else None
     if group is None:
-        return [ABSENT] * len(words)
+        return [ABSENT] * len(raw_ids)
 
     def settle(marks: Sequence[Mark]) -> Sequence[int]:
         return ack_and_delete(group, placed_ids(group, marks, ctx.now_ms), policy)
 
-    fates = ctx.in_batches(settle, [settled_mark(word) for word in words])
-    return list(chain.from_iterable(fates))
+    codes = ctx.in_batches(settle, [settled_mark(arg) for arg in raw_ids])
+    return list(chain.from_iterable(codes))
 
 
 def _policy_and_ids(args: Args) -> tuple[bytes, Sequence[bytes]]:
-    """In any order; of several IDS blocks the last one counts."""
-    policy, words = b"", list[bytes]()
+    """Parse the policy and the IDS block, in any order. The last IDS block wins."""
+    policy, raw_ids = b"", list[bytes]()
     while args:
         option = args.token()
         if option in POLICIES and not policy:
@@ -406,7 +410,7 @@ def _policy_and_ids(args: Args) -> tuple[bytes, Sequence[bytes]]:
                 raise CommandError(IDS_COUNT_NOT_POSITIVE)
             if count > args.remaining():
                 raise CommandError(IDS_COUNT_MISMATCH)
-            words = [args.bytes() for _ in range(count)]
+            raw_ids = [args.bytes() for _ in range(count)]
         else:
             raise CommandError(SYNTAX)
-    return policy or KEEPREF, words
+    return policy or KEEPREF, raw_ids

@@ -25,25 +25,26 @@ from felixresp.commands.error_texts import (
 from felixresp.engine.streams.producers import History, Tracked, configure, remember
 from felixresp.protocol.reply import OK, Reply
 
-_WORDS = {b"IDMP": 3, b"IDMPAUTO": 2}  # Their arguments are counted.
-_SETTINGS = {  # Each has its maximum, and the error for anything else.
+_ARG_COUNTS = {b"IDMP": 3, b"IDMPAUTO": 2}  # Arguments, including the option itself.
+_SETTINGS = {  # The maximum, and the error for a value out of range.
     b"IDMP-DURATION": (86400, IDMP_DURATION_OUT_OF_RANGE),
     b"IDMP-MAXSIZE": (10_000, IDMP_MAXSIZE_OUT_OF_RANGE),
 }
 
 
 class Producer(NamedTuple):
-    """Who adds an entry, and its idempotent ID; empty: it is made of the content."""
+    """A producer ID and an idempotent ID; an empty ``iid`` is derived from the
+    fields."""
 
     pid: bytes
     iid: bytes
 
 
 def take_producer(args: Args, before: Producer | None) -> Producer | None:
-    """Read ``IDMP pid iid`` or ``IDMPAUTO pid``; None, with nothing read, where
-    neither begins here. ``before`` is what was read before."""
+    """Parse ``IDMP pid iid`` or ``IDMPAUTO pid``. Returns None, consuming nothing, if
+    neither comes next. ``before`` is the producer parsed earlier, if any."""
     option = args.peek().upper()
-    if args.remaining() < _WORDS.get(option, len(args.argv)):
+    if args.remaining() < _ARG_COUNTS.get(option, len(args.argv)):
         return None
     if before is not None:
         raise CommandError(IDMP_TWICE)
@@ -64,25 +65,25 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
     stream = ctx.keyspace.stream(ctx.client.db, args.bytes())
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
-    given: dict[bytes, int] = {}
+    values: dict[bytes, int] = {}
     while args:
         option = args.token()
         if option not in _SETTINGS:
             raise CommandError(SYNTAX)
         value = args.int()
-        if option in given:
+        if option in values:
             raise given_twice(option)
-        most, error = _SETTINGS[option]
-        if not 1 <= value <= most:
+        maximum, error = _SETTINGS[option]
+        if not 1 <= value <= maximum:
             raise CommandError(error)
-        given[option] = value
-    if not given:
+        values[option] = value
+    if not values:
         raise CommandError(NOTHING_TO_SET)
     own = stream.producers or History()
     configure(
         stream,
-        given.get(b"IDMP-DURATION", own.duration_s),
-        given.get(b"IDMP-MAXSIZE", own.iids_max),
+        values.get(b"IDMP-DURATION", own.duration_s),
+        values.get(b"IDMP-MAXSIZE", own.iids_max),
     )
     return OK
 
@@ -102,7 +103,7 @@ def xidmprecord(ctx: Context, args: Args) -> Reply:
     if not stream.contains(id_):
         raise CommandError(NO_SUCH_ENTRY)
     known = stream.producers.find(pid, iid) if stream.producers else None
-    if known is None:  # Its time began when the entry was added.
+    if known is None:  # The deduplication window starts when the entry was added.
         since_ms = min(id_ >> 64, ctx.now_ms)
         remember(stream, Tracked(pid, iid, id_, since_ms), ctx.now_ms)
     elif known != id_:

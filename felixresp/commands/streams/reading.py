@@ -1,8 +1,8 @@
-"""XREAD and XREADGROUP: several streams in one request, waiting where asked to.
+"""XREAD and XREADGROUP: read from several streams, optionally blocking.
 
-Every key, group and ID is checked before the first entry is handed out. A key
-that has handed something out cannot be run again, so from then on missing nodes
-are read at once.
+Every key, group and ID is validated before the first delivery. Once a key has delivered
+entries the command cannot be rerun, so from then on missing nodes are loaded
+synchronously.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, format_id
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Entries, Reply, Streams
 
-_NEW = MAX_ID  # It stands for >, so the highest ID means that too, as in Redis.
-_SIZED_BYTES_MAX = 64 * 1024 * 1024  # XREAD with MAXSIZE has its answer in memory.
+_NEW = MAX_ID  # Represents >, so the highest ID means > too, as in Redis.
+_SIZED_BYTES_MAX = 64 * 1024 * 1024  # XREAD with MAXSIZE builds its reply in memory.
 
 
 def xread(ctx: Context, args: Args) -> Answer:
@@ -48,11 +48,11 @@ def xread(ctx: Context, args: Args) -> Answer:
     _count_reads(ctx, request)
     wanted = _streams_after(ctx, request)
     replies: list[tuple[bytes, Reply]] = []
-    given, bytes_left = 0, request.bytes_max
+    returned, bytes_left = 0, request.bytes_max
     if bytes_left != NO_LIMIT:
         bytes_left = min(bytes_left, _SIZED_BYTES_MAX)
     for key, stream, after in wanted:
-        count = min(request.count, request.count_max - given)
+        count = min(request.count, request.count_max - returned)
         if count <= 0 or bytes_left <= 0:
             break
         if stream is None or after >= stream.last_id:
@@ -61,7 +61,7 @@ def xread(ctx: Context, args: Args) -> Answer:
         entries = ctx.at_once(step) if replies else step()
         if entries.count:
             replies.append((key, entries))
-            given += entries.count
+            returned += entries.count
             if bytes_left != NO_LIMIT:
                 bytes_left -= _size(entries)
     if replies:
@@ -71,7 +71,7 @@ def xread(ctx: Context, args: Args) -> Answer:
 
 
 def _count_reads(ctx: Context, request: ReadRequest) -> None:
-    """Each key once: the streams are looked up again when they are read."""
+    """Count one keyspace hit or miss per key; the later lookups are not counted."""
     for key in request.keys:
         ctx.keyspace.read(ctx.client.db, key)
 
@@ -79,20 +79,20 @@ def _count_reads(ctx: Context, request: ReadRequest) -> None:
 def _streams_after(
     ctx: Context, request: ReadRequest
 ) -> Sequence[tuple[bytes, Stream | None, EntryID]]:
-    """Each key with its stream, and the ID after which it is read."""
+    """Resolve each key to its stream and the ID after which to read."""
     db, frozen = ctx.client.db, ctx.retry and ctx.retry.frozen_ids
     wanted: list[tuple[bytes, Stream | None, EntryID]] = []
-    for at, (key, word) in enumerate(zip(request.keys, request.ids, strict=True)):
+    for at, (key, raw_id) in enumerate(zip(request.keys, request.ids, strict=True)):
         stream = ctx.keyspace.stream(db, key)
-        if word == b"$":
+        if raw_id == b"$":
             last_id = stream.last_id if stream else 0
             after = frozen[at] if frozen else last_id
-        elif word == b"+":
+        elif raw_id == b"+":
             after = _before_last(stream)
-        elif word == b">":
+        elif raw_id == b">":
             raise CommandError(NEW_ID_OUTSIDE_GROUP)
         else:
-            after = entry_id(word)
+            after = entry_id(raw_id)
         wanted.append((key, stream, after))
     return wanted
 
@@ -103,24 +103,24 @@ def xreadgroup(ctx: Context, args: Args) -> Answer:
     _count_reads(ctx, request)
     keys, name = request.keys, request.group
     assert name is not None
-    if len(keys) == 1 and request.ids[0] == b">":  # Most requests have this shape.
+    if len(keys) == 1 and request.ids[0] == b">":  # Fast path: one stream with >.
         group = _group(ctx, keys[0], name)
         count = min(request.count, request.count_max)
         bytes_max = min(group.settings.group_max_poll_bytes, request.bytes_max)
         entries = _hand_out(ctx, request, group, count, bytes_max)
         return Streams(((keys[0], entries),)) if entries.count else _wait(ctx, request)
     starts: list[EntryID] = []
-    for key, word in zip(keys, request.ids, strict=True):
+    for key, raw_id in zip(keys, request.ids, strict=True):
         _find_group(ctx, key, name)
-        if word in (b"$", b"+"):
-            raise meaningless_id(word)
-        starts.append(_NEW if word == b">" else entry_id(word))
+        if raw_id in (b"$", b"+"):
+            raise meaningless_id(raw_id)
+        starts.append(_NEW if raw_id == b">" else entry_id(raw_id))
 
     groups = [_group(ctx, key, name) for key in keys]
     replies: list[tuple[bytes, Reply]] = []
-    given = read_bytes = 0
+    returned = read_bytes = 0
     for key, group, after in zip(keys, groups, starts, strict=True):
-        count = min(request.count, request.count_max - given)
+        count = min(request.count, request.count_max - returned)
         if count <= 0 or read_bytes >= request.bytes_max:
             break
         bytes_max = min(group.settings.group_max_poll_bytes, request.bytes_max)
@@ -128,13 +128,13 @@ def xreadgroup(ctx: Context, args: Args) -> Answer:
         if after == _NEW:
             step = partial(_hand_out, ctx, request, group, count, bytes_left)
         else:
-            # An entry at least is read if there is one: none would mean all is done.
+            # Read at least one entry: an empty reply would mean none is pending.
             bytes_left = max(bytes_left, 1)
-            step = partial(_read_again, ctx, request, group, count, bytes_left, after)
+            step = partial(_read_history, ctx, request, group, count, bytes_left, after)
         entries = ctx.at_once(step) if replies else step()
         if entries.count or after != _NEW:
             replies.append((key, entries))
-            given += entries.count
+            returned += entries.count
             read_bytes += _size(entries)
     return Streams(replies) if replies else _wait(ctx, request)
 
@@ -159,18 +159,19 @@ def _group(ctx: Context, key: bytes, name: bytes) -> Group:
 
 
 def _find_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group | None]:
-    """The group is None where it is to be made."""
+    """Look up the stream and the group, which is None if it is to be auto-created."""
     stream = ctx.keyspace.stream(ctx.client.db, key)
     group = stream.group(name) if stream else None
-    if stream is None or (group is None and not _makes_group(ctx, key, name)):
+    if stream is None or (group is None and not _may_auto_create(ctx, key, name)):
         raise no_group_to_read(key, name)
     return stream, group
 
 
-def _makes_group(ctx: Context, key: bytes, name: bytes) -> bool:
-    """A group that was destroyed is not brought back by who waited for it."""
-    makes_groups = ctx.settings.group_auto_create == "yes" and ctx.retry is None
-    return makes_groups and ctx.may_create(key, name)
+def _may_auto_create(ctx: Context, key: bytes, name: bytes) -> bool:
+    """Whether to auto-create a missing group. A blocked reader never recreates a group
+    that was destroyed while it waited."""
+    auto_creates = ctx.settings.group_auto_create == "yes" and ctx.retry is None
+    return auto_creates and ctx.may_create(key, name)
 
 
 def _read_after(stream: Stream, after: EntryID, count: int, bytes_max: int) -> Entries:
@@ -184,7 +185,7 @@ def _size(entries: Entries) -> int:
     return sum(map(len, entries.parts))  # type: ignore[arg-type]
 
 
-def _read_again(
+def _read_history(
     ctx: Context,
     request: ReadRequest,
     group: Group,
@@ -192,7 +193,8 @@ def _read_again(
     bytes_max: int,
     after: EntryID,
 ) -> Entries:
-    """The consumer's own claims; a deleted entry shows as its ID and nil."""
+    """Re-read the consumer's own claims. A deleted entry is returned as its ID and
+    nil."""
     member = member_of(ctx, group, request.consumer)
     read = history(
         group,
@@ -214,7 +216,7 @@ def _deleted(id_: EntryID, nil: bytes) -> bytes:
 
 
 def _wait(ctx: Context, request: ReadRequest) -> Answer:
-    """As wait(); with CLAIM it ends too when a claim is idle for long enough."""
+    """Like wait(), but with CLAIM also wake when a claim has been idle long enough."""
     no_ack = request.no_ack
     answer = wait(ctx, request.keys, request.block_ms, request.group, no_ack=no_ack)
     if isinstance(answer, Block) and request.min_idle_ms is not None:
@@ -224,7 +226,7 @@ def _wait(ctx: Context, request: ReadRequest) -> Answer:
 
 
 def _idle_since(ctx: Context, request: ReadRequest) -> int | None:
-    """Since when the claim is idle that CLAIM takes next."""
+    """Since when the claim that CLAIM would take next has been idle."""
     assert request.group is not None
     groups = [_group(ctx, key, request.group) for key in request.keys]
     times = [idle_since(group, no_ack=request.no_ack) for group in groups]
@@ -232,14 +234,15 @@ def _idle_since(ctx: Context, request: ReadRequest) -> int | None:
 
 
 def _before_last(stream: Stream | None) -> EntryID:
-    """Where a reader stands that wants the last entry only: ``+``."""
+    """The ID after which ``+`` reads, so that only the last entry is returned."""
     if stream is None:
         return 0
     return stream.top_id() - 1 if stream.length else stream.last_id
 
 
 class ReadRequest:
-    """``block_ms`` and ``min_idle_ms`` (CLAIM) are None where they are not given."""
+    """The parsed arguments. ``block_ms`` and ``min_idle_ms`` (CLAIM) are None if
+    absent."""
 
     __slots__ = (
         "block_ms", "bytes_max", "consumer", "count", "count_max", "group", "ids",
@@ -249,42 +252,42 @@ class ReadRequest:
     def __init__(self) -> None:
         self.keys: Sequence[bytes] = ()
         self.ids: Sequence[bytes] = ()
-        self.count = NO_LIMIT  # This is for each stream.
+        self.count = NO_LIMIT  # Per stream.
         self.block_ms: int | None = None
         self.group: bytes | None = None
         self.consumer = b""
         self.no_ack = False
         self.min_idle_ms: int | None = None
-        self.count_max = NO_LIMIT  # This is for all streams together.
-        self.bytes_max = NO_LIMIT  # Once they are reached, no further entry follows.
+        self.count_max = NO_LIMIT  # Across all streams.
+        self.bytes_max = NO_LIMIT  # The reply ends with the entry that reaches this.
 
 
 def parse(ctx: Context, args: Args, *, for_group: bool) -> ReadRequest:
     request = ReadRequest()
     while args:
-        word = args.token()
+        option = args.token()
         left = args.remaining()
-        if word == b"STREAMS" and left:
-            words = args.rest()
-            half, odd = divmod(len(words), 2)
+        if option == b"STREAMS" and left:
+            rest = args.rest()
+            half, odd = divmod(len(rest), 2)
             if odd:
                 unbalanced = UNBALANCED_XREADGROUP if for_group else UNBALANCED_XREAD
                 raise CommandError(unbalanced)
-            request.keys, request.ids = words[:half], words[half:]
-        elif left < READ_OPTIONS.get(word, NO_LIMIT):
+            request.keys, request.ids = rest[:half], rest[half:]
+        elif left < READ_OPTIONS.get(option, NO_LIMIT):
             raise CommandError(SYNTAX)
-        elif word == b"COUNT":
+        elif option == b"COUNT":
             request.count = max(args.int(), 0) or NO_LIMIT
-        elif word == b"MAXCOUNT":
+        elif option == b"MAXCOUNT":
             request.count_max = _positive(args, MAXCOUNT_NOT_POSITIVE)
-        elif word == b"MAXSIZE":
+        elif option == b"MAXSIZE":
             request.bytes_max = _positive(args, MAXSIZE_NOT_POSITIVE)
-        elif word == b"BLOCK":
+        elif option == b"BLOCK":
             request.block_ms = timeout(args, ctx.now_ms)
         elif not for_group:
-            raise only_xreadgroup(word)
+            raise only_xreadgroup(option)
         else:
-            _take_group_option(request, word, args)
+            _take_group_option(request, option, args)
     _check(request, for_group=for_group)
     return request
 

@@ -1,4 +1,4 @@
-"""XINFO: what a stream, its groups and their consumers look like."""
+"""XINFO: inspect a stream, its groups and their consumers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply, Simple
 
 _FULL_COUNT = 10
-_MANY = 100  # A consumer has many pending entries with so many for each one shown.
+_MANY = 100  # With this many times COUNT pending entries, scanning beats sorting.
 
 _CONSUMER = (
     b"%b\r\n$4\r\nname\r\n$%d\r\n%b\r\n$9\r\nseen-time\r\n:%d\r\n"
@@ -48,11 +48,11 @@ _Pair = tuple[Reply, Reply]
 
 def stream(ctx: Context, args: Args) -> Reply:
     """XINFO STREAM key [FULL [COUNT count]]"""
-    words = args.argv
+    argv = args.argv
     found = _stream(ctx, args.bytes())
     if not args:
         return Map((*_counters(found), *_summary(found)))
-    bad = bad_subcommand(b"xinfo", words[1])
+    bad = bad_subcommand(b"xinfo", argv[1])
     if args.token() != b"FULL" or args.remaining() not in (0, 2):
         raise bad
     count = _FULL_COUNT
@@ -63,8 +63,8 @@ def stream(ctx: Context, args: Args) -> Reply:
         if count < 0:
             count = _FULL_COUNT
     # The entries come last: their slices stay pinned until the reply is sent.
-    resp, shown = ctx.client.resp, count or None
-    rows = [_full_group(group, shown, resp) for group in _sorted_groups(found)]
+    resp, limit = ctx.client.resp, count or None
+    rows = [_full_group(group, limit, resp) for group in _sorted_groups(found)]
     entries = Entries(*found.range(MIN_ID, MAX_ID, count or None, reverse=False))
     return Map(
         (*_counters(found), (b"entries", entries), (b"groups", rows)),
@@ -133,7 +133,7 @@ def _sorted_consumers(group: Group) -> list[Consumer]:
 
 
 def lag(group: Group) -> int | None:
-    """Redis's lag in mode redis; else what polls could return now and later."""
+    """The lag: as Redis computes it in mode redis, otherwise Group.lag."""
     return group.lag if group.mode.leases else redis_lag(group)
 
 
@@ -142,7 +142,8 @@ def _since(active_ms: int, now_ms: int) -> int:
 
 
 def _counters(found: Stream) -> tuple[_Pair, ...]:
-    """A node counts as one key of Redis's tree; the tree's shape is not copied."""
+    """The stream's counters. Each node counts as one key of Redis's radix tree, whose
+    shape is not emulated."""
     nodes, producers = len(found.nodes), found.producers or Producers(found)
     return (
         (b"length", found.length),
@@ -175,11 +176,13 @@ def _entry(found: Stream, id_: EntryID) -> Reply:
 
 
 def _full_group(group: Group, count: int | None, resp: int) -> Reply:
-    """``count`` bounds each list of pending entries; None shows all."""
+    """One group of XINFO STREAM FULL. ``count`` limits each PEL; None shows all."""
     members = _sorted_consumers(group)
     held = {member: member.pending for member in members}
     first = _first_held(group, held, count)
-    told = [_full_consumer(group, m, held[m], first.get(m, ()), resp) for m in members]
+    encoded = [
+        _full_consumer(group, m, held[m], first.get(m, ()), resp) for m in members
+    ]
     return Map(
         (
             (b"name", group.name),
@@ -189,7 +192,7 @@ def _full_group(group: Group, count: int | None, resp: int) -> Reply:
             (b"pel-count", len(group.pending)),
             (b"nacked-count", len(group.pending) - sum(held.values())),
             (b"pending", _full_pending(group, islice(group.pending_from(), count))),
-            (b"consumers", Entries(len(told), told)),
+            (b"consumers", Entries(len(encoded), encoded)),
         )
     )
 
@@ -197,8 +200,8 @@ def _full_group(group: Group, count: int | None, resp: int) -> Reply:
 def _first_held(
     group: Group, held: Mapping[Consumer, int], count: int | None
 ) -> Mapping[Consumer, Sequence[EntryID]]:
-    """The first pending entries of each consumer that has some. Those with many are not
-    sorted for a few: one walk finds them for all of these consumers."""
+    """The first ``count`` pending IDs of each consumer that has any. For consumers with
+    many, one shared scan of the PEL replaces sorting all their IDs."""
     found: dict[Consumer, list[EntryID]] = {}
     searched: set[Consumer] = set()
     for consumer, pending in held.items():
@@ -219,7 +222,7 @@ def _first_held(
 
 
 def _full_pending(group: Group, ids: Iterable[EntryID]) -> Reply:
-    """What nobody holds has no consumer and no delivery time."""
+    """The rows of a group's PEL. Unowned entries have no consumer or delivery time."""
     rows: list[Reply] = []
     for id_ in ids:
         handout = group.pending[id_]
@@ -232,7 +235,7 @@ def _full_pending(group: Group, ids: Iterable[EntryID]) -> Reply:
 def _full_consumer(
     group: Group, consumer: Consumer, pending: int, ids: Sequence[EntryID], resp: int
 ) -> bytes:
-    """As it is sent: there may be ten thousand of them."""
+    """Encode one consumer directly as RESP, since there may be ten thousand."""
     rows: list[Reply] = [
         [format_id(id_), group.pending[id_].handed_ms, group.tally(id_).deliveries]
         for id_ in ids

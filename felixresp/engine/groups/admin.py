@@ -1,4 +1,4 @@
-"""What a manager does to a group and sees of it: seek, settings, pause, explain."""
+"""Administer and inspect a group: seek, SETID, settings, pause and explain."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import estimate
 from felixresp.engine.streams.stream import Stream
 
-_ENDED_MAX = 5  # Each time, about a thousand claims end.
+_EXPIRY_ROUNDS_MAX = 5  # Each round expires about a thousand claims.
 
 
 def seek(group: Group, head: EntryID, now_ms: int) -> None:
-    """XGROUP SEEK: new entries are those above ``head``; every claim is void.
+    """XGROUP SEEK: make the entries above ``head`` new, and void every claim.
 
     Raises WrongMode, NotResident.
     """
@@ -47,11 +47,11 @@ def at_time(stream: Stream, unix_ms: int) -> EntryID:
 
 
 def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
-    """Give the group settings of its own; names leave out ``group-``.
+    """Set the group's own settings, named without the ``group-`` prefix.
 
-    Claims that stand keep their deadlines, unless the mode changes. Who switches
-    learning off has the visibility timeout that is set. Raises InvalidSetting for a
-    bad value, KeyError for a bad name.
+    Existing claims keep their deadlines unless the mode changes. Turning
+    learn-visibility off restores the configured visibility timeout. Raises
+    InvalidSetting for a bad value, KeyError for a bad name.
     """
     own = dict(group.own_settings)
     for name, text in settings.items():
@@ -64,8 +64,8 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
 
 
 def follow_settings(group: Group, now_ms: int) -> None:
-    """The server's settings are others, and so are the group's, but for its own ones:
-    who was turned away may try again."""
+    """Pick up changed server settings, except those that the group overrides, and wake
+    the readers whose polls were refused."""
     group.configure(group.own_settings)
     if group.starved:
         group.ready()
@@ -73,7 +73,7 @@ def follow_settings(group: Group, now_ms: int) -> None:
 
 
 def pause(group: Group, now_ms: int, *, paused: bool) -> None:
-    """Hold polls back, or let them go on."""
+    """Pause or resume deliveries."""
     if paused != group.paused:
         own, learned_ms = dict(group.own_settings), group.learned_visibility_ms
         _record(group, own, now_ms, learned_ms, paused=paused)
@@ -92,7 +92,7 @@ def _record(
 
 @dataclass(frozen=True, slots=True)
 class Explained:
-    """One entry as the group sees it; times are unix ms, 0 for none."""
+    """The state of one entry in a group. Times are unix ms, 0 for none."""
 
     state: bytes
     attempts: int = 0
@@ -101,15 +101,18 @@ class Explained:
     consumer: bytes = b""
     user: bytes = b""
     held_since_ms: int = 0
-    until_ms: int = 0  # The claim or the delay ends then.
+    until_ms: int = 0  # When the claim or the delay ends.
     reason: bytes = b""
     story: Sequence[Attempt] = ()
 
 
 def end_what_is_due(group: Group, now_ms: int) -> None:
-    """End what is due: what is shown is the state of now. Where that is more than
-    others can wait for, the rest still counts as claimed."""
-    for _ in range(_ENDED_MAX):
+    """Expire due claims and delays, so that a report shows the current state.
+
+    The work is bounded so as not to stall other clients; any remainder still shows as
+    claimed.
+    """
+    for _ in range(_EXPIRY_ROUNDS_MAX):
         expire(group, now_ms)
         due_ms = group.next_deadline()
         if due_ms is None or due_ms > min(now_ms, group.ledger.caught_up_ms):
@@ -117,7 +120,7 @@ def end_what_is_due(group: Group, now_ms: int) -> None:
 
 
 def explain(group: Group, id_: EntryID) -> Explained:
-    """Raises NotResident."""
+    """Return the state and history of an entry, for XEXPLAIN. Raises NotResident."""
     if id_ in group.pending:
         return _pending(group, id_)
     letter = group.dead_letters.listed.get(id_)
@@ -145,7 +148,7 @@ def state(group: Group, id_: EntryID) -> bytes:
 
 
 def blocked_by(group: Group) -> Sequence[bytes]:
-    """Why polls come back with less than there is."""
+    """The reasons why polls return fewer entries than are available."""
     settings = group.settings
     reasons = []
     if group.in_flight >= settings.group_max_in_flight:
@@ -184,10 +187,10 @@ def move(
     entries_read: int | None,
     event: bytes = b"xgroup-setid",
 ) -> None:
-    """XGROUP SETID: pending entries and dead letters stay.
+    """XGROUP SETID: move the head, keeping pending entries and dead letters.
 
-    Forward, what it jumps is finished; backward, what was acked comes again.
-    ``event`` is what keyspace events call it.
+    Moving forward finishes the skipped entries; moving back redelivers acknowledged
+    ones. ``event`` is the name of the keyspace event.
     """
     passed = group.stream.count_until(head)
     group.record(GroupMoved(group, head, entries_read, passed, event))

@@ -1,7 +1,7 @@
-"""How each change alters a group, live and in recovery.
+"""Apply each type of change to a group, both live and during recovery.
 
-None of it can fail, reads a clock or a setting: what a verb decided stands in
-the change.
+These functions cannot fail and read neither the clock nor a setting: the change carries
+everything that the operation decided.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def apply_delivered(group: Group, change: Delivered) -> HandOut:
     if group.holes:
         group.skips_below(ids, change.head)
     if group.head < group.out_of_turn:
-        _take_again(group, ids)
+        _reset_to_new(group, ids)
     group.remember(ids)
     set_each(group.pending, ids, handout)
     group.dirty.hand_out(handout)
@@ -83,8 +83,8 @@ def apply_claimed(group: Group, change: Claimed) -> HandOut:
     handout = HandOut(group, change.member, ids, change.handed_ms, change.began_ms)
     handout.deadline_ms, handout.nonce = change.deadline_ms, change.nonce
     if change.how:
-        over = [id_ for id_ in ids if group.is_claimed(id_)]
-        group.tell(over, change.began_ms, change.how)
+        claimed = [id_ for id_ in ids if group.is_claimed(id_)]
+        group.tell(claimed, change.began_ms, change.how)
     for id_ in ids:
         group.pending.pop(id_).let_go()
         group.pending[id_] = handout
@@ -99,7 +99,7 @@ def apply_claimed(group: Group, change: Claimed) -> HandOut:
 
 
 def apply_extended(group: Group, change: Extended) -> list[HandOut]:
-    """The hand-outs that have the new deadline."""
+    """Set the new deadline, and return the hand-outs that have it."""
     group.touch(change.ids)
     split: dict[HandOut, list[EntryID]] = {}
     for id_ in change.ids:
@@ -132,8 +132,8 @@ def apply_lapsed(group: Group, change: Lapsed) -> None:
 
 def apply_handed_back(group: Group, change: HandedBack) -> None:
     group.touch(change.untils)
-    over = [id_ for id_ in change.untils if group.is_claimed(id_)]
-    group.tell(over, change.now_ms, change.how, change.reason)
+    claimed = [id_ for id_ in change.untils if group.is_claimed(id_)]
+    group.tell(claimed, change.now_ms, change.how, change.reason)
     for id_, until_ms in change.untils.items():
         group.tallies[id_] = change.tallies.get(id_) or group.tally(id_)
         group.pending.pop(id_).let_go()
@@ -177,34 +177,35 @@ def apply_moved(group: Group, change: GroupMoved) -> None:
         listed = group.dead_letters.listed
         top = (*group.pending, *listed, *group.ahead, group.out_of_turn)
         group.out_of_turn = max(top)
-        # A cut tells by the head what was handed out after it, but for these.
+        # A snapshot assumes that entries above its head were delivered after it was
+        # taken. These were not, so mark them dirty.
         group.dirty.pending.update([id_ for id_ in group.pending if id_ > change.head])
     group.advance()
 
 
 def apply_sought(group: Group, change: Sought) -> None:
-    """Dead letters stay; redriven entries go out once more, as owed."""
+    """Void all claims. Dead letters stay, and redriven entries are owed again."""
     group.touch_all()
     group.look_again()
     group.release(MIN_ID)
     redriven = [id_ for id_ in group.pending if id_ in group.dead_letters.redriven]
-    over = [id_ for id_ in redriven if group.is_claimed(id_)]
-    group.tell(over, change.now_ms, b"seek")
-    kept = {id_: group.stories[id_] for id_ in redriven if id_ in group.stories}
+    claimed = [id_ for id_ in redriven if group.is_claimed(id_)]
+    group.tell(claimed, change.now_ms, b"seek")
+    of_redriven = {id_: group.stories[id_] for id_ in redriven if id_ in group.stories}
     listed = group.dead_letters.listed
-    told = {id_: story for id_, story in group.stories.items() if id_ in listed}
+    of_dead = {id_: story for id_, story in group.stories.items() if id_ in listed}
     void = [id_ for id_ in group.pending if id_ not in group.dead_letters.redriven]
     for handout in set(group.pending.values()):
         handout.live = 0
         handout.end()
     group.dirty.finish(void)
-    for known in (group.pending, group.tallies, group.delayed, group.reserved):
-        known.clear()
-    for gone in (group.owed, group.ahead, group.deadlines, group.delays):
-        gone.clear()
+    for mapping in (group.pending, group.tallies, group.delayed, group.reserved):
+        mapping.clear()
+    for collection in (group.owed, group.ahead, group.deadlines, group.delays):
+        collection.clear()
     group.holes.clear()
     group.skips.clear()
-    group.stories = {**told, **kept}
+    group.stories = {**of_dead, **of_redriven}
     group.recovered_tail = 0
     group.forget_new()
     group.head = group.cursor = change.head
@@ -223,13 +224,13 @@ def apply_configured(group: Group, change: Configured) -> None:
         group.touch_all()
         group.idle_order = None
     if change.paused != group.paused:
-        group.paused_ms = 0  # The journal does not say when that was.
+        group.paused_ms = 0  # The journal has no timestamp for it.
     group.paused = change.paused
     group.learned_visibility_ms = change.learned_visibility_ms
     if before.leases and not group.mode.leases:
-        _become_plain(group)
+        _switch_to_redis(group)
     elif group.mode.leases and not before.leases:
-        _become_leased(group, change.deadline_ms)
+        _switch_to_lease(group, change.deadline_ms)
 
 
 def apply_died(group: Group, change: Died) -> None:
@@ -244,7 +245,7 @@ def apply_died(group: Group, change: Died) -> None:
 
 
 def apply_put_back(group: Group, change: Forced | Redriven) -> None:
-    """In play again: dead letters leave their list."""
+    """Make entries pending again, removing any that are dead letters from the DLQ."""
     group.touch(change.ids)
     group.dead_letters.redrive(change.ids)
     group.dirty.dead.update(change.ids)
@@ -260,7 +261,7 @@ def apply_discarded(group: Group, change: Discarded) -> None:
     group.dirty.dead.update(change.ids)
     for id_ in change.ids:
         group.stories.pop(id_, None)
-    if max(change.ids) > group.head:  # After SETID back they are still finished.
+    if max(change.ids) > group.head:  # They stay finished after a backward SETID.
         group.ahead.update([id_ for id_ in change.ids if id_ > group.head])
 
 
@@ -273,7 +274,7 @@ def apply_consumer_created(group: Group, change: ConsumerCreated) -> None:
 
 
 def apply_consumer_deleted(group: Group, change: ConsumerDeleted) -> None:
-    """What it held was handed back or finished before."""
+    """Delete a consumer. An earlier change released or finished its claims."""
     consumer = change.consumer
     held = group.held_by(consumer)
     group.touch(held)
@@ -282,13 +283,13 @@ def apply_consumer_deleted(group: Group, change: ConsumerDeleted) -> None:
     for member in consumer.members.values():
         group.departures.pop(member, None)
     group.dirty.delete(consumer)
-    _let_go(group, held)
+    _make_unowned(group, held)
 
 
-def _become_plain(group: Group) -> None:
-    """To mode redis: what nobody holds has no owner; claims keep theirs."""
+def _switch_to_redis(group: Group) -> None:
+    """Switch to mode redis: owed and delayed entries lose their owner, claims don't."""
     unowned = [*group.owed_from(), *group.delayed]
-    _let_go(group, unowned)
+    _make_unowned(group, unowned)
     group.owe(unowned)
     group.deadlines.clear()
     group.delays.clear()
@@ -301,8 +302,8 @@ def _become_plain(group: Group) -> None:
     group.dirty.pending.update(group.pending)
 
 
-def _become_leased(group: Group, deadline_ms: int) -> None:
-    """To mode lease: what has an owner is a claim with its full time."""
+def _switch_to_lease(group: Group, deadline_ms: int) -> None:
+    """Switch to mode lease: each owned entry becomes a claim with a full timeout."""
     for id_ in group.pending:
         tally = group.tally(id_)
         group.tallies[id_] = Tally(1, tally.deliveries, tally.first_ms)
@@ -310,14 +311,14 @@ def _become_leased(group: Group, deadline_ms: int) -> None:
         if handout.member is not None:
             handout.deadline_ms = deadline_ms
             group.arm(handout)
-    if group.pending:  # Redriven ones have lost their mark: the cursor waits for them.
+    if group.pending:  # Redriven entries are unmarked now, and hold the cursor.
         group.cursor = min(group.cursor, min(group.pending) - 1)
         group.reorder()
     group.dirty.pending.update(group.pending)
 
 
-def _take_again(group: Group, ids: Iterable[EntryID]) -> None:
-    """In mode redis what is pending above the head is new again."""
+def _reset_to_new(group: Group, ids: Iterable[EntryID]) -> None:
+    """In mode redis, treat pending entries above the head as new again."""
     again = [id_ for id_ in ids if id_ in group.pending]
     group.touch(again)
     group.dirty.finish(again)
@@ -327,8 +328,8 @@ def _take_again(group: Group, ids: Iterable[EntryID]) -> None:
     group.disown(again)
 
 
-def _let_go(group: Group, ids: Iterable[EntryID]) -> None:
-    """Pending, but nobody's any more."""
+def _make_unowned(group: Group, ids: Iterable[EntryID]) -> None:
+    """Make these pending entries unowned."""
     ids = list(ids)
     for id_ in ids:
         group.tallies[id_] = group.tally(id_)

@@ -1,10 +1,11 @@
-"""What every way of handing out shares: a claim, until when, and more time for it.
+"""Claim helpers shared by all ways of delivering: create, extend, compute deadlines.
 
-transitions.py has the machine as a table. poll.py hands out, settle.py settles,
-takeover.py moves claims, lapses.py ends them, members.py ties them to connections.
+transitions.py has the state machine as a table. poll.py delivers, settle.py acks and
+nacks, takeover.py transfers claims, lapses.py expires them, and members.py ties them to
+connections.
 
-A verb plans first: it reads what it needs and may raise NotResident. Then it
-records changes, which cannot fail.
+Each operation plans first: it reads what it needs and may raise NotResident. Only then
+does it record changes, which cannot fail.
 """
 
 from __future__ import annotations
@@ -24,15 +25,15 @@ from felixresp.engine.ids import EntryID
 
 
 def extend_all(group: Group, handout: HandOut, deadline_ms: int) -> None:
-    """The whole claim gets another deadline; its idle time goes on.
+    """Set a new deadline for a whole hand-out, without resetting its idle time.
 
-    One whose member is gone ends when it was to, unless the member comes back.
+    If its member has disconnected, the new deadline applies only once it reconnects.
     """
     ids = tuple(standing(group, handout))
-    left, ends_ms = handout.left, handout.deadline_ms
+    member_left, ends_ms = handout.left, handout.deadline_ms
     if ids:
         extend_to(group, ids, handout.handed_ms, deadline_ms)
-    if ids and left:
+    if ids and member_left:
         handout.returns_ms, handout.deadline_ms = deadline_ms, ends_ms
         handout.left = True
         group.arm(handout)
@@ -41,7 +42,7 @@ def extend_all(group: Group, handout: HandOut, deadline_ms: int) -> None:
 def extend_to(
     group: Group, ids: tuple[EntryID, ...], handed_ms: int, deadline_ms: int
 ) -> Sequence[HandOut]:
-    """These claims end at ``deadline_ms``."""
+    """Set the deadline of these claims, and return the affected hand-outs."""
     change = Extended(group, ids, handed_ms, deadline_ms)
     changed = apply_extended(group, change)
     group.ledger.changes.append(change)
@@ -51,6 +52,7 @@ def extend_to(
 
 
 def is_spent(group: Group, tally: Tally) -> bool:
+    """Whether an entry has used up its max-attempts."""
     attempts_max = group.settings.group_max_attempts
     return bool(attempts_max) and tally.attempts >= attempts_max
 
@@ -63,7 +65,8 @@ def standing(group: Group, handout: HandOut) -> list[EntryID]:
 def standing_from(
     group: Group, handout: HandOut, start: int, count: int
 ) -> tuple[list[EntryID], int]:
-    """At most ``count`` of them from this place in it on, and the place after them."""
+    """Like standing(), for at most ``count`` entries from index ``start`` on. Also
+    returns the index at which to continue."""
     pending, ids = group.pending, handout.ids
     found: list[EntryID] = []
     for at in range(start, len(ids)):
@@ -76,7 +79,7 @@ def standing_from(
 
 
 def hand_over(group: Group, change: Claimed, client_id: int) -> HandOut:
-    """Record a claim; it gets its deadline."""
+    """Record a Claimed change and schedule the claim's expiry."""
     handout = apply_claimed(group, change)
     group.ledger.changes.append(change)
     handout.client_id = client_id
@@ -86,7 +89,7 @@ def hand_over(group: Group, change: Claimed, client_id: int) -> HandOut:
 
 
 def deadline_after(group: Group, now_ms: int, visibility_ms: int | None = None) -> int:
-    """When a claim made now lapses; 0 for never."""
+    """The deadline of a claim made now; 0 if claims do not expire."""
     if not group.mode.leases:
         return 0
     if visibility_ms is None:
@@ -95,5 +98,5 @@ def deadline_after(group: Group, now_ms: int, visibility_ms: int | None = None) 
 
 
 def is_held_back(group: Group) -> bool:
-    """Whether nothing is handed out: the group is paused, or its list is full."""
+    """Whether all deliveries are stopped: the group is paused, or its DLQ is full."""
     return group.paused or is_list_full(group)

@@ -1,4 +1,4 @@
-"""Dead letters in an order, which stays cheap to change however many there are."""
+"""A sorted index of dead letters that stays cheap to update at any size."""
 
 from __future__ import annotations
 
@@ -9,41 +9,41 @@ from typing import TYPE_CHECKING, Any, final
 if TYPE_CHECKING:
     from felixresp.engine.groups.dead_letters import DeadLetter
 
-RUN_MAX = 1000  # Letters stand in runs of so many at most.
-_Place = Any  # It is what the key gives: no two letters have the same one.
+RUN_MAX = 1000  # Maximum number of letters in one run.
+_Position = Any  # A sort key; unique for each letter.
 
 
 @final
 class DeadLetterIndex:
-    """Letters ascend by a key. To add or remove some moves those of their runs only."""
+    """A list of sorted runs, so an insertion or removal shifts only one run."""
 
     __slots__ = ("_key", "_runs", "_starts")
 
-    def __init__(self, key: Callable[[DeadLetter], _Place]) -> None:
+    def __init__(self, key: Callable[[DeadLetter], _Position]) -> None:
         self._key = key
-        self._runs: list[list[DeadLetter]] = []  # None of them is empty.
-        self._starts: list[_Place] = []  # What is in a run is not below its start.
+        self._runs: list[list[DeadLetter]] = []  # Never contains an empty run.
+        self._starts: list[_Position] = []  # A lower bound for the keys of each run.
 
-    def fill(self, order: list[DeadLetter]) -> None:
-        """With all that there are; they are in order."""
-        starts = range(0, len(order), RUN_MAX)
-        self._runs = [order[at : at + RUN_MAX] for at in starts]
+    def fill(self, letters: list[DeadLetter]) -> None:
+        """Replace the contents with these letters, which must be sorted."""
+        starts = range(0, len(letters), RUN_MAX)
+        self._runs = [letters[at : at + RUN_MAX] for at in starts]
         self._starts = [self._key(run[0]) for run in self._runs]
 
     def add(self, letter: DeadLetter) -> None:
         key, runs, starts = self._key, self._runs, self._starts
-        place = key(letter)
-        if not runs or place > key(runs[-1][-1]):  # It is so for nearly all.
+        position = key(letter)
+        if not runs or position > key(runs[-1][-1]):  # Fast path: append.
             if runs and len(runs[-1]) < RUN_MAX:
                 runs[-1].append(letter)
             else:
                 runs.append([letter])
-                starts.append(place)
+                starts.append(position)
             return
-        at = self._run_of(place)
+        at = self._run_of(position)
         run = runs[at]
         insort(run, letter, key=key)
-        starts[at] = min(starts[at], place)
+        starts[at] = min(starts[at], position)
         if len(run) > RUN_MAX:
             upper = run[RUN_MAX // 2 :]
             del run[RUN_MAX // 2 :]
@@ -51,13 +51,13 @@ class DeadLetterIndex:
             starts.insert(at + 1, key(upper[0]))
 
     def remove(self, letters: Iterable[DeadLetter]) -> None:
-        """All of them are there."""
+        """Remove letters, all of which must be in the index."""
         gone, done = sorted(letters, key=self._key), 0
         while done < len(gone):
-            place = self._key(gone[done])
-            at = self._run_of(place)
+            position = self._key(gone[done])
+            at = self._run_of(position)
             run = self._runs[at]
-            first = bisect_left(run, place, key=self._key)
+            first = bisect_left(run, position, key=self._key)
             stop = first
             while stop < len(run) and done < len(gone) and run[stop] is gone[done]:
                 stop += 1
@@ -66,42 +66,42 @@ class DeadLetterIndex:
             if not run:
                 del self._runs[at], self._starts[at]
 
-    def above(self, place: _Place, end: _Place) -> Sequence[DeadLetter]:
-        """The next ones above the place, up to the end, ascending: of one run. There is
-        none only where that was all."""
-        key, at = self._key, self._run_of(place)
+    def above(self, position: _Position, end: _Position) -> Sequence[DeadLetter]:
+        """The next letters in (``position``, ``end``], ascending, from a single run.
+        Empty only if there are none."""
+        key, at = self._key, self._run_of(position)
         for run in self._runs[at : at + 2]:
-            first = bisect_right(run, place, key=key)
+            first = bisect_right(run, position, key=key)
             found = run[first : bisect_right(run, end, first, key=key)]
             if found:
                 return found
         return ()
 
-    def below(self, place: _Place, end: _Place) -> Sequence[DeadLetter]:
-        """The next ones below the place, down to the end, descending; as above()."""
-        key, at = self._key, self._run_of(place)
+    def below(self, position: _Position, end: _Position) -> Sequence[DeadLetter]:
+        """Like above(), but in [``end``, ``position``) and descending."""
+        key, at = self._key, self._run_of(position)
         for run in reversed(self._runs[max(at - 1, 0) : at + 1]):
-            stop = bisect_left(run, place, key=key)
+            stop = bisect_left(run, position, key=key)
             found = run[bisect_left(run, end, 0, stop, key=key) : stop]
             if found:
                 return found[::-1]
         return ()
 
     def sample(self, count: int) -> Sequence[DeadLetter]:
-        """About so many, from all parts. They begin at another place in each run, so
-        that what comes in a fixed rhythm is among them."""
+        """About ``count`` letters from across the index. The offset varies by run, so
+        that periodic patterns are not missed."""
         step = sum(map(len, self._runs)) // count + 1
         found: list[DeadLetter] = []
         for at, run in enumerate(self._runs):
             found += run[at % step :: step]
         return found
 
-    def count_above(self, place: _Place) -> int:
-        runs = self._runs[self._run_of(place) :]
+    def count_above(self, position: _Position) -> int:
+        runs = self._runs[self._run_of(position) :]
         if not runs:
             return 0
-        return sum(map(len, runs)) - bisect_right(runs[0], place, key=self._key)
+        return sum(map(len, runs)) - bisect_right(runs[0], position, key=self._key)
 
-    def _run_of(self, place: _Place) -> int:
-        """The last run that starts at or below it, else the first."""
-        return max(bisect_right(self._starts, place) - 1, 0)
+    def _run_of(self, position: _Position) -> int:
+        """The index of the last run that starts at or below ``position``, else 0."""
+        return max(bisect_right(self._starts, position) - 1, 0)

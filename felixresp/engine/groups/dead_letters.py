@@ -1,8 +1,8 @@
-"""Dead letters: pointers to entries that a group gave up on.
+"""A group's dead-letter queue (DLQ): references to the entries that it gave up on.
 
-A listed letter is finished for the group; the entry stays in the stream. A
-redriven one is off the list and owed, and its record is kept until the entry
-is finished or dies again, so that a crash in between loses neither.
+A listed letter is finished as far as the group is concerned; its entry stays in the
+stream. A redriven letter leaves the list and its entry is owed. Its record is kept
+until the entry is finished or dead-lettered again, so a crash in between loses neither.
 """
 
 from __future__ import annotations
@@ -24,28 +24,28 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
 
 
-TOO_LATE_MS: Final = 2**64  # No letter died then.
+TOO_LATE_MS: Final = 2**64  # Later than any letter's dead_ms.
 _HOUR_MS: Final = MINUTES * MINUTE_MS
-_TEXTS_MAX: Final = 1000
-_texts: Final[dict[bytes, bytes]] = {}
+_INTERNED_MAX: Final = 1000
+_interned: Final[dict[bytes, bytes]] = {}
 _id = attrgetter("id")
-_death = attrgetter("dead_ms", "id")
+_death_order = attrgetter("dead_ms", "id")
 _dead_ms = attrgetter("dead_ms")
-_NO_LETTERS: Final = DeadLetterIndex(_id)  # All groups without dead letters share it.
+_NO_LETTERS: Final = DeadLetterIndex(_id)  # Shared by groups without dead letters.
 
 
 @dataclass(frozen=True, slots=True)
 class DeadLetter:
-    """Why an entry is dead; times are unix ms."""
+    """Why and when an entry was dead-lettered. Times are unix ms."""
 
     id: EntryID
     attempts: int
-    cause: bytes  # It is b"attempts" or b"consumer".
+    cause: bytes  # b"attempts" or b"consumer".
     reason: bytes
-    consumer: bytes  # This one held it last.
+    consumer: bytes  # The last holder.
     first_delivered_ms: int
     dead_ms: int
-    redriven: int  # It was put back so often before.
+    redriven: int  # Number of earlier redrives.
 
 
 def ids_of(letters: Sequence[DeadLetter]) -> list[EntryID]:
@@ -53,15 +53,15 @@ def ids_of(letters: Sequence[DeadLetter]) -> list[EntryID]:
 
 
 def shared(text: bytes) -> bytes:
-    """An equal one that other letters have, if there was one lately. Most have the same
-    few reasons: so they take less memory, and are counted sooner."""
-    if len(_texts) >= _TEXTS_MAX:
-        _texts.clear()
-    return _texts.setdefault(text, text)
+    """Intern a reason in a bounded cache. Most letters have the same few reasons, so
+    this saves memory and speeds up counting."""
+    if len(_interned) >= _INTERNED_MAX:
+        _interned.clear()
+    return _interned.setdefault(text, text)
 
 
 class DeadLetters:
-    """The letters of one group: listed ones, and redriven ones."""
+    """One group's dead letters, both listed and redriven."""
 
     __slots__ = (
         "by_death", "by_id", "deaths", "listed", "redriven", "told_half", "told_max"
@@ -70,17 +70,17 @@ class DeadLetters:
     def __init__(self) -> None:
         self.listed: dict[EntryID, DeadLetter] = {}
         self.redriven: dict[EntryID, DeadLetter] = {}
-        # The listed ones again. Places among them are an ID, and a time with an ID.
+        # Indexes of ``listed``, keyed by ID and by (dead_ms, ID).
         self.by_id = self.by_death = _NO_LETTERS
         self.deaths = NO_DEATHS
-        # The operator knows that the list is half full, or full with so many.
+        # Warnings already logged: half full, and full at this limit.
         self.told_half = False
         self.told_max = 0
 
     def add(self, *letters: DeadLetter) -> None:
-        self._take(ids_of(letters))
-        self._begin()
-        for letter in sorted(letters, key=_id):  # So most come behind all others.
+        self._unlist(ids_of(letters))
+        self._create_indexes()
+        for letter in sorted(letters, key=_id):  # Sorted, so most are appended.
             self.redriven.pop(letter.id, None)
             self.listed[letter.id] = letter
             self.by_id.add(letter)
@@ -88,35 +88,38 @@ class DeadLetters:
         self.deaths.add(map(_dead_ms, letters))
 
     def restore(self, letter: DeadLetter, *, listed: bool) -> None:
-        """Bring one back that was stored; put_in_order() follows the last one."""
+        """Restore a stored letter. Call put_in_order() after the last one."""
         (self.listed if listed else self.redriven)[letter.id] = letter
 
     def put_in_order(self) -> None:
         if self.listed:
-            self._begin()
+            self._create_indexes()
             letters = sorted(self.listed.values(), key=_id)
             self.by_id.fill(letters)
-            # Those of one ms stay in the order of their IDs.
+            # The sort is stable: letters of the same ms stay in ID order.
             letters.sort(key=_dead_ms)
             self.by_death.fill(letters)
             newest = next(self.died_since(0))
             hour = self.died_since(newest.dead_ms - _HOUR_MS)
             self.deaths.add(map(_dead_ms, hour))
 
-    def _begin(self) -> None:
+    def _create_indexes(self) -> None:
         if self.by_id is _NO_LETTERS:
-            self.by_id, self.by_death = DeadLetterIndex(_id), DeadLetterIndex(_death)
+            self.by_id, self.by_death = (
+                DeadLetterIndex(_id),
+                DeadLetterIndex(_death_order),
+            )
             self.deaths = DeadLetterRate()
 
     def remove(self, ids: Iterable[EntryID]) -> list[DeadLetter]:
-        """Those that were listed."""
-        removed = self._take(ids)
+        """Remove letters from the DLQ, and return those that were in it."""
+        removed = self._unlist(ids)
         self.told_max = 0
         if not self.listed:
             self.told_half = False
         return removed
 
-    def _take(self, ids: Iterable[EntryID]) -> list[DeadLetter]:
+    def _unlist(self, ids: Iterable[EntryID]) -> list[DeadLetter]:
         found = map(self.listed.pop, ids, repeat(None))
         taken = [letter for letter in found if letter is not None]
         if taken:
@@ -131,35 +134,35 @@ class DeadLetters:
 
     def between(self, start: EntryID, end: EntryID) -> Iterator[DeadLetter]:
         """Listed letters with start <= ID <= end, in ID order."""
-        place = start - 1
-        while some := self.by_id.above(place, end):
-            yield from some
-            place = some[-1].id
+        position = start - 1
+        while batch := self.by_id.above(position, end):
+            yield from batch
+            position = batch[-1].id
 
     def died_since(self, dead_ms: int) -> Iterator[DeadLetter]:
-        """Listed letters, newest death first."""
-        place, end = (TOO_LATE_MS, MIN_ID), (dead_ms, MIN_ID)
-        while some := self.by_death.below(place, end):
-            yield from some
-            place = _death(some[-1])
+        """Letters dead-lettered at or after ``dead_ms``, newest first."""
+        position, end = (TOO_LATE_MS, MIN_ID), (dead_ms, MIN_ID)
+        while batch := self.by_death.below(position, end):
+            yield from batch
+            position = _death_order(batch[-1])
 
 
 def redrive(group: Group, ids: Iterable[EntryID]) -> int:
-    """Put listed letters back whose entry is present; returns how many.
+    """Redrive the listed letters whose entries still exist, and return their number.
 
     Raises NotResident.
     """
     listed = group.dead_letters.listed
-    known = [id_ for id_ in dict.fromkeys(ids) if id_ in listed]
-    gone = gone_among(group.stream, known)
-    wanted = tuple([id_ for id_ in known if id_ not in gone] if gone else known)
+    in_dlq = [id_ for id_ in dict.fromkeys(ids) if id_ in listed]
+    gone = gone_among(group.stream, in_dlq)
+    wanted = tuple([id_ for id_ in in_dlq if id_ not in gone] if gone else in_dlq)
     if wanted:
         group.record(Redriven(group, wanted))
     return len(wanted)
 
 
 def discard(group: Group, ids: Iterable[EntryID]) -> int:
-    """Take letters off the list for good; returns how many."""
+    """Remove letters from the DLQ for good, and return their number."""
     listed = group.dead_letters.listed
     wanted = tuple([id_ for id_ in dict.fromkeys(ids) if id_ in listed])
     if wanted:
@@ -173,6 +176,7 @@ def record_losses(
     letters: Sequence[DeadLetter],
     how: bytes = b"takeover",
 ) -> None:
+    """Finish the deleted entries in ``gone``, and move ``letters`` to the DLQ."""
     if gone:
         group.activity.skipped += len(gone)
         group.ledger.counts["entries_skipped"] += len(gone)
@@ -199,7 +203,7 @@ def letters_for(
     reason: bytes | None = None,
     tallies: Mapping[EntryID, Tally] | None = None,
 ) -> Sequence[DeadLetter]:
-    """What the list will say of these pending entries."""
+    """Build the dead letters for these pending entries."""
     letters = []
     for id_ in ids:
         attempts, _, first_ms = tallies[id_] if tallies else group.tally(id_)
@@ -224,19 +228,19 @@ def is_list_full(group: Group) -> bool:
 
 
 def tell_filling(group: Group) -> None:
-    """The operator hears once that the list is half full, and once that it is full."""
-    letters, most = group.dead_letters, group.settings.group_max_dead_letters
+    """Log once when the DLQ is half full, and once when it is full."""
+    letters, limit = group.dead_letters, group.settings.group_max_dead_letters
     count = len(letters.listed)
-    if count >= most:
-        if letters.told_max != most:
-            letters.told_half, letters.told_max = True, most
+    if count >= limit:
+        if letters.told_max != limit:
+            letters.told_half, letters.told_max = True, limit
             group.ledger.notices.append(
                 f"{group} hands out nothing: its list of dead letters is full;"
                 f" XDLQ REDRIVE or XDLQ DISCARD some"
             )
-    elif 2 * count >= most and not letters.told_half:
+    elif 2 * count >= limit and not letters.told_half:
         letters.told_half = True
         group.ledger.notices.append(
-            f"{group} has {count} dead letters: with {most} it will hand out no more;"
+            f"{group} has {count} dead letters: with {limit} it will hand out no more;"
             f" XDLQ LIST says why they died"
         )

@@ -1,8 +1,8 @@
-"""Which small records of a group changed since the last checkpoint.
+"""Track which of a group's records changed since the last checkpoint.
 
-A large group has more of them than can be read at once. So a cut only takes over what
-was gathered, and its ``SnapshotReader`` reads them by and by; what is about to change
-meanwhile is read first.
+A large group has too many to copy in one step. A snapshot therefore only takes over the
+dirty sets, and its ``SnapshotReader`` copies the records incrementally. A record that
+is about to change meanwhile is copied first (copy-on-write).
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.handouts import Attempt, Consumer, HandOut
 
 
-_SPARE_MAX: Final = 16  # So many hand-outs may be over before they are thrown out.
-_AT_ONCE: Final = 32  # A cut reads so many records of each group right away.
+_SLACK: Final = 16  # Finished hand-outs tolerated before the list is compacted.
+_EAGER_RECORDS: Final = 32  # Records per group that a snapshot copies immediately.
 
 
 class DirtyRecords:
-    """Gathers ids and numbers while the group changes."""
+    """The IDs of the entries and consumers that changed since the last snapshot."""
 
     __slots__ = (
         "_limit", "_mark", "consumers", "dead", "deleted", "gone", "handouts",
@@ -41,28 +41,27 @@ class DirtyRecords:
     )  # fmt: skip
 
     def __init__(self, stored: set[EntryID]) -> None:
-        self.stored = stored  # The store has these pending entries, or will have them.
+        self.stored = stored  # Pending entries that are stored, or about to be.
         self.pending: set[EntryID] = set()
-        self.handouts: list[HandOut] = []  # They are new; what is left is to be stored.
-        self._limit = _SPARE_MAX
+        self.handouts: list[HandOut] = []  # New; their unfinished entries need storing.
+        self._limit = _SLACK
         self.gone: set[EntryID] = set()
         self.dead: set[EntryID] = set()
-        self.consumers: dict[int, Consumer] = {}  # Their numbers are the keys.
-        self._mark = object()  # A consumer that has it is among them.
-        self.deleted: list[int] = []  # These consumers are gone.
-        self.reading: SnapshotReader | None = (
-            None  # The cut before this one is not all read.
-        )
+        self.consumers: dict[int, Consumer] = {}  # By consumer number.
+        self._mark = object()  # Carried by the consumers in ``consumers``.
+        self.deleted: list[int] = []  # Numbers of deleted consumers.
+        # Set while the previous snapshot is still being copied.
+        self.reading: SnapshotReader | None = None
 
     def hand_out(self, handout: HandOut) -> None:
-        """Its entries are pending. Most are finished long before the cut."""
+        """Track a new hand-out. Most are finished long before the next snapshot."""
         if len(self.handouts) >= self._limit:
             self.handouts = [each for each in self.handouts if each.live]
-            self._limit = 2 * len(self.handouts) + _SPARE_MAX
+            self._limit = 2 * len(self.handouts) + _SLACK
         self.handouts.append(handout)
 
     def finish(self, ids: Iterable[EntryID]) -> None:
-        # An entry that came and went between two cuts costs the store nothing.
+        # An entry delivered and finished between two snapshots is never stored.
         if self.pending:
             self.pending.difference_update(ids)
         if self.stored:
@@ -71,7 +70,8 @@ class DirtyRecords:
             self.gone |= gone
 
     def note(self, consumer: Consumer) -> None:
-        """It has changed. A large dict is not in the caches, but its mark is."""
+        """Mark a consumer dirty. Checking its mark avoids a cache miss in a large
+        dict."""
         if consumer.noted is not self._mark:
             consumer.noted = self._mark
             self.consumers[consumer.number] = consumer
@@ -81,8 +81,11 @@ class DirtyRecords:
         self.deleted.append(consumer.number)
 
     def take_back(self, unstored: GroupSnapshot) -> None:
-        """These records could not be stored: the next snapshot has them as they are
-        then. Those that ``stored`` has too much are deleted in vain."""
+        """Mark the records of a snapshot that could not be stored dirty again.
+
+        The next snapshot has their state at that time. ``stored`` may now list entries
+        that the store lacks, which only causes needless deletes.
+        """
         group = unstored.group
         self.pending.update(unstored.pending.keys() & group.pending.keys())
         self.gone.update(unstored.dropped_pending)
@@ -94,8 +97,8 @@ class DirtyRecords:
         self.deleted += unstored.dropped_consumers
 
     def snapshot(self, group: Group) -> GroupSnapshot:
-        """The group as it is now. Records that changed are still to be read where
-        these are many: see ``GroupSnapshot.rest``."""
+        """Take a snapshot of the group. If many records changed, some remain to be
+        copied: see ``GroupSnapshot.rest``."""
         snapshot = GroupSnapshot(
             group=group,
             number=group.number,
@@ -122,14 +125,14 @@ class DirtyRecords:
         )
         if self.pending or self.handouts or self.dead:
             reading = SnapshotReader(group, self, snapshot)
-            if reading.read_some(_AT_ONCE) == _AT_ONCE:
+            if reading.read_some(_EAGER_RECORDS) == _EAGER_RECORDS:
                 self.reading = snapshot.rest = reading
         self._clear()
         return snapshot
 
     def _clear(self) -> None:
-        """From here on changes are gathered for the next cut."""
-        self._limit = _SPARE_MAX
+        """Start tracking changes for the next snapshot."""
+        self._limit = _SLACK
         self.pending, self.handouts, self.dead = set(), [], set()
         self.gone.clear()
         self.consumers.clear()
@@ -138,20 +141,30 @@ class DirtyRecords:
 
 
 class SnapshotReader:
-    """What a cut has not read yet of one group, in the state it had then."""
+    """Copies a group's remaining dirty records as they were at the snapshot."""
 
-    __slots__ = ("_cut", "_dead", "_group", "_handouts", "_pending", "_place", "_to")
+    __slots__ = (
+        "_dead",
+        "_dirty",
+        "_group",
+        "_handouts",
+        "_offset",
+        "_pending",
+        "_snapshot",
+    )
 
-    def __init__(self, group: Group, dirty: DirtyRecords, to: GroupSnapshot) -> None:
+    def __init__(
+        self, group: Group, dirty: DirtyRecords, snapshot: GroupSnapshot
+    ) -> None:
         self._group = group
-        self._cut = dirty
-        self._to = to
+        self._dirty = dirty
+        self._snapshot = snapshot
         self._pending, self._dead = dirty.pending, dirty.dead
         self._handouts = dirty.handouts
-        self._place = 0  # So much of the last hand-out is read.
+        self._offset = 0  # Progress within the last hand-out.
 
     def read_some(self, count: int) -> int:
-        """Read on, ``count`` records or what there is; how many it looked at."""
+        """Copy up to ``count`` more records, and return how many were visited."""
         left = count
         while left and self._handouts:
             left -= self._read_handout(left)
@@ -159,30 +172,30 @@ class SnapshotReader:
             (self._pending, self._read_pending),
             (self._dead, self._read_dead),
         ):
-            some = [unread.pop() for _ in range(min(left, len(unread)))]
-            read(some)
-            left -= len(some)
-        if left and self._cut.reading is self:
-            self._cut.reading = None
+            batch = [unread.pop() for _ in range(min(left, len(unread)))]
+            read(batch)
+            left -= len(batch)
+        if left and self._dirty.reading is self:
+            self._dirty.reading = None
         return count - left
 
     def read_all(self) -> None:
-        while self.read_some(_SPARE_MAX):
+        while self.read_some(_SLACK):
             pass
 
     def read_first(self, ids: Iterable[EntryID]) -> None:
-        """These are about to change."""
-        group, dirty, head = self._group, self._cut, self._to.head
+        """Copy these entries' records now, because they are about to change."""
+        group, dirty, head = self._group, self._dirty, self._snapshot.head
         changed: list[EntryID] = []
         for id_ in ids:
             if id_ in self._pending:
                 self._pending.discard(id_)
                 changed.append(id_)
             elif (
-                id_ <= head  # What is above was handed out since.
+                id_ <= head  # Higher IDs were delivered after the snapshot.
                 and id_ in group.pending
                 and id_ not in dirty.stored
-                and id_ not in dirty.pending  # It was put back since.
+                and id_ not in dirty.pending  # Put back after the snapshot.
             ):
                 changed.append(id_)
         self._read_pending(changed)
@@ -195,37 +208,41 @@ class SnapshotReader:
         handout, pending = self._handouts[-1], self._group.pending
         ids: list[EntryID] = []
         if handout.live:
-            ids = handout.ids[self._place : self._place + count]
-            self._place += len(ids)
-        if not handout.live or self._place == len(handout.ids):
+            ids = handout.ids[self._offset : self._offset + count]
+            self._offset += len(ids)
+        if not handout.live or self._offset == len(handout.ids):
             self._handouts.pop()
-            self._place = 0
-        stored = self._cut.stored
+            self._offset = 0
+        stored = self._dirty.stored
         self._read_pending(
             [id_ for id_ in ids if pending.get(id_) is handout and id_ not in stored]
         )
         return max(len(ids), 1)
 
     def _read_pending(self, ids: Iterable[EntryID]) -> None:
-        for record, some in read_pending(self._group, ids):
-            self._to.pending.update(zip(some, repeat(record)))
-            self._cut.stored.update(some)
+        for record, batch in read_pending(self._group, ids):
+            self._snapshot.pending.update(zip(batch, repeat(record)))
+            self._dirty.stored.update(batch)
 
     def _read_dead(self, ids: Iterable[EntryID]) -> None:
-        letters, stories, to = self._group.dead_letters, self._group.stories, self._to
+        letters, stories, snapshot = (
+            self._group.dead_letters,
+            self._group.stories,
+            self._snapshot,
+        )
         for id_ in ids:
             if id_ in letters.listed:
-                to.dead[id_] = letters.listed[id_]
+                snapshot.dead[id_] = letters.listed[id_]
                 if id_ in stories:
-                    to.stories[id_] = stories[id_]
+                    snapshot.stories[id_] = stories[id_]
             elif id_ in letters.redriven:
-                to.redriven[id_] = letters.redriven[id_]
+                snapshot.redriven[id_] = letters.redriven[id_]
             else:
-                to.dropped_dead.append(id_)
+                snapshot.dropped_dead.append(id_)
 
 
 def all_dirty(group: Group) -> DirtyRecords:
-    """Every small record of it: for a store that has none."""
+    """Mark all of the group's records dirty, for a store that has none of them."""
     dirty = DirtyRecords(set())
     dirty.pending.update(group.pending)
     dirty.dead.update(group.dead_letters.listed, group.dead_letters.redriven)
@@ -236,21 +253,21 @@ def all_dirty(group: Group) -> DirtyRecords:
 def read_pending(
     group: Group, ids: Iterable[EntryID]
 ) -> Iterator[tuple[PendingRecord, list[EntryID]]]:
-    """The records of these pending entries. Those that follow each other, were handed
-    out together and have been through the same share one."""
+    """Yield the records of these pending entries, each with its IDs. Consecutive
+    entries of one hand-out with the same state and history share a record."""
     for handout, run in groupby(ids, group.pending.__getitem__):
         claim, first = _claim(handout), Tally(1, 1, handout.began_ms)
         if not (group.owed or group.delayed or group.tallies or group.stories):
             yield PendingRecord(claim, CLAIMED, 0, first, ()), list(run)
             continue
-        for known, some in groupby(run, partial(_been_through, group, first)):
-            yield PendingRecord(claim, *known), list(some)
+        for state, batch in groupby(run, partial(_entry_state, group, first)):
+            yield PendingRecord(claim, *state), list(batch)
 
 
-def _been_through(
+def _entry_state(
     group: Group, first: Tally, id_: EntryID
 ) -> tuple[int, int, Tally, tuple[Attempt, ...]]:
-    """What the entry's record says besides the claim."""
+    """The fields of a PendingRecord other than the claim."""
     until_ms = group.delayed.get(id_)
     state = OWED if id_ in group.owed else CLAIMED
     if until_ms is not None:

@@ -1,13 +1,14 @@
-"""A consumer group: what it holds.
+"""The state of a consumer group: its position, its pending entries (PEL), its timers.
 
-Every entry at or below ``cursor`` is finished, but for the few that were put back.
-An entry in (cursor, head] is pending (in ``pending``) or finished. A pending entry
-points to its last hand-out; it is owed when it is in ``owed``, delayed when it is in
-``delayed``, else claimed until that hand-out's deadline. Entries above ``head`` are
-new, but for the few that were finished, claimed or buried out of turn.
+Every entry at or below ``cursor`` is finished, except those that were redriven or
+forced back. An entry in (cursor, head] is either in ``pending`` or finished. A pending
+entry points to its latest hand-out. It awaits redelivery if it is in ``owed``, is in
+backoff if it is in ``delayed``, and is otherwise claimed until that hand-out's
+deadline. Entries above ``head`` are new, except those that were finished, claimed or
+dead-lettered out of order.
 
-The verbs are in poll.py, claims.py, settle.py, takeover.py and admin.py; how
-each change alters a group stands in applying.py.
+The operations are in poll.py, claims.py, settle.py, takeover.py and admin.py;
+applying.py applies their changes to the group.
 """
 
 from __future__ import annotations
@@ -50,14 +51,14 @@ if TYPE_CHECKING:
     from felixresp.engine.streams.stream import Stream
 
 
-_STEP: Final = 1000  # Who reads on looks at so many entries at once.
-_SLACK: Final = 8  # An order is tidied when it is so much longer than twice its need.
+_STEP: Final = 1000  # Entries that idle_from() checks per batch.
+_SLACK: Final = 8  # Lists are compacted at twice their live size plus this.
 ATTEMPTS_KEPT: Final = 16
-_OBJECTS: Final = 40  # An empty group consists of so many.
+_OBJECTS: Final = 40  # Approximate number of Python objects in an empty group.
 
 
 class Group:
-    """One group of one stream."""
+    """One consumer group of one stream."""
 
     __slots__ = (
         "_low",
@@ -124,51 +125,52 @@ class Group:
         self.head: EntryID = 0
         self.cursor: EntryID = 0
         self.entries_read: int | None = None
-        # So many live entries are at or below the head; learn_new() tells of the other.
-        self.passed = self.new_from = 0
+        self.passed = 0  # Live entries at or below the head.
+        self.new_from = 0  # First ID above the head, if known; see learn_new().
         self.consumers: dict[bytes, Consumer] = {}
         self.next_consumer = 1
-        # They stand in the order of their hand-outs; restored ones come first, by ID.
+        # The PEL, in delivery order; restored entries come first, by ID.
         self.pending: dict[EntryID, HandOut] = {}
-        # An entry that is absent here had one attempt and one delivery.
+        # Entries without a tally have had one attempt and one delivery.
         self.tallies: dict[EntryID, Tally] = {}
-        # Only pending and dead entries have one.
+        # Attempt histories, kept for pending entries and dead letters only.
         self.stories: dict[EntryID, tuple[Attempt, ...]] = {}
-        self.owed: set[EntryID] = set()
-        self.delayed: dict[EntryID, int] = {}  # Each is delayed until then.
+        self.owed: set[EntryID] = set()  # Pending entries awaiting redelivery.
+        self.delayed: dict[EntryID, int] = {}  # When each entry's backoff ends.
         self.dead_letters = DeadLetters()
-        self.ahead: set[EntryID] = set()  # These are finished above the head.
-        self.behind: list[EntryID] = []  # These were put back at or below the cursor.
-        # Above the head, the group knows no entry beyond this one.
+        self.ahead: set[EntryID] = set()  # Finished entries above the head.
+        self.behind: list[EntryID] = []  # Put back at or below the cursor.
+        # Upper bound of the entries that were taken out of order, above the head.
         self.out_of_turn: EntryID = 0
         self.learned_visibility_ms = 0
         # After a crash, acks up to here settle entries whose delivery was lost.
         self.recovered_tail: EntryID = 0
-        # No restart needs what follows.
+        # The fields below are not stored, except paused_ms.
         self.deadlines: list[tuple[int, int, HandOut]] = []
         self.delays: list[tuple[int, EntryID]] = []
-        # Members that are gone, in the order in which their time to come back ends.
+        # Disconnected members, in the order in which their grace periods end.
         self.departures: dict[Member, Departure] = {}
-        self.lapsing: tuple[HandOut, int] | None = None  # lapse_to() tells of it.
-        # At these times the server ends claims and delays, and drops unused consumers.
-        self.armed_ms: int | None = None
-        self.sweep_ms: int | None = None
-        self.reserved: dict[EntryID, int] = {}  # Each is kept for this client.
-        self.starved = False  # A cap has turned a poll away.
-        # These count what is gone: up to an ID above the head, and just below an entry.
+        self.lapsing: tuple[HandOut, int] | None = None  # See resume_expiry_at().
+        self.armed_ms: int | None = None  # Timer that expires claims and delays.
+        self.sweep_ms: int | None = None  # Timer that drops unused consumers.
+        # Client ID that RECLAIM reserved each entry for.
+        self.reserved: dict[EntryID, int] = {}
+        self.starved = False  # A poll was refused because of a limit.
+        # Counts of deleted entries, for XPOLL's skipped-before: ``holes`` up to an ID
+        # above the head, ``skips`` directly below a pending entry.
         self.holes: list[tuple[EntryID, int]] = []
         self.skips: dict[EntryID, int] = {}
         self.activity = Activity()
         self.paused_ms = 0  # When the group was paused; 0 if unknown or not paused.
         self.idle_since_ms = 0
-        self.resident = True  # Where it is False, only the store has its records.
-        self.remains: Remains | None = None  # It is what is known of them then.
-        self.used = True  # It was used since the last look for idle groups.
-        self.idle_order: IdleOrder | None = None  # Only CLAIM needs it.
-        self.vanished: Vanished | None = None  # Only the lag needs it.
-        self.starting = False  # Entries are owed from before the start, a while ago.
-        # Both orders ascend, and keep what is over for a while. All that stands in
-        # ``_order`` before ``_low`` is finished.
+        self.resident = True  # False while evicted: only the store has the records.
+        self.remains: Remains | None = None  # Set while evicted.
+        self.used = True  # Accessed since the last check for idle groups.
+        self.idle_order: IdleOrder | None = None  # Built for CLAIM only.
+        self.vanished: Vanished | None = None  # Built for the lag only.
+        self.starting = False  # Just restored with owed entries; see lag.
+        # Sorted indexes of ``pending`` and ``owed``; stale IDs are removed lazily.
+        # Everything in ``_order`` before ``_low`` is finished.
         self._order: list[EntryID] = []
         self._low = 0
         self._owed_order: list[EntryID] = []
@@ -176,7 +178,7 @@ class Group:
         self.dirty = DirtyRecords(set())
 
     def __str__(self) -> str:
-        """As the operator is told of it; bytes that are no text are escaped."""
+        """Name the group for the log, with unprintable bytes escaped."""
         name, key = repr(self.name)[1:], repr(self.stream.key)[1:]
         return f"group {name} of stream {key}"
 
@@ -184,13 +186,13 @@ class Group:
 
     @property
     def exists(self) -> bool:
-        """False once it was destroyed, or its stream is gone."""
+        """False once the group was destroyed or its stream deleted."""
         stream = self.stream
         return self.ledger.holds(stream) and stream.groups.get(self.name) is self
 
     @property
     def unread(self) -> int:
-        """New entries: above the head, and not taken out of turn.
+        """The number of new entries: above the head, and not taken out of order.
 
         Raises NotResident.
         """
@@ -203,18 +205,19 @@ class Group:
 
     @property
     def lag(self) -> int:
-        """What polls could return now and later. An owed entry that was deleted is
-        found out by the next poll, and nothing to do before that either.
+        """The number of entries that polls could return, now or later.
 
-        Right after a start they are not looked for: that would read the disk just when
-        all clients come back. Raises NotResident.
+        Owed entries that were deleted from the stream do not count, although only the
+        next poll drops them. Right after startup they are not looked for, as that would
+        read from disk just when all clients reconnect. Raises NotResident.
         """
         if self.starting:
             return self.unread + len(self.owed)
         return self.unread + len(self.owed) - self.count_vanished()
 
     def count_vanished(self) -> int:
-        """Owed entries that left the stream. Raises NotResident."""
+        """Count the owed entries that were deleted from the stream. Raises
+        NotResident."""
         if self.vanished is None:
             self.vanished = Vanished(self)
         return self.vanished.count()
@@ -225,24 +228,24 @@ class Group:
 
     @property
     def is_acked_ahead(self) -> bool:
-        """Whether too much is finished above the cursor, which waits for others.
+        """Whether too many entries were acknowledged out of order, above the cursor.
 
-        What lies between pending entries is never more ranges than there are of these.
-        Raises NotResident.
+        There are never more finished ranges than pending entries, so a small PEL rules
+        it out. Raises NotResident.
         """
         if len(self.pending) < self.settings.group_max_acked_ahead_ranges:
             return False
         return self.has_acked_ahead(self.stream.count_until(self.cursor))
 
     def has_acked_ahead(self, until_cursor: int) -> bool:
-        """As is_acked_ahead, with so many live entries at or below the cursor."""
-        most = self.settings.group_max_acked_ahead_ranges
+        """Like is_acked_ahead, given the number of live entries up to the cursor."""
+        limit = self.settings.group_max_acked_ahead_ranges
         above = self.passed - until_cursor
-        # After a large redrive it would take long to see which of those are pending.
-        if above - (len(self.pending) - len(self.behind)) < most:
+        # Try a bound first: after a large redrive, scanning ``behind`` is slow.
+        if above - (len(self.pending) - len(self.behind)) < limit:
             return False
         behind = sum([id_ in self.pending for id_ in self.behind])
-        return above - (len(self.pending) - behind) >= most
+        return above - (len(self.pending) - behind) >= limit
 
     @property
     def visibility_ms(self) -> int:
@@ -254,7 +257,7 @@ class Group:
 
     @property
     def backoff(self) -> str:
-        """A group that was made before there was ``auto`` goes on without."""
+        """The backoff policy. Groups created before ``auto`` existed keep ``none``."""
         policy = self.settings.group_backoff
         return policy if policy != AUTO or "backoff" in self.own_settings else "none"
 
@@ -268,20 +271,20 @@ class Group:
         return tally or Tally(1, 1, self.pending[id_].began_ms)
 
     def reason(self, id_: EntryID) -> bytes:
-        """Why it was last handed back; empty where nobody said."""
-        told = (attempt.reason for attempt in reversed(self.stories.get(id_, ())))
-        return next(filter(None, told), b"")
+        """The entry's most recent nack reason; empty if none was given."""
+        reasons = (attempt.reason for attempt in reversed(self.stories.get(id_, ())))
+        return next(filter(None, reasons), b"")
 
     def last_consumer(self, id_: EntryID) -> bytes:
-        """Who holds the pending entry, or held it last."""
+        """The name of the consumer that holds the pending entry, or held it last."""
         consumer = self.pending[id_].consumer
         if consumer is not None:
             return consumer.name
-        told = (attempt.consumer for attempt in reversed(self.stories.get(id_, ())))
-        return next(filter(None, told), b"")
+        names = (attempt.consumer for attempt in reversed(self.stories.get(id_, ())))
+        return next(filter(None, names), b"")
 
     def is_claimed(self, id_: EntryID) -> bool:
-        """Whether the pending entry is held by someone."""
+        """Whether a consumer holds the pending entry."""
         return id_ not in self.owed and id_ not in self.delayed
 
     def pending_from(self, start: EntryID = 0) -> Iterator[EntryID]:
@@ -292,20 +295,20 @@ class Group:
                     yield ids[at]
 
     def idle_from(self, start: EntryID, latest_ms: int) -> Iterator[EntryID]:
-        """As pending_from(), those that are idle since ``latest_ms`` at the latest.
-        What nobody holds is idle for ever."""
+        """Like pending_from(), but only entries idle since ``latest_ms`` or earlier.
+        Unowned entries count as idle forever."""
         pending = self.pending
         for ids, low in ((self.behind, 0), (self._order, self._low)):
             for at in range(bisect_left(ids, start, low), len(ids), _STEP):
-                some = [id_ for id_ in ids[at : at + _STEP] if id_ in pending]
-                handouts = set(map(pending.__getitem__, some))
+                batch = [id_ for id_ in ids[at : at + _STEP] if id_ in pending]
+                handouts = set(map(pending.__getitem__, batch))
                 idle = {
                     handout
                     for handout in handouts
                     if handout.handed_ms <= latest_ms or handout.member is None
                 }
                 if idle:
-                    yield from [id_ for id_ in some if pending[id_] in idle]
+                    yield from [id_ for id_ in batch if pending[id_] in idle]
 
     def last_pending(self) -> EntryID:
         """The highest pending id, 0 when there is none."""
@@ -323,7 +326,8 @@ class Group:
                 yield order[at]
 
     def held_by(self, consumer: Consumer) -> list[EntryID]:
-        """The consumer's pending ids, ascending; owed ones under it too."""
+        """The consumer's pending IDs, ascending, including those whose claim
+        expired."""
         return sorted(
             id_
             for handout in consumer.handouts
@@ -332,10 +336,9 @@ class Group:
         )
 
     def held_from(self, consumer: Consumer, start: EntryID) -> Iterator[EntryID]:
-        """As held_by(), at or above ``start``: who reads on in pages does not sort all
-        of it for each."""
-        known = len(self.behind) + len(self._order) - self._low
-        if 2 * consumer.pending < known:  # Others hold most of what we would pass.
+        """Like held_by(), from ``start`` on, without sorting all IDs for each page."""
+        indexed = len(self.behind) + len(self._order) - self._low
+        if 2 * consumer.pending < indexed:  # A scan would mostly skip others' entries.
             held = self.held_by(consumer)
             yield from held[bisect_left(held, start) :]
             return
@@ -344,93 +347,98 @@ class Group:
                 yield id_
 
     def count_objects(self) -> int:
-        """About how many there are: what holds what is pending may be one for each."""
+        """Estimate the group's Python objects, assuming a hand-out per pending
+        entry."""
         return _OBJECTS + 3 * len(self.pending) + 5 * len(self.consumers)
 
     # --- changes
 
     def record(self, change: Change) -> None:
-        """Apply a change and yield it."""
+        """Apply a change and append it to the ledger."""
         GROUP_CHANGES[type(change)](self, change)
         self.ledger.changes.append(change)
 
     def ready(self) -> None:
-        """Polls that were turned away may try again."""
+        """Wake the blocked readers whose polls were refused."""
         self.starved = False
         self.ledger.changes.append(Ready(self))
 
     def touch(self, ids: Iterable[EntryID] = ()) -> None:
-        """Called before every change, with the entries whose records it changes."""
+        """Mark the group dirty. Call before every change, with the affected entries."""
         self.stream.touch()
         self.changed = True
         if self.dirty.reading is not None:
             self.dirty.reading.read_first(ids)
 
     def touch_all(self) -> None:
-        """As touch(), where any record may change."""
+        """Like touch(), for a change that may affect any record."""
         self.touch()
         if self.dirty.reading is not None:
             self.dirty.reading.read_all()
 
-    # --- what verbs note, and no restart needs
+    # --- bookkeeping that is not journaled
 
     def use(self) -> None:
-        """Somebody asked for it: it stays in memory for a while."""
+        """Mark the group as accessed, which postpones its eviction."""
         self.used = True
 
     def note_pause(self, since_ms: int) -> None:
-        """0 where it goes on."""
+        """Record when the group was paused; 0 on resume."""
         self.paused_ms = since_ms
 
     def learn_new(self) -> bool:
-        """For a checkpoint: note the first entry above the head while its node is in
-        memory, as none is read to tell how old it is. Whether that was not known."""
+        """Cache the first ID above the head for a checkpoint; return whether it is
+        news.
+
+        This is done while the node is in memory, because XOVERVIEW reads nothing from
+        disk to report the age of the oldest entry.
+        """
         if self.new_from > self.head or self.stream.length <= self.passed:
             return False
         self.new_from = next_known(self.stream, self.head) or 0
         return self.new_from > 0
 
     def forget_new(self) -> None:
-        """It may be gone, or not be the first any more, and no record may say so."""
+        """Invalidate ``new_from``, in the stored record too: it may be stale."""
         if self.new_from:
             self.new_from, self.changed = 0, True
 
     def rest(self, now_ms: int) -> None:
-        """It is idle from now on, unless somebody asks for it."""
+        """Start the idle period, which the next access ends."""
         self.used, self.idle_since_ms = False, now_ms
 
-    def turn_away(self, count: str) -> None:
-        """A poll gets nothing, for a reason that has this count."""
+    def turn_away(self, counter: str) -> None:
+        """Note that a limit refused a poll, and increment that limit's counter."""
         self.starved = True
-        self.ledger.counts[count] += 1
+        self.ledger.counts[counter] += 1
 
-    def lapse_to(self, place: tuple[HandOut, int] | None) -> None:
-        """So far the claims of a large hand-out have ended; the next call goes on."""
-        self.lapsing = place
+    def lapse_to(self, position: tuple[HandOut, int] | None) -> None:
+        """Save how far the expiry of a large hand-out got, for the next call."""
+        self.lapsing = position
 
     def add_skips(self, id_: EntryID, count: int) -> None:
-        """So many more entries directly below the pending one were skipped."""
+        """Add to the number of entries skipped directly below a pending entry."""
         self.skips[id_] = self.skips.get(id_, 0) + count
 
     def start(self, *, starting: bool) -> None:
         self.starting = starting
 
     def look_again(self) -> None:
-        """Nobody can tell any more which owed entries left the stream."""
+        """Drop the cache of deleted owed entries, which can no longer be updated."""
         self.vanished = None
 
     def order_by_idle(self, order: IdleOrder | None) -> None:
-        """None: the next CLAIM makes the order anew."""
+        """Set the index by idle time; with None, the next CLAIM rebuilds it."""
         self.idle_order = order
 
-    # --- what several changes do
+    # --- helpers for applying changes
 
     def count_passed(self, entries: int) -> None:
-        """So many more live entries are at or below the head; fewer, if negative."""
+        """Adjust the number of live entries at or below the head."""
         self.passed += entries
 
     def configure(self, own: dict[str, str]) -> None:
-        """Take over its own settings; the caller sees to a change of mode."""
+        """Set the group's own settings. The caller handles a change of mode."""
         self.own_settings = own
         self.mode = MODES[own.get("mode", LEASE.name)]
         self.settings = settings_for(self.ledger.settings, own, self.mode)
@@ -438,8 +446,10 @@ class Group:
     def tell(
         self, ids: Iterable[EntryID], now_ms: int, how: bytes, reason: bytes = b""
     ) -> None:
-        """The attempts of these pending entries are over. What was handed out together
-        shares its story, as long as that is the same."""
+        """Append the attempt that just ended to the history of each pending entry.
+
+        Entries of one hand-out with the same history share one tuple.
+        """
         pending, stories = self.pending, self.stories
         last: HandOut | None = None
         before: tuple[Attempt, ...] = ()
@@ -448,13 +458,13 @@ class Group:
             story = stories.get(id_, ())
             if handout is not last or story is not before:
                 name = handout.consumer.name if handout.consumer else b""
-                over = Attempt(name, handout.began_ms, now_ms, how, reason)
+                attempt = Attempt(name, handout.began_ms, now_ms, how, reason)
                 last, before = handout, story
-                after = (*story, over)[-ATTEMPTS_KEPT:]
+                after = (*story, attempt)[-ATTEMPTS_KEPT:]
             stories[id_] = after
 
     def owe(self, ids: Iterable[EntryID]) -> None:
-        """These pending entries are to be handed out again."""
+        """Queue these pending entries for redelivery."""
         new = list(ids)
         if self.owed:
             new = [id_ for id_ in new if id_ not in self.owed]
@@ -473,7 +483,7 @@ class Group:
             insert_ids(order, new)
 
     def delay(self, id_: EntryID, until_ms: int) -> None:
-        """Nobody gets the pending entry before ``until_ms``."""
+        """Hold the pending entry back until ``until_ms``."""
         self.delayed[id_] = until_ms
         self.owed.discard(id_)
         self.reserved.pop(id_, None)
@@ -488,16 +498,16 @@ class Group:
             self.reserved.pop(id_, None)
 
     def arm(self, handout: HandOut) -> None:
-        """The claim has a deadline: look at it then."""
+        """Schedule the expiry of a claim at its deadline."""
         deadlines = self.deadlines
         if len(deadlines) > _SLACK and len(deadlines) > 2 * len(self.pending):
-            # One of each is enough: what is extended twice in one ms is armed twice.
+            # Deduplicate too: a claim extended twice in one ms is armed twice.
             armed = {item[2]: item for item in deadlines if is_armed(item)}
             deadlines[:] = armed.values()
             heapify(deadlines)
         deadline_ms = handout.deadline_ms
         item = deadline_ms, self.ledger.next_rank(), handout
-        # Most are the latest: they stay at the heap's end, as their parent is no later.
+        # Fast path: most deadlines are the latest, so appending keeps the heap valid.
         if deadlines and deadlines[len(deadlines) - 1 >> 1][0] <= deadline_ms:
             deadlines.append(item)
         else:
@@ -505,26 +515,26 @@ class Group:
         self.arm_at(deadline_ms)
 
     def arm_at(self, due_ms: int) -> None:
-        """Look at the group again at this time."""
+        """Make the group's timer fire at ``due_ms`` or earlier."""
         if self.armed_ms is None or due_ms < self.armed_ms:
             self.armed_ms = due_ms
             self.ledger.deadlines.push(due_ms, self)
 
     def rearm(self) -> None:
-        """Its time came: look again when the next claim or delay ends."""
+        """After the timer fired, set it for the next claim or delay that ends."""
         self.armed_ms = None
         due_ms = self.next_deadline()
         if due_ms is not None:
             self.arm_at(due_ms)
 
     def sweep_at(self, due_ms: int | None) -> None:
-        """Look for unused consumers at this time; None for never."""
+        """Schedule the next sweep for unused consumers; None for never."""
         self.sweep_ms = due_ms
         if due_ms is not None:
             self.ledger.sweeps.push(due_ms, self)
 
     def next_deadline(self) -> int | None:
-        """When the next claim lapses, the next delay ends, or a member is given up."""
+        """When the next claim expires, or the next delay or grace period ends."""
         due_ms = self._next_due()
         if not self.departures:
             return due_ms
@@ -542,13 +552,13 @@ class Group:
         return min(delays[0][0], deadlines[0][0]) if deadlines else delays[0][0]
 
     def remember(self, ids: list[EntryID]) -> None:
-        """Handed out for the first time, ascending."""
+        """Add first deliveries, in ascending order, to the index of pending IDs."""
         if len(self._order) > 2 * len(self.pending) + _SLACK:
-            known = self._order[self._low :]
-            self._order = [id_ for id_ in known if id_ in self.pending]
+            indexed = self._order[self._low :]
+            self._order = [id_ for id_ in indexed if id_ in self.pending]
             self._low = 0
         order = self._order
-        # It is so after a step back, or where an entry above them was claimed before.
+        # Happens after a rewind, or when a higher entry was claimed first.
         if order and ids[0] <= order[-1]:
             self._low = min(self._low, insert_ids(order, ids))
         else:
@@ -561,14 +571,14 @@ class Group:
             self.ahead = {id_ for id_ in self.ahead if id_ > head}
 
     def disown(self, ids: Iterable[EntryID]) -> None:
-        """These are not owed any more."""
+        """Remove these entries from the redelivery queue."""
         self.owed.difference_update(ids)
         if self.vanished is not None:
             self.vanished.disown(ids)
         _drop_head(self._owed_order, self.owed)
 
     def reorder(self) -> None:
-        """The cursor or the pending entries are others now."""
+        """Rebuild the index of pending IDs after the cursor or the PEL changed."""
         waiting = sorted(self.pending)
         split = bisect_left(waiting, self.cursor + 1)
         self.behind, self._order, self._low = waiting[:split], waiting[split:], 0
@@ -580,7 +590,7 @@ class Group:
         handout = pending.get(ids[0])
         if (
             handout is not None
-            and handout.ids is ids  # This is all of it, as acked() found out.
+            and handout.ids is ids  # The whole hand-out, as acked() established.
             and handout.live == len(ids)
             and self.head >= self.out_of_turn  # So none is above the head.
         ):
@@ -593,7 +603,7 @@ class Group:
             self.release(min(ids))
         self._forget(ids)
         self.dirty.finish(ids)
-        if not pending:  # Then all that is kept of hand-outs is over.
+        if not pending:  # Everything left in these indexes is stale.
             self._order.clear()
             self._low = 0
             self.deadlines.clear()
@@ -608,7 +618,7 @@ class Group:
         handout.live = 0
         handout.end()
         low = self._low + len(ids)
-        # They are the same integers: to compare them takes less than to look for each.
+        # The ints are identical objects, so comparing slices beats a lookup each.
         if pending and self._order[self._low : low] == ids:
             self._low = low
 
@@ -623,11 +633,11 @@ class Group:
             self.out_of_turn = max(self.out_of_turn, highest)
 
     def release(self, id_: EntryID) -> None:
-        """It may not need the entries from there on any more."""
+        """Note that the group may no longer need the entries from ``id_`` on."""
         self.stream.needed_until = min(self.stream.needed_until, id_)
 
     def advance(self) -> None:
-        """Move the cursor over what is finished, up to the first gap."""
+        """Move the cursor over finished entries, up to the first pending one."""
         order, pending, low = self._order, self.pending, self._low
         while low < len(order) and order[low] not in pending:
             low += 1
@@ -640,7 +650,7 @@ class Group:
             _drop_head(self.behind, pending)
 
     def put_back(self, ids: Sequence[EntryID]) -> None:
-        """Finished or new entries become pending, held by nobody, and owed."""
+        """Make finished or new entries pending, unowned and owed."""
         if not ids:
             return
         ascending = sorted(ids)
@@ -657,8 +667,7 @@ class Group:
         self.owe(ids)
 
     def hold(self, ids: Iterable[EntryID]) -> None:
-        """They are pending from now on, held by nobody. Their tallies stand in
-        ``tallies``."""
+        """Make entries pending and unowned. Their tallies must be in ``tallies``."""
         held = list(ids)
         if held:
             handout = HandOut(self, None, held, 0, 0)
@@ -666,7 +675,8 @@ class Group:
             self.dirty.pending.update(held)
 
     def skips_below(self, ids: Sequence[EntryID], head: EntryID) -> None:
-        """Note what was skipped below new entries; the head moves to ``head``."""
+        """Attribute holes to the newly delivered entries, as the head moves to
+        ``head``."""
         holes = self.holes
         for id_ in ids:
             below = bisect_left(holes, (id_,))
@@ -676,7 +686,7 @@ class Group:
         del holes[: bisect_left(holes, (head + 1,))]
 
     def _forget(self, ids: Sequence[EntryID]) -> None:
-        """What was known of entries that are finished."""
+        """Drop the per-entry state of finished entries."""
         if self.tallies or self.delayed or self.reserved or self.skips:
             for id_ in ids:
                 self.tallies.pop(id_, None)
@@ -697,7 +707,7 @@ class Group:
     # --- checkpoints and recovery
 
     def snapshot(self) -> GroupSnapshot:
-        """What changed since the last cut; the caller stores it."""
+        """Return what changed since the last snapshot, for the caller to store."""
         self.changed = False
         return self.dirty.snapshot(self)
 
@@ -705,7 +715,7 @@ class Group:
         self.changed = True
         self.dirty.take_back(unstored)
 
-    def restore(  # noqa: PLR0913 - what its record has
+    def restore(  # noqa: PLR0913 - the fields of the stored record
         self,
         head: EntryID,
         cursor: EntryID,
@@ -720,8 +730,8 @@ class Group:
         new_from: EntryID = 0,
         paused_ms: int = 0,
     ) -> None:
-        """Bring back what was stored of the group itself. Its consumers come next, then
-        its dead letters, then what is pending."""
+        """Restore the group's own record. Restore its consumers next, then its dead
+        letters, then its pending entries."""
         self.head, self.cursor, self.entries_read = head, cursor, entries_read
         self.ahead = set(ahead)
         self.configure(own)
@@ -744,8 +754,10 @@ class Group:
     def restore_pending(
         self, records: dict[EntryID, PendingRecord], *, stored: bool = True
     ) -> None:
-        """Entries that follow each other often have the same record: these are one
-        step, however many they are. ``stored`` says whether the store has them."""
+        """Restore the PEL. ``stored`` says whether the store has these records.
+
+        Consecutive entries often have the same record, and are restored in bulk.
+        """
         self.dead_letters.put_in_order()
         consumers = {c.number: c for c in self.consumers.values()}
         shared: dict[Claim, HandOut] = {}
@@ -753,7 +765,7 @@ class Group:
         for record, run in groupby(sorted(records), records.__getitem__):
             ids, claim = list(run), record.claim
             if claim not in shared:
-                shared[claim] = self._hand_out_again(claim, consumers)
+                shared[claim] = self._restore_handout(claim, consumers)
             handout = shared[claim]
             handout.ids += ids
             handout.live += len(ids)
@@ -773,7 +785,7 @@ class Group:
         top = (*records, *self.dead_letters.listed, *self.ahead, 0)
         self.out_of_turn = max(top)
 
-    def _hand_out_again(
+    def _restore_handout(
         self, claim: Claim, consumers: Mapping[int, Consumer]
     ) -> HandOut:
         consumer = consumers.get(claim.consumer)
@@ -783,22 +795,22 @@ class Group:
         return handout
 
     def store_all(self) -> None:
-        """No checkpoint has any of it yet."""
+        """Mark every record dirty, for a group that no checkpoint contains yet."""
         self.changed = True
         self.dirty = all_dirty(self)
 
     def forget_clocks(self) -> None:
-        """Another process goes on: nothing is armed yet."""
+        """Reset all timers, for a new process that takes over the group."""
         self.deadlines.clear()
         self.delays.clear()
         self.armed_ms = self.sweep_ms = None
 
     def forgive_acks(self) -> None:
-        """Deliveries up to the stream's end may have been lost: their acks count."""
+        """Accept acks up to the stream's last ID: a crash may have lost deliveries."""
         self.recovered_tail = self.stream.last_id
 
     def clear(self, remains: Remains) -> None:
-        """Out of memory with all that stands in records of its own."""
+        """Free everything that the store holds in separate records."""
         self.resident, self.remains = False, remains
         self.consumers = {}
         self.pending, self.tallies, self.stories = {}, {}, {}
@@ -811,16 +823,19 @@ class Group:
         self.reorder()
 
     def bring_back(self) -> None:
-        """Its records were read into it. All that was pending was owed, or it had not
-        left; a record may still speak of a delay, as the end of one is not written."""
+        """Mark the group resident after its records were reloaded.
+
+        A group is evicted only if all its pending entries are owed. A record may still
+        say delayed, because the end of a delay is not stored.
+        """
         self.owe(list(self.delayed))
         self.resident = self.used = True
         self.remains = None
 
 
-def _drop_head(order: list[EntryID], kept: Container[EntryID]) -> None:
-    """Forget what stands before the first that is kept: it is looked at once."""
+def _drop_head(order: list[EntryID], live: Container[EntryID]) -> None:
+    """Delete the stale IDs at the front of ``order``, so each is skipped only once."""
     at = 0
-    while at < len(order) and order[at] not in kept:
+    while at < len(order) and order[at] not in live:
         at += 1
     del order[:at]

@@ -1,7 +1,7 @@
-"""Who holds what: consumers, members, their hand-outs and their connections.
+"""Claim ownership: consumers, members, their hand-outs and their connections.
 
-What is gone is forgotten at once: a connection may outlive any number of
-streams, groups and consumers that it used.
+References to deleted objects are dropped at once, because a connection may outlive any
+number of the streams, groups and consumers that it used.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ WAITS_UNKNOWN = -1
 
 
 class Consumer:
-    """A durable name, and the hand-outs that still have pending entries."""
+    """A stored consumer name, and its hand-outs that still have pending entries."""
 
     __slots__ = (
         "_newest", "_older", "active_ms", "members", "name", "noted", "number",
@@ -32,17 +32,17 @@ class Consumer:
         self.name = name
         self.seen_ms = 0
         self.active_ms = -1
-        self.noted: object = None  # See Cut.note().
-        # It leaves others so long before it takes their work over; no restart needs it.
+        self.noted: object = None  # See DirtyRecords.note().
+        # The min-idle-time with which it takes over claims. Not stored.
         self.waits_ms = WAITS_UNKNOWN
-        # Most have one hand-out at a time, for which a dict takes too long.
+        # Fast path: most consumers have one hand-out at a time, which needs no dict.
         self._newest: HandOut | None = None
         self._older: dict[HandOut, None] = {}
         self.members: dict[bytes, Member] = {}
 
     @property
     def handouts(self) -> list[HandOut]:
-        """The oldest is the first."""
+        """The consumer's hand-outs, oldest first."""
         return [*self._older, self._newest] if self._newest else [*self._older]
 
     @property
@@ -76,19 +76,22 @@ class Consumer:
 
 
 class Attachment:
-    """What one connection did as one member. The connection may keep it, to find the
-    member again; once that is over, it has neither group nor member."""
+    """The link between one connection and one member.
+
+    The connection may cache it to find the member again. After end(), ``group`` and
+    ``member`` are None.
+    """
 
     __slots__ = ("group", "member", "reclaimed", "reserved")
 
     def __init__(self, group: Group, member: Member) -> None:
         self.group: Group | None = group
         self.member: Member | None = member
-        self.reclaimed = False  # Its one RECLAIM is used up.
-        self.reserved: list[EntryID] = []  # They descend; some may be settled.
+        self.reclaimed = False  # RECLAIM works only once.
+        self.reserved: list[EntryID] = []  # Descending; some may be settled already.
 
     def member_for(self, group: Group, name: bytes, user: bytes) -> Member | None:
-        """Its member, if that is the one meant."""
+        """Return the attached member if it matches this group, consumer and user."""
         member = self.member
         if member is None or self.group is not group:
             return None
@@ -100,32 +103,32 @@ class Attachment:
 
 
 class Member:
-    """A consumer name together with the user that uses it: who owns a claim."""
+    """The owner of a claim: a consumer name together with the ACL user that uses it."""
 
     __slots__ = ("connections", "consumer", "since_ms", "user")
 
     def __init__(self, consumer: Consumer, user: bytes) -> None:
         self.consumer = consumer
         self.user = user
-        self.connections: dict[int, Attachment] = {}  # Client IDs are the keys.
-        self.since_ms = 0  # It has been connected without a break since then.
+        self.connections: dict[int, Attachment] = {}  # By client ID.
+        self.since_ms = 0  # Continuously connected since this time.
 
     def handouts(self) -> list[HandOut]:
         return [h for h in self.consumer.handouts if h.member is self]
 
 
 class Departure:
-    """A member whose last connection closed; it may come back until ``due_ms``."""
+    """The grace period of a member whose last connection closed, until ``due_ms``."""
 
     __slots__ = ("due_ms", "handouts")
 
     def __init__(self, due_ms: int) -> None:
         self.due_ms = due_ms
-        self.handouts: list[HandOut] | None = None  # They are still to be looked at.
+        self.handouts: list[HandOut] | None = None  # Those not yet checked.
 
 
 class Attempt(NamedTuple):
-    """One time an entry was held, and how that ended; times are unix ms."""
+    """One attempt at an entry, and how it ended. Times are unix ms."""
 
     consumer: bytes
     began_ms: int
@@ -135,10 +138,10 @@ class Attempt(NamedTuple):
 
 
 class HandOut:
-    """Entries given to one member at once: one shared claim.
+    """Entries delivered to one member at once, which share one claim.
 
-    One object for the whole batch keeps a claim small; an entry whose claim
-    changes gets a hand-out of its own.
+    One object per batch keeps claims small. An entry whose claim changes is split off
+    into a hand-out of its own.
     """
 
     __slots__ = (
@@ -167,42 +170,42 @@ class HandOut:
         began_ms: int,
     ) -> None:
         self.group = group
-        self.member = member  # None means that nobody holds it: redriven, handed back.
+        self.member = member  # None if unowned: redriven or nacked.
         self.consumer = None if member is None else member.consumer
         self.ids = ids
-        self.handed_ms = handed_ms  # The idle time starts then.
-        self.began_ms = began_ms  # The attempt began then.
-        self.live = len(ids)  # So many entries still point here.
+        self.handed_ms = handed_ms  # Start of the idle time.
+        self.began_ms = began_ms  # Start of the attempt.
+        self.live = len(ids)  # Number of pending entries that point here.
         self.deadline_ms = 0
-        self.client_id = 0  # This connection got it.
-        self.charged = False  # A history read elsewhere has cost its attempt.
+        self.client_id = 0  # The connection that received it.
+        self.charged = False  # A history read on another connection cost an attempt.
         self.chosen = False  # The client chose the deadline.
-        self.nonce = 0  # Its receipts have it; 0 means that none was given.
-        self.left = False  # Its member is gone, and that set the deadline.
-        self.returns_ms = 0  # This is the deadline again when the member is back.
+        self.nonce = 0  # Part of its receipts; 0 if none were issued.
+        self.left = False  # The member's disconnect set the deadline.
+        self.returns_ms = 0  # The deadline to restore if the member reconnects.
         if self.consumer is not None:
             self.consumer.hold(self)
         if group.idle_order is not None:
             group.idle_order.add(self)
 
     def end_early(self, deadline_ms: int) -> None:
-        """Its member is gone: the claim ends then, unless the member comes back."""
+        """Set the deadline after a disconnect; reconnecting restores the old one."""
         self.returns_ms, self.left = self.deadline_ms, True
         self.deadline_ms = deadline_ms
 
     def let_go(self) -> None:
-        """One entry does not point here any more."""
+        """Drop one entry's reference to this hand-out."""
         self.live -= 1
         if not self.live:
             self.end()
 
     def end(self) -> None:
-        """No entry points here any more."""
+        """Detach the hand-out from its consumer, once no entry points to it."""
         if self.consumer is not None:
             self.consumer.release(self)
 
     def part(self, ids: list[EntryID]) -> HandOut:
-        """The same claim on some of its entries, to be changed by itself."""
+        """Split off a copy of the claim for some entries, to be changed separately."""
         part = HandOut(self.group, self.member, ids, self.handed_ms, self.began_ms)
         part.client_id, part.charged = self.client_id, self.charged
         part.nonce, part.chosen = self.nonce, self.chosen
@@ -211,7 +214,7 @@ class HandOut:
 
 
 class Connections:
-    """By client id."""
+    """The members that each connection is attached to, by client ID."""
 
     __slots__ = ("_members",)
 
@@ -226,11 +229,11 @@ class Connections:
         self._members.setdefault(client_id, {})[member] = group
 
     def close(self, client_id: int) -> Iterable[tuple[Member, Group]]:
-        """Those it counted for; the caller takes it from them."""
+        """Forget a connection and return its members, for the caller to detach."""
         return self._members.pop(client_id, {}).items()
 
     def forget(self, consumer: Consumer) -> None:
-        """The consumer is gone."""
+        """End all attachments of a deleted consumer."""
         for member in consumer.members.values():
             for client_id, attachment in member.connections.items():
                 attachment.end()
@@ -241,11 +244,11 @@ class Connections:
             member.connections.clear()
 
     def forget_group(self, group: Group) -> None:
-        """The group is gone."""
+        """End all attachments of a destroyed group."""
         for consumer in group.consumers.values():
             self.forget(consumer)
 
 
 def is_armed(item: tuple[int, int, HandOut]) -> bool:
-    """Whether this item of ``deadlines`` still speaks of a claim's deadline."""
+    """Whether this item of ``Group.deadlines`` is still a claim's current deadline."""
     return bool(item[2].live) and item[2].deadline_ms == item[0]

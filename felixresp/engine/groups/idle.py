@@ -1,8 +1,8 @@
-"""A group's pending entries by their idle time: what CLAIM takes, longest idle first.
+"""An index of a group's pending entries by idle time, for XREADGROUP CLAIM.
 
-Hand-outs come in the order of time, so that a list of them is sorted as it
-grows. A group has one from its first CLAIM on, which sorts what is pending (half a
-second for a million hand-outs): no other group's polls write it.
+Hand-outs are created in time order, so appending keeps the list sorted. The index is
+built at a group's first CLAIM, by sorting the PEL (half a second for a million
+hand-outs); groups that never use CLAIM pay nothing.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.handouts import HandOut
 
 
-_SLACK = 16  # So many hand-outs may be over before a line is made anew.
+_SLACK = 16  # Stale hand-outs tolerated before a timeline is compacted.
 
 _since = attrgetter("handed_ms")
 
 
-class _Line:
-    """Hand-outs in the order of time; those before ``low`` have nothing left to take.
+class _Timeline:
+    """Hand-outs in time order. Those before ``low`` have no entries left.
 
-    ``times`` are apart from them, so that a million need no object each. One whose
-    idle time began anew stands at its new place too, and counts only there. ``late``
-    are those that belong further down, until somebody reads the line.
+    ``times`` is a parallel list, which avoids a tuple per hand-out. A hand-out whose
+    idle time was reset appears again at its new position, and counts only there.
+    ``late`` buffers out-of-order additions until the next read.
     """
 
     __slots__ = ("handouts", "late", "low", "times")
@@ -46,7 +46,7 @@ class _Line:
 
     def add(self, handout: HandOut) -> None:
         since_ms = handout.handed_ms
-        # XCLAIM IDLE, for one, makes it idle for longer than the last one.
+        # Out of order, for example after XCLAIM IDLE.
         if self.times and self.times[-1] > since_ms:
             self.late.append((since_ms, handout))
         else:
@@ -54,7 +54,7 @@ class _Line:
             self.handouts.append(handout)
 
     def sort_late(self) -> None:
-        """Put the late ones in their places, together: what is above moves once."""
+        """Merge ``late`` into the lists in one pass, so that their tails shift once."""
         if not self.late:
             return
         late = sorted(self.late, key=itemgetter(0))
@@ -62,95 +62,99 @@ class _Line:
         times: list[int] = []
         handouts: list[HandOut] = []
         for since_ms, handout in late:
-            place = bisect_right(self.times, since_ms, at)
-            times += self.times[at:place]
-            handouts += self.handouts[at:place]
+            offset = bisect_right(self.times, since_ms, at)
+            times += self.times[at:offset]
+            handouts += self.handouts[at:offset]
             times.append(since_ms)
             handouts.append(handout)
-            at = place
+            at = offset
         self.times[first:at] = times
         self.handouts[first:at] = handouts
         self.late.clear()
 
 
 class IdleOrder:
-    """``held`` are the claims; ``released`` is what nobody holds, as it was let go."""
+    """``held`` has the claims; ``released`` the unowned entries, in order of
+    release."""
 
-    __slots__ = ("_gone", "_group", "_places", "held", "released")
+    __slots__ = ("_gone", "_group", "_offsets", "held", "released")
 
     def __init__(self, group: Group) -> None:
         self._group = group
-        self._gone: set[EntryID] = set()  # They are pending, but have left the stream.
-        self._places: dict[HandOut, int] = {}  # Nothing is left before this place.
-        # Equally old ones stay in the order of ``pending``.
+        self._gone: set[EntryID] = set()  # Pending, but deleted from the stream.
+        self._offsets: dict[HandOut, int] = {}  # Where each one's remaining IDs start.
+        # Ties keep the order of ``pending``.
         handouts = list(dict.fromkeys(group.pending.values()))
-        self.held = _Line(each for each in handouts if each.member is not None)
-        self.released = _Line(each for each in handouts if each.member is None)
+        self.held = _Timeline(each for each in handouts if each.member is not None)
+        self.released = _Timeline(each for each in handouts if each.member is None)
 
     def add(self, handout: HandOut) -> None:
-        """A new hand-out, or one whose idle time begins anew."""
-        line = self.released if handout.member is None else self.held
-        known = len(line.handouts) + len(line.late)
-        if known > 2 * len(self._group.pending) + _SLACK:
-            self._tidy(line)
-        line.add(handout)
+        """Index a new hand-out, or one whose idle time was reset."""
+        timeline = self.released if handout.member is None else self.held
+        size = len(timeline.handouts) + len(timeline.late)
+        if size > 2 * len(self._group.pending) + _SLACK:
+            self._compact(timeline)
+        timeline.add(handout)
 
     def pass_over(self, ids: Sequence[EntryID]) -> None:
-        """These are pending without their entries, which never come back."""
+        """Skip these pending IDs from now on: their entries were deleted."""
         self._gone.update(ids)
 
-    def entries(self, line: _Line, latest_ms: int = NEVER) -> Iterator[EntryID]:
-        """What is idle since ``latest_ms`` at the latest. Owed claims are left out:
-        they go before any other."""
-        line.sort_late()
-        for at in range(line.low, len(line.handouts)):
-            if line.times[at] > latest_ms:
+    def entries(self, timeline: _Timeline, latest_ms: int = NEVER) -> Iterator[EntryID]:
+        """Yield the entries idle since ``latest_ms`` or earlier. Expired claims are
+        left out, because polls deliver owed entries first anyway."""
+        timeline.sort_late()
+        for at in range(timeline.low, len(timeline.handouts)):
+            if timeline.times[at] > latest_ms:
                 return
-            handout = line.handouts[at]
-            place = self._place(line, at)
-            if place < len(handout.ids):
-                for number in range(place, len(handout.ids)):
+            handout = timeline.handouts[at]
+            offset = self._first_offset(timeline, at)
+            if offset < len(handout.ids):
+                for number in range(offset, len(handout.ids)):
                     id_ = handout.ids[number]
-                    if self._is_left(handout, id_) and self._is_free(handout, id_):
+                    if self._remains_in(handout, id_) and self._is_claimable(
+                        handout, id_
+                    ):
                         yield id_
-            elif at == line.low:
-                line.low += 1
-                self._places.pop(handout, None)
+            elif at == timeline.low:
+                timeline.low += 1
+                self._offsets.pop(handout, None)
 
-    def _place(self, line: _Line, at: int) -> int:
-        """Where the first entry stands that is left of the hand-out."""
-        handout = line.handouts[at]
+    def _first_offset(self, timeline: _Timeline, at: int) -> int:
+        """The offset of the first remaining entry of the hand-out at index ``at``."""
+        handout = timeline.handouts[at]
         ids = handout.ids
-        if not handout.live or line.times[at] != handout.handed_ms:
+        if not handout.live or timeline.times[at] != handout.handed_ms:
             return len(ids)
-        first = place = self._places.get(handout, 0)
-        while place < len(ids) and not self._is_left(handout, ids[place]):
-            place += 1
-        if place > first:
-            self._places[handout] = place
-        return place
+        first = offset = self._offsets.get(handout, 0)
+        while offset < len(ids) and not self._remains_in(handout, ids[offset]):
+            offset += 1
+        if offset > first:
+            self._offsets[handout] = offset
+        return offset
 
-    def _is_left(self, handout: HandOut, id_: EntryID) -> bool:
+    def _remains_in(self, handout: HandOut, id_: EntryID) -> bool:
         return self._group.pending.get(id_) is handout and id_ not in self._gone
 
-    def _is_free(self, handout: HandOut, id_: EntryID) -> bool:
+    def _is_claimable(self, handout: HandOut, id_: EntryID) -> bool:
         return handout.member is None or id_ not in self._group.owed
 
-    def _tidy(self, line: _Line) -> None:
-        line.sort_late()
+    def _compact(self, timeline: _Timeline) -> None:
+        timeline.sort_late()
         left = [
             handout
-            for at, handout in enumerate(line.handouts)
-            if at >= line.low and self._place(line, at) < len(handout.ids)
+            for at, handout in enumerate(timeline.handouts)
+            if at >= timeline.low
+            and self._first_offset(timeline, at) < len(handout.ids)
         ]
-        line.fill(left)
-        self._places = {h: at for h, at in self._places.items() if h.live}
+        timeline.fill(left)
+        self._offsets = {h: at for h, at in self._offsets.items() if h.live}
         self._gone &= self._group.pending.keys()
 
 
 def longest_idle(group: Group, latest_ms: int) -> Iterator[EntryID]:
-    """What CLAIM takes over: idle since ``latest_ms`` at the latest. Where ``>``
-    does not hand out what nobody holds, that comes first."""
+    """Yield what CLAIM takes over: entries idle since ``latest_ms`` or earlier, longest
+    idle first. In a mode where ``>`` does not redeliver, unowned entries come first."""
     order = group.idle_order
     if order is None:
         order = IdleOrder(group)

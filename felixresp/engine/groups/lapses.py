@@ -1,8 +1,8 @@
-"""Claims and delays that end by themselves.
+"""Expire claims (the visibility timeout) and delays, and compute retry backoff.
 
-A claim ends at its deadline, when its reply never left, or after its connection is
-gone. An entry with attempts left is owed, at once or after a backoff; a spent one
-becomes a dead letter.
+A claim ends at its deadline, when its reply could not be sent, or after its connection
+closed. An entry with attempts left is redelivered, at once or after a backoff; one
+without is dead-lettered.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import gone_among
 
 _LAPSES_MAX: Final = 1000
-_DOUBLINGS_MAX = 1024  # A float's exponent ends there.
+_DOUBLINGS_MAX = 1024  # The largest exponent of a float.
 
 
 def expire(group: Group, now_ms: int) -> None:
-    """End the delays and claims that are due; a spent entry becomes a dead letter.
+    """End the delays and claims that are due, dead-lettering entries out of attempts.
 
-    Takes at most about a thousand entries; more stay due and come next time.
+    Handles about a thousand entries at most; the rest stay due for the next call.
     """
     until_ms = min(now_ms, group.ledger.caught_up_ms)
     if group.delays and group.delays[0][0] <= until_ms:
@@ -44,39 +44,39 @@ def expire(group: Group, now_ms: int) -> None:
     if not group.deadlines or group.deadlines[0][0] > until_ms:
         return
     armed, due = _take_due(group, until_ms)
-    followed = {handout for handout in due if _is_followed(group, handout, now_ms)}
-    asked = group.settings.group_disconnect_grace_ms >= 0
-    over = [handout for handout in due if handout not in followed]
-    lapsing = [id_ for h in over if not h.left for id_ in due[h]]
-    leaving = [id_ for h in over if h.left for id_ in due[h]]
+    renewed = {handout for handout in due if _is_renewed(group, handout, now_ms)}
+    has_grace = group.settings.group_disconnect_grace_ms >= 0
+    expired = [handout for handout in due if handout not in renewed]
+    lapsing = [id_ for h in expired if not h.left for id_ in due[h]]
+    leaving = [id_ for h in expired if h.left for id_ in due[h]]
     try:
-        lapsed = _plan_end(group, lapsing, judged=True)
-        left = _plan_end(group, leaving, judged=not asked)
+        lapsed = _plan_end(group, lapsing, as_failure=True)
+        left = _plan_end(group, leaving, as_failure=not has_grace)
     except NotResident:  # No claim has ended yet: all are still due.
         group.lapse_to(None)
         for item in armed:
             heappush(group.deadlines, item)
         raise
-    connected = sum(len(due[h]) for h in over if h.member and h.member.connections)
+    connected = sum(len(due[h]) for h in expired if h.member and h.member.connections)
     group.ledger.counts["claims_lapsed"] += len(lapsing) + len(leaving)
     _end(group, lapsed, now_ms, b"lapse")
     _end(group, left, now_ms, b"disconnect")
     if connected:
-        _tell_lapses(group, connected, now_ms)
+        _report_lapses(group, connected, now_ms)
     for handout in due:
-        if handout in followed:
-            _follow(group, handout, due[handout], now_ms)
+        if handout in renewed:
+            _renew(group, handout, due[handout], now_ms)
 
 
 def _take_due(
     group: Group, until_ms: int
 ) -> tuple[list[tuple[int, int, HandOut]], dict[HandOut, list[EntryID]]]:
-    """About a thousand claims that are due, by their hand-outs, and the items of
-    ``deadlines`` that said so. A hand-out with more of them stays in ``deadlines``."""
-    deadlines, room = group.deadlines, _LAPSES_MAX
+    """Pop about a thousand due claims. Returns the popped items of ``deadlines``, and
+    the IDs by hand-out. A hand-out with more entries stays in the heap."""
+    deadlines, budget = group.deadlines, _LAPSES_MAX
     armed: list[tuple[int, int, HandOut]] = []
     due: dict[HandOut, list[EntryID]] = {}
-    while deadlines and deadlines[0][0] <= until_ms and room > 0:
+    while deadlines and deadlines[0][0] <= until_ms and budget > 0:
         item = heappop(deadlines)
         handout = item[2]
         if not is_armed(item) or handout in due:
@@ -84,15 +84,15 @@ def _take_due(
         start = 0
         if group.lapsing is not None and group.lapsing[0] is handout:
             start = group.lapsing[1]
-        ids, end = standing_from(group, handout, start, room)
+        ids, end = standing_from(group, handout, start, budget)
         group.lapse_to(None)
         if end < len(handout.ids):
             group.lapse_to((handout, end))
             heappush(deadlines, item)
-            room = 0
+            budget = 0
         else:
             armed.append(item)
-            room -= max(len(ids), 1)
+            budget -= max(len(ids), 1)
         due[handout] = ids
     return armed, due
 
@@ -100,7 +100,7 @@ def _take_due(
 def backoff_until(
     group: Group, id_: EntryID, attempts: int, policy: str, now_ms: int
 ) -> int:
-    """When the entry may go out again; 0 at once, as always after a redrive."""
+    """When the entry may be redelivered; 0 for at once, as always after a redrive."""
     if policy == "none" or id_ in group.dead_letters.redriven:
         return 0
     delay = delay_ms(policy, attempts, group.ledger.random64)
@@ -108,9 +108,10 @@ def backoff_until(
 
 
 def give_back(handout: HandOut, now_ms: int) -> None:
-    """The reply never left: what it handed out is owed, and cost nothing.
+    """Undo a delivery whose reply was never sent: its entries are owed, and the attempt
+    does not count.
 
-    In mode redis it stays with its consumer, as in Redis.
+    In mode redis they stay with their consumer, as in Redis.
     """
     group, member = handout.group, handout.member
     ids = standing(group, handout)
@@ -123,32 +124,32 @@ def give_back(handout: HandOut, now_ms: int) -> None:
 
 
 def is_over(group: Group, handout: HandOut, now_ms: int) -> bool:
-    """Whether the claim is due, though expire() has not come to it yet."""
+    """Whether the claim has expired, even if expire() has not processed it yet."""
     is_due = 0 < handout.deadline_ms <= min(now_ms, group.ledger.caught_up_ms)
-    return is_due and not _is_followed(group, handout, now_ms)
+    return is_due and not _is_renewed(group, handout, now_ms)
 
 
 @dataclass(slots=True)
 class _Ended:
-    """Entries whose claims are over: gone, spent, and to be handed out again.
+    """Entries whose claims ended: deleted, out of attempts, or to be redelivered.
 
-    ``judged``: their attempts count as in any lapse, and they wait as after one.
+    With ``as_failure``, max-attempts and lapse-backoff apply, as for any expired claim.
     """
 
-    judged: bool
+    as_failure: bool
     gone: list[EntryID]
     spent: list[EntryID]
     owed: list[EntryID]
 
 
-def _plan_end(group: Group, ids: Sequence[EntryID], *, judged: bool) -> _Ended:
-    stream, ended = group.stream, _Ended(judged, [], [], [])
+def _plan_end(group: Group, ids: Sequence[EntryID], *, as_failure: bool) -> _Ended:
+    stream, ended = group.stream, _Ended(as_failure, [], [], [])
     gone = gone_among(stream, ids)
     ended.gone.extend(gone)
     for id_ in ids:
         if id_ in gone:
             continue
-        if judged and is_spent(group, group.tally(id_)):
+        if as_failure and is_spent(group, group.tally(id_)):
             ended.spent.append(id_)
         else:
             ended.owed.append(id_)
@@ -161,7 +162,7 @@ def _end(group: Group, ended: _Ended, now_ms: int, how: bytes) -> None:
     if not ended.owed:
         return
     policy = group.settings.group_lapse_backoff
-    if ended.judged and policy != "none":
+    if ended.as_failure and policy != "none":
         untils = {
             id_: backoff_until(group, id_, group.tally(id_).attempts, policy, now_ms)
             for id_ in ended.owed
@@ -182,9 +183,12 @@ def _end_delays(group: Group, now_ms: int) -> None:
         group.record(Due(group, tuple(due)))
 
 
-def _is_followed(group: Group, handout: HandOut, now_ms: int) -> bool:
-    """Whether the claim goes on because its member is connected. Not where it began
-    later than now: the clock was ahead then, and it might go on for ever."""
+def _is_renewed(group: Group, handout: HandOut, now_ms: int) -> bool:
+    """Whether the claim is renewed because its member is connected.
+
+    Not if it began in the future: the clock was ahead then, and the claim could be
+    renewed indefinitely.
+    """
     member = handout.member
     return (
         member is not None
@@ -193,16 +197,15 @@ def _is_followed(group: Group, handout: HandOut, now_ms: int) -> bool:
     )
 
 
-def _follow(
-    group: Group, handout: HandOut, ids: Sequence[EntryID], now_ms: int
-) -> None:
+def _renew(group: Group, handout: HandOut, ids: Sequence[EntryID], now_ms: int) -> None:
     deadline_ms = min(now_ms + group.visibility_ms, goes_on_until(group, handout))
     if ids:
         extend_to(group, tuple(ids), handout.handed_ms, deadline_ms)
 
 
-def _tell_lapses(group: Group, entries: int, now_ms: int) -> None:
-    """Work lapsed while its worker was connected: is the timeout too short?"""
+def _report_lapses(group: Group, entries: int, now_ms: int) -> None:
+    """Count claims that expired with their worker connected, and warn that the
+    visibility timeout may be too short."""
     group.activity.lapsed_connected += entries
     group.ledger.counts["lapsed_while_connected"] += entries
     if not group.activity.may_log_lapses(now_ms):
@@ -214,31 +217,31 @@ def _tell_lapses(group: Group, entries: int, now_ms: int) -> None:
 
 
 def delay_ms(policy: str, attempts: int, random64: Callable[[], int]) -> int:
-    """How long an entry waits after its n-th failed attempt; 0 for not at all.
+    """The backoff after an entry's n-th failed attempt; 0 for none.
 
         none | auto | fixed MS | linear MS MAX | exponential MS FACTOR MAX [JITTER]
 
-    That is MS, n * MS, or MS * FACTOR ** (n - 1), and never over MAX. JITTER (0 to 1)
-    is the share of it that chance may take off. ``auto`` is 0, then 1 s, which doubles
-    up to a minute: who fails once may pass the work on. config.py has checked the text;
-    ``random64`` gives 64 random bits.
+    That is MS, n * MS, or MS * FACTOR ** (n - 1), capped at MAX. JITTER (0 to 1) is the
+    largest fraction that is subtracted at random. ``auto`` is 0, so that another worker
+    can retry at once, then 1 s, doubling up to a minute. config.py has validated the
+    policy; ``random64`` returns 64 random bits.
     """
-    kind, *words = policy.split()
+    kind, *params = policy.split()
     if kind == "none" or (kind == "auto" and attempts <= 1):
         return 0
     if kind == "auto":
         return min(1000 << min(attempts - 2, 6), 60_000)
-    first_ms, attempts = int(words[0]), max(attempts, 1)
+    first_ms, attempts = int(params[0]), max(attempts, 1)
     if kind == "fixed":
         return first_ms
     if kind == "linear":
-        return min(first_ms * attempts, int(words[1]))
-    factor, most_ms = float(words[1]), int(words[2])
+        return min(first_ms * attempts, int(params[1]))
+    factor, max_ms = float(params[1]), int(params[2])
     try:
         wanted = first_ms * factor ** min(attempts - 1, _DOUBLINGS_MAX)
     except OverflowError:
-        wanted = float(most_ms)
-    delay = min(wanted, most_ms)
-    if len(words) > 3:
-        delay -= delay * float(words[3]) * (random64() / 2**64)
+        wanted = float(max_ms)
+    delay = min(wanted, max_ms)
+    if len(params) > 3:
+        delay -= delay * float(params[3]) * (random64() / 2**64)
     return int(delay)

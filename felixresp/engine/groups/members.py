@@ -1,7 +1,7 @@
-"""Members and their connections: who counts as there, and what they reclaim.
+"""Consumers and their connections: attach, detach, RECLAIM, and consumer expiry.
 
-A connection counts for a member from its first XREADGROUP, XPOLL, XCLAIM or
-XAUTOCLAIM in that name until it is closed, reset, or used by another user.
+A connection is attached to a member from its first XREADGROUP, XPOLL, XCLAIM or
+XAUTOCLAIM under that name until it is closed, reset, or authenticates as another user.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from felixresp.engine.groups.handouts import DEFAULT_USER, Consumer, Member
 from felixresp.engine.groups.liveness import depart, forget
 from felixresp.engine.ids import EntryID
 
-_STARTING_MS = 60_000  # By then clients are back after a start.
-_SWEEP_MS = 1000  # Two looks for unused consumers are at least so far apart.
-# An unused consumer that is kept, as it is connected or holds something, is looked at
-# so often in one expiry time.
-_LOOKS = 24
+_STARTING_MS = 60_000  # Time for clients to reconnect after startup.
+_SWEEP_MS = 1000  # Minimum interval between sweeps for unused consumers.
+# An expired consumer that is still connected or holds entries is rechecked this many
+# times per expiry period.
+_RECHECKS = 24
 
 
 def member_named(
@@ -34,9 +34,9 @@ def member_named(
     client_id: int = 0,
     user: bytes = DEFAULT_USER,
 ) -> Member:
-    """The member, its consumer created if it is new; notes that it was seen.
+    """Return the member, creating its consumer if needed, and mark it as seen.
 
-    ``client_id`` 0 is no connection: nothing follows it.
+    With ``client_id`` 0, no connection is attached.
     """
     consumer = consumer_named(group, name, now_ms)
     member = consumer.members.get(user) or consumer.member(user)
@@ -47,7 +47,7 @@ def member_named(
 
 
 def consumer_named(group: Group, name: bytes, now_ms: int) -> Consumer:
-    """The consumer, created if it is new; notes that it was seen."""
+    """Return the consumer, creating it if needed, and mark it as seen."""
     consumer = group.consumers.get(name)
     if consumer is None:
         consumer = Consumer(group.next_consumer, name)
@@ -61,9 +61,9 @@ def consumer_named(group: Group, name: bytes, now_ms: int) -> Consumer:
 
 
 def reclaim(group: Group, member: Member, client_id: int) -> None:
-    """Keep for this connection what its member holds from older connections.
+    """Reserve for this connection the claims that its member got on older ones.
 
-    Works once per connection and member, also when it finds nothing.
+    Works once per connection and member, even if it finds nothing.
     """
     attachment = member.connections.get(client_id)
     if attachment is None or attachment.reclaimed:
@@ -81,20 +81,20 @@ def reclaim(group: Group, member: Member, client_id: int) -> None:
 
 
 def reserved_for(group: Group, member: Member, client_id: int) -> Iterator[EntryID]:
-    """What is reserved for the connection, ascending."""
+    """Yield the IDs reserved for the connection, ascending."""
     attachment = member.connections.get(client_id)
     if attachment is None:
         return
-    reserved, kept = group.reserved, attachment.reserved
-    while kept and reserved.get(kept[-1]) != client_id:
-        kept.pop()
-    for id_ in reversed(kept):
+    reserved, ids = group.reserved, attachment.reserved
+    while ids and reserved.get(ids[-1]) != client_id:
+        ids.pop()
+    for id_ in reversed(ids):
         if reserved.get(id_) == client_id:
             yield id_
 
 
 def detach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
-    """The connection does not count for the member any more."""
+    """Detach a connection from a member; the last one starts the grace period."""
     attachment = member.connections.pop(client_id, None)
     if attachment is None:
         return
@@ -109,7 +109,7 @@ def detach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
     if grace_ms >= 0:
         _leave(group, member, now_ms + grace_ms, later=follows)
     elif follows:
-        _leave(group, member, now_ms + group.visibility_ms, later=True, judged=True)
+        _leave(group, member, now_ms + group.visibility_ms, later=True, as_failure=True)
     elif group.settings.group_learn_visibility == "yes":
         depart(group, member, now_ms)
 
@@ -117,15 +117,15 @@ def detach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
 def remove_consumer(
     group: Group, consumer: Consumer, user: bytes | None, now_ms: int
 ) -> int:
-    """XGROUP DELCONSUMER: what it held is owed, or dropped in mode redis.
+    """XGROUP DELCONSUMER: redeliver the consumer's entries, or drop them in mode redis.
 
-    ``user`` limits it to that user's claims; None takes everybody's. Returns how
-    many entries it held.
+    ``user`` restricts this to that user's claims; None means all users. Returns the
+    number of entries released.
     """
     ids = group.held_by(consumer)
     if user is not None and group.mode.by_user:
-        ids = [id_ for id_ in ids if _is_of(group, id_, user)]
-    kept = len(ids) < consumer.pending
+        ids = [id_ for id_ in ids if _belongs_to(group, id_, user)]
+    still_holds = len(ids) < consumer.pending
     if not group.mode.leases:
         if ids:
             group.record(Finished(group, ids))
@@ -134,21 +134,21 @@ def remove_consumer(
         group.record(HandedBack(group, untils, {}, now_ms, b"removed", b""))
         if group.starved:
             group.ready()
-    if not kept:
+    if not still_holds:
         group.record(ConsumerDeleted(group, consumer))
         forget(group)
     return len(ids)
 
 
 def look_soon(group: Group, now_ms: int) -> None:
-    """Its settings are others: consumers may be past their expiry by now."""
+    """Schedule an early sweep: with new settings, consumers may have expired."""
     soon_ms = now_ms + _SWEEP_MS
     if group.consumers and (group.sweep_ms is None or group.sweep_ms > soon_ms):
         group.sweep_at(soon_ms)
 
 
 def begin_sweeps(group: Group, now_ms: int) -> None:
-    """It comes from a store, or from a payload."""
+    """Schedule the first sweep of a group loaded from a store or a RESTORE payload."""
     group.start(starting=bool(group.owed))
     due_ms = now_ms + group.settings.group_consumer_expiry_ms
     if group.owed:
@@ -158,8 +158,8 @@ def begin_sweeps(group: Group, now_ms: int) -> None:
 
 
 def drop_unused(group: Group, now_ms: int) -> None:
-    """Consumers with nothing pending that were not seen for long are gone, and what
-    only they asked for."""
+    """Delete expired consumers that have no pending entries and no connection, and
+    unlearn the visibility timeout that only they needed."""
     group.start(starting=False)
     expiry_ms = group.settings.group_consumer_expiry_ms
     for consumer in list(group.consumers.values()):
@@ -172,7 +172,7 @@ def drop_unused(group: Group, now_ms: int) -> None:
             group.ledger.counts["consumers_expired"] += 1
     forget(group)
     if group.consumers:
-        later_ms = now_ms + expiry_ms // _LOOKS
+        later_ms = now_ms + expiry_ms // _RECHECKS
         dues = [consumer.seen_ms + expiry_ms for consumer in group.consumers.values()]
         due_ms = min(due if due > now_ms else later_ms for due in dues)
         group.sweep_at(max(due_ms, now_ms + _SWEEP_MS))
@@ -196,23 +196,24 @@ def _leave(
     deadline_ms: int,
     *,
     later: bool,
-    judged: bool = False,
+    as_failure: bool = False,
 ) -> None:
-    """The member is gone: its claims end at ``deadline_ms``.
+    """End a disconnected member's claims at ``deadline_ms``.
 
-    ``later``: also those with an earlier deadline, which they had while they
-    followed the connection. ``judged``: as any lapse is.
+    With ``later``, this also postpones earlier deadlines, which were provisional while
+    the claims followed the connection. With ``as_failure``, the claims expire like any
+    other, subject to max-attempts and lapse-backoff.
     """
     for handout in member.handouts():
         if not later and handout.deadline_ms <= deadline_ms:
             continue
-        if judged:
+        if as_failure:
             extend_all(group, handout, deadline_ms)
         elif standing(group, handout):
             handout.end_early(deadline_ms)
             group.arm(handout)
 
 
-def _is_of(group: Group, id_: EntryID, user: bytes) -> bool:
+def _belongs_to(group: Group, id_: EntryID, user: bytes) -> bool:
     member = group.pending[id_].member
     return member is not None and member.user == user

@@ -1,6 +1,6 @@
-"""The two modes of a group: what is a lease's rule and what is Redis's.
+"""The two modes of a group, ``lease`` and ``redis``, and its effective settings.
 
-A mode is data that the verbs ask; nothing else knows which mode a group has.
+A mode is a set of flags. Operations test these flags, never the mode's name.
 """
 
 from __future__ import annotations
@@ -11,21 +11,21 @@ from typing import Final
 
 from felixresp.config import Settings, Value
 
-_NO_LIMIT: Final = 2**62 - 1  # A larger one would be slower where it is compiled.
+_NO_LIMIT: Final = 2**62 - 1  # The largest int that mypyc keeps unboxed.
 _COPIES_MAX: Final = 1000
 AUTO: Final = "auto"
 
 
 @dataclass(frozen=True, slots=True)
 class Mode:
-    """``lifted`` are the settings that do not count in this mode."""
+    """The rules of a mode. ``lifted`` overrides the settings that it ignores."""
 
     name: str
-    leases: bool  # Claims lapse, attempts are limited, the dead are listed.
-    redelivers: bool  # ``>`` hands out owed entries.
-    shares: bool  # A woken waiter leaves something for those behind it.
+    leases: bool  # Claims expire, attempts are limited, and there is a DLQ.
+    redelivers: bool  # ``>`` redelivers owed entries.
+    shares: bool  # A woken reader leaves a fair share for other blocked readers.
     by_user: bool  # A claim belongs to the user too, not only to the consumer.
-    durable_claims: bool  # A delivery is durable before its reply leaves.
+    durable_claims: bool  # A delivery is durable before its reply is sent.
     lifted: Mapping[str, Value] = field(default_factory=dict)
 
 
@@ -60,20 +60,20 @@ MODES: Mapping[str, Mode] = {mode.name: mode for mode in (LEASE, REDIS)}
 
 
 def settings_for(server: Settings, own: Mapping[str, str], mode: Mode) -> Settings:
-    """The settings in force in a group; ``own`` names leave out ``group-``. Its own
-    ``backoff auto`` is what the server has.
+    """Return a group's effective settings. ``own`` has its overrides, named without
+    ``group-``; ``backoff auto`` among them means the server's policy.
 
-    Where it has any of its own they are a copy of the server's, which is made again
-    when those change. Groups with the same ones share it: there may be many.
+    With overrides, the result is a copy of the server's settings, which is rebuilt when
+    those change. Groups with the same overrides share one copy, as there may be many.
     """
     if own.get("backoff") == AUTO:
         own = {name: text for name, text in own.items() if name != "backoff"}
     if not own and not mode.lifted:
         return server
-    same = mode.name, *own.items()
-    known = server.copies.get(same)
-    if known is not None:
-        return known
+    cache_key = mode.name, *own.items()
+    cached = server.copies.get(cache_key)
+    if cached is not None:
+        return cached
     settings = server.copy()
     for name, text in own.items():
         settings.set(f"group-{name}", text)
@@ -81,5 +81,5 @@ def settings_for(server: Settings, own: Mapping[str, str], mode: Mode) -> Settin
         setattr(settings, attribute, value)
     if len(server.copies) >= _COPIES_MAX:
         server.copies.clear()
-    server.copies[same] = settings
+    server.copies[cache_key] = settings
     return settings

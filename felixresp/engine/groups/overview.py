@@ -1,7 +1,7 @@
-"""A group at a glance: its figures, and the state that they come to.
+"""A group's counts and health state, for XOVERVIEW and XGROUP DESCRIBE.
 
-Who looks at ten thousand groups must not wait for the disk: nothing is read for it. Of
-a group that left memory, ``Remains`` has a few numbers.
+Nothing here reads from disk, since an overview may cover ten thousand groups. An
+evicted group keeps the few numbers needed in ``Remains``.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ if TYPE_CHECKING:
 
 
 class State(IntEnum):
-    """Worst first. Those before PAUSED need a look, and that one where entries wait."""
+    """Worst first. States before PAUSED need attention; PAUSED does if entries wait."""
 
-    FULL = 0  # Its list of dead letters is: nothing is handed out.
-    STUCK = 1  # Too much is finished above the cursor: new entries are kept back.
-    UNREAD = 2  # Nobody asks for what waits.
-    BEHIND = 3  # More comes in than gets done.
-    CAP = 4  # As many are in flight as may be, and others wait.
-    DYING = 5  # Entries became dead letters within the last hour.
+    FULL = 0  # The DLQ is full, so nothing is delivered.
+    STUCK = 1  # Too many out-of-order acks, so new entries are held back.
+    UNREAD = 2  # Entries wait, and no worker polls.
+    BEHIND = 3  # Entries are added faster than they are finished.
+    CAP = 4  # At max-in-flight, with entries waiting.
+    DYING = 5  # Entries were dead-lettered within the last hour.
     PAUSED = 6
     RUNS = 7
     IDLE = 8
@@ -36,11 +36,11 @@ class State(IntEnum):
 
 STATES: Final = {state: state.name.lower().encode() for state in State}
 _BEHIND_MINUTES: Final = 5
-_LOOKS_MAX: Final = 1000  # So many entries are looked for at once, to say who is gone.
+_LOOKS_MAX: Final = 1000  # Most entries to check for deletion in one call.
 
 
 class Remains:
-    """What is known of the records of a group that left memory. Nothing was in work."""
+    """The counts of an evicted group. Such a group has nothing in flight."""
 
     __slots__ = ("deaths", "letters", "oldest", "owed", "taken", "workers")
 
@@ -54,8 +54,8 @@ class Remains:
 
 
 class Figures:
-    """Of one group at ``now_ms``. Entry IDs have the system's clock, which is ahead of
-    that by ``ahead_ms``."""
+    """One group's counts and state at ``now_ms``. Entry IDs use the wall clock, which
+    is ``ahead_ms`` ahead of that."""
 
     __slots__ = (
         "dead_hour", "dead_letters", "delayed", "finished_rate", "group", "in_work",
@@ -84,7 +84,7 @@ class Figures:
         if self.unread > 0:
             new = _first_new(group)
             oldest = min(oldest, new) if oldest else new
-        # The oldest entry that waits or is in work came then; 0 where there is none.
+        # When the oldest unfinished entry was added; 0 if there is none.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
         self.dead_hour = deaths.within_hour(now_ms) if deaths.newest_ms else 0
         rates, done = group.ledger.rates, group.activity.finished_since_sample
@@ -102,43 +102,43 @@ class Figures:
         return self.state < State.PAUSED
 
     def since_ms(self, now_ms: int) -> int:
-        """Since when it is in this state; 0 if that is not known."""
+        """When the group entered its current state; 0 if unknown."""
         group, rates = self.group, self.group.ledger.rates
         since_ms = 0
         match self.state:
             case State.FULL:
-                since_ms = _deaths(group).newest_ms
+                since_ms = _dead_letter_rate(group).newest_ms
             case State.UNREAD:
-                since_ms = self._alone_ms() + MINUTE_MS
+                since_ms = self._unpolled_since_ms() + MINUTE_MS
             case State.BEHIND:
-                over = _minutes_behind(group) - _BEHIND_MINUTES
-                since_ms = rates.end_ms - over * MINUTE_MS
+                extra = _minutes_behind(group) - _BEHIND_MINUTES
+                since_ms = rates.end_ms - extra * MINUTE_MS
             case State.STUCK | State.CAP:
                 since_ms = group.activity.at_limit_since_ms
             case State.DYING:
-                since_ms = _deaths(group).began_ms(now_ms)
+                since_ms = _dead_letter_rate(group).began_ms(now_ms)
             case State.PAUSED:
                 since_ms = group.paused_ms
             case State.IDLE:
                 ended_ms = rates.ended_ms(group.number)
                 since_ms = ended_ms and min(ended_ms + MINUTE_MS, now_ms)
             case State.RUNS:
-                pass  # It may have begun with any entry.
+                pass  # Unknown: any entry may have started it.
         return since_ms
 
     def _find_state(self, now_ms: int) -> State:
-        held_up = self._held_up(now_ms)
-        if held_up is not None:
-            return held_up
+        problem = self._problem(now_ms)
+        if problem is not None:
+            return problem
         if self.dead_hour:
             return State.DYING
         if self.group.paused:
             return State.PAUSED
-        works = self.in_work or self.delayed or self.finished_rate
-        return State.RUNS if works or self.waiting > 0 else State.IDLE
+        is_active = self.in_work or self.delayed or self.finished_rate
+        return State.RUNS if is_active or self.waiting > 0 else State.IDLE
 
-    def _held_up(self, now_ms: int) -> State | None:
-        """Where entries do not get done as they should."""
+    def _problem(self, now_ms: int) -> State | None:
+        """The state that explains why entries are not being processed, if any."""
         group = self.group
         is_full, is_ahead = is_capped(group), is_acked_ahead(group)
         group.activity.note_limit(now_ms, is_reached=is_full or is_ahead)
@@ -146,33 +146,36 @@ class Figures:
             return State.FULL
         if self.waiting <= 0:
             return None
-        if group.paused:  # Nothing else helps until somebody resumes it.
+        if group.paused:  # Nothing else matters until the group is resumed.
             return State.PAUSED
         if is_ahead and self.unread:
             return State.STUCK
         return self._too_slow(now_ms) or (State.CAP if is_full else None)
 
     def _too_slow(self, now_ms: int) -> State | None:
-        """Where there are too few workers, or none."""
-        if self._is_alone(now_ms):
+        """UNREAD if there are no workers, BEHIND if there are too few."""
+        if self._has_no_workers(now_ms):
             return State.UNREAD
         return State.BEHIND if self._is_behind() else None
 
-    def _is_alone(self, now_ms: int) -> bool:
-        """For a minute entries wait, and nobody asks. Who works for long need not; a
-        claim of somebody who is gone lapses."""
+    def _has_no_workers(self, now_ms: int) -> bool:
+        """Whether entries have waited for a minute without any poll.
+
+        A worker on a long job need not poll, and a dead worker's claim expires.
+        """
         if self.in_work and self.group.mode.leases:
             return False
-        return now_ms >= self._alone_ms() + MINUTE_MS
+        return now_ms >= self._unpolled_since_ms() + MINUTE_MS
 
-    def _alone_ms(self) -> int:
-        """Since then entries wait, and nobody asked for any."""
+    def _unpolled_since_ms(self) -> int:
+        """Since when entries have been waiting without any poll."""
         group = self.group
         began_ms = max(group.activity.positioned_ms, group.ledger.rates.began_ms)
         return max(group.activity.last_poll_ms, began_ms, self.oldest_ms)
 
     def _is_behind(self) -> bool:
-        """For minutes more came in than got done, and more waits than that takes."""
+        """Whether more was added than finished for several minutes, and the backlog
+        exceeds the last minute's throughput."""
         group = self.group
         if self.waiting <= group.ledger.rates.last(group.number):
             return False
@@ -180,9 +183,9 @@ class Figures:
 
 
 def blocked_since(group: Group, reason: bytes) -> int:
-    """Since when what ``blocked_by`` says is so; 0 if that is not known."""
+    """Since when a reason from blocked_by() has applied; 0 if unknown."""
     if reason == b"dead-letters":
-        return _deaths(group).newest_ms
+        return _dead_letter_rate(group).newest_ms
     if reason == b"paused":
         return group.paused_ms
     return group.activity.at_limit_since_ms
@@ -193,8 +196,8 @@ def is_capped(group: Group) -> bool:
 
 
 def is_acked_ahead(group: Group) -> bool:
-    """As the group says, but it reads no node for it: then the node with the cursor
-    counts as finished."""
+    """Like Group.is_acked_ahead, but without reading from disk: if the cursor's node is
+    not in memory, all of it counts as finished."""
     try:
         return group.is_acked_ahead
     except NotResident:
@@ -203,13 +206,13 @@ def is_acked_ahead(group: Group) -> bool:
         return group.has_acked_ahead(stream.count_until(node.last))
 
 
-def _deaths(group: Group) -> DeadLetterRate:
+def _dead_letter_rate(group: Group) -> DeadLetterRate:
     return group.remains.deaths if group.remains else group.dead_letters.deaths
 
 
 def _unread(group: Group) -> int:
-    """New entries. None of those that were taken out of turn counts as gone, where it
-    takes reading or long to tell."""
+    """Count the new entries. Entries taken out of order are assumed to still exist if
+    checking would be slow or need a disk read."""
     above = group.stream.length - group.passed
     if group.head >= group.out_of_turn:
         return above
@@ -217,7 +220,7 @@ def _unread(group: Group) -> int:
     if len(group.pending) + len(group.ahead) + len(letters.listed) <= _LOOKS_MAX:
         with suppress(NotResident):
             return group.unread
-    # Most may be dead letters, after a step back: they are not gone through one by one.
+    # After a rewind most may be dead letters, so count those through the index.
     taken = letters.by_id.count_above(group.head)
     taken += len(group.ahead) - sum(map(letters.listed.__contains__, group.ahead))
     taken += sum([id_ > group.head for id_ in group.pending])
@@ -225,7 +228,7 @@ def _unread(group: Group) -> int:
 
 
 def _vanished(group: Group) -> int:
-    """Owed entries that left the stream, as far as that is known."""
+    """Count the owed entries known to be deleted from the stream."""
     if not group.owed or group.starting:
         return 0
     if group.vanished is None and len(group.owed) > _LOOKS_MAX:
@@ -237,8 +240,8 @@ def _vanished(group: Group) -> int:
 
 
 def _first_new(group: Group) -> EntryID:
-    """What was added first of what is new. Where a node would have to be read for that,
-    it is what the last checkpoint knew, or else the last that it may be."""
+    """The ID of the first new entry. If that needs a disk read, return what the last
+    checkpoint cached, or else an upper bound."""
     stream, head = group.stream, group.head
     known = next_known(stream, head)
     if known is not None:
@@ -248,13 +251,17 @@ def _first_new(group: Group) -> EntryID:
     return stream.nodes[stream.node_index(max(head, stream.nodes[0].first))].last
 
 
-def _minutes_behind(group: Group, most: int = MINUTES) -> int:
-    """For so many minutes up to the last whole one more came in than got done."""
+def _minutes_behind(group: Group, limit: int = MINUTES) -> int:
+    """Count the consecutive minutes, up to the last full one, in which more entries
+    were added than finished."""
     rates = group.ledger.rates
-    added, done = rates.hour(group.stream.number, most), rates.hour(group.number, most)
+    added, done = (
+        rates.hour(group.stream.number, limit),
+        rates.hour(group.number, limit),
+    )
     count = 0
-    for came, went in zip(reversed(added), reversed(done), strict=True):
-        if came <= went:
+    for added_count, done_count in zip(reversed(added), reversed(done), strict=True):
+        if added_count <= done_count:
             break
         count += 1
     return count

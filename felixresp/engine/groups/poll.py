@@ -1,7 +1,8 @@
-"""XREADGROUP ``>`` and XPOLL: reserved entries first, then owed ones, with CLAIM
-those that are idle for long enough, then new ones.
+"""Deliver entries for XREADGROUP ``>`` and XPOLL, within the group's limits.
 
-The caps, and what a poll does to entries that are gone or spent, are here.
+The order is: reserved entries, owed entries, idle claims (with CLAIM), new entries. A
+poll also finishes the deleted entries that it meets, and dead-letters those that are
+out of attempts.
 """
 
 from __future__ import annotations
@@ -41,22 +42,22 @@ UNBOUNDED_BYTES: Final = 2**62 - 1
 
 
 class Past(NamedTuple):
-    """What a pending entry had been through when CLAIM handed it out."""
+    """The idle time and delivery count of a pending entry before CLAIM took it."""
 
     idle_ms: int
     deliveries: int
 
 
 class Polled:
-    """Raw entries handed out, in the order of the reply: one part each, or fewer where
-    the poll let them be ``joined``."""
+    """Delivered entries as raw RESP, in reply order: one part per entry, or fewer if
+    the poll allowed them to be ``joined``."""
 
     __slots__ = ("entries", "ids", "pasts")
 
     def __init__(self, ids: Sequence[EntryID], entries: Sequence[bytes]) -> None:
         self.ids = ids
         self.entries = entries
-        # With CLAIM, the first entries have one; the others are new.
+        # With CLAIM, one for each redelivered entry; new entries follow those.
         self.pasts: Sequence[Past] = ()
 
 
@@ -77,66 +78,66 @@ def poll(  # noqa: PLR0913 - the arguments of XREADGROUP > and XPOLL
     with_receipts: bool = False,
     joined: bool = False,
 ) -> Polled:
-    """Hand out what is reserved for the connection, owed entries, claims that are
-    idle for ``min_idle_ms`` (CLAIM), new ones.
+    """Deliver reserved entries, owed ones, idle claims (with CLAIM), then new entries.
 
-    At most ``count`` and what the caps leave; stops once ``bytes_max`` are
-    read, after the entry that crosses the line. ``joined``: see Stream.read_after().
+    Returns at most ``count``, within the group's limits, and stops after the entry that
+    reaches ``bytes_max``. For ``joined``, see Stream.read_after().
     """
     deadlines = group.deadlines
     if (deadlines and deadlines[0][0] <= now_ms) or group.delays or group.departures:
         expire(group, now_ms)
-    room = _room(group, count)
-    if room <= 0:
+    limit = _poll_limit(group, count)
+    if limit <= 0:
         return EMPTY
-    kept = again = _NOTHING_AGAIN
-    room_bytes = bytes_max
+    held = again = _NO_REDELIVERY
+    bytes_left = bytes_max
     if group.reserved:
         reserved = reserved_for(group, member, client_id)
-        kept = _plan_again(group, reserved, room, room_bytes)
-        room -= len(kept.ids)
-        room_bytes -= sum(map(len, kept.entries))
-    if room > 0 and not no_ack:
-        room = _under_cap(group, room)
-    if (group.owed or min_idle_ms is not None) and room > 0 and room_bytes > 0:
+        held = _plan_redelivery(group, reserved, limit, bytes_left)
+        limit -= len(held.ids)
+        bytes_left -= sum(map(len, held.entries))
+    if limit > 0 and not no_ack:
+        limit = _under_cap(group, limit)
+    if (group.owed or min_idle_ms is not None) and limit > 0 and bytes_left > 0:
         latest_ms = None if min_idle_ms is None else now_ms - min_idle_ms
-        due = _due_again(group, kept, latest_ms)
-        again = _plan_again(group, due, room, room_bytes)
-        room -= len(again.ids)
-        room_bytes -= sum(map(len, again.entries))
+        due = _redelivery_candidates(group, held, latest_ms)
+        again = _plan_redelivery(group, due, limit, bytes_left)
+        limit -= len(again.ids)
+        bytes_left -= sum(map(len, again.entries))
     new = _NOTHING_NEW
     if (
-        room > 0
-        and room_bytes > 0
+        limit > 0
+        and bytes_left > 0
         and group.stream.length > group.passed
         and not _ranges_full(group)
     ):
-        new = _plan_new(group, room, room_bytes, joined=joined)
-    if kept is again and not new.scanned:
+        new = _plan_new(group, limit, bytes_left, joined=joined)
+    if held is again and not new.scanned:
         return EMPTY
     polled = Polled(new.ids, new.entries)
-    if kept is not again:
-        pending = kept.ids + again.ids
-        polled = Polled(pending + new.ids, kept.entries + again.entries + new.entries)
+    if held is not again:
+        pending = held.ids + again.ids
+        polled = Polled(pending + new.ids, held.entries + again.entries + new.entries)
         if min_idle_ms is not None:
             polled.pasts = [_past(group, id_, now_ms) for id_ in pending]
-        _record_over(group, kept, b"reclaim", now_ms)
-        _record_over(group, again, b"takeover", now_ms)
+        _record_undeliverable(group, held, b"reclaim", now_ms)
+        _record_undeliverable(group, again, b"takeover", now_ms)
     if no_ack:
-        _finish_at_once(group, kept.ids + again.ids, new)
+        _finish_noack(group, held.ids + again.ids, new)
         if group.mode.leases:
             return polled
         new = _NOTHING_NEW
     nonce = group.ledger.nonce() if with_receipts else 0
     deadline_ms = deadline_after(group, now_ms, visibility_ms)
-    hand = _Hand(group, member, now_ms, client_id, deadline_ms, nonce)
-    hand.chosen = visibility_ms is not None
-    hand.give(kept.ids, again.ids, new)
+    delivery = _Delivery(group, member, now_ms, client_id, deadline_ms, nonce)
+    delivery.chosen = visibility_ms is not None
+    delivery.deliver(held.ids, again.ids, new)
     return polled
 
 
 def has_nothing(group: Group, now_ms: int) -> bool:
-    """Whether a poll without CLAIM is sure to come back empty, and to end no claim."""
+    """Whether a poll without CLAIM would certainly return nothing and expire
+    nothing."""
     return group.resident and not (
         group.stream.length > group.passed
         or group.owed
@@ -148,8 +149,8 @@ def has_nothing(group: Group, now_ms: int) -> bool:
 
 
 def idle_since(group: Group, *, no_ack: bool) -> int | None:
-    """Since when the claim is idle that CLAIM takes next; None where it takes none
-    before something else happens."""
+    """Since when the claim that CLAIM would take next has been idle; None if CLAIM can
+    take nothing in the current state."""
     capped = group.in_flight >= group.settings.group_max_in_flight
     if is_held_back(group) or (capped and not no_ack):
         return None
@@ -158,8 +159,8 @@ def idle_since(group: Group, *, no_ack: bool) -> int | None:
 
 
 @dataclass(slots=True)
-class _Again:
-    """Pending entries: to be handed out, not in the stream any more, spent."""
+class _Redelivery:
+    """Pending entries to redeliver, and those found deleted or out of attempts."""
 
     ids: list[EntryID]
     entries: list[bytes]
@@ -167,27 +168,29 @@ class _Again:
     spent: list[EntryID]
 
 
-_NOTHING_AGAIN: Final = _Again([], [], [], [])
+_NO_REDELIVERY: Final = _Redelivery([], [], [], [])
 
 
-def _due_again(group: Group, kept: _Again, latest_ms: int | None) -> Iterator[EntryID]:
-    """Owed entries, then claims that are idle since ``latest_ms`` at the latest."""
+def _redelivery_candidates(
+    group: Group, held: _Redelivery, latest_ms: int | None
+) -> Iterator[EntryID]:
+    """Yield owed entries, then claims idle since ``latest_ms`` or earlier."""
     if group.mode.redelivers:
         yield from group.owed_from()
     if latest_ms is not None:
-        planned = {*kept.ids, *kept.gone, *kept.spent}
+        planned = {*held.ids, *held.gone, *held.spent}
         for id_ in longest_idle(group, latest_ms):
             if id_ not in planned:
                 yield id_
 
 
-def _plan_again(
-    group: Group, ids: Iterator[EntryID], room: int, bytes_max: int
-) -> _Again:
-    stream, plan = group.stream, _Again([], [], [], [])
+def _plan_redelivery(
+    group: Group, ids: Iterator[EntryID], limit: int, bytes_max: int
+) -> _Redelivery:
+    stream, plan = group.stream, _Redelivery([], [], [], [])
     for id_ in ids:
         spent = is_spent(group, group.tally(id_))
-        if spent and not may_be_gone(stream, id_):  # It need not be read.
+        if spent and not may_be_gone(stream, id_):  # No need to read it.
             plan.spent.append(id_)
             continue
         try:
@@ -196,7 +199,7 @@ def _plan_again(
             need(
                 stream,
                 chain((id_,), ids),
-                room=room - len(plan.ids),
+                room=limit - len(plan.ids),
                 bytes_max=bytes_max,
                 passed=len(plan.gone) + len(plan.spent),
             )
@@ -209,13 +212,13 @@ def _plan_again(
             plan.ids.append(id_)
             plan.entries.append(entry)
             bytes_max -= len(entry)
-            if len(plan.ids) == room or bytes_max <= 0:
+            if len(plan.ids) == limit or bytes_max <= 0:
                 break
     return plan
 
 
 class _New:
-    """Entries to be handed out for the first time."""
+    """New entries to deliver for the first time."""
 
     __slots__ = ("entries", "entries_read", "head", "ids", "scanned")
 
@@ -229,8 +232,8 @@ class _New:
     ) -> None:
         self.ids = ids
         self.entries = entries
-        # After them, the head is ``scanned`` live entries further on, and Redis counts
-        # ``entries_read``.
+        # The group's position afterwards: the head has advanced by ``scanned`` live
+        # entries, and ``entries_read`` is Redis's counter.
         self.head = head
         self.scanned = scanned
         self.entries_read = entries_read
@@ -239,35 +242,35 @@ class _New:
 _NOTHING_NEW: Final = _New([], [], 0, 0)
 
 
-def _plan_new(group: Group, room: int, bytes_max: int, *, joined: bool) -> _New:
+def _plan_new(group: Group, limit: int, bytes_max: int, *, joined: bool) -> _New:
     stream, head = group.stream, group.head
     if head >= group.out_of_turn:
         unread = stream.length - group.passed
-        ids, entries = stream.nodes[-1].newest(unread, room)
+        ids, entries = stream.nodes[-1].newest(unread, limit)
         if not ids or total_bytes(entries) >= bytes_max:
-            ids, entries = stream.read_after(head, room, bytes_max, joined=joined)
+            ids, entries = stream.read_after(head, limit, bytes_max, joined=joined)
         if not ids:
             return _NOTHING_NEW
         read = entries_read_after(group, ids)
         return _New(ids, entries, ids[-1], len(ids), read)
-    # Some entries above the head were finished, claimed or buried out of turn.
+    # Slow path: entries above the head were finished, claimed or dead-lettered.
     taken: list[Container[EntryID]] = [group.dead_letters.listed]
-    if group.mode.leases:  # To Redis they are new.
+    if group.mode.leases:  # In Redis these count as new.
         taken += group.pending, group.ahead
-    plan, step = _New([], [], head, 0), room
-    while room > len(plan.ids) and bytes_max > 0:
+    plan, step = _New([], [], head, 0), limit
+    while limit > len(plan.ids) and bytes_max > 0:
         ids, entries = stream.read_after(plan.head, step, bytes_max)
         if not ids:
             break
-        step *= 2  # After a step back nearly all may be taken.
+        step *= 2  # After a rewind, nearly all may be taken.
         for id_, entry in zip(ids, entries, strict=True):
             plan.head = id_
             plan.scanned += 1
-            if not any(id_ in known for known in taken):
+            if not any(id_ in id_set for id_set in taken):
                 plan.ids.append(id_)
                 plan.entries.append(entry)
                 bytes_max -= len(entry)
-                if len(plan.ids) == room:
+                if len(plan.ids) == limit:
                     break
     if plan.scanned:
         plan.entries_read = entries_read_after(group, plan.ids or [plan.head])
@@ -275,13 +278,16 @@ def _plan_new(group: Group, room: int, bytes_max: int, *, joined: bool) -> _New:
 
 
 def _past(group: Group, id_: EntryID, now_ms: int) -> Past:
-    """What nobody holds is idle since 1970, as in Redis."""
+    """Unowned entries have been idle since the epoch, as in Redis."""
     idle_ms = max(now_ms - group.pending[id_].handed_ms, 0)
     return Past(idle_ms, group.tally(id_).deliveries)
 
 
-def _record_over(group: Group, plan: _Again, how: bytes, now_ms: int) -> None:
-    """What cannot be handed out any more. To Redis the gone ones stay pending."""
+def _record_undeliverable(
+    group: Group, plan: _Redelivery, how: bytes, now_ms: int
+) -> None:
+    """Finish the plan's deleted entries and dead-letter those out of attempts. In mode
+    redis, deleted entries stay pending."""
     if not group.mode.leases:
         if group.idle_order is not None:
             group.idle_order.pass_over(plan.gone)
@@ -290,31 +296,31 @@ def _record_over(group: Group, plan: _Again, how: bytes, now_ms: int) -> None:
         record_losses(group, plan.gone, letters, how)
 
 
-def _room(group: Group, count: int) -> int:
-    """How many entries the poll may have, in flight or not."""
+def _poll_limit(group: Group, count: int) -> int:
+    """The most entries that this poll may return, before max-in-flight applies."""
     settings = group.settings
     if group.paused:
         return 0
     if is_list_full(group):
         group.turn_away("polls_blocked_by_dead_letters")
-        tell_filling(group)  # After a restart nobody was told.
+        tell_filling(group)  # Not logged yet after a restart.
         return 0
     return min(count, settings.group_max_poll_entries)
 
 
-def _under_cap(group: Group, room: int) -> int:
-    """How many of them may be in flight besides those that are."""
+def _under_cap(group: Group, limit: int) -> int:
+    """Reduce ``limit`` to what max-in-flight still allows."""
     left = group.settings.group_max_in_flight - group.in_flight
-    if left < room:
-        room = left
+    if left < limit:
+        limit = left
         if left <= 0:
             group.activity.polls_capped += 1
             group.turn_away("polls_capped")
-    return room
+    return limit
 
 
 def _ranges_full(group: Group) -> bool:
-    # Nearly every poll ends here, without a call.
+    # Fast path: nearly every poll returns here, without a call.
     if len(group.pending) < group.settings.group_max_acked_ahead_ranges:
         return False
     if not group.is_acked_ahead:
@@ -323,8 +329,8 @@ def _ranges_full(group: Group) -> bool:
     return True
 
 
-class _Hand:
-    """One hand-out: to whom, until when, under which nonce."""
+class _Delivery:
+    """The parameters of one delivery: its member, deadline and receipt nonce."""
 
     __slots__ = (
         "chosen", "client_id", "deadline_ms", "group", "member", "nonce", "now_ms"
@@ -347,19 +353,19 @@ class _Hand:
         self.nonce = nonce
         self.chosen = False
 
-    def give(
+    def deliver(
         self, reserved: Sequence[EntryID], again: Sequence[EntryID], new: _New
     ) -> None:
         if reserved or again:
-            self._again(reserved, b"reclaim")
-            self._again(again, b"takeover")
+            self._redeliver(reserved, b"reclaim")
+            self._redeliver(again, b"takeover")
             self.member.consumer.active_ms = self.now_ms
         if new.ids:
-            self._new(new)
+            self._deliver_new(new)
         elif new.scanned:
-            _pass_over(self.group, new)
+            _advance_head(self.group, new)
 
-    def _again(self, ids: Sequence[EntryID], how: bytes) -> None:
+    def _redeliver(self, ids: Sequence[EntryID], how: bytes) -> None:
         group, now_ms = self.group, self.now_ms
         if not ids:
             return
@@ -371,7 +377,7 @@ class _Hand:
         handout.chosen = self.chosen
         group.ledger.handed.append(handout)
 
-    def _new(self, new: _New) -> None:
+    def _deliver_new(self, new: _New) -> None:
         group = self.group
         change = Delivered(
             group,
@@ -386,26 +392,26 @@ class _Hand:
         )
         handout = apply_delivered(group, change)
         handout.client_id, handout.chosen = self.client_id, self.chosen
-        keyspace = group.ledger
-        keyspace.changes.append(change)
-        keyspace.handed.append(handout)
+        ledger = group.ledger
+        ledger.changes.append(change)
+        ledger.handed.append(handout)
         if self.deadline_ms:
             group.arm(handout)
 
 
-def _finish_at_once(group: Group, again: Sequence[EntryID], new: _New) -> None:
-    """NOACK: what is handed out is finished; a lost reply loses it. To Redis that
-    is so of new entries only."""
+def _finish_noack(group: Group, again: Sequence[EntryID], new: _New) -> None:
+    """NOACK: finish entries on delivery, so a lost reply loses them. In mode redis this
+    applies to new entries only."""
     if again and group.mode.leases:
         group.record(Finished(group, list(again)))
         group.activity.finished += len(again)
         if group.starved:  # What CLAIM took over was in flight.
             group.ready()
     if new.scanned:
-        _pass_over(group, new)
+        _advance_head(group, new)
         group.activity.finished += len(new.ids)
 
 
-def _pass_over(group: Group, new: _New) -> None:
+def _advance_head(group: Group, new: _New) -> None:
     passed = group.passed + new.scanned
     group.record(Passed(group, new.head, new.entries_read, passed))

@@ -1,6 +1,5 @@
-"""Once a minute: what came into the streams that changed, what their groups got done,
-and which of them are at a limit. It goes a few groups at a time.
-"""
+"""Once a minute, sample the entries added to each changed stream, the entries that its
+groups finished, and which groups are at a limit. Runs in small slices."""
 
 from __future__ import annotations
 
@@ -16,29 +15,29 @@ if TYPE_CHECKING:
     from felixresp.engine.value import Value
 
 
-_SLICE: Final = 500  # So many streams and groups are looked at together.
+_SLICE: Final = 500  # Streams and groups sampled per slice.
 
 
 class RateSampler:
-    """``look`` is called when it is due, and says when that is again."""
+    """Call ``look`` when it is due; it returns when it is due next."""
 
     def __init__(self) -> None:
         self._steps: Iterator[int] | None = None
 
     def look(self, ledger: Ledger, now_ms: int) -> int:
         if self._steps is None:
-            self._steps = _count(ledger, ledger.begin_minute(now_ms), now_ms)
+            self._steps = _sample(ledger, ledger.begin_minute(now_ms), now_ms)
         left = _SLICE
-        for looked in self._steps:
-            left -= looked
+        for visited in self._steps:
+            left -= visited
             if left <= 0:
                 return now_ms
         self._steps = None
         return next_minute(now_ms)
 
 
-def _count(ledger: Ledger, moved: dict[Value, int], now_ms: int) -> Iterator[int]:
-    """Yields how many it looked at."""
+def _sample(ledger: Ledger, moved: dict[Value, int], now_ms: int) -> Iterator[int]:
+    """Take the samples, yielding the number of items visited in each step."""
     rates = ledger.rates
     while moved:
         stream, before = moved.popitem()

@@ -1,12 +1,12 @@
-"""How a group leaves memory and comes back: idle, after a stop, after a crash.
+"""Resume groups after a restart or crash, and evict idle groups from memory.
 
-An idle group that left memory keeps what commands on its stream need (head, counts,
-what is finished above the head); its consumers, pending entries and dead letters are
-in the store. Only a group whose every change is stored may go.
+An evicted group keeps what commands on its stream need (head, counts, entries finished
+above the head); its consumers, pending entries and dead letters are only in the store.
+A group is evicted only once all its changes are stored.
 
-After a crash every claim is over, unless the group writes its claims before
-their replies. A clean stop wrote them all down. Deadlines on disk are wall
-times: what is left of them is never more than a claim may last.
+A crash ends every claim, unless the group has durable claims. A clean shutdown stores
+them all. Stored deadlines are wall-clock times, so the time remaining is capped at the
+longest that a claim may last.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.stream import Stream
 
 _IDLE_MS_MIN = 600_000
-_RECORDS_MAX = 2000  # Everybody would wait while a larger group is read again.
+_RECORDS_MAX = 2000  # Reloading a larger group would stall all clients.
 
 
 def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
-    """Start the clocks again; what was held by a lost claim is owed."""
+    """Restart the group's timers, and redeliver the entries of lost claims."""
     group.forget_clocks()
-    kept = group.durable_claims or not crashed
-    if crashed and not kept:
+    claims_survive = group.durable_claims or not crashed
+    if crashed and not claims_survive:
         group.forgive_acks()
     held: dict[HandOut, list[EntryID]] = {}
     for id_, handout in group.pending.items():
         if group.is_claimed(id_):
             held.setdefault(handout, []).append(id_)
-    restored = [h for h in held if kept and _may_stand(group, h, now_ms)]
+    restored = [h for h in held if claims_survive and _survives(group, h, now_ms)]
     lost = [id_ for h in held.keys() - restored for id_ in held[h]]
     if lost:
         group.record(Lapsed(group, tuple(sorted(lost)), now_ms, b"restart"))
@@ -44,7 +44,7 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
         if group.mode.leases:
             _restore(group, handout, ids, handed_ms, now_ms)
         elif handed_ms < handout.handed_ms:
-            # The clock was ahead: it is idle from now on.
+            # The clock was ahead: restart the idle time.
             group.record(Extended(group, ids, handed_ms, 0))
     latest_ms = now_ms + group.visibility_max_ms
     for id_, until_ms in list(group.delayed.items()):
@@ -52,8 +52,9 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
     begin_sweeps(group, now_ms)
 
 
-def _may_stand(group: Group, handout: HandOut, now_ms: int) -> bool:
-    """Its time is not over, or nobody could tell it that it was."""
+def _survives(group: Group, handout: HandOut, now_ms: int) -> bool:
+    """Whether a claim survives the restart: it has not expired, or it never does, or it
+    follows a connection that the restart cut."""
     if handout.member is None:
         return False
     if not group.mode.leases or group.settings.group_claims_follow == "connection":
@@ -69,39 +70,42 @@ def _restore(
     now_ms: int,
 ) -> None:
     deadline_ms = min(handout.deadline_ms, now_ms + group.visibility_max_ms)
-    # Members get time to come back.
-    back_ms, latest_ms = now_ms + group.visibility_ms, goes_on_until(group, handout)
+    # Give members time to reconnect.
+    reconnect_ms, latest_ms = (
+        now_ms + group.visibility_ms,
+        goes_on_until(group, handout),
+    )
     if group.settings.group_claims_follow == "connection":
-        deadline_ms = back_ms
+        deadline_ms = reconnect_ms
     else:
-        deadline_ms = max(deadline_ms, min(back_ms, latest_ms))
-    # More time than the group gives is what the client asked for.
-    chosen = deadline_ms > max(back_ms, latest_ms)
+        deadline_ms = max(deadline_ms, min(reconnect_ms, latest_ms))
+    # A deadline beyond the group's timeout must have been the client's choice.
+    chosen = deadline_ms > max(reconnect_ms, latest_ms)
     for restored in extend_to(group, ids, handed_ms, deadline_ms):
         restored.chosen = chosen
 
 
 def evict_idle_groups(stream: Stream, now_ms: int) -> None:
-    """For a store that has all but what changed since the last cut.
+    """Evict long-idle groups. The store must have everything up to the last snapshot.
 
-    A group that was used since the last look is idle from now on at the earliest.
+    For a group that was used since the last call, the idle period starts now.
     """
     for group in stream.groups.values():
         if group.used:
             group.rest(now_ms)
-        elif _may_go(group, now_ms):
+        elif _may_evict(group, now_ms):
             group.clear(Remains(group))
             stream.ledger.counts["groups_evicted"] += 1
 
 
 def is_idle(group: Group) -> bool:
-    """Nothing of it is on its way: no claim, no delay, nobody who might wait."""
+    """Whether the group has no claims, no delays and no connected consumers."""
     return not group.in_flight and not any(
         consumer.is_connected for consumer in group.consumers.values()
     )
 
 
-def _may_go(group: Group, now_ms: int) -> bool:
+def _may_evict(group: Group, now_ms: int) -> bool:
     idle_ms = max(_IDLE_MS_MIN, 2 * group.visibility_ms)
     records = len(group.pending) + len(group.dead_letters.listed) + len(group.consumers)
     return (

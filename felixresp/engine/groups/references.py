@@ -1,8 +1,8 @@
-"""Deleting entries with an eye on the groups: Redis's KEEPREF, DELREF and ACKED.
+"""Delete entries that groups may reference: Redis's KEEPREF, DELREF and ACKED.
 
-A group needs an entry that is pending there, that is on its list of dead letters, or
-that it has not come to yet. KEEPREF leaves the groups alone; DELREF takes the entry
-from them too; ACKED deletes only what no group needs.
+A group needs an entry that is in its PEL or its DLQ, or that it has not yet read.
+KEEPREF leaves the groups alone, DELREF removes the entry from them too, and ACKED
+deletes only entries that no group needs.
 """
 
 from __future__ import annotations
@@ -24,54 +24,58 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim, lose, reach
 
 KEEPREF, DELREF, ACKED = POLICIES = b"KEEPREF", b"DELREF", b"ACKED"
-ABSENT, DELETED, KEPT = -1, 1, 2  # Redis tells an ID's fate by these numbers.
+ABSENT, DELETED, KEPT = -1, 1, 2  # Redis's per-ID result codes.
 
-_last, _live = attrgetter("last"), attrgetter("live")  # They read nodes, in C.
+# Sort keys for nodes that run in C.
+_last, _live = attrgetter("last"), attrgetter("live")
 
 
 def delete(stream: Stream, ids: Sequence[EntryID], policy: bytes) -> Sequence[int]:
-    """XDELEX: what became of each ID. Raises NotResident."""
+    """XDELEX: return a result code for each ID. Raises NotResident."""
     groups = _groups(stream) if policy != KEEPREF else ()
     need(stream, ids)
     kept = _needed(groups, ids) if policy == ACKED else frozenset[EntryID]()
-    there = (id_ for id_ in dict.fromkeys(ids) if id_ not in kept)
-    going = {id_: DELETED for id_ in there if stream.contains(id_)}
-    stream.remove(tuple(going))
+    unneeded = (id_ for id_ in dict.fromkeys(ids) if id_ not in kept)
+    deleted = {id_: DELETED for id_ in unneeded if stream.contains(id_)}
+    stream.remove(tuple(deleted))
     if policy == DELREF:
         drop(stream, ids)
-    return [KEPT if id_ in kept else going.pop(id_, ABSENT) for id_ in ids]
+    return [KEPT if id_ in kept else deleted.pop(id_, ABSENT) for id_ in ids]
 
 
 def ack_and_delete(
     group: Group, ids: Sequence[EntryID], policy: bytes
 ) -> Sequence[int]:
-    """XACKDEL: ABSENT where there was nothing to ack, DELETED also where the entry
-    was gone already. Raises NotResident."""
+    """XACKDEL: return a result code for each ID: ABSENT if there was nothing to ack,
+    and DELETED even if the entry was already gone. Raises NotResident."""
     stream = group.stream
     if policy != KEEPREF:
         _groups(stream)
-    need(stream, ids)  # Nothing may be missing once they are acked.
+    need(stream, ids)  # NotResident must not be raised after the ack.
     settled = acked(group, list(ids))
-    fates = delete(stream, settled, policy)
-    became = {
-        id_: DELETED if fate == ABSENT else fate
-        for id_, fate in zip(settled, fates, strict=True)
+    codes = delete(stream, settled, policy)
+    results = {
+        id_: DELETED if code == ABSENT else code
+        for id_, code in zip(settled, codes, strict=True)
     }
-    return [became.pop(id_, ABSENT) for id_ in ids]
+    return [results.pop(id_, ABSENT) for id_ in ids]
 
 
 def drop(stream: Stream, ids: Iterable[EntryID]) -> None:
-    """DELREF: whatever state these entries are in, no group knows them any more."""
-    known = sorted(set(ids))
+    """DELREF: remove these entries from the PEL and the DLQ of every group."""
+    unique = sorted(set(ids))
     for group in stream.groups.values():
-        record_losses(group, _among(group.pending, known), ())
-        letters = _among(group.dead_letters.listed, known)
+        record_losses(group, _among(group.pending, unique), ())
+        letters = _among(group.dead_letters.listed, unique)
         if letters:
             group.record(Discarded(group, tuple(letters)))
 
 
 def referred_below(stream: Stream, before: EntryID) -> Sequence[EntryID]:
-    """What a trim up to there may take from the groups. Raises NotResident."""
+    """The pending and dead-lettered IDs that a trim up to ``before`` may affect.
+
+    Raises NotResident.
+    """
     first, found = stream.first_id(), set[EntryID]()
     for group in _groups(stream):
         for id_ in group.pending_from(first):
@@ -84,19 +88,19 @@ def referred_below(stream: Stream, before: EntryID) -> Sequence[EntryID]:
 
 
 def present(stream: Stream, ids: Sequence[EntryID]) -> Sequence[EntryID]:
-    """Those that the stream has. Raises NotResident."""
+    """The IDs whose entries are still in the stream. Raises NotResident."""
     gone = gone_among(stream, ids)
     return [id_ for id_ in ids if id_ not in gone]
 
 
 def trim_unneeded(stream: Stream, trim: Trim) -> tuple[int, EntryID | None]:
-    """XTRIM ACKED begins with all below the first entry that a group needs: no node
-    has to be read for that. Returns how many went, and where thin() goes on.
+    """The first phase of XTRIM ACKED: trim below the first entry that a group needs,
+    which reads no node. Returns the number removed, and where thin() continues.
 
     Raises NotResident.
     """
     needed = min(map(_lowest_needed, _groups(stream)), default=MAX_ID)
-    at = bisect_left(stream.nodes, needed, key=_last)  # In that one thin() goes on.
+    at = bisect_left(stream.nodes, needed, key=_last)  # thin() continues in this node.
     while at < len(stream.nodes) and not stream.nodes[at].live:
         at += 1
     stop = stream.nodes[at].first if at < len(stream.nodes) else MAX_ID
@@ -107,11 +111,11 @@ def trim_unneeded(stream: Stream, trim: Trim) -> tuple[int, EntryID | None]:
 def thin(
     stream: Stream, trim: Trim, start: EntryID, gone: int
 ) -> tuple[int, EntryID | None]:
-    """XTRIM ACKED goes on from ``start``, after ``gone`` went: only what no group
-    needs goes, of one node at a time. Returns how many, and where to go on; None at
-    the end.
+    """The second phase of XTRIM ACKED: remove the unneeded entries of one node, from
+    ``start`` on. ``gone`` is the number removed so far.
 
-    Raises NotResident.
+    Returns the number removed and where to continue, or None at the end. Raises
+    NotResident.
     """
     groups = _groups(stream)
     node = _node_to_thin(stream, trim, start, gone)
@@ -131,7 +135,7 @@ def thin(
         stream.ledger.changes.append(change)
     if is_whole and not node.live:
         lose(stream, node)
-    if not is_whole:  # As in Redis, one that may not go entirely is the last.
+    if not is_whole:  # As in Redis, stop at a node that cannot be trimmed entirely.
         return len(free), None
     if node.live:
         # Above a group's head, entries may be finished without a call of release().
@@ -140,12 +144,12 @@ def thin(
 
 
 def _node_to_thin(stream: Stream, trim: Trim, start: EntryID, gone: int) -> Node | None:
-    """The first node from ``start`` on that may hold something no group needs."""
+    """The first node from ``start`` on that may contain unneeded entries."""
     nodes, length = stream.nodes, stream.length
     first = bisect_left(nodes, start, key=_last)
     at = max(first, bisect_left(nodes, stream.needed_until, key=_last))
     passed = nodes[first:at]
-    if passed:  # The trim ends at any node that may not go.
+    if passed:  # The trim stops at any node that it may not remove.
         for node in (max(passed, key=_live), passed[-1]):
             if not trim.takes(node, length, gone):
                 return None
@@ -155,7 +159,7 @@ def _node_to_thin(stream: Stream, trim: Trim, start: EntryID, gone: int) -> Node
 
 
 def _groups(stream: Stream) -> Sequence[Group]:
-    """All of them; one that is not in memory is asked for. Raises NotResident."""
+    """All of the stream's groups. Raises NotResident if any is evicted."""
     groups = list(stream.groups.values())
     missing = [group for group in groups if not group.resident]
     if missing:
@@ -166,26 +170,26 @@ def _groups(stream: Stream) -> Sequence[Group]:
 
 
 def _needed(groups: Sequence[Group], ids: Sequence[EntryID]) -> Set[EntryID]:
-    """Those of ``ids`` that a group still needs, whether the stream has them or not."""
+    """The subset of ``ids`` that a group still needs, whether or not they exist."""
     free, last = set(ids), max(ids, default=0)
     for group in groups:
         free.difference_update(_among(group.pending, free))
         free.difference_update(_among(group.dead_letters.listed, free))
         if last > group.head:
-            # To Redis all above the head is new.
+            # In Redis, everything above the head is new.
             done = group.ahead if group.mode.leases else ()
             free = {id_ for id_ in free if id_ <= group.head or id_ in done}
     return set(ids) - free
 
 
 def _among(known: Container[EntryID], ids: Iterable[EntryID]) -> Sequence[EntryID]:
-    """Those of ``ids`` that are known. A set operation might walk through ``known``,
-    and a dict that was large once is slow to walk through."""
+    """The IDs that are in ``known``. A set operation might iterate over ``known``,
+    which is slow for a dict that was once large."""
     return list(filter(known.__contains__, ids))
 
 
 def _lowest_needed(group: Group) -> EntryID:
-    """Nothing below it is needed."""
+    """A lower bound for the IDs that the group needs."""
     pending = next(group.pending_from(), MAX_ID)
     letters = group.dead_letters.between(MIN_ID, MAX_ID)
     letter = next((letter.id for letter in letters), MAX_ID)

@@ -1,6 +1,6 @@
-"""Settling: ack, nack, extend. By ID, or by the receipt of one very claim.
+"""Ack, nack and extend claims, by entry ID or by the receipt of a specific claim.
 
-What applies to nothing answers 0 and changes nothing.
+A request that matches nothing returns 0 and changes nothing.
 """
 
 from __future__ import annotations
@@ -27,42 +27,42 @@ from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import may_be_gone
 
 SILENT, FAIL, FATAL = b"SILENT", b"FAIL", b"FATAL"
-Receipt = tuple[EntryID, int]  # The number is the nonce of the entry's hand-out.
+Receipt = tuple[EntryID, int]  # The entry's ID and its hand-out's nonce.
 
 
 @dataclass(frozen=True, slots=True)
 class Nack:
-    """What XNACK asks for besides the ids; times in ms."""
+    """XNACK's options. Times are in ms."""
 
     mode: bytes
     retry_count: int | None = None
     force: bool = False
-    delay_ms: int | None = None  # None leaves it to the group's backoff after FAIL.
+    delay_ms: int | None = None  # With None, FAIL uses the group's backoff.
     reason: bytes = b""
-    # With CONSUMER, ``by_holder`` is set: only what ``holder`` holds counts.
+    # CONSUMER sets ``by_holder``: only claims of ``holder`` are nacked.
     holder: Member | None = None
     by_holder: bool = False
 
 
 def ack(group: Group, ids: list[EntryID]) -> int:
-    """Finish entries; returns how many that settled."""
+    """Acknowledge entries, and return how many were finished."""
     return len(acked(group, ids))
 
 
 def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
-    """Finish entries; returns those that this settled.
+    """Acknowledge entries, and return those that were finished.
 
-    A plain ID is taken from any consumer, also late. A dead letter with cause
-    attempts was finished after all: it leaves the list.
+    A plain ID is accepted from any consumer, even after the claim expired. A late ack
+    for an entry that ran out of attempts removes it from the DLQ.
     """
     pending = group.pending
     late: list[EntryID] = []
     handout = pending.get(ids[0]) if ids else None
     if handout is not None and handout.live == len(ids) and handout.ids == ids:
-        # As most are, this is all of one hand-out: each entry is pending, once.
+        # Fast path: exactly one whole hand-out, so each ID is pending and unique.
         done = handout.ids
     else:
-        if len(ids) > 1 and not _ascend(ids):
+        if len(ids) > 1 and not _is_ascending(ids):
             ids = list(dict.fromkeys(ids))
         done = [id_ for id_ in ids if id_ in pending]
     if len(done) != len(ids) and group.mode.leases:
@@ -90,8 +90,8 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
     return done + late if late else done
 
 
-def _ascend(ids: Sequence[EntryID]) -> bool:
-    """Then none comes twice, which nearly always is so."""
+def _is_ascending(ids: Sequence[EntryID]) -> bool:
+    """Whether the IDs strictly ascend, as is usual, which rules out duplicates."""
     previous = -1
     for id_ in ids:
         if id_ <= previous:
@@ -103,25 +103,30 @@ def _ascend(ids: Sequence[EntryID]) -> bool:
 def by_receipt(
     group: Group, receipts: Iterable[Receipt], now_ms: int
 ) -> Sequence[EntryID]:
-    """The entries whose very claim still stands."""
+    """The IDs of the receipts whose claims are still held."""
     expire(group, now_ms)
-    return [id_ for id_, nonce in receipts if _stands(group, id_, nonce, now_ms)]
+    return [
+        id_ for id_, nonce in receipts if _is_valid_receipt(group, id_, nonce, now_ms)
+    ]
 
 
-def nack(group: Group, ids: Sequence[EntryID], wish: Nack, now_ms: int) -> int:
-    """Give entries back, or give up on them; returns how many it applied to."""
+def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> int:
+    """Release entries for retry or dead-letter them; return how many were affected."""
     expire(group, now_ms)
     forced, gone, wanted = [], [], []
-    times = _times(group, ids)
-    need(group.stream, (i for i in times if may_be_gone(group.stream, i) or wish.force))
+    times = _occurrences(group, ids)
+    need(
+        group.stream,
+        (i for i in times if may_be_gone(group.stream, i) or options.force),
+    )
     for id_ in times:
         if id_ not in group.pending:
-            if wish.force and not wish.by_holder and group.stream.contains(id_):
+            if options.force and not options.by_holder and group.stream.contains(id_):
                 forced.append(id_)
-        elif not _may_nack(group, id_, wish, now_ms):
+        elif not _may_nack(group, id_, options, now_ms):
             continue
         elif (
-            group.mode.leases  # In Redis it stays pending.
+            group.mode.leases  # In Redis a deleted entry stays pending.
             and may_be_gone(group.stream, id_)
             and not group.stream.contains(id_)
         ):
@@ -132,32 +137,32 @@ def nack(group: Group, ids: Sequence[EntryID], wish: Nack, now_ms: int) -> int:
         group.record(Forced(group, tuple(forced)))
     nacked = {*wanted, *forced}
     tallies = {
-        id_: _nacked_tally(group, id_, wish, count)
+        id_: _nacked_tally(group, id_, options, count)
         for id_, count in times.items()
         if id_ in nacked
     }
     dead: dict[EntryID, Tally] = {}
     if group.mode.leases:
-        dead = {id_: t for id_, t in tallies.items() if _is_fatal(group, wish, t)}
-    _bury(group, dead, wish, now_ms)
+        dead = {id_: t for id_, t in tallies.items() if _is_fatal(group, options, t)}
+    _dead_letter(group, dead, options, now_ms)
     record_losses(group, gone, ())
-    kept = {id_: t for id_, t in tallies.items() if id_ not in dead}
-    back = {
-        id_: _nacked_until(group, id_, tally.attempts, wish, now_ms)
-        for id_, tally in kept.items()
+    retried = {id_: t for id_, t in tallies.items() if id_ not in dead}
+    untils = {
+        id_: _nacked_until(group, id_, tally.attempts, options, now_ms)
+        for id_, tally in retried.items()
     }
-    if back:
-        how = wish.mode.lower()
-        group.record(HandedBack(group, back, kept, now_ms, how, wish.reason))
-    if group.starved and (back or dead):
+    if untils:
+        how = options.mode.lower()
+        group.record(HandedBack(group, untils, retried, now_ms, how, options.reason))
+    if group.starved and (untils or dead):
         group.ready()
     return sum(times[id_] for id_ in tallies) + len(gone)
 
 
 def extend(group: Group, id_: EntryID, ms: int, now_ms: int) -> int:
-    """The claim stands for ``ms`` from now; returns what was granted.
+    """Extend a claim to ``ms`` from now, and return the time granted.
 
-    The caller has seen that the claim is the client's.
+    The caller has checked that the client owns the claim.
     """
     granted = min(ms, group.visibility_max_ms)
     for handout in extend_to(group, (id_,), now_ms, now_ms + granted):
@@ -166,7 +171,7 @@ def extend(group: Group, id_: EntryID, ms: int, now_ms: int) -> int:
 
 
 def holds(group: Group, member: Member | None, id_: EntryID, now_ms: int) -> bool:
-    """Whether the member has a standing claim on the entry."""
+    """Whether the member holds an unexpired claim on the entry."""
     handout = group.pending.get(id_)
     return (
         handout is not None
@@ -177,13 +182,13 @@ def holds(group: Group, member: Member | None, id_: EntryID, now_ms: int) -> boo
 
 
 def is_anothers(group: Group, user: bytes, id_: EntryID, now_ms: int) -> bool:
-    """Whether another user has a standing claim on the entry."""
+    """Whether another user holds an unexpired claim on the entry."""
     handout = group.pending.get(id_)
     member = handout.member if handout is not None else None
     return member is not None and member.user != user and _is_held(group, id_, now_ms)
 
 
-def _stands(group: Group, id_: EntryID, nonce: int, now_ms: int) -> bool:
+def _is_valid_receipt(group: Group, id_: EntryID, nonce: int, now_ms: int) -> bool:
     handout = group.pending.get(id_)
     return (
         handout is not None
@@ -194,27 +199,27 @@ def _stands(group: Group, id_: EntryID, nonce: int, now_ms: int) -> bool:
 
 
 def _is_held(group: Group, id_: EntryID, now_ms: int) -> bool:
-    """Whether the pending entry's claim stands, and is not due either."""
+    """Whether the pending entry is claimed and the claim has not expired."""
     return group.is_claimed(id_) and not is_over(group, group.pending[id_], now_ms)
 
 
-def _may_nack(group: Group, id_: EntryID, wish: Nack, now_ms: int) -> bool:
-    if wish.by_holder:
-        return holds(group, wish.holder, id_, now_ms)
+def _may_nack(group: Group, id_: EntryID, options: Nack, now_ms: int) -> bool:
+    if options.by_holder:
+        return holds(group, options.holder, id_, now_ms)
     if not group.mode.leases:
         return True
-    return wish.mode == FATAL or _is_held(group, id_, now_ms)
+    return options.mode == FATAL or _is_held(group, id_, now_ms)
 
 
-def _is_fatal(group: Group, wish: Nack, tally: Tally) -> bool:
-    if wish.mode == FAIL:
+def _is_fatal(group: Group, options: Nack, tally: Tally) -> bool:
+    if options.mode == FAIL:
         return is_spent(group, tally)
-    return wish.mode == FATAL
+    return options.mode == FATAL
 
 
-def _times(group: Group, ids: Iterable[EntryID]) -> dict[EntryID, int]:
-    """How often each ID counts. To Redis one that is named again is given back again:
-    it counts as often, and stands where it is named last."""
+def _occurrences(group: Group, ids: Iterable[EntryID]) -> dict[EntryID, int]:
+    """How many times each ID counts. In mode redis a repeated ID is nacked once per
+    occurrence, and is ordered by its last one."""
     if group.mode.leases:
         return dict.fromkeys(ids, 1)
     times: dict[EntryID, int] = {}
@@ -223,42 +228,44 @@ def _times(group: Group, ids: Iterable[EntryID]) -> dict[EntryID, int]:
     return times
 
 
-def _nacked_tally(group: Group, id_: EntryID, wish: Nack, times: int) -> Tally:
+def _nacked_tally(group: Group, id_: EntryID, options: Nack, times: int) -> Tally:
     tally = group.tally(id_)
-    if wish.retry_count is not None:
-        return Tally(wish.retry_count, wish.retry_count, tally.first_ms)
-    if wish.mode == SILENT:
+    if options.retry_count is not None:
+        return Tally(options.retry_count, options.retry_count, tally.first_ms)
+    if options.mode == SILENT:
         return tally.undone(times)
-    if wish.mode == FATAL and not group.mode.leases:
+    if options.mode == FATAL and not group.mode.leases:
         return Tally(tally.attempts, COUNT_MAX, tally.first_ms)
     return tally
 
 
-def _bury(group: Group, dead: dict[EntryID, Tally], wish: Nack, now_ms: int) -> None:
-    cause = b"consumer" if wish.mode == FATAL else b"attempts"
-    reason = wish.reason or None
+def _dead_letter(
+    group: Group, dead: dict[EntryID, Tally], options: Nack, now_ms: int
+) -> None:
+    cause = b"consumer" if options.mode == FATAL else b"attempts"
+    reason = options.reason or None
     letters = letters_for(
         group, list(dead), now_ms, cause=cause, reason=reason, tallies=dead
     )
-    record_losses(group, (), letters, wish.mode.lower())
+    record_losses(group, (), letters, options.mode.lower())
 
 
 def _nacked_until(
-    group: Group, id_: EntryID, attempts: int, wish: Nack, now_ms: int
+    group: Group, id_: EntryID, attempts: int, options: Nack, now_ms: int
 ) -> int:
-    """When a nacked entry may go out again; 0 at once."""
+    """When a nacked entry may be redelivered; 0 for at once."""
     if not group.mode.leases or id_ in group.dead_letters.redriven:
         return 0
-    if wish.delay_ms is not None:
-        delay = min(wish.delay_ms, group.visibility_max_ms)
+    if options.delay_ms is not None:
+        delay = min(options.delay_ms, group.visibility_max_ms)
         return now_ms + delay if delay else 0
-    if wish.mode == FAIL:
+    if options.mode == FAIL:
         return backoff_until(group, id_, attempts, group.backoff, now_ms)
     return 0
 
 
 def _lost_deliveries(group: Group, ids: Iterable[EntryID]) -> Sequence[EntryID]:
-    """Those that may have been handed out just before a crash."""
+    """The IDs that may have been delivered just before a crash."""
     head, tail, ahead = group.head, group.recovered_tail, group.ahead
     above = [id_ for id_ in ids if head < id_ <= tail and id_ not in ahead]
     if above:

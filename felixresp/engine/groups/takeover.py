@@ -1,4 +1,4 @@
-"""Taking over what is pending: XCLAIM, XAUTOCLAIM, and a history read."""
+"""Take over or re-read pending entries: XCLAIM, XAUTOCLAIM, XREADGROUP with an ID."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import may_be_gone
 
-_SCAN_PER_COUNT = 10  # XAUTOCLAIM looks at up to so many times COUNT entries.
+_SCAN_PER_COUNT = 10  # XAUTOCLAIM scans up to this many times COUNT entries.
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimOptions:
-    """What XCLAIM asks for besides the ids; times in ms."""
+    """XCLAIM's options. Times are in ms."""
 
     min_idle_ms: int
-    handed_ms: int  # The claim's idle time starts then.
+    handed_ms: int  # Start of the claim's idle time.
     retry_count: int | None = None
     force: bool = False
     just_id: bool = False
@@ -55,8 +55,8 @@ def claim(
     record_losses(group, plan.gone, letters_for(group, plan.spent, now_ms))
     if plan.forced:
         group.record(Forced(group, tuple(plan.forced)))
-    for held, tallies in plan.kept.items():  # A lost reply ends none of these claims.
-        _beat(group, member, held, tallies, options.handed_ms, now_ms)
+    for held, tallies in plan.renewed.items():  # These claims survive a lost reply.
+        _renew(group, member, held, tallies, options.handed_ms, now_ms)
     if plan.taken:
         times = options.handed_ms, now_ms
         handout = _take(group, member, plan.taken, *times, client_id)
@@ -68,13 +68,13 @@ def claim(
 
 
 @dataclass(slots=True)
-class _Claims:
-    """What XCLAIM does to whom."""
+class _ClaimPlan:
+    """XCLAIM's plan: what happens to each requested entry."""
 
-    ids: list[EntryID] = field(default_factory=list)  # The reply has this order.
+    ids: list[EntryID] = field(default_factory=list)  # In reply order.
     entries: list[bytes] = field(default_factory=list)
     taken: dict[EntryID, Tally] = field(default_factory=dict)
-    kept: dict[HandOut, dict[EntryID, Tally]] = field(default_factory=dict)
+    renewed: dict[HandOut, dict[EntryID, Tally]] = field(default_factory=dict)
     forced: list[EntryID] = field(default_factory=list)
     gone: list[EntryID] = field(default_factory=list)
     spent: list[EntryID] = field(default_factory=list)
@@ -86,9 +86,9 @@ def _plan_claim(
     ids: Collection[EntryID],
     options: ClaimOptions,
     now_ms: int,
-) -> _Claims:
+) -> _ClaimPlan:
     need(group.stream, ids)
-    plan, held_back = _Claims(), is_held_back(group)
+    plan, held_back = _ClaimPlan(), is_held_back(group)
     for id_ in ids:
         handout = group.pending.get(id_)
         own = handout is not None and _owns(group, member, id_)
@@ -101,7 +101,7 @@ def _plan_claim(
             continue
         if not _may_take(group, id_, options, now_ms):
             continue
-        # Redis counts being forced as a delivery.
+        # Redis counts FORCE as a delivery.
         tally = Tally(0, 1, 0) if handout is None else group.tally(id_)
         free = options.just_id or own
         if options.retry_count is None and not free and is_spent(group, tally):
@@ -111,7 +111,7 @@ def _plan_claim(
         if handout is None:
             plan.forced.append(id_)
         elif own:
-            claims = plan.kept.setdefault(handout, {})
+            claims = plan.renewed.setdefault(handout, {})
         claims[id_] = _claimed_tally(tally, options, now_ms, free=free)
         plan.ids.append(id_)
         plan.entries.append(entry)
@@ -120,7 +120,7 @@ def _plan_claim(
 
 @dataclass(frozen=True, slots=True)
 class AutoClaimed:
-    """What XAUTOCLAIM answers; ``next_id`` is 0 at the end."""
+    """XAUTOCLAIM's result. ``next_id`` is 0 at the end of the PEL."""
 
     next_id: EntryID
     polled: Polled
@@ -141,12 +141,12 @@ def autoclaim(  # noqa: PLR0913 - the arguments of XAUTOCLAIM
     """XAUTOCLAIM: take idle pending entries from ``start`` on, in ID order."""
     expire(group, now_ms)
     wanted, entries, deleted, spent = {}, [], [], []
-    attempts_left, room, next_id = count * _SCAN_PER_COUNT, count, 0
+    attempts_left, remaining, next_id = count * _SCAN_PER_COUNT, count, 0
     if is_held_back(group):
         return AutoClaimed(0, Polled((), ()), ())
     options = ClaimOptions(min_idle_ms, now_ms, just_id=just_id)
     for id_ in group.pending_from(start):
-        if not attempts_left or not room:
+        if not attempts_left or not remaining:
             next_id = id_
             break
         attempts_left -= 1
@@ -154,28 +154,28 @@ def autoclaim(  # noqa: PLR0913 - the arguments of XAUTOCLAIM
         if not may_take and not _may_list(group, id_):
             continue
         tally = group.tally(id_)
-        over = may_take and not just_id and is_spent(group, tally)
-        if over and not may_be_gone(group.stream, id_):  # It need not be read.
+        exhausted = may_take and not just_id and is_spent(group, tally)
+        if exhausted and not may_be_gone(group.stream, id_):  # No need to read it.
             spent.append(id_)
             continue
         try:
             entry = group.stream.entry(id_)
         except NotResident:
             rest = islice(group.pending_from(id_), attempts_left + 1)
-            more = max(room, len(spent))  # As many may be spent again.
+            more = max(remaining, len(spent))  # As many again may be out of attempts.
             need(group.stream, _to_read(group, rest, options, now_ms, more))
             raise
-        if entry is None:  # It is listed however short it has been idle.
+        if entry is None:  # Reported as deleted regardless of its idle time.
             deleted.append(id_)
-            room -= 1
+            remaining -= 1
         elif not may_take:
             continue
-        elif over:
+        elif exhausted:
             spent.append(id_)
         else:
             wanted[id_] = _claimed_tally(tally, options, now_ms, free=just_id)
             entries.append(entry)
-            room -= 1
+            remaining -= 1
     record_losses(group, deleted, letters_for(group, spent, now_ms))
     if wanted:
         handout = _take(group, member, wanted, now_ms, now_ms, client_id)
@@ -195,24 +195,24 @@ def history(  # noqa: PLR0913 - the arguments of XREADGROUP id
     client_id: int = 0,
     bytes_max: int = UNBOUNDED_BYTES,
 ) -> list[tuple[EntryID, bytes | None]]:
-    """The consumer's own standing claims above ``after``: (id, entry or None).
+    """Re-read the consumer's claims above ``after``, as (ID, entry or None if deleted).
 
-    Re-arms the deadlines. Costs an attempt once per claim, and only on another
-    connection than the one that got it: a restarted worker, not a re-read.
+    Renews their deadlines. Costs one attempt per claim, and only on a connection other
+    than the one that received it: that is a restarted worker, not a re-read.
     """
     expire(group, now_ms)
     count = min(count, group.settings.group_max_poll_entries)
     read: list[tuple[EntryID, bytes | None]] = []
     spent: list[EntryID] = []
     claims: dict[tuple[HandOut, bool], dict[EntryID, Tally]] = {}
-    held = _shown(group, member, after, client_id)
+    held = _history_ids(group, member, after, client_id)
     for id_ in held:
         if len(read) >= count or bytes_max <= 0:
             break
         handout, tally = group.pending[id_], group.tally(id_)
         charge = not handout.charged and handout.client_id != client_id
-        over = charge and is_spent(group, tally)
-        if over and not may_be_gone(group.stream, id_):  # It need not be read.
+        exhausted = charge and is_spent(group, tally)
+        if exhausted and not may_be_gone(group.stream, id_):  # No need to read it.
             spent.append(id_)
             continue
         try:
@@ -228,7 +228,7 @@ def history(  # noqa: PLR0913 - the arguments of XREADGROUP id
             raise
         if entry is None:
             read.append((id_, None))
-        elif over:
+        elif exhausted:
             spent.append(id_)
         else:
             again = tally.again(now_ms, attempts=charge)
@@ -238,7 +238,7 @@ def history(  # noqa: PLR0913 - the arguments of XREADGROUP id
     record_losses(group, (), letters_for(group, spent, now_ms))
     for (claim_, charge), tallies in claims.items():
         charged = claim_.charged or charge
-        handout = _beat(group, member, claim_, tallies, now_ms, now_ms)
+        handout = _renew(group, member, claim_, tallies, now_ms, now_ms)
         handout.charged = charged
     return read
 
@@ -250,7 +250,7 @@ def _to_read(
     now_ms: int,
     count: int,
 ) -> Iterator[EntryID]:
-    """What XAUTOCLAIM may have to read until it has ``count``."""
+    """Yield the IDs that XAUTOCLAIM may have to read to claim ``count`` entries."""
     for id_ in ids:
         if _may_take(group, id_, options, now_ms):
             yield id_
@@ -262,14 +262,14 @@ def _to_read(
 
 
 def _may_list(group: Group, id_: EntryID) -> bool:
-    """Whether XAUTOCLAIM lists it as deleted where it is not there any more."""
+    """Whether XAUTOCLAIM must check if the entry was deleted, to report it."""
     return id_ not in group.delayed and may_be_gone(group.stream, id_)
 
 
-def _shown(
+def _history_ids(
     group: Group, member: Member, after: EntryID, client_id: int
 ) -> Iterator[EntryID]:
-    """What a history read of the member may have."""
+    """Yield the IDs that a history read by this member may return."""
     for id_ in group.held_from(member.consumer, after + 1):
         if (
             group.is_claimed(id_)
@@ -280,8 +280,8 @@ def _shown(
 
 
 def _may_take(group: Group, id_: EntryID, options: ClaimOptions, now_ms: int) -> bool:
-    """Owed entries match at any min-idle; delayed ones, and those that are not
-    pending, only by force."""
+    """Whether the entry can be claimed. Owed entries match any min-idle-time; delayed
+    ones and those that are not pending need FORCE."""
     if id_ in group.delayed or id_ not in group.pending:
         return options.force
     if id_ in group.owed:
@@ -301,14 +301,14 @@ def _take(
     now_ms: int,
     client_id: int,
 ) -> HandOut:
-    """A new attempt; whoever held the entries has lost them."""
+    """Start a new attempt, which ends any previous holder's claim."""
     group.ledger.counts["entries_retried"] += len(tallies)
     times = handed_ms, now_ms, deadline_after(group, now_ms)
     change = Claimed(group, member, tallies, *times, 0, b"takeover")
     return hand_over(group, change, client_id)
 
 
-def _beat(
+def _renew(
     group: Group,
     member: Member,
     held: HandOut,
@@ -316,9 +316,9 @@ def _beat(
     handed_ms: int,
     now_ms: int,
 ) -> HandOut:
-    """The same claim goes on, its receipts good, with its full time again."""
+    """Renew a claim for a full visibility timeout; its receipts stay valid."""
     deadline_ms = deadline_after(group, now_ms)
-    if held.chosen:  # The client never gets less than it asked for.
+    if held.chosen:  # Never shorten a deadline that the client chose.
         deadline_ms = max(deadline_ms, held.deadline_ms)
     times = handed_ms, held.began_ms, deadline_ms
     change = Claimed(group, member, tallies, *times, held.nonce)

@@ -1,8 +1,8 @@
-"""The delivery machine of a leasing group as one table: event x state.
+"""The delivery state machine of a group in mode lease, as a table of event x state.
 
-Every cell is a step or a refusal: then the verb answers 0 or nothing, and
-nothing of the entry changes. The table is what the verbs must do; a test takes a
-group through all of it, and docs/states.md shows it.
+Each cell is a transition or a refusal. A refused command returns 0 or nothing, and
+leaves the entry unchanged. The table is the specification: a test drives a group
+through every cell, and docs/states.md is generated from it.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from dataclasses import dataclass
 
 NEW = "new"
 CLAIMED = "claimed"
-RESERVED = "reserved"  # It is claimed, and kept for the connection that reclaimed it.
+RESERVED = "reserved"  # Claimed, and reserved for the connection that reclaimed it.
 DELAYED = "delayed"
 OWED = "owed"
-REDRIVEN = "redriven"  # It is owed, and no seek forgets it.
-DEAD = "dead"  # Its attempts were spent.
-REJECTED = "rejected"  # It is dead too: a consumer gave it up.
+REDRIVEN = "redriven"  # Owed, and survives a seek.
+DEAD = "dead"  # Dead-lettered after its last attempt.
+REJECTED = "rejected"  # Dead-lettered by a consumer.
 FINISHED = "finished"
-ABSENT = "absent"  # It was gone before the group reached it.
+ABSENT = "absent"  # Deleted before the group reached it.
 
 STATES = (
     NEW,
@@ -36,14 +36,14 @@ STATES = (
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Where the entry is then.
+    """The entry's state after an event.
 
-    ``spent``: where the bound leaves it no further attempt. ``gone``: where the
-    stream does not have it any more. Empty: as for any other entry.
+    ``spent`` is the state instead if the entry is out of attempts, and ``gone`` if it
+    was deleted from the stream. Empty means no special case.
     """
 
-    to: str  # It is empty where the verb is refused.
-    attempts: str = ""  # It is "+ 1", "- 1", "= 0" or "= 1", or empty: as before.
+    to: str  # Empty if the command is refused.
+    attempts: str = ""  # "+ 1", "- 1", "= 0", "= 1", or empty for unchanged.
     spent: str = ""
     gone: str = ""
 
@@ -52,11 +52,11 @@ Row = Mapping[str, Step]
 
 _HANDED_OUT = Step(CLAIMED, "+ 1", spent=DEAD, gone=FINISHED)
 _FIRST = Step(CLAIMED, "= 1")
-_OVER = Step(OWED, spent=DEAD, gone=FINISHED)  # A lapse or a failure does this.
-_UNJUDGED = Step(OWED)
+_FAILED = Step(OWED, spent=DEAD, gone=FINISHED)  # After an expiry or a failure.
+_REQUEUED = Step(OWED)
 _DONE = Step(FINISHED)
 _GIVEN_UP = Step(REJECTED, gone=FINISHED)
-_BACK_IN_PLAY = Step(OWED, "= 0")
+_PUT_BACK = Step(OWED, "= 0")
 _REDRIVEN = Step(REDRIVEN, "= 0")
 _FORCED = Step(CLAIMED, "= 1")
 
@@ -66,7 +66,7 @@ def _no(*states: str, gone: str = "") -> Row:
 
 
 def _stays(*states: str, gone: str = "") -> Row:
-    """The same state, but the deadline or the counts are others."""
+    """The state stays the same, but the deadline or the counts change."""
     return {state: Step(state, gone=gone) for state in states}
 
 
@@ -119,25 +119,25 @@ TABLE: Mapping[str, Row] = {
     "nack SILENT": {
         **_all(Step(OWED, "- 1", gone=FINISHED), *_HELD),
         **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
-    "nack FAIL": {**_all(_OVER, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+    "nack FAIL": {**_all(_FAILED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
     "nack FAIL with a delay": {
         **_all(Step(DELAYED, spent=DEAD, gone=FINISHED), *_HELD),
         **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
     "nack FAIL FORCE": {
-        **_all(_OVER, *_HELD), **_no(DELAYED, *_AGAIN),
-        **_all(_REDRIVEN, DEAD, REJECTED), **_all(_BACK_IN_PLAY, NEW, FINISHED)},
+        **_all(_FAILED, *_HELD), **_no(DELAYED, *_AGAIN),
+        **_all(_REDRIVEN, DEAD, REJECTED), **_all(_PUT_BACK, NEW, FINISHED)},
     "nack FATAL": {**_all(_GIVEN_UP, *_HELD, DELAYED, *_AGAIN), **_no(NEW, *_LEFT)},
     "nack by a stale receipt": _no(*STATES),
-    "lapse": {**_all(_OVER, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
-    "delay over": {DELAYED: _UNJUDGED, **_no(NEW, *_HELD, *_AGAIN, *_LEFT)},
+    "lapse": {**_all(_FAILED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+    "delay over": {DELAYED: _REQUEUED, **_no(NEW, *_HELD, *_AGAIN, *_LEFT)},
     "connections closed": {
         RESERVED: Step(CLAIMED), **_no(NEW, CLAIMED, DELAYED, *_AGAIN, *_LEFT)},
     "disconnect grace over": {
         **_all(Step(OWED, gone=FINISHED), *_HELD),
         **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
     "consumer removed": {
-        **_all(_UNJUDGED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
-    "crash": {**_all(_UNJUDGED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+        **_all(_REQUEUED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+    "crash": {**_all(_REQUEUED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
     "clean restart": {
         RESERVED: Step(CLAIMED), **_no(NEW, CLAIMED, DELAYED, *_AGAIN, *_LEFT)},
     "redrive": {

@@ -1,8 +1,8 @@
-"""Owed entries that left the stream: nobody can be given them.
+"""Track owed entries that were deleted from the stream, and so cannot be redelivered.
 
-The next poll finds that out by itself. The lag needs it before, and would have to look
-for each owed entry, of which there may be 200,000 after a crash. So a group notes it
-from the first time that somebody asks for its lag.
+The next poll would discover them, but the lag needs their number before that, and
+looking up every owed entry is too slow: there may be 200,000 after a crash. So a group
+tracks them from the first time that its lag is requested.
 """
 
 from __future__ import annotations
@@ -18,47 +18,48 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
 
 
-_LOOKS_MAX: Final = 10_000  # As many as a group may hand out, unless it is set higher.
+_CHECKS_MAX: Final = 10_000  # The default max-in-flight.
 
 
 class Vanished:
-    """Of the group's owed entries."""
+    """The deleted entries among one group's owed entries."""
 
-    __slots__ = ("_below", "_gone", "_group", "_unsure")
+    __slots__ = ("_below", "_gone", "_group", "_unchecked")
 
     def __init__(self, group: Group) -> None:
         self._group = group
         self._gone: set[EntryID] = set()
-        # They may have been gone when they became owed. Neighbours stand together.
-        self._unsure = dict.fromkeys(group.owed_from())
-        self._below: EntryID = MIN_ID  # A trim took all that was owed below this.
+        # Possibly deleted before they became owed. A dict keeps neighbouring IDs
+        # together.
+        self._unchecked = dict.fromkeys(group.owed_from())
+        self._below: EntryID = MIN_ID  # Owed IDs below this were trimmed.
 
     def count(self) -> int:
-        """Looks for those only that became owed since the last call, and for so many at
-        most: the others count as there until the next one. Raises NotResident."""
-        if self._unsure:
-            looked = list(islice(self._unsure, _LOOKS_MAX))
-            self._gone.update(gone_among(self._group.stream, looked))
-            for id_ in looked:
-                del self._unsure[id_]
+        """Count the deleted entries. Checks only those that became owed since the last
+        call, up to a limit; the rest count as present for now. Raises NotResident."""
+        if self._unchecked:
+            batch = list(islice(self._unchecked, _CHECKS_MAX))
+            self._gone.update(gone_among(self._group.stream, batch))
+            for id_ in batch:
+                del self._unchecked[id_]
         return len(self._gone)
 
     def owe(self, ids: Iterable[EntryID]) -> None:
-        self._unsure.update(dict.fromkeys(ids))
+        self._unchecked.update(dict.fromkeys(ids))
 
     def disown(self, ids: Iterable[EntryID]) -> None:
         self._gone.difference_update(ids)
-        if self._unsure:
+        if self._unchecked:
             for id_ in ids:
-                self._unsure.pop(id_, None)
+                self._unchecked.pop(id_, None)
 
     def delete(self, ids: Iterable[EntryID]) -> None:
-        """These have left the stream."""
+        """Note that these entries were deleted from the stream."""
         self._gone.update(self._group.owed.intersection(ids))
 
     def trim(self, before: EntryID) -> None:
-        """All below ``before`` have left the stream. Each is looked at once, however
-        many trims follow."""
+        """Note a trim below ``before``. Each ID is visited once, however many trims
+        follow."""
         for id_ in self._group.owed_from(self._below):
             if id_ >= before:
                 break

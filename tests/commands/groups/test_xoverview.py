@@ -77,8 +77,8 @@ def test_the_worst_are_told_beside_any_page(driver: Driver, page: str) -> None:
 def test_the_hours_of_many_streams_are_added() -> None:
     hours = Hours()
     for _ in range(250):
-        hours.take(range(60))
-        hours.take(())
+        hours.add(range(60))
+        hours.add(())
 
     assert hours.total() == [250 * minute for minute in range(60)]
 
