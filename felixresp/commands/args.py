@@ -1,12 +1,12 @@
-"""A cursor over a request's words, and how words become numbers, IDs and intervals.
+"""Parsing of command arguments: a cursor, and integers, IDs, ranges and timeouts.
 
-A handler reads left to right; arity is already checked, so the words that the
-grammar asks for are there. The busiest handlers index ``argv`` themselves:
-``argv[0]`` is the command, and ``position`` is where the arguments begin.
+A handler reads left to right. Arity is already checked, so the required arguments are
+present. The hottest handlers index ``argv`` directly: ``argv[0]`` is the command name,
+and ``position`` starts at the first argument.
 
-In an interval ``-`` and ``+`` are the lowest and the highest ID, ``(`` excludes the
-ID after it; without a sequence number a start means the first of its millisecond, an
-end the last.
+In a range, ``-`` and ``+`` are the lowest and the highest ID, and ``(`` makes a bound
+exclusive. Without a sequence number, a start means the first ID of its millisecond and
+an end the last.
 """
 
 from __future__ import annotations
@@ -36,30 +36,30 @@ if TYPE_CHECKING:
 INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
 
 NO_LIMIT: Final = 2**63
-_SHORT_DIGITS: Final = 15  # So short a number is never out of range.
+_SHORT_DIGITS: Final = 15  # A number this short is never out of range.
 
-# Alone, int() would take b"1_0", b"+1", b" 1" and b"01".
+# int() alone would accept b"1_0", b"+1", b" 1" and b"01".
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
-def integer(word: bytes, error: bytes = NOT_AN_INTEGER) -> int:
-    """A signed 64-bit integer in its one spelling."""
-    if _INTEGER.fullmatch(word):
-        value = int(word)
+def integer(arg: bytes, error: bytes = NOT_AN_INTEGER) -> int:
+    """Parse a signed 64-bit integer in canonical form."""
+    if _INTEGER.fullmatch(arg):
+        value = int(arg)
         if INT64_MIN <= value <= INT64_MAX:
             return value
     raise CommandError(error)
 
 
-def short_number(word: bytes) -> int:
-    """A number of few digits; -1 for anything else, which integer() sees to."""
+def short_number(arg: bytes) -> int:
+    """Parse a short non-negative integer quickly; -1 if ``integer()`` is needed."""
     number: i64 = 0
     at: i64 = 0
-    size: i64 = len(word)
-    if not 0 < size <= _SHORT_DIGITS or (word[0] == 48 and size > 1):
+    size: i64 = len(arg)
+    if not 0 < size <= _SHORT_DIGITS or (arg[0] == 48 and size > 1):
         return -1
     while at < size:
-        digit: i64 = word[at] - 48
+        digit: i64 = arg[at] - 48
         if not 0 <= digit <= 9:
             return -1
         number = number * 10 + digit
@@ -67,10 +67,10 @@ def short_number(word: bytes) -> int:
     return int(number)
 
 
-def entry_id(word: bytes, default_seq: int = 0) -> EntryID:
-    """``ms`` or ``ms-seq``."""
+def entry_id(arg: bytes, default_seq: int = 0) -> EntryID:
+    """Parse ``ms`` or ``ms-seq``."""
     try:
-        return parse_id(word, default_seq)
+        return parse_id(arg, default_seq)
     except InvalidID:
         raise CommandError(INVALID_ID) from None
 
@@ -89,13 +89,13 @@ class Args:
         return len(self.argv) - self.position
 
     def rest(self) -> Sequence[builtins.bytes]:
-        """The words not read yet; they are read now."""
+        """Consume and return the remaining arguments."""
         rest = self.argv[self.position :]
         self.position = len(self.argv)
         return rest
 
     def peek(self) -> builtins.bytes:
-        """The next word, which must be there."""
+        """Return the next argument, which must exist, without consuming it."""
         return self.argv[self.position]
 
     def bytes(self) -> builtins.bytes:
@@ -112,39 +112,39 @@ class Args:
         return entry_id(self.bytes(), default_seq)
 
     def token(self) -> builtins.bytes:
-        """An option's name, in upper case."""
+        """Consume an option name and return it in upper case."""
         return self.bytes().upper()
 
 
-def start_id(word: bytes) -> EntryID:
-    if word[:1] == b"(":
-        first = entry_id(word[1:])
+def start_id(arg: bytes) -> EntryID:
+    if arg[:1] == b"(":
+        first = entry_id(arg[1:])
         if first == MAX_ID:
             raise CommandError(INVALID_START)
         return first + 1
-    return loose_id(word)
+    return loose_id(arg)
 
 
-def end_id(word: bytes) -> EntryID:
-    if word[:1] == b"(":
-        last = entry_id(word[1:], SEQ_MAX)
+def end_id(arg: bytes) -> EntryID:
+    if arg[:1] == b"(":
+        last = entry_id(arg[1:], SEQ_MAX)
         if last == MIN_ID:
             raise CommandError(INVALID_END)
         return last - 1
-    return loose_id(word, SEQ_MAX)
+    return loose_id(arg, SEQ_MAX)
 
 
-def loose_id(word: bytes, default_seq: int = 0) -> EntryID:
-    """An ID, or ``-`` or ``+``."""
-    if word == b"-":
+def loose_id(arg: bytes, default_seq: int = 0) -> EntryID:
+    """Parse an ID, ``-`` or ``+``."""
+    if arg == b"-":
         return MIN_ID
-    if word == b"+":
+    if arg == b"+":
         return MAX_ID
-    return entry_id(word, default_seq)
+    return entry_id(arg, default_seq)
 
 
 def timeout(args: Args, now_ms: int) -> int:
-    """Milliseconds to wait, in BLOCK and elsewhere."""
+    """Consume a timeout in milliseconds, such as that of BLOCK."""
     timeout_ms = args.int(error=TIMEOUT_NOT_AN_INTEGER)
     if timeout_ms < 0:
         raise CommandError(TIMEOUT_NEGATIVE)

@@ -1,7 +1,7 @@
-"""Who listens to which channels, and the messages that are about to leave.
+"""Pub/sub subscriptions, and the outbox of published messages.
 
-A message has its listeners when it is published. It leaves after the reply of the
-command, or of the EXEC, that published it: then it waits for what that changed.
+A message's recipients are fixed when it is published. It is sent after the reply of the
+command or EXEC that published it, and so waits for that command's commit.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ if TYPE_CHECKING:
     from felixresp.commands.context import Client
 
 
-_NAME_BYTES = 300  # A subscription costs about so much besides its name.
-_MATCHED_BYTES_MAX = 4096  # No pattern sees a channel with a longer name.
+_NAME_BYTES = 300  # Approximate overhead of a subscription, besides its name.
+_MATCHED_BYTES_MAX = 4096  # Longer channel names are not matched against patterns.
 
 
 class Kind(Enum):
-    """What is subscribed to; the values begin the words of replies."""
+    """The kind of a subscription. The value is the prefix of its reply types."""
 
     CHANNEL = b""
     PATTERN = b"p"
-    SHARD = b"s"  # Only SPUBLISH speaks to these, and no pattern sees them.
+    SHARD = b"s"  # Only SPUBLISH sends to these, and no pattern matches them.
 
 
 class Subscriptions:
-    """What one client listens to, the oldest first."""
+    """One client's subscriptions, oldest first."""
 
     __slots__ = ("bytes", "names")
 
@@ -47,102 +47,107 @@ class Subscriptions:
 
 
 class Message(NamedTuple):
-    """``place`` tells how many changes of its command or EXEC came before it."""
+    """An outgoing message. ``position`` is the number of changes that its command or
+    EXEC made before it."""
 
-    place: int
+    position: int
     push: Push
-    listeners: Sequence[int]  # These are client IDs.
+    listeners: Sequence[int]  # Client IDs.
 
 
 class Channels:
-    """Every subscription of the server. ``outbox`` is emptied by who sends."""
+    """All subscriptions of the server. The sender drains ``outbox``."""
 
     def __init__(self) -> None:
         self.outbox: list[Message] = []
-        self._listeners: dict[Kind, dict[bytes, dict[int, None]]] = {
+        self._subscribers: dict[Kind, dict[bytes, dict[int, None]]] = {
             kind: {} for kind in Kind
         }
         self._matchers: dict[bytes, Callable[[bytes], object]] = {}
 
     def names(self, kind: Kind) -> Sequence[bytes]:
-        """Those that someone listens to."""
-        return list(self._listeners[kind])
+        """The channels or patterns that have a subscriber."""
+        return list(self._subscribers[kind])
 
     def count(self, kind: Kind, name: bytes) -> int:
-        """How many clients listen to it."""
-        return len(self._listeners[kind].get(name, ()))
+        """The number of subscribers of a channel or pattern."""
+        return len(self._subscribers[kind].get(name, ()))
 
     def subscribe(self, client: Client, kind: Kind, name: bytes) -> None:
         if client.subscriptions is None:
             client.subscriptions = Subscriptions()
-        own = client.subscriptions
-        if name in own.names[kind]:
+        subscriptions = client.subscriptions
+        if name in subscriptions.names[kind]:
             return
-        own.names[kind][name] = None
-        own.bytes += size_bytes(name)
-        self._listeners[kind].setdefault(name, {})[client.id] = None
+        subscriptions.names[kind][name] = None
+        subscriptions.bytes += size_bytes(name)
+        self._subscribers[kind].setdefault(name, {})[client.id] = None
         if kind is Kind.PATTERN and name not in self._matchers:
             self._matchers[name] = compiled(name)
 
     def unsubscribe(self, client: Client, kind: Kind, name: bytes) -> None:
-        own = client.subscriptions
-        if own is None or name not in own.names[kind]:
+        subscriptions = client.subscriptions
+        if subscriptions is None or name not in subscriptions.names[kind]:
             return
-        del own.names[kind][name]
-        own.bytes -= size_bytes(name)
-        if not any(own.names.values()):
+        del subscriptions.names[kind][name]
+        subscriptions.bytes -= size_bytes(name)
+        if not any(subscriptions.names.values()):
             client.subscriptions = None
-        listeners = self._listeners[kind][name]
+        listeners = self._subscribers[kind][name]
         del listeners[client.id]
         if not listeners:
-            del self._listeners[kind][name]
+            del self._subscribers[kind][name]
             if kind is Kind.PATTERN:
                 del self._matchers[name]
 
     def leave(self, client: Client) -> None:
-        """The client listens to nothing any more."""
+        """Remove all of the client's subscriptions."""
         if client.subscriptions is not None:
             for kind, names in client.subscriptions.names.items():
                 for name in list(names):
                     self.unsubscribe(client, kind, name)
 
-    def publish(self, channel: bytes, message: bytes, place: int = 0) -> int:
-        """Returns how many get it; a client with several matching patterns gets it
-        several times. A very long name is compared with no pattern."""
+    def publish(self, channel: bytes, message: bytes, position: int = 0) -> int:
+        """Publish a message and return the number of deliveries.
+
+        A client gets one copy per matching pattern. A very long channel name is not
+        matched against patterns.
+        """
         sent = self._send(
-            Kind.CHANNEL, channel, Push((b"message", channel, message)), place
+            Kind.CHANNEL, channel, Push((b"message", channel, message)), position
         )
         if len(channel) > _MATCHED_BYTES_MAX:
             return sent
         for pattern, match in self._matchers.items():
             if match(channel):
                 push = Push((b"pmessage", pattern, channel, message))
-                sent += self._send(Kind.PATTERN, pattern, push, place)
+                sent += self._send(Kind.PATTERN, pattern, push, position)
         return sent
 
-    def publish_shard(self, channel: bytes, message: bytes, place: int = 0) -> int:
+    def publish_shard(self, channel: bytes, message: bytes, position: int = 0) -> int:
         push = Push((b"smessage", channel, message))
-        return self._send(Kind.SHARD, channel, push, place)
+        return self._send(Kind.SHARD, channel, push, position)
 
     def announce(self, changes: Sequence[Change], classes: str) -> None:
-        """Publish the keyspace events of one command or EXEC, of these classes."""
-        if not (self._listeners[Kind.CHANNEL] or self._matchers):
+        """Publish the keyspace events of one command or EXEC that are in
+        ``classes``."""
+        if not (self._subscribers[Kind.CHANNEL] or self._matchers):
             return
         if "A" in classes:
             classes += KEY_EVENTS
-        for place, kind, name, db, key in events(changes):
+        for position, kind, name, db, key in events(changes):
             if kind in classes:
                 if "K" in classes:
-                    self.publish(b"__keyspace@%d__:%b" % (db, key), name, place)
+                    self.publish(b"__keyspace@%d__:%b" % (db, key), name, position)
                 if "E" in classes:
-                    self.publish(b"__keyevent@%d__:%b" % (db, name), key, place)
-        self.outbox.sort(key=attrgetter("place"))  # EXEC may publish in between.
+                    self.publish(b"__keyevent@%d__:%b" % (db, name), key, position)
+        self.outbox.sort(key=attrgetter("position"))  # EXEC may publish in between.
 
-    def _send(self, kind: Kind, name: bytes, push: Push, place: int) -> int:
-        listeners = self._listeners[kind].get(name)
+    def _send(self, kind: Kind, name: bytes, push: Push, position: int) -> int:
+        listeners = self._subscribers[kind].get(name)
         if listeners is None:
             return 0
-        self.outbox.append(Message(place, push, tuple(listeners)))
+        self.outbox.append(Message(position, push, tuple(listeners)))
         return len(listeners)
 
 

@@ -1,4 +1,4 @@
-"""What a command is, and how a request finds its own."""
+"""The definition of a command, and the lookup of a request's command."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from felixresp.commands.error_texts import (
 from felixresp.engine.errors import WrongType
 from felixresp.protocol.reply import Error
 
-# So many words follow each option of XREAD and XREADGROUP.
+# The number of arguments that each option of XREAD and XREADGROUP takes.
 READ_OPTIONS: Mapping[bytes, int] = {
     b"COUNT": 1,
     b"MAXCOUNT": 1,
@@ -33,7 +33,7 @@ READ_OPTIONS: Mapping[bytes, int] = {
 
 
 class Flags(Flag):
-    """Named and ordered as COMMAND INFO shows them; the last row is not shown."""
+    """Command flags, named and ordered as in COMMAND INFO, which omits IMMEDIATE."""
 
     WRITE = auto()
     READONLY = auto()
@@ -53,19 +53,19 @@ class Flags(Flag):
     NO_ASYNC_LOADING = auto()
     NO_MULTI = auto()
     ALLOW_BUSY = auto()
-    IMMEDIATE = auto()  # It runs at once inside MULTI too.
+    IMMEDIATE = auto()  # Runs at once even inside MULTI.
 
     NONE = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """Where the keys stand: from word ``first`` to ``last``, or after a keyword.
+    """The positions of a command's keys: ``first`` to ``last``, or after a keyword.
 
-    A negative ``last`` counts from the end. After a keyword the first half of
-    the words are keys (XREAD). Where they are counted, word ``first`` says how many
-    follow it (EVAL). ``uses`` are the flags of the key specs: one for each,
-    of which the last is that of all that follow.
+    A negative ``last`` counts from the end. After a keyword, the first half of the
+    remaining arguments are keys (XREAD). With ``counted``, argument ``first`` is the
+    number of keys that follow it (EVAL). ``uses`` has the key spec flags of each key;
+    its last item applies to all further keys.
     """
 
     first: int
@@ -77,27 +77,27 @@ class Keys:
 
     @property
     def are_channels(self) -> bool:
-        """Shard channels only stand where keys would, for a cluster to look at."""
+        """Whether the keys are really shard channels, listed for cluster routing."""
         return self.uses == ("not_key",)
 
     def find(self, request: Sequence[bytes]) -> list[bytes]:
-        """The keys of a request whose arity is right."""
+        """Return the keys of a request whose arity has been checked."""
         if not self.keyword:
-            return [request[place] for place in self.places(request)]
-        for place in range(self.first, len(request)):
-            if request[place].upper() == self.keyword:
-                words = request[place + 1 :]
-                return list(words[: len(words) // 2])
+            return [request[index] for index in self.indexes(request)]
+        for index in range(self.first, len(request)):
+            if request[index].upper() == self.keyword:
+                tail = request[index + 1 :]
+                return list(tail[: len(tail) // 2])
         return []
 
-    def places(self, request: Sequence[bytes]) -> range:
-        """Where the keys of a command without keyword stand."""
+    def indexes(self, request: Sequence[bytes]) -> range:
+        """Return the indexes of the keys, for a command without a keyword."""
         if not self.counted:
             last = self.last if self.last >= 0 else len(request) + self.last
             return range(self.first, last + 1, self.step)
         try:
             count = integer(request[self.first])
-        except CommandError:  # The handler will refuse it.
+        except CommandError:  # The handler will reject the request.
             count = 0
         start = self.first + 1
         if (count - 1) * self.step >= len(request) - start:
@@ -110,40 +110,41 @@ def keys(first: int, last: int, step: int, *uses: str) -> Keys:
 
 
 def keys_after(keyword: bytes, start: int, use: str) -> Keys:
-    """The keyword is looked for from word ``start`` on."""
+    """Keys that follow a keyword, which is searched for from index ``start``."""
     return Keys(start, -1, 1, (use,), keyword)
 
 
-def keys_counted(place: int, use: str, step: int = 1) -> Keys:
-    """``place`` is that of their number."""
-    return Keys(place, -1, step, (use,), counted=True)
+def keys_counted(index: int, use: str, step: int = 1) -> Keys:
+    """Keys that follow their count (numkeys), which is at ``index``."""
+    return Keys(index, -1, step, (use,), counted=True)
 
 
 _SCRIPTS = (b"eval", b"evalsha")
-_READ_SCRIPTS = (b"eval_ro", b"evalsha_ro")  # The commands in them read.
+_READ_SCRIPTS = (b"eval_ro", b"evalsha_ro")  # Their nested commands do the reads.
 _NAME_CHANNELS = frozenset(b"publish spublish subscribe psubscribe ssubscribe".split())
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """``name`` is in lower case, and ``xgroup|create`` for a subcommand."""
+    """A row of the command table. ``name`` is lower case; a subcommand's has the form
+    ``xgroup|create``."""
 
     name: bytes
-    arity: int  # It counts the name; a negative one means "at least", as in Redis.
+    arity: int  # Includes the name; negative means "at least", as in Redis.
     flags: Flags
     keys: Keys | None
     categories: tuple[str, ...]
     handler: Handler
     subcommands: Mapping[bytes, Command] = field(default_factory=dict)
-    # Calls ask for these, so they are worked out once: Flag's & is slow.
-    first_arg: int = field(init=False)  # The first argument stands there.
+    # Precomputed for the hot path, because Flag's & is slow.
+    first_arg: int = field(init=False)  # Index of the first argument.
     deny_oom: bool = field(init=False)
     writes: bool = field(init=False)
-    reads: bool = field(init=False)  # A client may keep what it answers.
+    reads: bool = field(init=False)  # A client may cache the reply.
     no_auth: bool = field(init=False)
     no_multi: bool = field(init=False)
     names_group: bool = field(init=False)
-    names_channel: bool = field(init=False)  # A user needs a right to it.
+    names_channel: bool = field(init=False)  # Needs a channel permission.
     immediate: bool = field(init=False)
 
     def __post_init__(self) -> None:
@@ -165,7 +166,7 @@ class Command:
             object.__setattr__(self, name, value)
 
     def check_space(self, space: StoreSpace) -> None:
-        """Raises CommandError where the disk has no room for what it writes."""
+        """Raise CommandError if the command is refused for lack of disk space."""
         if self.writes and space.full:
             if space.exhausted:
                 raise CommandError(NO_SPACE_AT_ALL)
@@ -176,7 +177,7 @@ class Command:
         return argc == self.arity if self.arity > 0 else argc >= -self.arity
 
     def run(self, ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
-        """Raises NotResident, nothing else."""
+        """Run the handler; errors become replies. Raises only NotResident."""
         try:
             return self.handler(ctx, Args(request, self.first_arg))
         except CommandError as exc:
@@ -189,7 +190,8 @@ class Command:
 
 
 def find(commands: Mapping[bytes, Command], request: Sequence[bytes]) -> Command:
-    """Raises CommandError for an unknown name, subcommand or a wrong arity."""
+    """Look up a request's command. Raises CommandError for an unknown command or
+    subcommand, or a wrong arity."""
     command = commands.get(request[0].lower())
     if command is None:
         raise unknown_command(request)
@@ -197,7 +199,7 @@ def find(commands: Mapping[bytes, Command], request: Sequence[bytes]) -> Command
 
 
 def narrow(command: Command, request: Sequence[bytes]) -> Command:
-    """The subcommand that the request names, where there are any."""
+    """Resolve the request's subcommand, if there is one, and check the arity."""
     if command.subcommands and len(request) > 1:
         subcommand = command.subcommands.get(request[1].lower())
         if subcommand is None:

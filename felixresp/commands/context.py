@@ -1,4 +1,4 @@
-"""What a handler may touch, and what it may answer besides a reply."""
+"""The context that handlers run in, and what they may return besides a reply."""
 
 from __future__ import annotations
 
@@ -26,42 +26,43 @@ if TYPE_CHECKING:
 
 
 _T = TypeVar("_T")
-_Id = TypeVar("_Id")  # It is an ID, or a receipt.
+_Id = TypeVar("_Id")  # An ID or a receipt.
 _BATCH_IDS = 100
-_CLOCKS_AGREE_MS = 10  # They are read one after the other, and one may be slewed.
+_CLOCKS_AGREE_MS = 10  # Tolerance: the clocks are read in turn, and one may be slewed.
 
 
 class Client:
-    """The connection as handlers see and change it (server.connection has more)."""
+    """The connection state that handlers read and change. Connection extends it."""
 
     def __init__(self, id_: int, user: User, now_ms: int) -> None:
         self.id = id_
         self.db = 0
         self.resp = 2
-        self.user = user  # A client that has to sign in is users.guest until then.
+        self.user = user  # users.guest until the client authenticates.
         self.name = self.lib_name = self.lib_version = b""
         self.no_evict = self.no_touch = False
         self.address = self.local_address = b"?:0"
         self.port_kind = PortKind.PLAIN
-        self.relayed = ""  # The ID of the server that passes it on to this one.
-        self.redirected = False  # Where its keys are, it is told to go there itself.
-        self.reads_anywhere = False  # READONLY: but reads are answered here too.
+        self.relayed = ""  # ID of the standby that proxies this connection, if any.
+        self.redirected = False  # Gets MOVED for requests with keys.
+        self.reads_anywhere = False  # READONLY: reads are served without MOVED.
         self.created_ms = self.active_ms = now_ms
-        self.queued: list[Queued] | None = None  # It is None outside MULTI.
+        self.queued: list[Queued] | None = None  # None outside MULTI.
         self.queued_bytes = 0
         self.queue_failed = False
-        # Each database and key that is watched has the version that WATCH saw.
+        # The version that WATCH saw, by database and key.
         self.watched: dict[tuple[int, bytes], int] = {}
-        self.blocked = False  # Parking blocks it, and so does CLIENT PAUSE.
-        # So many replies are not sent; with -1 none is, until REPLY ON or RESET.
+        self.blocked = False  # By a blocking read or by CLIENT PAUSE.
+        # Set by CLIENT REPLY SKIP; -1 after CLIENT REPLY OFF, until REPLY ON or RESET.
         self.replies_to_skip = 0
-        self.subscriptions: Subscriptions | None = None  # It is never an empty one.
-        self.tracking: Tracking | None = None  # It is set while it keeps a cache.
-        self.slow_path = False  # What it does with keys is noted, or must not be.
-        self.attachment: Attachment | None = None  # It was this member last.
+        self.subscriptions: Subscriptions | None = None  # None rather than empty.
+        self.tracking: Tracking | None = None  # Set while CLIENT TRACKING is on.
+        self.slow_path = False  # See choose_path().
+        self.attachment: Attachment | None = None  # The group member that it last used.
 
     def choose_path(self) -> None:
-        """Call it when one of these has changed: the fast paths ignore all three."""
+        """Recompute ``slow_path``. Call this when one of its three inputs changes: the
+        fast paths check none of them."""
         self.slow_path = (
             self.no_touch
             or self.tracking is not None
@@ -71,15 +72,15 @@ class Client:
 
 @final
 class StoreSpace:
-    """Whether the store takes more data. All contexts have the server's."""
+    """Whether the store has space for more data. All contexts share one instance."""
 
     def __init__(self) -> None:
-        self.full = False  # Space runs out: commands that add data are refused.
-        self.exhausted = False  # While it is full: every write is refused.
+        self.full = False  # Space is low: commands that add data are refused.
+        self.exhausted = False  # Only while ``full``: every write is refused.
 
 
 class Peer(Protocol):
-    """Another server of the same data, and its ports; 0 is none."""
+    """Another server that shares the store. A port of 0 is disabled."""
 
     @property
     def id(self) -> str: ...
@@ -95,42 +96,43 @@ class Peer(Protocol):
 
 
 class UsersFile(Protocol):
-    """The file that ``aclfile`` names. Both raise OSError."""
+    """The file that ``aclfile`` names. Both methods raise OSError."""
 
     def read(self) -> bytes: ...
 
     def write(self, data: bytes) -> None:
-        """In one piece, and durable."""
+        """Replace the file atomically and durably."""
         ...
 
 
 class Backups(Protocol):
-    """What BACKUP does. Both raise CommandError."""
+    """The implementation of BACKUP. Both methods raise CommandError."""
 
     def begin(self, client_id: int, now_ms: int) -> None:
-        """A checkpoint follows, of which ``read`` gives the records."""
+        """Start a backup of the next checkpoint, whose records ``read`` returns."""
         ...
 
     def read(self, client_id: int, now_ms: int) -> bytes | None:
-        """The next piece, none at the end; None while the checkpoint is made."""
+        """Return the next chunk: empty at the end, None until the checkpoint is
+        done."""
         ...
 
 
 class Server(Protocol):
-    """What commands ask of the running server."""
+    """The interface that handlers need from the running server."""
 
     settings: Settings
-    port: int  # The one for TLS, if there is any, and else the plain one.
+    port: int  # The TLS port if there is one, else the plain port.
     users: Users
     statistics: Statistics
     channels: Channels
     tracker: Tracker
-    run_id: str  # It has 40 hex digits, and another one after each start.
-    active_expiry: bool  # Expired keys go without being asked for.
+    run_id: str  # 40 hex digits, new at each start.
+    active_expiry: bool  # Whether expired keys are deleted without being accessed.
 
     @property
     def saving(self) -> bool:
-        """A checkpoint that a client asked for is not finished."""
+        """Whether a checkpoint that a client requested is in progress."""
         ...
 
     @property
@@ -140,18 +142,18 @@ class Server(Protocol):
 
     @property
     def peers(self) -> Sequence[Peer]:
-        """Those that stand by."""
+        """The standbys."""
         ...
 
     def info(
         self, port_kind: PortKind
     ) -> Mapping[str, Callable[[], Mapping[str, object]]]:
-        """INFO's sections, in order, each to be called for its fields."""
+        """INFO's sections in order, each as a function that returns its fields."""
         ...
 
     def read_certificates(self, settings: Settings) -> Callable[[], None]:
-        """Those that these settings name; what is returned puts them in force. Raises
-        InvalidSetting."""
+        """Load the certificates that ``settings`` name, and return a function that
+        activates them. Raises InvalidSetting."""
         ...
 
     def clients(self) -> Sequence[Client]: ...
@@ -159,12 +161,12 @@ class Server(Protocol):
     def describe(
         self, client: Client, now_ms: int, request: Sequence[bytes] = ()
     ) -> bytes:
-        """Its line in CLIENT LIST, without newline. ``request`` is what the client
-        has run now; it is empty for all but the one that asks."""
+        """Return the client's CLIENT LIST line, without newline. ``request`` is the
+        client's current command, given only for the calling client."""
         ...
 
     def unblock(self, client_id: int, *, error: bool) -> bool:
-        """End another client's blocked wait; False where it was not blocked."""
+        """Unblock another client; return False if it was not blocked."""
         ...
 
     def reset_statistics(self) -> None: ...
@@ -181,26 +183,26 @@ class Server(Protocol):
     def users_file(self) -> UsersFile: ...
 
     def random_bytes(self, count: int, /) -> bytes:
-        """Unpredictable ones."""
+        """Return cryptographically secure random bytes."""
         ...
 
     def keep_settings(self, texts: Mapping[str, str]) -> None:
-        """Called before they are in force, for the next server that owns the data.
-        Raises CommandError where it could not know of them."""
+        """Persist settings for the next primary, before they take effect. Raises
+        CommandError if they cannot be stored."""
         ...
 
     def rewrite_settings(self) -> None:
-        """What was set at run time goes into the settings file. Raises CommandError."""
+        """Write run-time changes to the settings file. Raises CommandError."""
         ...
 
     def load(self, missing: NotResident) -> None:
-        """Read the missing nodes now: inside EXEC nothing waits."""
+        """Load the missing nodes synchronously, because EXEC cannot wait."""
         ...
 
 
 @final
 class Retry:
-    """What a request that waited still knows when it runs again."""
+    """The state that a blocked request keeps for when it runs again."""
 
     __slots__ = ("deadline_ms", "frozen_ids", "waiters")
 
@@ -210,34 +212,24 @@ class Retry:
         frozen_ids: Sequence[int] | None,
         waiters: int,
     ) -> None:
-        self.deadline_ms = deadline_ms  # With None or NEVER it waits for ever.
-        self.frozen_ids = frozen_ids  # XREAD's $ meant these when it blocked.
-        self.waiters = waiters  # So many wait on this key and group, this one too.
+        self.deadline_ms = deadline_ms  # None or NEVER: no timeout.
+        self.frozen_ids = frozen_ids  # What XREAD's $ resolved to when it blocked.
+        # Clients blocked on this key and group, including this one.
+        self.waiters = waiters
 
 
 class Context:
-    """One command's surroundings. Both clocks stand still while it runs.
+    """The context of one command. Both clocks are frozen while it runs.
 
-    ``now_ms`` only moves forward: claims, deadlines, idle times. ``wall_ms``
-    is the system clock: entry IDs, key expiry, TIME. Both are unix ms.
+    ``now_ms`` is monotonic: claims, deadlines, idle times. ``wall_ms`` is the system
+    clock: entry IDs, key expiry, TIME. Both are Unix ms.
 
-    It is no dataclass, as a generated __init__ is not compiled.
+    Not a dataclass, because mypyc does not compile a generated __init__.
     """
 
     __slots__ = (
-        "client",
-        "in_multi",
-        "in_script",
-        "keyspace",
-        "not_run",
-        "now_ms",
-        "retry",
-        "server",
-        "settings",
-        "space",
-        "unfinished",
-        "wall_ms",
-        "wall_us",
+        "client", "in_multi", "in_script", "keyspace", "not_run", "now_ms", "retry",
+        "server", "settings", "space", "unfinished", "wall_ms", "wall_us",
     )  # fmt: skip
 
     def __init__(
@@ -255,26 +247,26 @@ class Context:
         self.space = space
         self.now_ms = self.wall_ms = self.wall_us = 0
         self.in_multi = False  # Inside EXEC nothing may block.
-        self.not_run = False  # It is set when the request is refused or queued.
-        self.in_script = False  # It is set while a script's rights are checked.
-        # These are set when a request runs again that waited, or that has much to do.
+        self.not_run = False  # Set when the request is refused or queued.
+        self.in_script = False  # Set while a script's permissions are checked.
+        # Set when a blocked or an incremental request runs again.
         self.retry: Retry | None = None
         self.unfinished: Unfinished | None = None
 
     @property
     def user(self) -> bytes:
-        """The name of the user that the connection is."""
+        """The name of the connection's user."""
         return self.client.user.name
 
     def may_manage(self, key: bytes, group: bytes) -> bool:
-        """Whether all of @manage is the user's on this group: then other users'
-        claims are its business too."""
+        """Whether the user has all of @manage on this group, and so may act on other
+        users' claims."""
         user = self.server.users.effective_user(self.client)
         return user is not None and user.may_manage(key, group)
 
     def may_create(self, key: bytes, group: bytes) -> bool:
-        """Whether the user could create the group by XGROUP CREATE: whoever polls one
-        that is missing makes no other."""
+        """Whether the user may run XGROUP CREATE for this group. A poll creates a
+        missing group only if so."""
         users = self.server.users
         user = users.effective_user(self.client)
         command = users.catalog.commands[b"xgroup"].subcommands[b"create"]
@@ -282,14 +274,14 @@ class Context:
         return user is not None and user.check(command, request) is None
 
     def on_the_wall(self, due_ms: int) -> int:
-        """What the system's clock will show when ``now_ms`` is ``due_ms``: they part
-        when it is set, or the machine was suspended."""
+        """Convert a time on the ``now_ms`` clock to the system clock. The two diverge
+        when the system clock is set or the machine is suspended."""
         ahead_ms = self.wall_ms - self.now_ms
         return due_ms if abs(ahead_ms) < _CLOCKS_AGREE_MS else due_ms + ahead_ms
 
     def at_once(self, step: Callable[[], _T]) -> _T:
-        """A step after the first change: the request cannot be run again, so
-        missing nodes are read here."""
+        """Run ``step``, loading missing nodes synchronously. For use after a command's
+        first change, when the request can no longer be restarted."""
         while True:
             try:
                 return step()
@@ -299,8 +291,8 @@ class Context:
     def in_batches(
         self, verb: Callable[[Sequence[_Id]], _T], ids: Sequence[_Id]
     ) -> Sequence[_T]:
-        """What the verb returns for many ids, some at a time: however many nodes hold
-        them, those of one batch fit in memory together."""
+        """Apply ``verb`` to the IDs in batches, and return each batch's result. However
+        many nodes hold the IDs, those of one batch fit in memory."""
         if len(ids) <= _BATCH_IDS:
             return [verb(ids)]
         before = len(self.keyspace.ledger.changes)
@@ -310,26 +302,26 @@ class Context:
         ]
         changes = self.keyspace.ledger.changes[before:]
         for again in [change for change in changes if type(change) is Deleted][1:]:
-            again.event = b""  # One command has one event.
+            again.event = b""  # One keyspace event per command.
         return done
 
 
 @final
 @dataclass(slots=True, init=False)  # A generated __init__ is not compiled.
 class Block:
-    """Park the client; dispatch the same request again when a key is touched.
+    """Block the client, and dispatch the request again when a key is touched.
 
-    ``deadline_ms`` on the ``now_ms`` clock, None for ever. At the deadline the
-    server answers ``timeout``. ``group`` is the one in whose line it waits.
-    With CLAIM it is dispatched again when a claim is idle for ``min_idle_ms`` too;
-    ``idle_since_ms`` is the time of the one that is idle for longest.
+    ``deadline_ms`` is on the ``now_ms`` clock; None means no timeout. At the deadline
+    the server replies with ``timeout``. ``group`` selects the wait queue. With CLAIM,
+    the request is also dispatched again once a claim has been idle for ``min_idle_ms``;
+    ``idle_since_ms`` is when the longest-idle claim became idle.
     """
 
-    keys: Sequence[bytes]  # They are in the client's database.
+    keys: Sequence[bytes]  # In the client's database.
     deadline_ms: int | None
     frozen_ids: Sequence[int] | None
     group: bytes | None
-    no_ack: bool  # What it gets takes no room under a cap.
+    no_ack: bool  # Its entries do not count towards max-in-flight.
     timeout: Reply
     min_idle_ms: int | None
     idle_since_ms: int | None
@@ -356,15 +348,17 @@ class Block:
 
 @final
 class Unfinished:
-    """Much is left to do: the other clients have their turn, then the same request is
-    dispatched again, with this in its context, and calls ``resume``. EXEC does so at
-    once."""
+    """A long command yields to other clients.
+
+    The request is then dispatched again with this object in its context, and the
+    handler calls ``resume``. EXEC resumes it immediately.
+    """
 
     __slots__ = ("resume", "took_ns")
 
     def __init__(self, resume: Callable[[Context], Answer | Unfinished]) -> None:
         self.resume = resume
-        self.took_ns = 0  # All its turns together are one call.
+        self.took_ns = 0  # Summed over its turns, which count as one call.
 
 
 class Close:
@@ -372,15 +366,15 @@ class Close:
 
 
 class HangUp:
-    """Close the connection now; there is no reply (an HTTP request)."""
+    """Close the connection at once, without a reply (for an HTTP request)."""
 
 
 class Monitor:
-    """From now on the connection is fed every command."""
+    """Start sending every command to this connection (MONITOR)."""
 
 
 class Reset:
-    """RESET: it is fed no commands any more, and may have to sign in again."""
+    """RESET: stop MONITOR output; the client may have to authenticate again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -397,28 +391,31 @@ class Shutdown:
 
 @dataclass(frozen=True, slots=True)
 class PauseClients:
-    """Requests wait until then: all of them, or those that write."""
+    """Suspend requests until ``until_ms``: all of them, or only writes."""
 
     until_ms: int
     everything: bool
 
 
 class ResumeClients:
-    """They wait no longer."""
+    """End CLIENT PAUSE."""
 
 
 class Checkpoint:
-    """Store the state in the background."""
+    """Start a checkpoint in the background."""
 
 
 class Commit:
-    """Every change is on disk."""
+    """Make every change durable."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimedReply:
-    """``reply`` waits for the store as any reply does, and with ``commit`` for every
-    change. After the timeout ``late`` is sent in its place."""
+    """A reply with a timeout, after which ``late`` is sent instead.
+
+    ``reply`` waits for the store as any reply does; with ``commit``, until every change
+    is durable.
+    """
 
     timeout_ms: int
     reply: Reply
@@ -427,26 +424,27 @@ class TimedReply:
 
 
 class Save:
-    """The state is stored."""
+    """Write a checkpoint."""
 
 
 class Reload:
-    """The state is stored, forgotten and loaded."""
+    """Write a checkpoint, drop the data from memory and load it again."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sleep:
-    """The whole server stands still."""
+    """Block the whole server."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class After:
-    """The reply comes when this is done; if it fails, the error is the reply."""
+    """Hold the reply until ``effect`` is done; if that fails, reply with its error."""
 
     effect: Commit | TimedReply | Save | Reload | Sleep
-    # A command that EXEC ran has its time extended too. It is this one, so far.
+    # Inside EXEC: the command whose recorded time is to be extended, and its time so
+    # far.
     request: Sequence[bytes] = field(default=())
     took_ns: int = field(default=0)
 
@@ -475,21 +473,22 @@ class Outcome:
 
 
 class Fallback:
-    """The request has not the shape that its short way is for."""
+    """Returned by a fast path when the request needs the slow path."""
 
 
 FALLBACK = Fallback()
 
 Answer = Reply | Block | Outcome
 FastPath = Callable[[Context, list[bytes]], Answer | Fallback]
-Queued = tuple["Command", list[bytes]]  # This is a request, and the command it names.
+Queued = tuple["Command", list[bytes]]  # A request and its command.
 Handler = Callable[[Context, "Args"], Answer | Unfinished]
 
 
-def ends(ctx: Context, victims: Sequence[Client]) -> Sequence[Close | Kill]:
-    """The client that asks is answered before it is closed."""
-    others = [client.id for client in victims if client.id != ctx.client.id]
+def disconnect(ctx: Context, clients: Sequence[Client]) -> Sequence[Close | Kill]:
+    """Return the effects that disconnect these clients. The calling client gets its
+    reply first."""
+    others = [client.id for client in clients if client.id != ctx.client.id]
     effects: list[Close | Kill] = [Kill(others)] if others else []
-    if len(others) < len(victims):
+    if len(others) < len(clients):
         effects.append(Close())
     return effects

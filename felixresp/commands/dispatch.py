@@ -1,9 +1,10 @@
-"""From a request's words to its answer.
+"""Command dispatch: check a request and run its handler.
 
-The order of the checks is Redis's: name, subcommand, arity, authentication, rights,
-the slots of keys, room on the disk; then MULTI queues what it does not run at once. A
-request that fails a check inside MULTI spoils the transaction. A browser that was made
-to send commands in the body of an HTTP request is cut off at the request's head.
+The checks are in Redis's order: name, subcommand, arity, authentication, permissions,
+key slots, disk space. Then MULTI queues the request, unless it runs immediately. A
+request that fails a check inside MULTI aborts the transaction. A browser that is
+tricked into sending commands in the body of an HTTP request is disconnected at the
+request's headers.
 """
 
 from __future__ import annotations
@@ -39,33 +40,34 @@ from felixresp.commands.operations.cluster import check_keys
 from felixresp.commands.operations.sentinel import sentinel_commands
 from felixresp.commands.ports import PortKind
 from felixresp.commands.table import COMMANDS
-from felixresp.commands.users.permission import check_rights
+from felixresp.commands.users.permission import check_permissions
 from felixresp.engine.errors import WrongType
 from felixresp.protocol.reply import QUEUED, Error, Reply
 
-_CLUSTER = PortKind.CLUSTER  # To look it up there takes as long as a small check.
+_CLUSTER = PortKind.CLUSTER  # Cached: an enum lookup costs as much as a small check.
 _SENTINEL: Final = PortKind.SENTINEL
-_WORD_BYTES = 56  # A queued word costs so much besides its bytes.
-_COMMAND_BYTES = 152  # A queued command costs so much besides its words.
+_ARG_BYTES = 56  # Overhead of a queued argument.
+_COMMAND_BYTES = 152  # Overhead of a queued command, besides its arguments.
 _SPELLINGS_MAX = 4096
-_HTTP_WORDS = frozenset((b"post", b"host:"))
+_HTTP_NAMES = frozenset((b"post", b"host:"))
 _FOR_SUBSCRIBERS = frozenset(
     b"subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe ping quit"
     b" reset".split()
 )
 
-_SPELLINGS: dict[bytes, Command] = dict(COMMANDS)  # It has names as clients type them.
+# Lookup cache, by name as clients spell it.
+_SPELLINGS: dict[bytes, Command] = dict(COMMANDS)
 _SENTINEL_COMMANDS = sentinel_commands(COMMANDS)
 
 
 def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
-    """Run one request to completion. Never waits; raises NotResident only."""
+    """Run one request. Never waits; raises only NotResident."""
     client = ctx.client
     fast_path = FAST_PATHS.get(request[0]) if isinstance(request, list) else None
     if (
         fast_path is not None
         and isinstance(request, list)
-        and client.user.all_rights
+        and client.user.unrestricted
         and client.queued is None
         and not client.slow_path
         and not client.redirected
@@ -88,8 +90,8 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
             or command.subcommands
         ):
             command = _narrow(command, request)
-        if command.names_channel or not (client.user.all_rights or command.no_auth):
-            check_rights(ctx, command, request)
+        if command.names_channel or not (client.user.unrestricted or command.no_auth):
+            check_permissions(ctx, command, request)
         if client.port_kind is _CLUSTER:
             check_keys(ctx, command, request)
         if command.writes and ctx.space.full:
@@ -119,7 +121,7 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
 def _run_slow_path(
     ctx: Context, command: Command, request: Sequence[bytes]
 ) -> Answer | Unfinished:
-    """For a client that keeps a cache, or whose reads are no use of a key."""
+    """Run a command for a client with CLIENT TRACKING or NO-TOUCH."""
     client = ctx.client
     ctx.keyspace.notes_use = not client.no_touch
     try:
@@ -149,11 +151,11 @@ def _queue(ctx: Context, command: Command, request: Sequence[bytes]) -> Reply:
     assert client.queued is not None
     if command.no_multi:
         raise CommandError(NOT_IN_MULTI)
-    size_bytes = _COMMAND_BYTES + _WORD_BYTES * len(request) + sum(map(len, request))
+    size_bytes = _COMMAND_BYTES + _ARG_BYTES * len(request) + sum(map(len, request))
     if client.queued_bytes + size_bytes > ctx.settings.client_query_buffer_limit:
         raise CommandError(MULTI_TOO_LARGE)
-    words = request if isinstance(request, list) else list(request)
-    client.queued.append((command, words))
+    argv = request if isinstance(request, list) else list(request)
+    client.queued.append((command, argv))
     client.queued_bytes += size_bytes
     ctx.not_run = True
     return QUEUED
@@ -167,7 +169,7 @@ def _refuse(
 ) -> Answer:
     client: Client = ctx.client
     ctx.not_run = True
-    if command is None and request[0].lower() in _HTTP_WORDS:
+    if command is None and request[0].lower() in _HTTP_NAMES:
         return Outcome(None, (HangUp(),))
     name = command.name if command is not None else b""
     if name == b"exec":

@@ -1,7 +1,7 @@
-"""Error replies, worded exactly as in Redis where it has them; see users/acl_texts too.
+"""Error replies, worded exactly as in Redis where it has them; see also acl_texts.
 
-A name is the text itself where it never varies, and a function where it does.
-The first word of a text is the error code.
+Fixed messages are constants, the others functions. A message's first word is its error
+code.
 """
 
 from __future__ import annotations
@@ -311,20 +311,20 @@ COUNT_TOO_HIGH = (
 )
 
 
-def shown(word: bytes) -> bytes:
-    """A client's word as an error may repeat it."""
-    return printed(word)[:_SHOWN_MAX]
+def shown(arg: bytes) -> bytes:
+    """Truncate a client's argument for quoting in an error."""
+    return printed(arg)[:_SHOWN_MAX]
 
 
-def printed(word: bytes) -> bytes:
-    """As far as Redis prints it: up to a NUL."""
-    return word.partition(b"\0")[0]
+def printed(arg: bytes) -> bytes:
+    """Cut the argument at its first NUL, as Redis does when it prints one."""
+    return arg.partition(b"\0")[0]
 
 
-def escaped(word: bytes) -> bytes:
-    """A user's word as a line may show it: what would end the line, or tell a terminal
-    to do something, is written out."""
-    text = word.decode("utf-8", "backslashreplace")
+def escaped(arg: bytes) -> bytes:
+    """Escape user input for one line of output: line breaks, terminal control codes and
+    other unprintable characters."""
+    text = arg.decode("utf-8", "backslashreplace")
     return "".join(
         char if char.isprintable() else char.encode("unicode_escape").decode()
         for char in text
@@ -336,24 +336,24 @@ def unknown_command(request: Sequence[bytes]) -> CommandError:
     if len(request) == 1:
         return CommandError(text)
     args = b""
-    for word in request[1:]:
+    for arg in request[1:]:
         if len(args) >= _SHOWN_MAX:
             break
-        args += b"'%b' " % printed(word)[: _SHOWN_MAX - len(args)]
+        args += b"'%b' " % printed(arg)[: _SHOWN_MAX - len(args)]
     return CommandError(b"%b, with args beginning with: %b" % (text, args))
 
 
-def unknown_subcommand(command: bytes, word: bytes) -> CommandError:
+def unknown_subcommand(command: bytes, arg: bytes) -> CommandError:
     return CommandError(
-        b"ERR unknown subcommand '%b'. Try %b HELP." % (shown(word), command.upper())
+        b"ERR unknown subcommand '%b'. Try %b HELP." % (shown(arg), command.upper())
     )
 
 
-def bad_subcommand(command: bytes, word: bytes) -> CommandError:
-    """For an option or an argument count that a known subcommand does not take."""
+def bad_subcommand(command: bytes, arg: bytes) -> CommandError:
+    """The error for an option or argument count that a known subcommand rejects."""
     return CommandError(
         b"ERR unknown subcommand or wrong number of arguments for '%b'. Try %b HELP."
-        % (shown(word), command.upper())
+        % (shown(arg), command.upper())
     )
 
 
@@ -421,8 +421,8 @@ def given_twice(option: bytes) -> CommandError:
     return CommandError(b"ERR %b specified multiple times" % option)
 
 
-def bad_hello_option(word: bytes) -> CommandError:
-    return CommandError(b"ERR Syntax error in HELLO option '%b'" % shown(word))
+def bad_hello_option(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Syntax error in HELLO option '%b'" % shown(arg))
 
 
 def bad_client_info(option: bytes) -> CommandError:
@@ -431,12 +431,12 @@ def bad_client_info(option: bytes) -> CommandError:
     )
 
 
-def unrecognized_option(word: bytes) -> CommandError:
-    return CommandError(b"ERR Unrecognized option '%b'" % shown(word))
+def unrecognized_option(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unrecognized option '%b'" % shown(arg))
 
 
-def unknown_client_type(word: bytes) -> CommandError:
-    return CommandError(b"ERR Unknown client type '%b'" % shown(word))
+def unknown_client_type(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unknown client type '%b'" % shown(arg))
 
 
 def prefixes_overlap(prefix: bytes, which: bytes, other: bytes) -> CommandError:
@@ -446,12 +446,12 @@ def prefixes_overlap(prefix: bytes, which: bytes, other: bytes) -> CommandError:
     )
 
 
-def no_such_user(word: bytes) -> CommandError:
-    return CommandError(b"ERR No such user '%b'" % shown(word))
+def no_such_user(arg: bytes) -> CommandError:
+    return CommandError(b"ERR No such user '%b'" % shown(arg))
 
 
 def only_for_subscribers(command: bytes) -> CommandError:
-    """In RESP2 a client that listens could not tell a reply from a message."""
+    """A RESP2 subscriber could not tell a reply from a message."""
     return CommandError(
         b"ERR Can't execute '%b': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT "
         b"/ RESET are allowed in this context" % command
@@ -462,12 +462,12 @@ def invalid_expire(command: bytes) -> CommandError:
     return CommandError(b"ERR invalid expire time in '%b' command" % command)
 
 
-def unknown_argument(word: bytes) -> CommandError:
-    return CommandError(b"ERR Unknown argument %b" % shown(word))
+def unknown_argument(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unknown argument %b" % shown(arg))
 
 
 def acl_failure(refusal: bytes) -> bytes:
-    """``refusal`` is what the same command would have answered by itself."""
+    """``refusal`` is the error that the command would return outside a script."""
     return b"ERR ACL failure in script: %b" % refusal.partition(b" ")[2]
 
 
@@ -479,8 +479,8 @@ def script_failure(text: bytes, sha1: bytes, line: int) -> CommandError:
     return CommandError(b"%b script: %b, on @user_script:%d." % (text, sha1, line))
 
 
-def unsupported_option(word: bytes) -> CommandError:
-    return CommandError(b"ERR Unsupported option %b" % shown(word))
+def unsupported_option(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unsupported option %b" % shown(arg))
 
 
 def config_unknown(name: bytes) -> CommandError:
@@ -545,8 +545,8 @@ def bad_min_idle(command: bytes) -> bytes:
     return b"ERR Invalid min-idle-time argument for %b" % command
 
 
-def bad_xclaim_option(word: bytes) -> CommandError:
-    return CommandError(b"ERR Unrecognized XCLAIM option '%b'" % shown(word))
+def bad_xclaim_option(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unrecognized XCLAIM option '%b'" % shown(arg))
 
 
 def bad_xclaim_value(option: bytes) -> bytes:
@@ -577,14 +577,14 @@ SEEK_OUTSIDE = (
 )
 
 
-def bad_xnack_option(word: bytes) -> CommandError:
-    return CommandError(b"ERR Unrecognized XNACK option '%b'" % shown(word))
+def bad_xnack_option(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unrecognized XNACK option '%b'" % shown(arg))
 
 
-def unknown_group_setting(word: bytes) -> CommandError:
+def unknown_group_setting(arg: bytes) -> CommandError:
     text = b"ERR Unknown group setting '%b': XGROUP CONFIG GET key group shows them all"
-    return CommandError(text % shown(word))
+    return CommandError(text % shown(arg))
 
 
-def bad_group_setting(word: bytes, reason: bytes) -> CommandError:
-    return CommandError(b"ERR Group setting '%b': %b" % (shown(word), reason))
+def bad_group_setting(arg: bytes, reason: bytes) -> CommandError:
+    return CommandError(b"ERR Group setting '%b': %b" % (shown(arg), reason))

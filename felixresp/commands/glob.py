@@ -1,7 +1,7 @@
 """Glob patterns as Redis matches them: ``*`` ``?`` ``[a-z]`` ``[^a]`` ``\\``.
 
-Only the newest ``*`` is ever tried again, so the time is at most the product of
-both lengths, whatever the pattern.
+Matching backtracks only to the latest ``*``, so for any pattern the time is at most the
+product of the two lengths.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from functools import lru_cache, partial
 
 # Below, 0x2A is *, 0x3F is ?, 0x5B is [, 0x5C is \ and 0x5D is ].
 
-_COMPILED_BYTES_MAX = 64  # A longer pattern takes longer to compile than to match.
+_COMPILED_BYTES_MAX = 64  # Longer patterns take longer to compile than to match.
 
 _ESCAPED = re.compile(rb"\\(.)", re.DOTALL)
 _SPECIAL = re.compile(rb"[*?\[]")
@@ -21,36 +21,36 @@ Match = Callable[[bytes], object]
 
 
 def matcher(pattern: bytes) -> Match:
-    """What ``matches`` says of many texts, several times as fast."""
+    """Return a function like ``matches``, several times faster on many strings."""
     if len(pattern) > _COMPILED_BYTES_MAX:
         return partial(matches, pattern)
-    return _remembered(pattern)
+    return _cached(pattern)
 
 
 def only_match(pattern: bytes) -> bytes | None:
-    """The text that alone matches; None if others may too."""
+    """Return the only string that the pattern matches; None if it has wildcards."""
     if _SPECIAL.search(_ESCAPED.sub(b"", pattern)):
         return None
     return _ESCAPED.sub(rb"\1", pattern)
 
 
 def compiled(pattern: bytes) -> Match:
-    """Of a pattern that is kept for long: its length does not matter."""
+    """Compile a long-lived pattern, whatever its length."""
     if pattern in (b"", b"*"):
-        return partial(matches, pattern)  # These alone match an empty text.
+        return partial(matches, pattern)  # Only these match an empty string.
     if any(special in pattern for special in (b"?", b"[", b"\\")):
         return re.compile(_expression(pattern), re.DOTALL).match
     return partial(_has_runs, pattern.split(b"*"))
 
 
 @lru_cache
-def _remembered(pattern: bytes) -> Match:
+def _cached(pattern: bytes) -> Match:
     return compiled(pattern)
 
 
 def _has_runs(runs: Sequence[bytes], text: bytes) -> bool:
-    """Whether the text is these runs with anything between them. What stands between
-    two stars is found where it comes first, for good."""
+    """Whether the text consists of these literal runs with anything between them. A run
+    between two stars matches at its first occurrence, without backtracking."""
     first, last = runs[0], runs[-1]
     if len(runs) == 1:
         return text == first
@@ -68,24 +68,24 @@ def _has_runs(runs: Sequence[bytes], text: bytes) -> bool:
 
 
 def _expression(pattern: bytes) -> bytes:
-    """Runs are found as in _has_runs."""
-    runs, place = [b""], 0
-    while place < len(pattern):
-        byte = pattern[place]
-        place += 1
+    """Translate a pattern to a regular expression that matches runs like _has_runs."""
+    runs, pos = [b""], 0
+    while pos < len(pattern):
+        byte = pattern[pos]
+        pos += 1
         if byte == 0x2A:
             runs.append(b"")
         elif byte == 0x3F:
             runs[-1] += b"."
         elif byte == 0x5B:
-            ranges, negated, place = _read_class(pattern, place)
+            ranges, negated, pos = _read_class(pattern, pos)
             if not (ranges or negated):
                 return b"(?!)"
             runs[-1] += _class(ranges, negated=negated)
         else:
-            if byte == 0x5C and place < len(pattern):
-                byte = pattern[place]
-                place += 1
+            if byte == 0x5C and pos < len(pattern):
+                byte = pattern[pos]
+                pos += 1
             runs[-1] += re.escape(bytes((byte,)))
     first, *middle, last = [b"", *runs] if len(runs) == 1 else runs
     found = b"".join(b"(?>.*?%b)" % run for run in middle if run)
@@ -96,67 +96,67 @@ def _expression(pattern: bytes) -> bytes:
 def _class(ranges: Sequence[tuple[int, int]], *, negated: bool) -> bytes:
     if not ranges:
         return b"."
-    words = [b"\\x%02x-\\x%02x" % each for each in sorted(set(ranges))]
-    return b"[%b%b]" % (b"^" * negated, b"".join(words))
+    parts = [b"\\x%02x-\\x%02x" % each for each in sorted(set(ranges))]
+    return b"[%b%b]" % (b"^" * negated, b"".join(parts))
 
 
 def matches(pattern: bytes, text: bytes) -> bool:
     if not text:
         return pattern in (b"", b"*")  # As in Redis, ** does not match.
-    place, at = 0, 0
-    star, star_at = -1, 0  # If the text after a * differs, it goes on there.
+    pos, at = 0, 0
+    star, star_at = -1, 0  # Where to backtrack to after a mismatch.
     while at < len(text):
-        if place < len(pattern) and pattern[place] == 0x2A:
-            star, star_at = place, at
-            place += 1
+        if pos < len(pattern) and pattern[pos] == 0x2A:
+            star, star_at = pos, at
+            pos += 1
             continue
-        after = _match_one(pattern, place, text[at]) if place < len(pattern) else -1
+        after = _match_one(pattern, pos, text[at]) if pos < len(pattern) else -1
         if after >= 0:
-            place, at = after, at + 1
+            pos, at = after, at + 1
         elif star >= 0:
             star_at += 1
-            place, at = star + 1, star_at
+            pos, at = star + 1, star_at
         else:
             return False
-    return not pattern[place:].strip(b"*")
+    return not pattern[pos:].strip(b"*")
 
 
-def _match_one(pattern: bytes, place: int, byte: int) -> int:
-    """Where the pattern goes on after it took ``byte``, or -1."""
-    match pattern[place]:
+def _match_one(pattern: bytes, pos: int, byte: int) -> int:
+    """Match one byte; return the next position in the pattern, or -1."""
+    match pattern[pos]:
         case 0x3F:
-            return place + 1
+            return pos + 1
         case 0x5B:
-            return _match_class(pattern, place + 1, byte)
-        case 0x5C if place + 1 < len(pattern):
-            place += 1
-    return place + 1 if pattern[place] == byte else -1
+            return _match_class(pattern, pos + 1, byte)
+        case 0x5C if pos + 1 < len(pattern):
+            pos += 1
+    return pos + 1 if pattern[pos] == byte else -1
 
 
-def _match_class(pattern: bytes, place: int, byte: int) -> int:
-    """``place`` is after the ``[``."""
-    ranges, negated, after = _read_class(pattern, place)
+def _match_class(pattern: bytes, pos: int, byte: int) -> int:
+    """Like _match_one, for a character class; ``pos`` is just after the ``[``."""
+    ranges, negated, after = _read_class(pattern, pos)
     found = any(low <= byte <= high for low, high in ranges)
     return -1 if found == negated else after
 
 
 def _read_class(
-    pattern: bytes, place: int
+    pattern: bytes, pos: int
 ) -> tuple[Sequence[tuple[int, int]], bool, int]:
-    """Its ranges, whether it takes all but them, and where the pattern goes on. A
-    class that is not closed ends the pattern."""
-    negated = pattern[place : place + 1] == b"^"
-    place += negated
+    """Parse a character class into its ranges, whether it is negated, and the next
+    position. An unclosed class extends to the end of the pattern."""
+    negated = pattern[pos : pos + 1] == b"^"
+    pos += negated
     ranges = []
-    while place < len(pattern) and pattern[place] != 0x5D:
-        low = high = pattern[place]
-        if low == 0x5C and place + 1 < len(pattern):
-            place += 1
-            low = high = pattern[place]
-        elif pattern[place + 1 : place + 2] == b"-" and place + 2 < len(pattern):
-            high = pattern[place + 2]
+    while pos < len(pattern) and pattern[pos] != 0x5D:
+        low = high = pattern[pos]
+        if low == 0x5C and pos + 1 < len(pattern):
+            pos += 1
+            low = high = pattern[pos]
+        elif pattern[pos + 1 : pos + 2] == b"-" and pos + 2 < len(pattern):
+            high = pattern[pos + 2]
             low, high = min(low, high), max(low, high)
-            place += 2
+            pos += 2
         ranges.append((low, high))
-        place += 1
-    return ranges, negated, min(place + 1, len(pattern))
+        pos += 1
+    return ranges, negated, min(pos + 1, len(pattern))

@@ -1,4 +1,4 @@
-"""Commands that look at very much: others have their turn in between."""
+"""Incremental commands: long work is split so that other clients run in between."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from typing import Final
 from felixresp.commands.context import Context, Unfinished
 from felixresp.protocol.reply import Reply
 
-# Steps say what they cost: one is a group that is looked at. After so many, which take
-# about two milliseconds, others have their turn.
+# The cost budget of one turn, about two milliseconds. Each step yields its cost;
+# examining one group costs 1.
 _TURN: Final = 200
 
 Steps = Generator[int, None, Reply]
 
 
 def run_incrementally(steps: Steps) -> Reply | Unfinished:
-    """What the steps return, when they are all done."""
+    """Run steps for one turn; return their result once they are all done."""
     left = _TURN
     while left > 0:
         try:
@@ -31,7 +31,7 @@ def run_incrementally(steps: Steps) -> Reply | Unfinished:
 def step_by_step(
     step: Callable[[Context], Reply | None], ctx: Context
 ) -> Reply | Unfinished:
-    """One step a turn, until it returns something. A step that named itself as the next
-    one would hold itself, and all that it has gathered would stay in memory."""
+    """Run ``step`` once per turn until it returns a reply. A step that returned itself
+    as the continuation would form a reference cycle and keep its data alive."""
     reply = step(ctx)
     return Unfinished(partial(step_by_step, step)) if reply is None else reply

@@ -1,7 +1,7 @@
-"""What a request does with its keys, in the words of COMMAND GETKEYSANDFLAGS.
+"""How a request uses its keys, as the flags of COMMAND GETKEYSANDFLAGS.
 
-The table says what a command may do. A few do less, depending on their options: then a
-user needs fewer rights, too.
+The command table has the most that a command may do. A few commands do less, depending
+on their options, and then need fewer permissions.
 """
 
 from __future__ import annotations
@@ -11,32 +11,33 @@ from collections.abc import Callable, Mapping, Sequence
 from felixresp.commands.command import Command
 
 _CONDITIONS = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
-_READING_WORDS = {b"GET": 3, b"OVERFLOW": 2}  # So many words of BITFIELD write nothing.
+# BITFIELD's read-only operations, and their lengths in arguments.
+_READ_ONLY_ARGC = {b"GET": 3, b"OVERFLOW": 2}
 
 
 def uses_of(command: Command, request: Sequence[bytes]) -> Sequence[str]:
-    """One for all keys, or one for each."""
+    """Return the key flags: one item for all keys, or one per key."""
     assert command.keys is not None
     find = _VARIABLE.get(command.name)
     return (find(request),) if find else command.keys.uses
 
 
 def _use_of_set(request: Sequence[bytes]) -> str:
-    options = {word.upper() for word in request[3:]}
+    options = {arg.upper() for arg in request[3:]}
     if b"GET" in options:
         return "RW access update"
     return "OW update" if _CONDITIONS.isdisjoint(options) else "RW update"
 
 
 def _use_of_delex(request: Sequence[bytes]) -> str:
-    options = {word.upper() for word in request[2:]}
+    options = {arg.upper() for arg in request[2:]}
     return "RM delete" if _CONDITIONS.isdisjoint(options) else "RW delete"
 
 
 def _use_of_bitfield(request: Sequence[bytes]) -> str:
     at = 2
     while at < len(request):
-        at += _READING_WORDS.get(request[at].upper(), len(request))
+        at += _READ_ONLY_ARGC.get(request[at].upper(), len(request))
     return "RO access" if at == len(request) else "RW access update"
 
 

@@ -1,6 +1,7 @@
-"""The database, the group, the member or the claim that a request names.
+"""Look up the database, group, member or claim that a request names.
 
-A receipt, ``ID:nonce``, names one very claim; it may stand where a plain ID does.
+A receipt, ``ID:nonce``, identifies one particular claim. It can be given instead of a
+plain ID.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ Mark = tuple[EntryID, int]  # A plain ID has the nonce 0.
 
 
 def database(ctx: Context, index: int) -> int:
-    """The index, which must be one of a database."""
+    """Validate a database index and return it."""
     if not -(2**31) <= index < 2**31:
         raise CommandError(DB_NOT_A_C_INT)
     count = 1 if ctx.client.port_kind is PortKind.CLUSTER else ctx.settings.databases
@@ -43,7 +44,7 @@ def database(ctx: Context, index: int) -> int:
 
 
 def refuse_in_cluster(ctx: Context, name: bytes) -> None:
-    """Redis Cluster has one database."""
+    """Reject a multi-database command on the cluster port: a cluster has only one."""
     if ctx.client.port_kind is PortKind.CLUSTER:
         raise not_in_cluster(name)
 
@@ -54,7 +55,7 @@ def find_group(ctx: Context, key: bytes, name: bytes) -> Group | None:
 
 
 def existing_group(ctx: Context, key: bytes, name: bytes) -> Group:
-    """Raises NOGROUP as the commands that claim and settle do."""
+    """Return the group, or raise the NOGROUP error of the claim and ack commands."""
     group = find_group(ctx, key, name)
     if group is None:
         raise no_group(key, name)
@@ -62,7 +63,7 @@ def existing_group(ctx: Context, key: bytes, name: bytes) -> Group:
 
 
 def managed_stream(ctx: Context, key: bytes) -> Stream:
-    """Raises XGROUP's error where the key is not there."""
+    """Return the stream, or raise XGROUP's error for a missing key."""
     stream = ctx.keyspace.stream(ctx.client.db, key)
     if stream is None:
         raise CommandError(XGROUP_NO_KEY)
@@ -70,7 +71,7 @@ def managed_stream(ctx: Context, key: bytes) -> Stream:
 
 
 def managed_group(ctx: Context, key: bytes, name: bytes) -> Group:
-    """Raises XGROUP's errors."""
+    """Return the group, or raise XGROUP's error for a missing key or group."""
     group = managed_stream(ctx, key).group(name)
     if group is None:
         raise no_group_for_key(key, name)
@@ -78,7 +79,8 @@ def managed_group(ctx: Context, key: bytes, name: bytes) -> Group:
 
 
 def member_of(ctx: Context, group: Group, name: bytes) -> Member:
-    """The consumer with the client's user; the connection counts for it."""
+    """Return the member for this consumer and the client's user, and attach the
+    connection to it."""
     client = ctx.client
     last, user = client.attachment, client.user.name
     if last is not None and (member := last.member_for(group, name, user)):
@@ -94,27 +96,27 @@ def receipt(id_: EntryID, nonce: int) -> bytes:
     return b"%b:%016x" % (format_id(id_), nonce)
 
 
-def settled_mark(word: bytes) -> Mark:
-    """An ID or a receipt. Raises CommandError."""
-    id_, colon, digits = word.partition(b":")
+def settled_mark(arg: bytes) -> Mark:
+    """Parse an ID or a receipt. Raises CommandError."""
+    id_, colon, digits = arg.partition(b":")
     if not colon:
-        return entry_id(word), 0
+        return entry_id(arg), 0
     if len(digits) != _NONCE_DIGITS or not _HEX.issuperset(digits):
         raise CommandError(INVALID_ID)
-    # No receipt is given with the nonce 0, so one that has it stands for no claim.
+    # No receipt is issued with the nonce 0, so map that to -1, which matches no claim.
     return entry_id(id_), int(digits, 16) or -1
 
 
 def standing_ids(group: Group, marks: Sequence[Mark], now_ms: int) -> Sequence[EntryID]:
-    """The plain IDs, and those whose receipt is good, in the order given."""
+    """Return the plain IDs and the IDs of valid receipts, in the order given."""
     receipts = [mark for mark in marks if mark[1]]
     if not receipts:
         return [id_ for id_, _ in marks]
-    good = set(by_receipt(group, receipts, now_ms))
-    return [id_ for id_, nonce in marks if not nonce or id_ in good]
+    valid = set(by_receipt(group, receipts, now_ms))
+    return [id_ for id_, nonce in marks if not nonce or id_ in valid]
 
 
 def placed_ids(group: Group, marks: Sequence[Mark], now_ms: int) -> Sequence[EntryID]:
-    """As standing_ids(), but a stale receipt's place has 0-0, which no entry has."""
-    good = set(standing_ids(group, [mark for mark in marks if mark[1]], now_ms))
-    return [id_ if not nonce or id_ in good else MIN_ID for id_, nonce in marks]
+    """Like standing_ids(), but a stale receipt becomes 0-0, which no entry has."""
+    valid = set(standing_ids(group, [mark for mark in marks if mark[1]], now_ms))
+    return [id_ if not nonce or id_ in valid else MIN_ID for id_, nonce in marks]

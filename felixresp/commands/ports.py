@@ -1,7 +1,8 @@
-"""The ports that clients come to, and what is spoken at each.
+"""The kinds of listening ports, and helpers for client addresses.
 
-Clients of Redis Cluster and of Redis Sentinel have ports of their own: others would
-take a plain server for one of these, by its answers to a few commands.
+Redis Cluster and Sentinel clients get ports of their own. On a shared port, the replies
+to a few commands would make other clients mistake the server for a cluster node or a
+Sentinel.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class PortKind(Enum):
 
 
 def port_kind_at(settings: Settings, port: int) -> PortKind:
-    """A setting of 0 is no port."""
+    """Return the kind of a listening port. A setting of 0 disables its port."""
     if port and port == settings.redirect_port:
         return PortKind.CLUSTER
     return (
@@ -29,33 +30,36 @@ def port_kind_at(settings: Settings, port: int) -> PortKind:
     )
 
 
-def own_host(settings: Settings, reached: bytes) -> bytes:
-    """Where clients find this server: its own end of a connection tells, unless it is
-    set."""
-    return settings.announce_ip.encode() or reached.rpartition(b":")[0].strip(b"[]")
+def own_host(settings: Settings, local_address: bytes) -> bytes:
+    """Return the host to announce to clients: ``announce-ip`` if it is set, else the
+    connection's local address."""
+    return settings.announce_ip.encode() or local_address.rpartition(b":")[0].strip(
+        b"[]"
+    )
 
 
 def speaks_tls(settings: Settings, port: int) -> bool:
-    """With a ``tls-port`` all do but the plain one, and Unix sockets (port 0)."""
+    """Whether a port uses TLS. With a ``tls-port`` all do, except the plain port and
+    Unix sockets (port 0)."""
     return settings.tls_port > 0 and port not in (0, settings.port)
 
 
 def port_in(name: object) -> int:
-    """Of a socket's name."""
+    """Return the port of a socket address; 0 for a Unix socket."""
     return int(name[1]) if isinstance(name, tuple) else 0
 
 
 def is_path(address: bytes) -> bool:
-    """Who comes by a Unix socket has its path for an address."""
+    """Whether the address is that of a Unix socket client, which is a path."""
     return address.startswith(b"/")
 
 
 def is_local(address: bytes) -> bool:
-    """The client is on this machine."""
+    """Whether the client is on this machine."""
     return is_path(address) or _is_loopback(address.rpartition(b":")[0])
 
 
-@lru_cache  # Most clients come from few machines, and to read an address takes long.
+@lru_cache  # Most clients come from a few hosts, and parsing an address is slow.
 def _is_loopback(host: bytes) -> bool:
     with suppress(ValueError):
         return ip_address(host.strip(b"[]").decode("latin-1")).is_loopback

@@ -1,10 +1,10 @@
-"""Every command the server knows, one row each.
+"""The command table: one row per command.
 
-A test compares name, arity, flags, key positions and ACL categories with what
-COMMAND INFO says on real Redis servers. The categories that follow from the
-flags (@read, @write, @fast, @slow, @blocking, @admin, @dangerous) are not
-repeated in the rows. ``consume`` and ``manage`` are felixresp's own: a command that
-names a group is in one of them, and no other command is.
+A test compares name, arity, flags, key positions and ACL categories with COMMAND INFO
+on real Redis servers. The categories that follow from the flags (@read, @write, @fast,
+@slow, @blocking, @admin, @dangerous) are not repeated in the rows. ``consume`` and
+``manage`` are felixresp's own: exactly the commands that name a group are in one of
+them.
 """
 
 from __future__ import annotations
@@ -57,14 +57,14 @@ from felixresp.commands.users import acl
 Row = tuple[str, int, Flags, Keys | None, str, Handler]
 
 # fmt: off
-_CATEGORIES = (  # COMMAND INFO has them in this order.
+_CATEGORIES = (  # In COMMAND INFO's order.
     "keyspace", "read", "write", "string", "bitmap", "stream", "pubsub", "admin", "fast", "slow", "blocking",
     "dangerous", "connection", "transaction", "scripting", "consume", "manage",
 )
 # fmt: on
 
 COMMANDS: dict[bytes, Command] = {}
-_about = Introspection(COMMANDS)  # The handlers of COMMAND read the table itself.
+_about = Introspection(COMMANDS)  # COMMAND's handlers read the table itself.
 _scripting = scripts.Scripting(COMMANDS)
 
 NONE, R, W = Flags.NONE, Flags.READONLY, Flags.WRITE
@@ -73,17 +73,17 @@ STALE, NO_SCRIPT, ADMIN = Flags.STALE, Flags.NOSCRIPT, Flags.ADMIN
 BUSY, NO_SLOWLOG = Flags.ALLOW_BUSY, Flags.SKIP_SLOWLOG
 NOW, NOT_IN_MULTI = Flags.IMMEDIATE, Flags.NO_MULTI
 NO_LOADING = Flags.NO_ASYNC_LOADING
-ANY = Flags.LOADING | STALE  # It runs at any time.
+ANY = Flags.LOADING | STALE  # Allowed at any time.
 CLIENT = ANY | NO_SCRIPT
 MULTI = CLIENT | FAST | BUSY
-LISTEN, SPEAK = CLIENT | Flags.PUBSUB, ANY | Flags.PUBSUB
-SIGN_IN = MULTI | Flags.NO_AUTH
+SUB, PUB = CLIENT | Flags.PUBSUB, ANY | Flags.PUBSUB
+AUTH = MULTI | Flags.NO_AUTH
 SCRIPT = NO_SCRIPT | STALE | MOVABLE | Flags.SKIP_MONITOR | Flags.NO_MANDATORY_KEYS
 
 # fmt: off
 _ROWS: Sequence[Row] = (
-    # A row has the name, arity, flags, keys, further categories and handler.
-    ("AUTH",                   -2, SIGN_IN,                   None,                         "connection",           clients.auth),
+    # Name, arity, flags, keys, extra categories, handler.
+    ("AUTH",                   -2, AUTH,                      None,                         "connection",           clients.auth),
     ("CLIENT",                 -2, NONE,                      None,                         "",                     admin.container),
     ("CLIENT|CACHING",          3, CLIENT,                    None,                         "connection",           caching.caching),
     ("CLIENT|GETNAME",          2, CLIENT,                    None,                         "connection",           clients.getname),
@@ -104,10 +104,10 @@ _ROWS: Sequence[Row] = (
     ("CLIENT|UNBLOCK",         -3, CLIENT | ADMIN,            None,                         "connection",           clients.unblock),
     ("CLIENT|UNPAUSE",          2, CLIENT | ADMIN,            None,                         "connection",           clients.unpause),
     ("ECHO",                    2, ANY | FAST,                None,                         "connection",           clients.echo),
-    ("HELLO",                  -1, SIGN_IN,                   None,                         "connection",           clients.hello),
+    ("HELLO",                  -1, AUTH,                      None,                         "connection",           clients.hello),
     ("PING",                   -1, FAST,                      None,                         "connection",           clients.ping),
-    ("QUIT",                   -1, SIGN_IN | NOW,             None,                         "connection",           clients.quit_),
-    ("RESET",                   1, SIGN_IN | NOW,             None,                         "connection",           clients.reset),
+    ("QUIT",                   -1, AUTH | NOW,                None,                         "connection",           clients.quit_),
+    ("RESET",                   1, AUTH | NOW,                None,                         "connection",           clients.reset),
     ("SELECT",                  2, ANY | FAST,                None,                         "connection",           clients.select),
 
     ("COPY",                   -3, W | OOM,                   keys(1, 2, 1, "RO access", "OW update"), "keyspace",  generic.copy),
@@ -244,21 +244,21 @@ _ROWS: Sequence[Row] = (
     ("UNWATCH",                 1, MULTI,                     None,                         "transaction",          transactions.unwatch),
     ("WATCH",                  -2, MULTI | NOW,               keys(1, -1, 1, "RO"),         "transaction",          transactions.watch),
 
-    ("PUBLISH",                 3, SPEAK | FAST,              None,                         "",                     pubsub.publish),
-    ("PSUBSCRIBE",             -2, LISTEN | OOM,              None,                         "",                     pubsub.psubscribe),
+    ("PUBLISH",                 3, PUB | FAST,                None,                         "",                     pubsub.publish),
+    ("PSUBSCRIBE",             -2, SUB | OOM,                 None,                         "",                     pubsub.psubscribe),
     ("PUBSUB",                 -2, NONE,                      None,                         "",                     admin.container),
-    ("PUBSUB|CHANNELS",        -2, SPEAK,                     None,                         "",                     pubsub.channels),
+    ("PUBSUB|CHANNELS",        -2, PUB,                       None,                         "",                     pubsub.channels),
     ("PUBSUB|HELP",             2, ANY,                       None,                         "",                     pubsub.help_),
-    ("PUBSUB|NUMPAT",           2, SPEAK,                     None,                         "",                     pubsub.numpat),
-    ("PUBSUB|NUMSUB",          -2, SPEAK,                     None,                         "",                     pubsub.numsub),
-    ("PUBSUB|SHARDCHANNELS",   -2, SPEAK,                     None,                         "",                     pubsub.shardchannels),
-    ("PUBSUB|SHARDNUMSUB",     -2, SPEAK,                     None,                         "",                     pubsub.shardnumsub),
-    ("PUNSUBSCRIBE",           -1, LISTEN,                    None,                         "",                     pubsub.punsubscribe),
-    ("SPUBLISH",                3, SPEAK | FAST,              keys(1, 1, 1, "not_key"),     "",                     pubsub.spublish),
-    ("SSUBSCRIBE",             -2, LISTEN | OOM,              keys(1, -1, 1, "not_key"),    "",                     pubsub.ssubscribe),
-    ("SUBSCRIBE",              -2, LISTEN | OOM,              None,                         "",                     pubsub.subscribe),
-    ("SUNSUBSCRIBE",           -1, LISTEN,                    keys(1, -1, 1, "not_key"),    "",                     pubsub.sunsubscribe),
-    ("UNSUBSCRIBE",            -1, LISTEN,                    None,                         "",                     pubsub.unsubscribe),
+    ("PUBSUB|NUMPAT",           2, PUB,                       None,                         "",                     pubsub.numpat),
+    ("PUBSUB|NUMSUB",          -2, PUB,                       None,                         "",                     pubsub.numsub),
+    ("PUBSUB|SHARDCHANNELS",   -2, PUB,                       None,                         "",                     pubsub.shardchannels),
+    ("PUBSUB|SHARDNUMSUB",     -2, PUB,                       None,                         "",                     pubsub.shardnumsub),
+    ("PUNSUBSCRIBE",           -1, SUB,                       None,                         "",                     pubsub.punsubscribe),
+    ("SPUBLISH",                3, PUB | FAST,                keys(1, 1, 1, "not_key"),     "",                     pubsub.spublish),
+    ("SSUBSCRIBE",             -2, SUB | OOM,                 keys(1, -1, 1, "not_key"),    "",                     pubsub.ssubscribe),
+    ("SUBSCRIBE",              -2, SUB | OOM,                 None,                         "",                     pubsub.subscribe),
+    ("SUNSUBSCRIBE",           -1, SUB,                       keys(1, -1, 1, "not_key"),    "",                     pubsub.sunsubscribe),
+    ("UNSUBSCRIBE",            -1, SUB,                       None,                         "",                     pubsub.unsubscribe),
 
     ("ACL",                    -2, NONE,                      None,                         "",                     admin.container),
     ("ACL|CAT",                -2, CLIENT,                    None,                         "",                     acl.cat),
@@ -355,8 +355,8 @@ _ROWS: Sequence[Row] = (
 # fmt: on
 
 
-def _categories(flags: Flags, given: str) -> tuple[str, ...]:
-    found = set(given.split())
+def _categories(flags: Flags, extra: str) -> tuple[str, ...]:
+    found = set(extra.split())
     found.add("fast" if Flags.FAST in flags else "slow")
     for flag, names in (
         (Flags.READONLY, ("read",)),
@@ -373,21 +373,21 @@ def _categories(flags: Flags, given: str) -> tuple[str, ...]:
 
 
 def _build(rows: Sequence[Row]) -> Mapping[bytes, Command]:
-    """A container comes before its subcommands."""
+    """Build the table. A container's row must precede its subcommands."""
     commands: dict[bytes, Command] = {}
     subcommands: dict[bytes, dict[bytes, Command]] = {}
-    for name, arity, flags, where, given, handler in rows:
-        word = name.lower().encode()
-        container, bar, last = word.partition(b"|")
+    for name, arity, flags, where, extra, handler in rows:
+        full_name = name.lower().encode()
+        container, bar, last = full_name.partition(b"|")
         inner = subcommands.setdefault(container, {})
-        categories = _categories(flags, given)
+        categories = _categories(flags, extra)
         command = Command(
-            word, arity, flags, where, categories, handler, {} if bar else inner
+            full_name, arity, flags, where, categories, handler, {} if bar else inner
         )
         if bar:
             inner[last] = command
         else:
-            commands[word] = command
+            commands[full_name] = command
     return commands
 
 

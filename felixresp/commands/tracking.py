@@ -1,12 +1,12 @@
-"""Caches in clients: who read which key, and is told when it changes.
+"""Client-side caching: track which clients read which keys, and invalidate them.
 
-A change sends one message to each client that read the key, and forgets that they did:
-whoever reads it again hears of the next change. The message is queued behind the reply
-that the client has in its cache, and leaves when the change is on the disk. With BCAST
-nothing is remembered: the client is told of every key that begins as it asked.
+A change sends one invalidation to each client that read the key, and drops the key from
+the table until it is read again. The message is queued after the reply that the client
+cached, and is sent once the change is durable. With BCAST nothing is tracked: the
+client is notified of every key that matches its prefixes.
 
-As in Redis, a key is known by its name alone, whichever database it is in. Here groups
-are a part of their stream: what XPENDING answered is not true for ever.
+As in Redis, keys are tracked by name alone, across databases. Unlike in Redis, a change
+to a group invalidates its stream, so that a cached XPENDING does not go stale.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ if TYPE_CHECKING:
     from felixresp.commands.command import Command
     from felixresp.commands.context import Client, Context
 
-_CHANNEL = b"__redis__:invalidate"  # Clients with RESP2 know messages by it.
-_BYTES_MAX = 128 * 1024 * 1024  # Names of keys and their readers take no more.
+_CHANNEL = b"__redis__:invalidate"  # RESP2 clients get invalidations on this channel.
+_BYTES_MAX = 128 * 1024 * 1024  # Limit on key names and their reader sets.
 _READER_BYTES = 50
-_FORGOTTEN_MAX = 100  # For each key that is read, where a setting makes room scarce.
+_EVICTIONS_MAX = 100  # Per read, when over tracking-table-max-keys.
 
 
 class Tracking:
-    """How one client wants to be told. ``options`` are words of CLIENT TRACKING."""
+    """One client's tracking mode. ``options`` are those of CLIENT TRACKING."""
 
     __slots__ = (
-        "alone",
+        "as_sole_reader",
         "broken",
+        "caching_override",
         "client",
-        "excepted",
         "options",
         "prefixes",
         "target",
@@ -51,48 +51,52 @@ class Tracking:
         target: int,
     ) -> None:
         self.client = client
-        self.alone = frozenset((client.id,))  # The readers of a key that it alone read.
+        # Reader set shared by all keys that only this client has read.
+        self.as_sole_reader = frozenset((client.id,))
         self.options = options
-        self.prefixes = sorted(prefixes)  # It has some with BCAST, and only then.
-        self.target = target  # The client with this ID is told in its place; 0: none.
-        self.broken = False  # That client was gone when it had to be told.
-        self.excepted = False  # CLIENT CACHING said so of the next command.
+        self.prefixes = sorted(prefixes)  # Non-empty exactly with BCAST.
+        self.target = target  # The client ID given to REDIRECT, or 0.
+        self.broken = False  # The target was gone when a message was due.
+        self.caching_override = False  # CLIENT CACHING applies to the next command.
 
     @property
-    def remembers(self) -> bool:
-        """Whether the client is to hear of the keys that it reads now."""
-        return not self.prefixes and self.excepted == (b"OPTIN" in self.options)
+    def tracks_reads(self) -> bool:
+        """Whether the keys that the current command reads are tracked."""
+        return not self.prefixes and self.caching_override == (b"OPTIN" in self.options)
 
     @property
     def flags(self) -> str:
-        """In CLIENT LIST."""
+        """The tracking flags for CLIENT LIST."""
         return "t" + "R" * self.broken + "B" * bool(self.prefixes)
 
     def end_command(self, name: bytes, *, waits: bool = False) -> None:
-        """What CLIENT CACHING said holds for one command, or one transaction. One that
-        waits may be answered later: then too much is remembered, never too little."""
+        """Clear CLIENT CACHING, which lasts for one command or transaction.
+
+        A blocked command may be answered later; in that case too many keys are tracked,
+        never too few.
+        """
         opted_in = b"OPTIN" in self.options
         if self.client.queued is None and not name.startswith(b"client"):
-            self.excepted = self.excepted and waits and opted_in
+            self.caching_override = self.caching_override and waits and opted_in
 
 
 class Tracker:
-    """Every client that keeps a cache, in ``clients`` by its ID."""
+    """The tracking table. ``clients`` has every tracking client, by ID."""
 
     def __init__(self, outbox: list[Message], connected: Mapping[int, Client]) -> None:
         self.clients: dict[int, Tracking] = {}
         self._outbox = outbox
         self._connected = connected
         self._readers: OrderedDict[bytes, set[int] | frozenset[int]] = OrderedDict()
-        self._bytes = 0  # They are those of the keys' names, and of further readers.
-        self.reader_count = 0  # Each reader of each key counts.
-        self._told = 0  # So many of the changes that are not handed out yet.
-        self._author = 0  # The client that made these; 0 is anybody without a cache.
+        self._bytes = 0  # Key names, plus each reader after the first.
+        self.reader_count = 0  # Summed over all keys.
+        self._handled = 0  # How many of the ledger's pending changes have been handled.
+        self._author = 0  # The client that made them; 0 if it is not tracking.
         self._broadcasts: dict[int, Tracking] = {}
 
     @property
     def key_count(self) -> int:
-        """So many keys are remembered."""
+        """The number of tracked keys."""
         return len(self._readers)
 
     @property
@@ -111,41 +115,41 @@ class Tracker:
         client.choose_path()
         self.clients.pop(client.id, None)
         self._broadcasts.pop(client.id, None)
-        if not self.clients:  # Nobody will ask what changed until now.
-            self._told = self._author = 0
+        if not self.clients:  # No client is left to invalidate.
+            self._handled = self._author = 0
             self._forget_readers()
 
     def note(self, ctx: Context, command: Command, request: Sequence[bytes]) -> None:
-        """A client that keeps a cache ran this command. What changed until now is told
-        first: its next value of a key is a newer one."""
+        """Record the reads of a tracking client's command. Earlier changes are
+        invalidated first, because the value just read is newer than they are."""
         client, changes = ctx.client, ctx.keyspace.ledger.changes
-        if len(changes) > self._told:
+        if len(changes) > self._handled:
             self._author = client.id
-            self._tell(changes[self._told :])
-            self._told = len(changes)
+            self._invalidate(changes[self._handled :])
+            self._handled = len(changes)
         tracking = client.tracking
-        if command.reads and command.keys and tracking and tracking.remembers:
+        if command.reads and command.keys and tracking and tracking.tracks_reads:
             for key in command.keys.find(request):
                 self._remember(key, tracking)
-            self._make_room(ctx.settings.tracking_table_max_keys)
+            self._evict(ctx.settings.tracking_table_max_keys)
 
     def follow(self, changes: Sequence[Change]) -> None:
-        """These changes are on their way to the store."""
-        if len(changes) > self._told:
-            self._tell(changes[self._told :])
+        """Send the invalidations for changes that are being passed to the store."""
+        if len(changes) > self._handled:
+            self._invalidate(changes[self._handled :])
         if self._broadcasts:
             self._broadcast(sorted(_changed(changes)))
-        self._told = self._author = 0
+        self._handled = self._author = 0
 
     def reset(self) -> None:
-        """The memory is another one: nobody can say what changed."""
-        self._told = self._author = 0
-        self._tell_all()
+        """Invalidate everything after a reload, when the changes are unknown."""
+        self._handled = self._author = 0
+        self._invalidate_all()
 
-    def _tell(self, changes: Sequence[Change]) -> None:
-        """Those who have read what changed."""
+    def _invalidate(self, changes: Sequence[Change]) -> None:
+        """Notify the readers of the changed keys."""
         if any(isinstance(change, Flushed | Swapped) for change in changes):
-            self._tell_all()
+            self._invalidate_all()
             return
         for key in _changed(changes):
             for client_id in sorted(self._forget(key)):
@@ -160,8 +164,8 @@ class Tracker:
                 if found:
                     self._send_change(tracking, found)
 
-    def _tell_all(self) -> None:
-        """No cached value holds."""
+    def _invalidate_all(self) -> None:
+        """Tell every client to flush its cache."""
         self._forget_readers()
         for tracking in self.clients.values():
             self._send(tracking, None)
@@ -171,7 +175,7 @@ class Tracker:
             self._send(tracking, keys)
 
     def _send(self, tracking: Tracking, keys: Reply) -> None:
-        """In RESP2 a client can be told only as one that listens to channels."""
+        """Queue an invalidation. A RESP2 client can get one only as a subscriber."""
         client = tracking.client
         if tracking.target:
             target = self._connected.get(tracking.target)
@@ -190,13 +194,13 @@ class Tracker:
     def _queue(self, client: Client, message: Push) -> None:
         self._outbox.append(Message(0, message, (client.id,)))
 
-    # --- who read what
+    # --- the table of readers
 
     def _remember(self, key: bytes, tracking: Tracking) -> None:
         client_id = tracking.client.id
         readers = self._readers.get(key)
         if readers is None:
-            self._readers[key] = tracking.alone
+            self._readers[key] = tracking.as_sole_reader
             self._bytes += len(key)
         elif client_id in readers:
             return
@@ -207,9 +211,9 @@ class Tracker:
             self._bytes += _READER_BYTES
         self.reader_count += 1
 
-    def _make_room(self, keys_max: int) -> None:
-        """The oldest keys go, and who read them is told: nobody may cache them on."""
-        left = _FORGOTTEN_MAX
+    def _evict(self, keys_max: int) -> None:
+        """Evict the oldest keys, and invalidate them so that no client keeps them."""
+        left = _EVICTIONS_MAX
         while self._bytes > _BYTES_MAX or (left and 0 < keys_max < len(self._readers)):
             left -= left > 0
             oldest = next(iter(self._readers))
@@ -218,7 +222,7 @@ class Tracker:
                     self._send(self.clients[reader], [oldest])
 
     def _forget(self, key: bytes) -> Iterable[int]:
-        """Those who read it."""
+        """Drop a key from the table and return its readers."""
         readers = self._readers.pop(key, None)
         if readers is None:
             return ()
@@ -235,7 +239,7 @@ def _changed(changes: Sequence[Change]) -> Iterable[bytes]:
     keys: dict[bytes, None] = {}
     for change, (_, key) in zip(changes, homes(changes), strict=True):
         if isinstance(change, Flushed | Swapped):
-            continue  # All were told.
+            continue  # These invalidate everything.
         if isinstance(change, Renamed):
             keys[change.old_key] = None
         if change.DURABLE:

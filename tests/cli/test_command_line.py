@@ -84,8 +84,8 @@ def test_include_and_user_are_flags_too() -> None:
 
     assert (settings.timeout, settings.port, settings.file) == (5, 7, "")
     users, _ = open_users(settings)
-    assert users.sign_in(b"ann", b"new")
-    assert not users.sign_in(b"ann", b"old")
+    assert users.authenticate(b"ann", b"new")
+    assert not users.authenticate(b"ann", b"old")
 
 
 @pytest.mark.parametrize(
@@ -126,8 +126,8 @@ def test_a_flag_or_a_variable_wins_over_the_default_user_of_the_settings_file(
 
     users = users_of(f"a.conf {flags}", **environment)
 
-    assert users.sign_in(b"default", b"new")
-    assert not users.sign_in(b"default", b"old")
+    assert users.authenticate(b"default", b"new")
+    assert not users.authenticate(b"default", b"old")
     assert b"~jobs" in bytes(users.default)
 
 

@@ -143,9 +143,9 @@ def test_users_stand_in_the_file_as_in_an_acl_file(path: Path) -> None:
 
     users, _ = open_users(settings_of(path, text))
 
-    assert users.sign_in(b"alice", b"secret")
-    assert users.sign_in(b"default", b"other")
-    assert not users.sign_in(b"default", b"secret")
+    assert users.authenticate(b"alice", b"secret")
+    assert users.authenticate(b"default", b"other")
+    assert not users.authenticate(b"default", b"secret")
 
 
 def test_users_in_two_places_are_refused(path: Path) -> None:

@@ -314,7 +314,7 @@ def test_the_users_are_the_same_however_an_editor_saved_them(
     users, _ = open_users(settings)
 
     assert users.dump() == clean.dump()
-    assert users.sign_in("m\u00fcller".encode(), b"pw")
+    assert users.authenticate("m\u00fcller".encode(), b"pw")
 
 
 @pytest.mark.parametrize(

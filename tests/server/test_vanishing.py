@@ -88,7 +88,7 @@ def left_behind(server: Server) -> dict[str, int]:
         "waiters": waiters.count + waiters.key_count + waiters._claiming,
         "watches": len(keyspace.watches.versions) + len(keyspace.watches._watchers),
         "patterns": len(channels._matchers),
-        "listeners": sum(map(len, channels._listeners.values())),
+        "listeners": sum(map(len, channels._subscribers.values())),
         "monitors": len(server.monitors),
         "caches": len(server.tracker.clients),
         "pins": sum(node.pins for node in nodes),

@@ -1,5 +1,4 @@
-"""CLIENT TRACKING, CACHING, TRACKINGINFO and GETREDIR: a client that keeps a cache is
-told when what it read changes."""
+"""Client-side caching commands: CLIENT TRACKING, CACHING, TRACKINGINFO, GETREDIR."""
 
 from __future__ import annotations
 
@@ -67,7 +66,7 @@ def tracking(ctx: Context, args: Args) -> Reply:
 def _check_options(
     options: set[bytes], prefixes: Sequence[bytes], before: Tracking | None
 ) -> None:
-    """The order is that of Redis."""
+    """Reject conflicting options, in the same order as Redis."""
     broadcasts = b"BCAST" in options
     if prefixes and not broadcasts:
         raise CommandError(PREFIX_WITHOUT_BCAST)
@@ -82,12 +81,12 @@ def _check_options(
 
 
 def _check_prefixes(prefixes: Sequence[bytes], known: Sequence[bytes]) -> None:
-    """A client would hear of a key twice."""
-    for place, prefix in enumerate(prefixes):
+    """Reject overlapping prefixes, which would invalidate a key twice."""
+    for index, prefix in enumerate(prefixes):
         for other in known:
             if prefix.startswith(other) or other.startswith(prefix):
                 raise prefixes_overlap(prefix, b"an existing", other)
-        for other in prefixes[place + 1 :]:
+        for other in prefixes[index + 1 :]:
             if prefix.startswith(other) or other.startswith(prefix):
                 raise prefixes_overlap(prefix, b"another provided", other)
 
@@ -101,7 +100,7 @@ def trackinginfo(ctx: Context, _args: Args) -> Reply:
     for option in _OPTIONS:
         if option in mode.options:
             flags.append(option.lower())
-            if mode.excepted and option in _CHOICES:
+            if mode.caching_override and option in _CHOICES:
                 flags.append(b"caching-yes" if option == b"OPTIN" else b"caching-no")
     if mode.broken:
         flags.append(b"broken_redirect")
@@ -121,14 +120,14 @@ def getredir(ctx: Context, _args: Args) -> Reply:
 
 def caching(ctx: Context, args: Args) -> Reply:
     """CLIENT CACHING <YES | NO>"""
-    mode, word = ctx.client.tracking, args.token()
+    mode, answer = ctx.client.tracking, args.token()
     if mode is None:
         raise CommandError(CACHING_WITHOUT_TRACKING)
-    if word not in (b"YES", b"NO"):
+    if answer not in (b"YES", b"NO"):
         raise CommandError(SYNTAX)
-    if word == b"YES" and b"OPTIN" not in mode.options:
+    if answer == b"YES" and b"OPTIN" not in mode.options:
         raise CommandError(YES_WITHOUT_OPTIN)
-    if word == b"NO" and b"OPTOUT" not in mode.options:
+    if answer == b"NO" and b"OPTOUT" not in mode.options:
         raise CommandError(NO_WITHOUT_OPTOUT)
-    mode.excepted = True
+    mode.caching_override = True
     return OK

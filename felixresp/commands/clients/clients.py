@@ -1,7 +1,7 @@
-"""A client signs in, names itself and leaves; CLIENT lists, kills and unblocks others.
+"""Connection commands: AUTH, HELLO, PING, SELECT, RESET, QUIT and CLIENT.
 
-Without a password of the default user every connection is that user from the
-start; the setting ``requirepass`` gives it one.
+While the default user has no password, every new connection is authenticated as that
+user. The setting ``requirepass`` gives it one.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from felixresp.commands.context import (
     PauseClients,
     Reset,
     ResumeClients,
-    ends,
+    disconnect,
 )
 from felixresp.commands.error_texts import (
     BAD_CLIENT_ID,
@@ -119,7 +119,7 @@ _HELP = (
     b"HELP",
     b"    Print this help.",
 )
-REDIS_VERSION = b"8.10.0"  # Clients choose their commands by it.
+REDIS_VERSION = b"8.10.0"  # Clients choose their commands by this version.
 NAME_BYTES_MAX = 64 * 1024
 
 
@@ -141,10 +141,10 @@ def setname(ctx: Context, args: Args) -> Reply:
 
 def setinfo(ctx: Context, args: Args) -> Reply:
     """CLIENT SETINFO <LIB-NAME libname | LIB-VER libver>"""
-    word, value = args.bytes(), args.bytes()
-    option = word.upper()
+    arg, value = args.bytes(), args.bytes()
+    option = arg.upper()
     if option not in (b"LIB-NAME", b"LIB-VER"):
-        raise unrecognized_option(word)
+        raise unrecognized_option(arg)
     if not printable(value) or len(value) > _INFO_BYTES_MAX:
         raise bad_client_info(option)
     if option == b"LIB-NAME":
@@ -167,7 +167,7 @@ def list_(ctx: Context, args: Args) -> Reply:
         if option == b"TYPE" and args.remaining() == 1:
             clients = list(filter(_has_type(args.bytes()), clients))
         elif option == b"ID" and args:
-            wanted = {integer(word, BAD_CLIENT_ID) for word in args.rest()}
+            wanted = {integer(arg, BAD_CLIENT_ID) for arg in args.rest()}
             clients = [client for client in clients if client.id in wanted]
         else:
             raise CommandError(SYNTAX)
@@ -196,48 +196,48 @@ def unblock(ctx: Context, args: Args) -> Reply:
     """CLIENT UNBLOCK client-id [TIMEOUT | ERROR]"""
     if args.remaining() > 2:
         raise bad_subcommand(b"client", args.argv[1])  # noqa: EM101
-    word = args.bytes()
+    arg = args.bytes()
     reason = args.token() if args else b"TIMEOUT"
     if reason not in (b"TIMEOUT", b"ERROR"):
         raise CommandError(BAD_UNBLOCK_REASON)
-    return int(ctx.server.unblock(integer(word), error=reason == b"ERROR"))
+    return int(ctx.server.unblock(integer(arg), error=reason == b"ERROR"))
 
 
 def kill(ctx: Context, args: Args) -> Answer:
     """CLIENT KILL <ip:port | [ID client-id] [TYPE type] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME yes/no] [MAXAGE maxage]>"""  # noqa: E501
     if args.remaining() == 1:
         address = args.bytes()
-        victims = [c for c in ctx.server.clients() if c.address == address]
-        if not victims:
+        targets = [c for c in ctx.server.clients() if c.address == address]
+        if not targets:
             raise CommandError(NO_SUCH_CLIENT)
-        return Outcome(OK, ends(ctx, victims[:1]))
+        return Outcome(OK, disconnect(ctx, targets[:1]))
 
-    tests: dict[bytes, Callable[[Client], bool]] = {}  # The last of each kind counts.
+    filters: dict[bytes, Callable[[Client], bool]] = {}  # A repeated filter overrides.
     skip_me = True
     while args:
         option = args.token()
         if option == b"SKIPME":
             skip_me = _is_yes(args)
         else:
-            tests[option] = _test(ctx, option, args.bytes())
-    victims = [
+            filters[option] = _kill_filter(ctx, option, args.bytes())
+    targets = [
         client
         for client in ctx.server.clients()
-        if all(test(client) for test in tests.values())
+        if all(matches(client) for matches in filters.values())
         and not (skip_me and client.id == ctx.client.id)
     ]
-    return Outcome(len(victims), ends(ctx, victims))
+    return Outcome(len(targets), disconnect(ctx, targets))
 
 
 def pause(ctx: Context, args: Args) -> Answer:
     """CLIENT PAUSE timeout [WRITE | ALL]"""
     if args.remaining() > 2:
         raise bad_subcommand(b"client", args.argv[1])  # noqa: EM101
-    word = args.argv[args.position + 1].upper() if args.remaining() > 1 else b"ALL"
-    if word not in (b"WRITE", b"ALL"):
+    arg = args.argv[args.position + 1].upper() if args.remaining() > 1 else b"ALL"
+    if arg not in (b"WRITE", b"ALL"):
         raise CommandError(BAD_PAUSE_MODE)
     until_ms = ctx.now_ms + timeout(args, ctx.now_ms)
-    return Outcome(OK, (PauseClients(until_ms, word == b"ALL"),))
+    return Outcome(OK, (PauseClients(until_ms, arg == b"ALL"),))
 
 
 def unpause(_ctx: Context, _args: Args) -> Answer:
@@ -255,7 +255,7 @@ def reply(ctx: Context, args: Args) -> Reply:
             client.replies_to_skip = -1
         case b"SKIP":
             if client.replies_to_skip >= 0:
-                client.replies_to_skip = 2  # It skips its own reply and the next one.
+                client.replies_to_skip = 2  # This reply and the next.
         case _:
             raise CommandError(SYNTAX)
     return OK
@@ -266,7 +266,7 @@ def help_(_ctx: Context, _args: Args) -> Reply:
     return [Simple(line) for line in _HELP]
 
 
-def _test(ctx: Context, option: bytes, value: bytes) -> Callable[[Client], bool]:
+def _kill_filter(ctx: Context, option: bytes, value: bytes) -> Callable[[Client], bool]:
     match option:
         case b"ID":
             wanted = integer(value, KILL_ID_NOT_POSITIVE)
@@ -292,28 +292,28 @@ def _test(ctx: Context, option: bytes, value: bytes) -> Callable[[Client], bool]
             raise CommandError(SYNTAX)
 
 
-def _has_type(word: bytes) -> Callable[[Client], bool]:
-    """Who listens is of type pubsub; there are no replicas."""
-    wanted = word.lower()
+def _has_type(arg: bytes) -> Callable[[Client], bool]:
+    """Return a filter by client type. Subscribers are pubsub; there are no replicas."""
+    wanted = arg.lower()
     if wanted not in _TYPES:
-        raise unknown_client_type(word)
+        raise unknown_client_type(arg)
     return lambda client: (
         wanted == (b"normal" if client.subscriptions is None else b"pubsub")
     )
 
 
 def _is_on(args: Args) -> bool:
-    word = args.token()
-    if word not in (b"ON", b"OFF"):
+    arg = args.token()
+    if arg not in (b"ON", b"OFF"):
         raise CommandError(SYNTAX)
-    return word == b"ON"
+    return arg == b"ON"
 
 
 def _is_yes(args: Args) -> bool:
-    word = args.token()
-    if word not in (b"YES", b"NO"):
+    arg = args.token()
+    if arg not in (b"YES", b"NO"):
         raise CommandError(SYNTAX)
-    return word == b"YES"
+    return arg == b"YES"
 
 
 def hello(ctx: Context, args: Args) -> Reply:
@@ -328,14 +328,14 @@ def hello(ctx: Context, args: Args) -> Reply:
     credentials: tuple[bytes, bytes] | None = None
     name: bytes | None = None
     while args:
-        word = args.bytes()
-        option = word.upper()
+        arg = args.bytes()
+        option = arg.upper()
         if option == b"AUTH" and args.remaining() >= 2:
             credentials = args.bytes(), args.bytes()
         elif option == b"SETNAME" and args:
             name = client_name(args.bytes())
         else:
-            raise bad_hello_option(word)
+            raise bad_hello_option(arg)
 
     if credentials:
         _authenticate(ctx, args, *credentials)
@@ -376,7 +376,7 @@ def ping(ctx: Context, args: Args) -> Reply:
     if args.remaining() > 1:
         raise wrong_arity(b"ping")  # noqa: EM101
     if ctx.client.subscriptions is not None and ctx.client.resp == 2:
-        return [b"pong", args.bytes() if args else b""]  # It is shaped like a message.
+        return [b"pong", args.bytes() if args else b""]  # Shaped like a message.
     return args.bytes() if args else PONG
 
 
@@ -416,21 +416,21 @@ def select(ctx: Context, args: Args) -> Reply:
 
 
 def client_name(name: bytes) -> bytes:
-    """A name that fits into a line of CLIENT LIST."""
+    """Validate a client name: it must fit into a line of CLIENT LIST."""
     if not printable(name) or len(name) > NAME_BYTES_MAX:
         raise CommandError(BAD_CLIENT_NAME)
     return name
 
 
-def printable(word: bytes) -> bool:
-    return all(0x21 <= byte <= 0x7E for byte in word)
+def printable(arg: bytes) -> bool:
+    return all(0x21 <= byte <= 0x7E for byte in arg)
 
 
 def _authenticate(ctx: Context, args: Args, name: bytes, password: bytes) -> None:
-    user = ctx.server.users.sign_in(name, password)
+    user = ctx.server.users.authenticate(name, password)
     if user is None:
         log_refusal(ctx, b"auth", args.argv[0], name)
         raise CommandError(WRONG_PASSWORD)
-    # What the connection claimed stays with the user that it was.
+    # The connection's claims stay with its previous user.
     ctx.keyspace.detach(ctx.client.id, ctx.now_ms)
     ctx.client.user = user

@@ -1,8 +1,8 @@
-"""PUBLISH, SUBSCRIBE, PSUBSCRIBE, their opposites, and PUBSUB; S for shard channels,
-which are the same on a server that is no cluster.
+"""Pub/sub commands: PUBLISH, (P)SUBSCRIBE, (P)UNSUBSCRIBE, PUBSUB and shard forms.
 
-Each channel that (UN)SUBSCRIBE names has a reply of its own. The counts in them are
-of channels and patterns together; shard channels are counted apart.
+Without a cluster, shard channels behave like ordinary ones. (UN)SUBSCRIBE sends one
+reply per channel. The counts in these replies cover channels and patterns together;
+shard channels are counted separately.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from felixresp.commands.glob import matcher
 from felixresp.config import MiB
 from felixresp.protocol.reply import Push, Replies, Reply, Simple
 
-# A connection may have no more: every message is compared with every pattern.
+# Limits per connection. Every message is matched against every pattern.
 _PATTERNS_MAX = 1000
-_PATTERN_BYTES_MAX = 64 * 1024  # All its patterns together may have so many.
-_SUBSCRIPTION_BYTES_MAX = 64 * MiB  # Names count with what each takes besides.
+_PATTERN_BYTES_MAX = 64 * 1024  # Total length of the patterns.
+_SUBSCRIPTION_BYTES_MAX = 64 * MiB  # Names plus their overhead.
 
 _HELP = (
     b"PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -48,14 +48,14 @@ _HELP = (
 
 def publish(ctx: Context, args: Args) -> Reply:
     """PUBLISH channel message"""
-    place = len(ctx.keyspace.ledger.changes)
-    return ctx.server.channels.publish(args.bytes(), args.bytes(), place)
+    position = len(ctx.keyspace.ledger.changes)
+    return ctx.server.channels.publish(args.bytes(), args.bytes(), position)
 
 
 def spublish(ctx: Context, args: Args) -> Reply:
     """SPUBLISH shardchannel message"""
-    place = len(ctx.keyspace.ledger.changes)
-    return ctx.server.channels.publish_shard(args.bytes(), args.bytes(), place)
+    position = len(ctx.keyspace.ledger.changes)
+    return ctx.server.channels.publish_shard(args.bytes(), args.bytes(), position)
 
 
 def subscribe(ctx: Context, args: Args) -> Reply:
@@ -100,12 +100,12 @@ def shardchannels(ctx: Context, args: Args) -> Reply:
 
 def numsub(ctx: Context, args: Args) -> Reply:
     """PUBSUB NUMSUB [channel [channel ...]]"""
-    return _listeners(ctx, args, Kind.CHANNEL)
+    return _subscriber_counts(ctx, args, Kind.CHANNEL)
 
 
 def shardnumsub(ctx: Context, args: Args) -> Reply:
     """PUBSUB SHARDNUMSUB [shardchannel [shardchannel ...]]"""
-    return _listeners(ctx, args, Kind.SHARD)
+    return _subscriber_counts(ctx, args, Kind.SHARD)
 
 
 def numpat(ctx: Context, _args: Args) -> Reply:
@@ -119,12 +119,12 @@ def help_(_ctx: Context, _args: Args) -> Reply:
 
 
 def _subscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Reply:
-    own = ctx.client.subscriptions or Subscriptions()
-    new = [name for name in names if name not in own.names[kind]]
-    if own.bytes + sum(map(size_bytes, new)) > _SUBSCRIPTION_BYTES_MAX:
+    current = ctx.client.subscriptions or Subscriptions()
+    new = [name for name in names if name not in current.names[kind]]
+    if current.bytes + sum(map(size_bytes, new)) > _SUBSCRIPTION_BYTES_MAX:
         raise CommandError(TOO_MANY_SUBSCRIPTIONS)
     if kind is Kind.PATTERN:
-        patterns = {*own.names[kind], *new}
+        patterns = {*current.names[kind], *new}
         if (
             len(patterns) > _PATTERNS_MAX
             or sum(map(len, patterns)) > _PATTERN_BYTES_MAX
@@ -134,9 +134,9 @@ def _subscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Reply:
 
 
 def _unsubscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Reply:
-    own = ctx.client.subscriptions
-    if not names and own is not None:
-        names = list(own.names[kind])
+    current = ctx.client.subscriptions
+    if not names and current is not None:
+        names = list(current.names[kind])
     if not names:
         return Push((kind.value + b"unsubscribe", None, _total(ctx.client, kind)))
     return _each(ctx, kind, b"unsubscribe", names, ctx.server.channels.unsubscribe)
@@ -157,12 +157,12 @@ def _each(
 
 
 def _total(client: Client, kind: Kind) -> int:
-    own = client.subscriptions
-    if own is None:
+    current = client.subscriptions
+    if current is None:
         return 0
     if kind is Kind.SHARD:
-        return own.count(kind)
-    return own.count(Kind.CHANNEL) + own.count(Kind.PATTERN)
+        return current.count(kind)
+    return current.count(Kind.CHANNEL) + current.count(Kind.PATTERN)
 
 
 def _active(ctx: Context, args: Args, kind: Kind) -> Reply:
@@ -175,7 +175,7 @@ def _active(ctx: Context, args: Args, kind: Kind) -> Reply:
     return [name for name in names if match(name)]
 
 
-def _listeners(ctx: Context, args: Args, kind: Kind) -> Reply:
+def _subscriber_counts(ctx: Context, args: Args, kind: Kind) -> Reply:
     found: list[Reply] = []
     for name in args.rest():
         found += name, ctx.server.channels.count(kind, name)

@@ -1,8 +1,8 @@
-"""What MULTI queued, run back to back by EXEC.
+"""EXEC's loop: run the queued commands back to back.
 
-It may be a hundred thousand commands, and everybody waits until the last one is done.
-So each goes the short way where it has one, and what was found out when it was queued
-is not asked again, but for its rights.
+There may be a hundred thousand, and every other client waits until the last is done. So
+each takes its fast path if it has one, and of the checks made when it was queued only
+the permission check is repeated.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from felixresp.commands.context import (
     Unfinished,
 )
 from felixresp.commands.fast_path import FAST_PATHS
-from felixresp.commands.users.permission import still_refused
+from felixresp.commands.users.permission import recheck_queued
 from felixresp.engine.errors import NotResident
 from felixresp.protocol.reply import NIL_ARRAY, OK, Reply
 from felixresp.system.gc_tuning import gc_paused
@@ -40,15 +40,15 @@ def _run_all(ctx: Context, queued: Sequence[Queued]) -> Answer:
     client, statistics = ctx.client, ctx.server.statistics
     began_ns = statistics.clock_ns()
     for command, request in queued:
-        all_rights = client.user.all_rights
-        if not all_rights or command.names_channel:
-            refused = still_refused(ctx, command, request)
+        unrestricted = client.user.unrestricted
+        if not unrestricted or command.names_channel:
+            refused = recheck_queued(ctx, command, request)
             if refused is not None:
                 replies.append(refused)
                 began_ns = statistics.clock_ns()
                 continue
-        is_plain = all_rights and not client.slow_path
-        answer = _run(ctx, command, request, is_plain)
+        try_fast_path = unrestricted and not client.slow_path
+        answer = _run(ctx, command, request, try_fast_path)
         own_ns = began_ns
         began_ns = statistics.count(ctx, command, request, answer, own_ns)
         if answer is OK:
@@ -69,10 +69,10 @@ def _run_all(ctx: Context, queued: Sequence[Queued]) -> Answer:
 
 
 def _run(
-    ctx: Context, command: Command, request: list[bytes], is_plain: bool
+    ctx: Context, command: Command, request: list[bytes], try_fast_path: bool
 ) -> Answer:
-    """Nothing waits here: what is not in memory is loaded at once."""
-    fast_path = FAST_PATHS.get(request[0]) if is_plain else None
+    """Run one command without yielding; missing data is loaded synchronously."""
+    fast_path = FAST_PATHS.get(request[0]) if try_fast_path else None
     try:
         if fast_path is not None:
             answer = fast_path(ctx, request)

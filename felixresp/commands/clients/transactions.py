@@ -1,7 +1,7 @@
-"""MULTI, EXEC, DISCARD, WATCH, UNWATCH.
+"""Transactions: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
 
-EXEC runs what was queued back to back: one change set, one reply. Nothing blocks
-inside it, and a cold read is loaded at once.
+EXEC runs the queued commands back to back, with one change set and one reply. Nothing
+blocks inside it, and cold data is loaded synchronously.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def unwatch(ctx: Context, _args: Args) -> Reply:
 
 
 def end_multi(ctx: Context) -> None:
-    """Back to normal: nothing queued, nothing watched."""
+    """Leave MULTI: drop the queue and unwatch all keys."""
     client = ctx.client
     client.queued = None
     client.queued_bytes = 0

@@ -1,6 +1,6 @@
-"""SETBIT, GETBIT, BITFIELD and BITFIELD_RO: some bits of a string as a number.
+"""SETBIT, GETBIT, BITFIELD and BITFIELD_RO: integer fields within a string.
 
-Bits are counted from the highest one of the first byte. Those beyond the end are 0.
+Bit 0 is the most significant bit of the first byte. Bits beyond the end read as 0.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from felixresp.protocol.reply import Reply
 
 _TYPE: Final = re.compile(rb"([iu])([1-9][0-9]?)")
 _WIDEST: Final = {b"i": 64, b"u": 63}
-_WORDS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}  # So many follow.
+_ARG_COUNTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
 _OVERFLOWS: Final = frozenset((b"WRAP", b"SAT", b"FAIL"))
 
 
@@ -38,23 +38,23 @@ class _Field:
 
     @property
     def end(self) -> int:
-        """The length of a string that just holds it."""
+        """The shortest string length that contains the field."""
         return (self.offset + self.width + 7) // 8
 
     def read(self, string: String | None) -> int:
-        number = self._around(string) >> self._behind & self._mask
+        number = self._covering_bytes(string) >> self._shift & self._mask
         is_negative = self.signed and number >> (self.width - 1)
         return number - (1 << self.width) if is_negative else number
 
     def write(self, string: String, number: int) -> tuple[int, bytes]:
-        """Where bytes of the string change, and to what."""
+        """Return the byte offset and the bytes that store ``number`` in the field."""
         first = self.offset // 8
-        others = self._around(string) & ~(self._mask << self._behind)
-        whole = others | (number & self._mask) << self._behind
+        others = self._covering_bytes(string) & ~(self._mask << self._shift)
+        whole = others | (number & self._mask) << self._shift
         return first, whole.to_bytes(self.end - first, "big")
 
     def fit(self, number: int, overflow: bytes) -> int | None:
-        """What it can hold of a number."""
+        """Apply the overflow policy to ``number``; None if the policy is to fail."""
         lowest = -(1 << (self.width - 1)) if self.signed else 0
         highest = lowest + self._mask
         if lowest <= number <= highest:
@@ -70,12 +70,12 @@ class _Field:
         return (1 << self.width) - 1
 
     @property
-    def _behind(self) -> int:
-        """So many bits of its last byte are not its own."""
+    def _shift(self) -> int:
+        """The number of bits that follow the field in its last byte."""
         return -(self.offset + self.width) % 8
 
-    def _around(self, string: String | None) -> int:
-        """The bytes that it touches."""
+    def _covering_bytes(self, string: String | None) -> int:
+        """The bytes that the field overlaps, as one integer."""
         first = self.offset // 8
         data = string.slice(first, self.end) if string else b""
         return int.from_bytes(data.ljust(self.end - first, b"\0"), "big")
@@ -121,7 +121,7 @@ def _steps(ctx: Context, args: Args) -> Sequence[_Step]:
     steps, overflow = list[_Step](), b"WRAP"
     while args:
         verb = args.token()
-        if args.remaining() < _WORDS.get(verb, NO_LIMIT):
+        if args.remaining() < _ARG_COUNTS.get(verb, NO_LIMIT):
             raise CommandError(SYNTAX)
         if verb == b"OVERFLOW":
             overflow = args.token()
@@ -131,7 +131,7 @@ def _steps(ctx: Context, args: Args) -> Sequence[_Step]:
         field = _field(ctx, args.bytes(), args.bytes())
         number = 0 if verb == b"GET" else args.int()
         if verb == b"SET" and not field.signed:
-            number %= 1 << 64  # To a field without a sign, -1 is a very large number.
+            number %= 1 << 64  # For an unsigned field, -1 is a very large number.
         steps.append(_Step(verb, field, number, overflow))
     return steps
 
@@ -144,19 +144,19 @@ def _field(ctx: Context, encoding: bytes, offset: bytes) -> _Field:
     return _Field(_offset(ctx, offset, width), width, found[1] == b"i")
 
 
-def _offset(ctx: Context, word: bytes, width: int = 0) -> int:
-    """``#2`` is the place of the third field, where fields have a width."""
-    if width and word.startswith(b"#"):
-        offset = integer(word[1:], BAD_BIT_OFFSET) * width
+def _offset(ctx: Context, arg: bytes, width: int = 0) -> int:
+    """Parse a bit offset. Given a ``width``, ``#2`` means the third field."""
+    if width and arg.startswith(b"#"):
+        offset = integer(arg[1:], BAD_BIT_OFFSET) * width
     else:
-        offset = integer(word, BAD_BIT_OFFSET)
+        offset = integer(arg, BAD_BIT_OFFSET)
     if not 0 <= offset < ctx.settings.proto_max_bulk_len * 8:
         raise CommandError(BAD_BIT_OFFSET)
     return offset
 
 
 def _run(ctx: Context, key: bytes, steps: Sequence[_Step]) -> list[Reply]:
-    """Only what changes is written, and all of it is one event."""
+    """Run the operations. Only changed bytes are written, with one keyspace event."""
     keyspace, db = ctx.keyspace, ctx.client.db
     string = keyspace.string(db, key)
     replies, event = list[Reply](), b"setbit"
@@ -170,7 +170,7 @@ def _run(ctx: Context, key: bytes, steps: Sequence[_Step]) -> list[Reply]:
         replies.append(old if new is not None and not adds else new)
         string = string or keyspace.set_string(db, key, b"", b"")
         if new is None:
-            if string.size_bytes < field.end:  # It grows even so, as in Redis.
+            if string.size_bytes < field.end:  # It still grows, as in Redis.
                 keyspace.write_string(string, field.end, b"", b"")
         elif new != old or string.size_bytes < field.end:
             keyspace.write_string(string, *field.write(string, new), event)

@@ -1,6 +1,6 @@
-"""BITCOUNT, BITPOS and BITOP: all bits of strings, some thousand bytes at a time.
+"""BITCOUNT, BITPOS and BITOP.
 
-No copy of a long string is made to look at it.
+Strings are processed in slices of a few kilobytes, so a long one is never copied whole.
 """
 
 from __future__ import annotations
@@ -29,13 +29,14 @@ _UNITS: Final = {b"BYTE": 8, b"BIT": 1}
 
 def bitcount(ctx: Context, args: Args) -> Reply:
     """BITCOUNT key [start end [BYTE | BIT]]"""
-    key, words = args.bytes(), args.rest()
-    if len(words) not in (0, 2, 3):
+    key, rest = args.bytes(), args.rest()
+    if len(rest) not in (0, 2, 3):
         raise CommandError(SYNTAX)
-    start, end = (integer(word) for word in words[:2] or (b"0", b"-1"))
-    unit = _unit(words)
+    start, end = (integer(arg) for arg in rest[:2] or (b"0", b"-1"))
+    unit = _unit(rest)
     string = ctx.keyspace.read_string(ctx.client.db, key)
-    # In BITPOS such a part may still have a byte, where both ends are before the first.
+    # Unlike here, in BITPOS such a range still covers a byte if both ends lie before
+    # the start.
     if string is None or 0 > start > end:
         return 0
     span = _span(string, start, end, unit)
@@ -44,14 +45,14 @@ def bitcount(ctx: Context, args: Args) -> Reply:
 
 def bitpos(ctx: Context, args: Args) -> Reply:
     """BITPOS key bit [start [end [BYTE | BIT]]]"""
-    key, bit, words = args.bytes(), args.int(), args.rest()
+    key, bit, rest = args.bytes(), args.int(), args.rest()
     if bit not in (0, 1):
         raise CommandError(BIT_IS_NEITHER)
-    if len(words) > 3:
+    if len(rest) > 3:
         raise CommandError(SYNTAX)
-    start = integer(words[0]) if words else 0
-    unit = _unit(words)
-    end = integer(words[1]) if len(words) > 1 else -1
+    start = integer(rest[0]) if rest else 0
+    unit = _unit(rest)
+    end = integer(rest[1]) if len(rest) > 1 else -1
     string = ctx.keyspace.read_string(ctx.client.db, key)
     if string is None:
         return -1 if bit else 0
@@ -60,27 +61,28 @@ def bitpos(ctx: Context, args: Args) -> Reply:
         wanted = bits if bit else bits ^ ((1 << size) - 1)
         if wanted:
             return at + size - wanted.bit_length()
-    # Without an end, zeros are thought to follow the string.
-    return span.stop if span and not bit and len(words) < 2 else -1
+    # Without an explicit end, the string counts as padded with zeros.
+    return span.stop if span and not bit and len(rest) < 2 else -1
 
 
-def _unit(words: Sequence[bytes]) -> int:
-    """So many bits has what start and end count."""
-    unit = _UNITS.get(words[2].upper()) if len(words) > 2 else 8
+def _unit(rest: Sequence[bytes]) -> int:
+    """Return the unit of start and end, in bits."""
+    unit = _UNITS.get(rest[2].upper()) if len(rest) > 2 else 8
     if unit is None:
         raise CommandError(SYNTAX)
     return unit
 
 
 def _span(string: String, start: int, end: int, unit: int) -> range:
-    """Places of bits. Both ends are included; a negative one counts from the end."""
+    """Return the range of bit positions. Both ends are inclusive; a negative one counts
+    from the end."""
     size = string.size_bytes * 8 // unit
     start, end = (max(at + size, 0) if at < 0 else at for at in (start, end))
     return range(start * unit, (min(end, size - 1) + 1) * unit)
 
 
 def _slices(string: String, span: range) -> Iterator[tuple[int, int, int]]:
-    """The place of each slice, the number of its bits, and these."""
+    """Yield each slice's bit position, its length in bits, and its bits."""
     at = span.start
     while at < span.stop:
         first = at // 8
@@ -92,7 +94,7 @@ def _slices(string: String, span: range) -> Iterator[tuple[int, int, int]]:
 
 
 def _one(numbers: Sequence[int]) -> int:
-    """The bits that exactly one of them has."""
+    """Return the bits that are set in exactly one of the numbers."""
     once = several = 0
     for number in numbers:
         several |= once & number
@@ -101,21 +103,21 @@ def _one(numbers: Sequence[int]) -> int:
 
 
 _Operation = Callable[[Sequence[int]], int]
-_OF_ANY: Final[Mapping[bytes, _Operation]] = {
+_ANY_SOURCES: Final[Mapping[bytes, _Operation]] = {
     b"AND": lambda numbers: reduce(and_, numbers),
     b"OR": lambda numbers: reduce(or_, numbers),
     b"XOR": lambda numbers: reduce(xor, numbers),
     b"ONE": _one,
 }
-_OF_SEVERAL: Final[Mapping[bytes, _Operation]] = {
+_MULTI_SOURCE: Final[Mapping[bytes, _Operation]] = {
     b"DIFF": lambda numbers: numbers[0] & ~reduce(or_, numbers[1:]),
     b"DIFF1": lambda numbers: ~numbers[0] & reduce(or_, numbers[1:]),
     b"ANDOR": lambda numbers: numbers[0] & reduce(or_, numbers[1:]),
 }
 _OPERATIONS: Final[Mapping[bytes, _Operation]] = {
     b"NOT": lambda numbers: ~numbers[0],
-    **_OF_ANY,
-    **_OF_SEVERAL,
+    **_ANY_SOURCES,
+    **_MULTI_SOURCE,
 }
 
 
@@ -127,7 +129,7 @@ def bitop(ctx: Context, args: Args) -> Reply:
         raise CommandError(SYNTAX)
     if name == b"NOT" and len(sources) > 1:
         raise CommandError(NOT_OF_SEVERAL)
-    if name in _OF_SEVERAL and len(sources) == 1:
+    if name in _MULTI_SOURCE and len(sources) == 1:
         raise too_few_sources(name)
     keyspace, db = ctx.keyspace, ctx.client.db
     data = _combine(operation, [keyspace.read_string(db, key) for key in sources])
@@ -139,7 +141,7 @@ def bitop(ctx: Context, args: Args) -> Reply:
 
 
 def _combine(operation: _Operation, strings: Sequence[String | None]) -> bytes:
-    """As long as the longest; zeros follow the others."""
+    """Apply the operation; shorter strings are padded with zeros to the longest."""
     size = max(string.size_bytes if string else 0 for string in strings)
     parts = []
     for at in range(0, size, _SLICE_BYTES):

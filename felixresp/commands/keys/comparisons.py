@@ -1,6 +1,6 @@
-"""IFEQ, IFNE, IFDEQ and IFDNE: what a command may ask of the value before it acts.
+"""Conditions on a string's value (IFEQ, IFNE, IFDEQ, IFDNE), DELEX and DIGEST.
 
-IFDEQ and IFDNE compare digests: 64 bits of XXH3, spelled as 16 hexadecimal digits.
+IFDEQ and IFDNE compare digests: 64-bit XXH3 hashes, written as 16 hexadecimal digits.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ def delex(ctx: Context, args: Args) -> Reply:
     if args:
         if not isinstance(value, String):
             raise CommandError(NOT_COMPARED)
-        comparison, wanted = args.token(), args.bytes()
+        comparison, expected = args.token(), args.bytes()
         if comparison not in COMPARISONS:
             raise CommandError(BAD_COMPARISON)
-        if not holds(comparison, wanted, value):
+        if not holds(comparison, expected, value):
             return 0
     ctx.keyspace.drop(value)
     return 1
@@ -52,16 +52,17 @@ def digest(ctx: Context, args: Args) -> Reply:
     return _digest(string) if string else None
 
 
-def holds(comparison: bytes, wanted: bytes, string: String | None) -> bool:
-    """What is not there differs from everything, even from a digest of no digits."""
+def holds(comparison: bytes, expected: bytes, string: String | None) -> bool:
+    """Evaluate a condition. A missing key differs from everything, even from a
+    malformed digest."""
     if string is None:
         return comparison in _DIFFERENT
     if comparison in _BY_DIGEST:
-        if len(wanted) != _DIGEST_DIGITS:
+        if len(expected) != _DIGEST_DIGITS:
             raise CommandError(BAD_DIGEST)
-        same = _digest(string) == wanted.lower()
+        same = _digest(string) == expected.lower()
     else:
-        same = string.data == wanted
+        same = string.data == expected
     return same != (comparison in _DIFFERENT)
 
 

@@ -52,7 +52,7 @@ def touch(ctx: Context, args: Args) -> Reply:
     """TOUCH key [key ...]"""
     keyspace, db = ctx.keyspace, ctx.client.db
     found = [value for key in args.rest() if (value := keyspace.read(db, key))]
-    for value in found:  # Unlike keyspace.use(), TOUCH counts after CLIENT NO-TOUCH.
+    for value in found:  # Unlike keyspace.use(), TOUCH ignores CLIENT NO-TOUCH.
         value.used_ms = ctx.now_ms
     return len(found)
 
@@ -246,8 +246,8 @@ def _index(args: Args, error: bytes) -> int:
     return index
 
 
-def _cursor(word: bytes) -> int:
-    found = _CURSOR.fullmatch(word)
+def _cursor(arg: bytes) -> int:
+    found = _CURSOR.fullmatch(arg)
     if not found or int(found[1]) > _CURSOR_MAX:
         raise CommandError(INVALID_CURSOR)
     return int(found[1])
@@ -285,10 +285,10 @@ def _expire(
 
 def _expire_options(args: Args) -> set[bytes]:
     options = set()
-    for word in args.rest():
-        option = word.upper()
+    for arg in args.rest():
+        option = arg.upper()
         if option not in _EXPIRE_OPTIONS:
-            raise unsupported_option(word)
+            raise unsupported_option(arg)
         options.add(option)
     if b"NX" in options and len(options) > 1:
         raise CommandError(EXPIRE_NX_WITH_OTHERS)
@@ -297,21 +297,21 @@ def _expire_options(args: Args) -> set[bytes]:
     return options
 
 
-def _may_expire(now_ms: int | None, new_ms: int, options: set[bytes]) -> bool:
-    """A key without expiry counts as one that expires later than any."""
-    if b"NX" in options and now_ms is not None:
+def _may_expire(old_ms: int | None, new_ms: int, options: set[bytes]) -> bool:
+    """Apply NX, XX, GT and LT. A key without expiry counts as expiring last."""
+    if b"NX" in options and old_ms is not None:
         return False
-    if b"XX" in options and now_ms is None:
+    if b"XX" in options and old_ms is None:
         return False
-    if b"GT" in options and (now_ms is None or new_ms <= now_ms):
+    if b"GT" in options and (old_ms is None or new_ms <= old_ms):
         return False
-    return not (b"LT" in options and now_ms is not None and new_ms >= now_ms)
+    return not (b"LT" in options and old_ms is not None and new_ms >= old_ms)
 
 
 def _flush_options(args: Args) -> None:
-    """Both ways are the same here: a dropped key's records go in the background."""
-    words = args.rest()
-    if len(words) > 1 or (words and words[0].upper() not in (b"ASYNC", b"SYNC")):
+    """Validate ASYNC or SYNC. Either way, records are deleted in the background."""
+    options = args.rest()
+    if len(options) > 1 or (options and options[0].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError(SYNTAX)
 
 
@@ -377,7 +377,7 @@ def restore(ctx: Context, args: Args) -> Reply:
         raise CommandError(BAD_PAYLOAD)
 
     if expire_ms is not None and expire_ms <= ctx.wall_ms:
-        # That time is past: the key goes at once, as in Redis.
+        # Already expired: the key is deleted at once, as in Redis.
         if old is not None:
             keyspace.drop(old)
         return OK

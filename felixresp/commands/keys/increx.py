@@ -1,7 +1,7 @@
-"""INCREX: adds to a number within bounds, and sets how long it lives.
+"""INCREX: increment a number within bounds, and set its expiry.
 
-Whole numbers and those of INCRBYFLOAT follow the same rules. Both are exact fractions
-here, rounded after every step to what their kind can hold.
+Integers and INCRBYFLOAT's floats follow the same rules. Both are held as exact
+fractions, and rounded after every step to what their type can represent.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ from felixresp.commands.keys.strings import (
     LARGEST_FLOAT,
     READ_BYTES,
     expiry_ms,
+    format_number,
     read_number,
     rounded,
-    spell,
     store,
 )
 from felixresp.protocol.reply import Double, Reply
 
-_BEYOND: Final = Fraction(2 * LARGEST_FLOAT)  # It stands for infinity.
+_INFINITY: Final = Fraction(2 * LARGEST_FLOAT)  # Any value out of range would do.
 _INCREMENTS: Final = frozenset((b"BYINT", b"BYFLOAT"))
 _LIFETIMES: Final = frozenset((*EXPIRIES, b"PERSIST"))
-# Each option, and those that it cannot stand with.
+# The options that each option conflicts with.
 _EXCLUDED: Final = {
     **dict.fromkeys(_INCREMENTS, _INCREMENTS),
     **dict.fromkeys(EXPIRIES, _LIFETIMES),
@@ -48,20 +48,20 @@ _EXCLUDED: Final = {
     b"LBOUND": frozenset((b"LBOUND",)),
     b"UBOUND": frozenset((b"UBOUND",)),
 }
-_ALONE: Final = frozenset((b"PERSIST", b"ENX", b"SATURATE"))  # No value follows.
+_WITHOUT_VALUE: Final = frozenset((b"PERSIST", b"ENX", b"SATURATE"))
 
 
 @dataclass(frozen=True, slots=True)
 class _Kind:
-    """What the two kinds of numbers do not share."""
+    """What differs between integers and floats."""
 
     lowest: int
     highest: int
     read: Callable[[bytes], Fraction]
-    fit: Callable[[Fraction], Fraction]  # The nearest one, or one that is too large.
+    fit: Callable[[Fraction], Fraction]  # Rounds; the result may be out of range.
     reply: Callable[[Fraction], Reply]
     event: bytes
-    too_far: bytes
+    overflow_error: bytes
 
     def holds(self, number: Fraction) -> bool:
         return self.lowest <= number <= self.highest
@@ -85,32 +85,32 @@ def increx(ctx: Context, args: Args) -> Reply:
         total = min(max(total, lowest), highest)
     applied = kind.fit(total - before)
     if not kind.holds(applied):
-        raise CommandError(kind.too_far)
+        raise CommandError(kind.overflow_error)
 
     old_ms = string.expire_ms if string else None
     if b"ENX" in options and old_ms is not None:
         expire_ms = None
-    store(ctx, key, spell(total), expire_ms, keep_ttl=True, event=kind.event)
+    store(ctx, key, format_number(total), expire_ms, keep_ttl=True, event=kind.event)
     if string and old_ms is not None and b"PERSIST" in options:
         ctx.keyspace.set_expiry(string, None, b"persist")
     return [kind.reply(total), kind.reply(applied)]
 
 
 def _options(args: Args) -> tuple[_Kind, Fraction, dict[bytes, bytes]]:
-    """Each may come once."""
-    kind, increment = _WHOLE, Fraction(1)
-    given = dict[bytes, bytes]()
+    """Parse the options; each may appear once."""
+    kind, increment = _INTEGER, Fraction(1)
+    options = dict[bytes, bytes]()
     while args:
         option = args.token()
-        if option not in _EXCLUDED or not _EXCLUDED[option].isdisjoint(given):
+        if option not in _EXCLUDED or not _EXCLUDED[option].isdisjoint(options):
             raise CommandError(SYNTAX)
-        given[option] = b"" if option in _ALONE else args.bytes()
+        options[option] = b"" if option in _WITHOUT_VALUE else args.bytes()
         if option in _INCREMENTS:
-            kind = _WHOLE if option == b"BYINT" else _FLOAT
-            increment = _number(kind, given[option], b"Increment")
+            kind = _INTEGER if option == b"BYINT" else _FLOAT
+            increment = _number(kind, options[option], b"Increment")
             if not kind.holds(increment):
                 raise CommandError(INCREMENT_INFINITE)
-    return kind, increment, given
+    return kind, increment, options
 
 
 def _bounds(kind: _Kind, options: dict[bytes, bytes]) -> tuple[Fraction, Fraction]:
@@ -133,18 +133,18 @@ def _expire_ms(ctx: Context, options: dict[bytes, bytes]) -> int | None:
     return None
 
 
-def _number(kind: _Kind, word: bytes, name: bytes) -> Fraction:
-    """The error of a word that is none begins with its name."""
+def _number(kind: _Kind, arg: bytes, name: bytes) -> Fraction:
+    """Parse a number; the error message names the argument."""
     try:
-        return kind.read(word)
+        return kind.read(arg)
     except CommandError as error:
         raise CommandError(error.text.replace(b"value", name)) from None
 
 
-def _read_float(word: bytes) -> Fraction:
-    number = read_number(word)
+def _read_float(arg: bytes) -> Fraction:
+    number = read_number(arg)
     if number is None:
-        return -_BEYOND if word.startswith(b"-") else _BEYOND
+        return -_INFINITY if arg.startswith(b"-") else _INFINITY
     return number
 
 
@@ -153,21 +153,21 @@ def _fit_float(number: Fraction) -> Fraction:
     return number if nearest is None else nearest
 
 
-_WHOLE: Final = _Kind(
+_INTEGER: Final = _Kind(
     lowest=INT64_MIN,
     highest=INT64_MAX,
-    read=lambda word: Fraction(integer(word)),
+    read=lambda arg: Fraction(integer(arg)),
     fit=lambda number: number,
     reply=int,
     event=b"incrby",
-    too_far=APPLIED_OVERFLOW,
+    overflow_error=APPLIED_OVERFLOW,
 )
 _FLOAT: Final = _Kind(
     lowest=-LARGEST_FLOAT,
     highest=LARGEST_FLOAT,
     read=_read_float,
     fit=_fit_float,
-    reply=lambda number: Double(spell(number)),
+    reply=lambda number: Double(format_number(number)),
     event=b"incrbyfloat",
-    too_far=APPLIED_INFINITE,
+    overflow_error=APPLIED_INFINITE,
 )

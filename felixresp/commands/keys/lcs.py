@@ -1,9 +1,9 @@
-"""LCS: the longest bytes that two strings have in common, in order but with gaps.
+"""LCS: the longest common subsequence of two strings.
 
-The usual table of lengths, for every two beginnings, has one bit for each cell here: 1
-where a byte more of the longer string makes the common part longer. A row is an int, so
-a few operations make it from the row before it (Hyyrö's algorithm). Of several common
-parts it is the one that Redis finds, which goes back through the table from its end.
+The usual dynamic programming table over prefixes has one bit per cell here: 1 where one
+more byte of the longer string lengthens the subsequence. A row is an int, computed from
+the previous row in a few operations (Hyyrö's bit-parallel algorithm). Ties are broken
+as in Redis, which backtracks from the end of the table.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from felixresp.commands.error_texts import (
 from felixresp.engine.keys.string_value import String
 from felixresp.protocol.reply import Map, Reply
 
-_CELL_BYTES = 4  # In Redis, whose limit is this one.
+_CELL_BYTES = 4  # Redis's cell size, so that the size limit is the same.
 
 
 @dataclass(slots=True)
 class _Run:
-    """So many bytes that stand together in both strings."""
+    """A run of ``size`` consecutive bytes that both strings have."""
 
     a: int
     b: int
@@ -77,7 +77,7 @@ def _data(ctx: Context, key: bytes) -> bytes:
 
 
 def _runs(a: bytes, b: bytes) -> Iterator[_Run]:
-    """The last one first."""
+    """Yield the runs of the subsequence, last first."""
     run: _Run | None = None
     for at_a, at_b in _common(a, b):
         if run and (run.a, run.b) == (at_a + 1, at_b + 1):
@@ -91,46 +91,46 @@ def _runs(a: bytes, b: bytes) -> Iterator[_Run]:
 
 
 def _common(a: bytes, b: bytes) -> Iterator[tuple[int, int]]:
-    """Where each common byte stands in both, the last one first.
+    """Yield each common byte's position in both strings, last first.
 
-    Where leaving out the last byte of either costs nothing, that of ``b`` goes.
+    When the last byte of either string can be dropped at no cost, that of ``b`` is.
     """
     a_is_short = len(a) <= len(b)
     short, long = (a, b) if a_is_short else (b, a)
     rows = _rows(short, long)
     end = len(long)
-    for place in reversed(range(len(short))):
+    for index in reversed(range(len(short))):
         before = (1 << end) - 1
-        row = rows[place + 1] & before
+        row = rows[index + 1] & before
         if not row:
             return
-        near = long.rfind(short[place], 0, end)
+        near = long.rfind(short[index], 0, end)
         if a_is_short:
-            needed = row.bit_length()  # A shorter beginning has less in common.
+            needed = row.bit_length()  # A shorter prefix has less in common.
             if near + 1 < needed:
                 end = needed
                 continue
-        elif near + 1 < end and ((rows[place] & before).bit_count() == row.bit_count()):
+        elif near + 1 < end and ((rows[index] & before).bit_count() == row.bit_count()):
             continue
         end = near
-        yield (place, near) if a_is_short else (near, place)
+        yield (index, near) if a_is_short else (near, index)
 
 
 def _rows(short: bytes, long: bytes) -> Sequence[int]:
-    """One for each beginning of ``short``, the empty one too."""
+    """Return one table row per prefix of ``short``, including the empty prefix."""
     everywhere = (1 << len(long)) - 1
-    places = {byte: _places(byte, long) for byte in set(short)}
-    same = everywhere  # Its bits are 0 where those of the row are 1.
+    masks = {byte: _byte_mask(byte, long) for byte in set(short)}
+    same = everywhere  # The complement of the current row.
     rows = [0]
     for byte in short:
-        found = same & places[byte]
+        found = same & masks[byte]
         same = ((same + found) | (same - found)) & everywhere
         rows.append(same ^ everywhere)
     return rows
 
 
-def _places(byte: int, data: bytes) -> int:
-    """A bit for each place in ``data`` with the byte; the first is the lowest."""
+def _byte_mask(byte: int, data: bytes) -> int:
+    """Return a bit mask of the positions of ``byte`` in ``data``, lowest bit first."""
     digits = bytearray(b"0" * 256)
     digits[byte] = ord("1")
     return int(data[::-1].translate(digits) or b"0", 2)

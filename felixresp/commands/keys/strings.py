@@ -1,9 +1,9 @@
-"""Strings: SET and its older forms, reads, changes of a part, INCR and its kin.
+"""String commands: SET and its variants, reads, partial writes, and increments.
 
-A change of a part (APPEND, SETRANGE) is journalled as that part only. Numbers are kept
-as the strings that spell them. Those of INCRBYFLOAT have 80-bit extended precision, as
-Redis has it on x86-64: an exact fraction, rounded to 64 significant bits after every
-step, so its spelling is Redis's to the byte on any machine. None is an infinite one.
+A partial write (APPEND, SETRANGE) journals only that part. Numbers are stored as
+decimal strings. INCRBYFLOAT emulates the 80-bit extended precision that Redis has on
+x86-64: an exact fraction is rounded to 64 significant bits after every step, so the
+result matches Redis byte for byte on any machine. None represents infinity.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from felixresp.commands.keys.comparisons import COMPARISONS, holds
 from felixresp.engine.keys.string_value import String
 from felixresp.protocol.reply import OK, Reply
 
-# Each has its ms per unit, and whether it is counted from now.
+# Milliseconds per unit, and whether the time is relative to now.
 EXPIRIES = {
     b"EX": (1000, True),
     b"PX": (1, True),
@@ -42,19 +42,19 @@ EXPIRIES = {
     b"PXAT": (1, False),
 }
 _CONDITIONS = frozenset((b"NX", b"XX"))
-_SET_WORDS = _CONDITIONS | COMPARISONS | {b"GET"}
-READ_BYTES = 8192  # No number is as long, however long the value is.
-_BYTES_MAX = 5 * 1024  # The spelling of a number has fewer.
+_SET_OPTIONS = _CONDITIONS | COMPARISONS | {b"GET"}
+READ_BYTES = 8192  # Longer than any number, so no more of a value needs to be read.
+_BYTES_MAX = 5 * 1024  # A number's text must be shorter than this.
 _DECIMAL = re.compile(rb"[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
 _HEXADECIMAL = re.compile(
     rb"([+-]?)0x([0-9a-f]*)(?:\.([0-9a-f]*))?(?:p([+-]?\d+))?", re.IGNORECASE
 )
 _INFINITE = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
-_DIGITS = 64  # The significand has so many binary digits.
+_DIGITS = 64  # Bits in the significand.
 _EXPONENT_MIN, _EXPONENT_MAX = -16445, 16384
 LARGEST_FLOAT = 2**_EXPONENT_MAX - 2 ** (_EXPONENT_MAX - _DIGITS)
-_DECADES_MAX = 5000  # Neither exponent reaches so far.
-_POWER_DIGITS_MAX = 6  # With more, a power of two is beyond anything.
+_DECADES_MAX = 5000  # A decimal exponent beyond both limits.
+_POWER_DIGITS_MAX = 6  # A longer binary exponent is out of range.
 _PLACES = 17
 
 
@@ -62,22 +62,22 @@ _PLACES = 17
 class _Options:
     condition: bytes = b""
     comparison: bytes = b""
-    wanted: bytes = b""  # It is compared with the value that is there.
+    expected: bytes = b""  # The operand of the comparison.
     get: bool = False
-    no_expiry: bool = False  # KEEPTTL or GETEX's PERSIST sets it.
+    no_expiry: bool = False  # KEEPTTL, or GETEX's PERSIST.
     expiry: bytes = b""
-    expiry_word: bytes = b""
+    expiry_arg: bytes = b""
 
 
 def set_(ctx: Context, args: Args) -> Reply:
     """SET key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]"""  # noqa: E501
     keyspace, db = ctx.keyspace, ctx.client.db
     key, data = args.bytes(), args.bytes()
-    if not args:  # This is how nearly all are.
+    if not args:  # The common case.
         keyspace.set_string(db, key, data)
         return OK
-    options = _options(args, b"KEEPTTL", _SET_WORDS)
-    expire_ms = expiry_ms(ctx, options.expiry, options.expiry_word, b"set")
+    options = _options(args, b"KEEPTTL", _SET_OPTIONS)
+    expire_ms = expiry_ms(ctx, options.expiry, options.expiry_arg, b"set")
 
     old: bytes | None = None
     if options.get:
@@ -90,7 +90,7 @@ def set_(ctx: Context, args: Args) -> Reply:
             return refusal
     if options.comparison:
         string = keyspace.string(db, key)
-        if not holds(options.comparison, options.wanted, string):
+        if not holds(options.comparison, options.expected, string):
             return refusal
     store(ctx, key, data, expire_ms, keep_ttl=options.no_expiry)
     return old if options.get else OK
@@ -151,10 +151,10 @@ def msetex(ctx: Context, args: Args) -> Reply:
         raise CommandError(PAIRS_MISSING)
     pairs = [(args.bytes(), args.bytes()) for _ in range(numkeys)]
     options = _options(args, b"KEEPTTL", _CONDITIONS)
-    expire_ms = expiry_ms(ctx, options.expiry, options.expiry_word, b"msetex")
+    expire_ms = expiry_ms(ctx, options.expiry, options.expiry_arg, b"msetex")
     if options.condition:
-        wanted = options.condition == b"XX"
-        if any((keyspace.get(db, key) is not None) != wanted for key, _ in pairs):
+        expected = options.condition == b"XX"
+        if any((keyspace.get(db, key) is not None) != expected for key, _ in pairs):
             return 0
     for key, data in pairs:
         store(ctx, key, data, expire_ms, keep_ttl=options.no_expiry)
@@ -190,7 +190,7 @@ def getex(ctx: Context, args: Args) -> Reply:
     string = keyspace.read_string(ctx.client.db, key)
     if string is None:
         return None
-    expire_ms = expiry_ms(ctx, options.expiry, options.expiry_word, b"getex")
+    expire_ms = expiry_ms(ctx, options.expiry, options.expiry_arg, b"getex")
     if expire_ms is not None and expire_ms <= ctx.wall_ms:
         keyspace.drop(string)
     elif expire_ms is not None:
@@ -236,7 +236,7 @@ def setrange(ctx: Context, args: Args) -> Reply:
 
 
 def _options(args: Args, no_expiry: bytes, others: Collection[bytes] = ()) -> _Options:
-    """An expiry, or the word ``no_expiry`` that excludes it; and ``others``."""
+    """Parse an expiry or the conflicting option ``no_expiry``, and ``others``."""
     options = _Options()
     while args:
         option = args.token()
@@ -248,7 +248,7 @@ def _options(args: Args, no_expiry: bytes, others: Collection[bytes] = ()) -> _O
             and not options.no_expiry
         ):
             options.expiry = option
-            options.expiry_word = args.bytes()
+            options.expiry_arg = args.bytes()
         elif option not in others:
             raise CommandError(SYNTAX)
         elif option in _CONDITIONS and options.condition in (b"", option):
@@ -259,7 +259,7 @@ def _options(args: Args, no_expiry: bytes, others: Collection[bytes] = ()) -> _O
             and not options.condition
         ):
             options.comparison = option
-            options.wanted = args.bytes()
+            options.expected = args.bytes()
         elif option == b"GET":
             options.get = True
         else:
@@ -267,12 +267,12 @@ def _options(args: Args, no_expiry: bytes, others: Collection[bytes] = ()) -> _O
     return options
 
 
-def expiry_ms(ctx: Context, unit: bytes, word: bytes, command: bytes) -> int | None:
-    """The time that EX, PX, EXAT or PXAT and its word stand for, if there is one."""
+def expiry_ms(ctx: Context, unit: bytes, arg: bytes, command: bytes) -> int | None:
+    """Convert EX, PX, EXAT or PXAT and its argument to Unix ms; None without one."""
     if not unit:
         return None
     ms_per_unit, relative = EXPIRIES[unit]
-    value = integer(word)
+    value = integer(arg)
     expire_ms = value * ms_per_unit + (ctx.wall_ms if relative else 0)
     if value <= 0 or expire_ms > INT64_MAX:
         raise invalid_expire(command)
@@ -286,10 +286,10 @@ def _set_for(ctx: Context, args: Args, command: bytes, unit: bytes) -> Reply:
 
 
 def _pairs(args: Args, command: bytes) -> Sequence[tuple[bytes, bytes]]:
-    words = args.rest()
-    if len(words) % 2:
+    rest = args.rest()
+    if len(rest) % 2:
         raise wrong_arity(command)
-    return list(zip(words[::2], words[1::2], strict=True))
+    return list(zip(rest[::2], rest[1::2], strict=True))
 
 
 def store(
@@ -303,7 +303,7 @@ def store(
 ) -> None:
     keyspace, db = ctx.keyspace, ctx.client.db
     if expire_ms is not None and expire_ms <= ctx.wall_ms:
-        # That time is past: nothing is set, and what was there goes.
+        # Already expired: set nothing, and delete the old value.
         if old := keyspace.get(db, key):
             keyspace.drop(old)
         return
@@ -313,7 +313,8 @@ def store(
 
 
 def _range(ctx: Context, args: Args) -> bytes:
-    """Both ends are included; a negative one counts from the end."""
+    """Return a substring. Both ends are inclusive; a negative one counts from the
+    end."""
     key, start, end = args.bytes(), args.int(), args.int()
     string = ctx.keyspace.read_string(ctx.client.db, key)
     if string is None or (start < 0 and end < 0 and start > end):
@@ -324,7 +325,7 @@ def _range(ctx: Context, args: Args) -> bytes:
 
 
 def _write(ctx: Context, key: bytes, offset: int, data: bytes, event: bytes) -> int:
-    """The length of the value then; there may be none yet."""
+    """Write at ``offset``, creating the key if needed; return the new length."""
     if offset + len(data) > ctx.settings.proto_max_bulk_len:
         raise CommandError(STRING_TOO_LONG)
     keyspace, db = ctx.keyspace, ctx.client.db
@@ -358,13 +359,13 @@ def decrby(ctx: Context, args: Args) -> Reply:
 
 def incrbyfloat(ctx: Context, args: Args) -> Reply:
     """INCRBYFLOAT key increment"""
-    key, word = args.bytes(), args.bytes()
+    key, arg = args.bytes(), args.bytes()
     string = ctx.keyspace.string(ctx.client.db, key)
     before = read_number(string.slice(0, READ_BYTES) if string else b"0")
-    total = add(before, read_number(word))
+    total = add(before, read_number(arg))
     if total is None:
         raise CommandError(INCREMENT_NOT_FINITE)
-    data = spell(total)
+    data = format_number(total)
     ctx.keyspace.set_string(ctx.client.db, key, data, b"incrbyfloat", keep_ttl=True)
     return data
 
@@ -379,18 +380,18 @@ def _add(ctx: Context, key: bytes, increment: int) -> int:
     return total
 
 
-def read_number(word: bytes) -> Fraction | None:
-    """Raises CommandError, also for what is too large or too small to be held."""
-    found = _DECIMAL.fullmatch(word) if len(word) < _BYTES_MAX else None
+def read_number(arg: bytes) -> Fraction | None:
+    """Parse a float. Raises CommandError, also on overflow or underflow."""
+    found = _DECIMAL.fullmatch(arg) if len(arg) < _BYTES_MAX else None
     if found is None:
-        if _INFINITE.fullmatch(word):
+        if _INFINITE.fullmatch(arg):
             return None
-        return _read_hexadecimal(word)
+        return _read_hexadecimal(arg)
     if not found[1].strip(b"0."):
         return Fraction(0)
     try:
-        decimal = Decimal(word.decode())
-    except InvalidOperation:  # The exponent is beyond anything.
+        decimal = Decimal(arg.decode())
+    except InvalidOperation:  # The exponent is far out of range.
         raise CommandError(NOT_A_FLOAT) from None
     if abs(decimal.adjusted()) > _DECADES_MAX:
         raise CommandError(NOT_A_FLOAT)
@@ -400,9 +401,9 @@ def read_number(word: bytes) -> Fraction | None:
     return number
 
 
-def _read_hexadecimal(word: bytes) -> Fraction:
-    """As 0x1.8p3, which is 12."""
-    found = _HEXADECIMAL.fullmatch(word) if len(word) < _BYTES_MAX else None
+def _read_hexadecimal(arg: bytes) -> Fraction:
+    """Parse a hexadecimal float such as 0x1.8p3, which is 12."""
+    found = _HEXADECIMAL.fullmatch(arg) if len(arg) < _BYTES_MAX else None
     if found is None or not (found[2] or found[3]):
         raise CommandError(NOT_A_FLOAT)
     places = found[3] or b""
@@ -423,21 +424,21 @@ def add(a: Fraction | None, b: Fraction | None) -> Fraction | None:
     return None if a is None or b is None else rounded(a + b)
 
 
-def spell(number: Fraction) -> bytes:
-    """At most 17 decimal places, and no zeros at the end."""
+def format_number(number: Fraction) -> bytes:
+    """Format with at most 17 decimal places and no trailing zeros."""
     scaled = round(number * 10**_PLACES)
     whole, part = divmod(abs(scaled), 10**_PLACES)
-    # An int refuses to spell more than 4300 digits, a Decimal does not.
+    # str() of an int is limited to 4300 digits; that of a Decimal is not.
     text = f"{Decimal(whole)}.{part:0{_PLACES}d}".rstrip("0").rstrip(".")
     return (b"-" if scaled < 0 else b"") + text.encode()
 
 
 def rounded(number: Fraction) -> Fraction | None:
-    """The nearest one with 64 significant bits; of two the even one."""
+    """Round to 64 significant bits, ties to even; None on overflow."""
     size = abs(number)
     exponent = size.numerator.bit_length() - size.denominator.bit_length() - _DIGITS
     unit = Fraction(2) ** max(exponent, _EXPONENT_MIN)
-    if size >= unit * 2**_DIGITS:  # The estimate is one too low at times.
+    if size >= unit * 2**_DIGITS:  # The estimate can be one too low.
         unit *= 2
     rounded = round(number / unit) * unit
     return None if abs(rounded) >= 2**_EXPONENT_MAX else rounded

@@ -1,18 +1,18 @@
-"""What an operator asks of the whole server.
+"""Server administration commands.
 
-INFO, TIME, DBSIZE, OBJECT, MONITOR, SHUTDOWN, LOLWUT; and what MODULE answers,
-for there are none.
+INFO, TIME, DBSIZE, OBJECT, MONITOR, SHUTDOWN, LOLWUT, and MODULE, which lists none.
 
-SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE: a checkpoint now, instead of in its time. What
-was acknowledged is in the journal already; a checkpoint only makes the next start
-shorter and gives back the journal's space. So both of Redis's files mean it.
+SAVE, BGSAVE and BGREWRITEAOF start a checkpoint ahead of schedule, and LASTSAVE reports
+the last one. Acknowledged writes are already in the journal; a checkpoint only shortens
+recovery and frees the journal's disk space. It therefore stands in for both Redis's RDB
+and AOF files.
 
-REPLICAOF, ROLE, WAIT, WAITAOF and FAILOVER give the answers of a master without
-replicas: there is nobody to wait for. WAITAOF alone waits, for the disk.
+REPLICAOF, ROLE, WAIT, WAITAOF and FAILOVER reply as a master without replicas does.
+Only WAITAOF has something to wait for: the fsync.
 
-DEBUG has what test suites written for Redis ask of a server between their steps.
-``enable-debug-command`` says who may: no one, everyone, or (by default) clients on
-this machine. Nothing of it reads other files, crashes the server or loses data.
+DEBUG has the subcommands that test suites written for Redis use between their steps.
+``enable-debug-command`` allows it for no client, all clients, or (by default) local
+ones. No subcommand reads other files, crashes the server or loses data.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.ports import is_local
 from felixresp.protocol.reply import OK, Error, Reply, Simple, Verbatim
 
-_ON_REQUEST = ("commandstats", "latencystats")  # INFO alone leaves them out.
-_SHUTDOWN_WORDS = frozenset((b"NOSAVE", b"SAVE", b"NOW", b"FORCE"))
+_ON_REQUEST = ("commandstats", "latencystats")  # Not in a plain INFO.
+_SHUTDOWN_OPTIONS = frozenset((b"NOSAVE", b"SAVE", b"NOW", b"FORCE"))
 
 _OBJECT_HELP = (
     b"OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -113,8 +113,8 @@ def info(ctx: Context, args: Args) -> Reply:
 def show_sections(
     sections: Mapping[str, Callable[[], Mapping[str, object]]], args: Args
 ) -> Reply:
-    """Those that the arguments of INFO ask for."""
-    wanted = {word.decode("latin-1").lower() for word in args.rest()}
+    """Format the sections that INFO's arguments select."""
+    wanted = {arg.decode("latin-1").lower() for arg in args.rest()}
     everything = not wanted.isdisjoint(("all", "everything"))
     default = everything or not wanted or "default" in wanted
     parts = []
@@ -176,10 +176,10 @@ def monitor(ctx: Context, _args: Args) -> Answer:
 
 def shutdown(_ctx: Context, args: Args) -> Answer:
     """SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]"""
-    words = {word.upper() for word in args.rest()}
-    if words == {b"ABORT"}:
+    options = {arg.upper() for arg in args.rest()}
+    if options == {b"ABORT"}:
         raise CommandError(NO_SHUTDOWN)
-    if words - _SHUTDOWN_WORDS or words >= {b"NOSAVE", b"SAVE"}:
+    if options - _SHUTDOWN_OPTIONS or options >= {b"NOSAVE", b"SAVE"}:
         raise CommandError(SYNTAX)
     return Outcome(OK, (Shutdown(),))
 
@@ -191,7 +191,7 @@ def lolwut(ctx: Context, _args: Args) -> Reply:
 
 
 def container(_ctx: Context, _args: Args) -> Reply:
-    """A command that only has subcommands; its arity lets no call through."""
+    """The handler of a command with only subcommands; its arity prevents calls."""
     raise CommandError(SYNTAX)
 
 
@@ -216,10 +216,10 @@ def save(_ctx: Context, _args: Args) -> Answer:
 
 def backup(ctx: Context, args: Args) -> Answer:
     """BACKUP <START | READ>"""
-    word = args.token()
-    if word == b"READ":
+    arg = args.token()
+    if arg == b"READ":
         return ctx.server.backups.read(ctx.client.id, ctx.now_ms)
-    if word != b"START":
+    if arg != b"START":
         raise CommandError(SYNTAX)
     ctx.server.backups.begin(ctx.client.id, ctx.now_ms)
     return Outcome(OK, (Checkpoint(),))
@@ -249,8 +249,8 @@ def debug(ctx: Context, args: Args) -> Answer:
     """DEBUG <ERROR text | LOADAOF | RELOAD [option [option ...]] | SET-ACTIVE-EXPIRE active | SLEEP seconds | HELP>"""  # noqa: E501
     if not _is_allowed(ctx):
         raise CommandError(DEBUG_NOT_ALLOWED)
-    word = args.bytes()
-    match word.upper(), args.remaining():
+    arg = args.bytes()
+    match arg.upper(), args.remaining():
         case b"HELP", 0:
             return [Simple(line) for line in _DEBUG_HELP]
         case b"ERROR", 1:
@@ -267,18 +267,18 @@ def debug(ctx: Context, args: Args) -> Answer:
         case b"SLEEP", 1:
             return Outcome(OK, (After(Sleep(_seconds(args.bytes()))),))
         case _:
-            raise bad_subcommand(b"debug", word)  # noqa: EM101
+            raise bad_subcommand(b"debug", arg)  # noqa: EM101
 
 
 def _is_allowed(ctx: Context) -> bool:
-    who = ctx.settings.enable_debug_command
-    return who == "yes" or (who == "local" and is_local(ctx.client.address))
+    policy = ctx.settings.enable_debug_command
+    return policy == "yes" or (policy == "local" and is_local(ctx.client.address))
 
 
-def _seconds(word: bytes) -> float:
-    """What is no number is none, as in Redis."""
+def _seconds(arg: bytes) -> float:
+    """Parse DEBUG SLEEP's duration. As in Redis, an invalid number is 0."""
     with suppress(ValueError):
-        return min(max(0.0, float(word)), _SLEEP_MAX_S)  # In this order nan is 0.
+        return min(max(0.0, float(arg)), _SLEEP_MAX_S)  # In this order nan is 0.
     return 0.0
 
 

@@ -1,8 +1,8 @@
-"""What clients of Redis Cluster are told at their own port: CLUSTER, READONLY ...
+"""Redis Cluster emulation on the redirect port: CLUSTER, READONLY and MOVED.
 
-The server that owns the data is the master of all slots, and those that stand by are
-its replicas. They pass everything on to it: so the owner alone answers, also for them,
-and sends a request with keys that came to one of them to its own port.
+The primary is presented as the master of all slots, and the standbys as its replicas.
+Standbys proxy everything to the primary, so it replies for them too, and redirects
+requests with keys that arrive through a standby to its own port.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ _HELP = (
 
 
 class Node(NamedTuple):
-    """A server, and where clients of Redis Cluster reach it."""
+    """A server's ID and its address for cluster clients."""
 
     id: bytes
     host: bytes
@@ -83,8 +83,8 @@ class Node(NamedTuple):
 
 
 def check_keys(ctx: Context, command: Command, request: Sequence[bytes]) -> None:
-    """Raises CommandError where Redis Cluster does not run a request there. EXEC has
-    the keys of all that was queued, unless it is refused for another reason."""
+    """Raise CROSSSLOT or MOVED where Redis Cluster would. EXEC counts the keys of all
+    queued commands, unless the transaction has already failed."""
     client = ctx.client
     slots = _slots(command, request)
     if command.name == b"exec" and client.queued and not client.queue_failed:
@@ -93,38 +93,39 @@ def check_keys(ctx: Context, command: Command, request: Sequence[bytes]) -> None
         raise CommandError(CROSS_SLOT)
     served = client.reads_anywhere and not command.writes
     if client.redirected and slots and not (served or _names_channels(command)):
-        owner = _owner(ctx)
-        raise moved(slots.pop(), owner.host, owner.port)
+        primary = _primary(ctx)
+        raise moved(slots.pop(), primary.host, primary.port)
 
 
 def _slots(command: Command, request: Sequence[bytes]) -> set[int]:
-    """Those of its keys. Listening to any channels may end at once."""
+    """Return the slots of the request's keys. SUNSUBSCRIBE may mix slots."""
     if command.keys is None or command.name == b"sunsubscribe":
         return set()
     return {hash_slot(key) for key in command.keys.find(request)}
 
 
 def _names_channels(command: Command) -> bool:
-    """All listeners are the owner's, so those that it is asked through another server
-    for are the right ones."""
+    """Whether the keys are shard channels. These need no redirect: all subscribers are
+    on the primary, including those proxied by a standby."""
     return command.keys is not None and command.keys.are_channels
 
 
-def _owner(ctx: Context) -> Node:
-    """Its host is the one where the client came, or the server that passes it on."""
+def _primary(ctx: Context) -> Node:
+    """Return the primary, at the host that the client or its proxying standby
+    reached."""
     host = own_host(ctx.settings, ctx.client.local_address)
     return Node(ctx.server.run_id.encode(), host, ctx.settings.redirect_port)
 
 
 def _nodes(ctx: Context) -> tuple[Node, Sequence[Node]]:
-    """The owner, and those that stand by. Raises CommandError at other ports."""
+    """Return the primary and the standbys. Raises CommandError on other ports."""
     _require_cluster(ctx)
-    others = [
+    standbys = [
         Node(peer.id.encode(), peer.host.encode(), peer.redirect_port)
         for peer in ctx.server.peers
         if peer.redirect_port
     ]
-    return _owner(ctx), others
+    return _primary(ctx), standbys
 
 
 def _require_cluster(ctx: Context) -> None:
@@ -134,14 +135,14 @@ def _require_cluster(ctx: Context) -> None:
 
 def slots(ctx: Context, _args: Args) -> Reply:
     """CLUSTER SLOTS"""
-    owner, others = _nodes(ctx)
-    nodes = [(node.host, node.port, node.id, Map(())) for node in (owner, *others)]
+    primary, standbys = _nodes(ctx)
+    nodes = [(node.host, node.port, node.id, Map(())) for node in (primary, *standbys)]
     return [(0, SLOT_COUNT - 1, *nodes)]
 
 
 def shards(ctx: Context, _args: Args) -> Reply:
     """CLUSTER SHARDS"""
-    owner, others = _nodes(ctx)
+    primary, standbys = _nodes(ctx)
     port = b"tls-port" if ctx.settings.tls_port else b"port"
     nodes = [
         Map(
@@ -150,39 +151,39 @@ def shards(ctx: Context, _args: Args) -> Reply:
                 (port, node.port),
                 (b"ip", node.host),
                 (b"endpoint", node.host),
-                (b"role", b"master" if node is owner else b"replica"),
+                (b"role", b"master" if node is primary else b"replica"),
                 (b"replication-offset", 0),
                 (b"health", b"online"),
             )
         )
-        for node in (owner, *others)
+        for node in (primary, *standbys)
     ]
     return [Map(((b"slots", (0, SLOT_COUNT - 1)), (b"nodes", nodes)))]
 
 
 def nodes(ctx: Context, _args: Args) -> Reply:
     """CLUSTER NODES"""
-    owner, others = _nodes(ctx)
-    lines = [_line(ctx, node, owner) + b"\n" for node in (owner, *others)]
+    primary, standbys = _nodes(ctx)
+    lines = [_line(ctx, node, primary) + b"\n" for node in (primary, *standbys)]
     return Verbatim(b"".join(lines))
 
 
 def replicas(ctx: Context, args: Args) -> Reply:
     """CLUSTER REPLICAS node-id"""
-    owner, others = _nodes(ctx)
+    primary, standbys = _nodes(ctx)
     wanted = args.bytes()
-    if wanted in {node.id for node in others}:
+    if wanted in {node.id for node in standbys}:
         raise CommandError(NODE_NOT_A_MASTER)
-    if wanted != owner.id:
+    if wanted != primary.id:
         raise unknown_node(wanted)
-    return [_line(ctx, node, owner) for node in others]
+    return [_line(ctx, node, primary) for node in standbys]
 
 
-def _line(ctx: Context, node: Node, owner: Node) -> bytes:
-    """There is no bus: its port is 0."""
+def _line(ctx: Context, node: Node, primary: Node) -> bytes:
+    """Format a CLUSTER NODES line. There is no cluster bus, so its port is 0."""
     flags = b"myself," if node.id == _own_id(ctx) else b""
-    state = b"slave %b 0 0 0 connected" % owner.id
-    if node is owner:
+    state = b"slave %b 0 0 0 connected" % primary.id
+    if node is primary:
         state = b"master - 0 0 0 connected 0-%d" % (SLOT_COUNT - 1)
     return b"%b %b:%d@0 %b%b" % (*node, flags, state)
 
@@ -194,14 +195,14 @@ def myid(ctx: Context, _args: Args) -> Reply:
 
 
 def _own_id(ctx: Context) -> bytes:
-    """That of the server where the client came."""
+    """Return the ID of the server that the client connected to."""
     return (ctx.client.relayed or ctx.server.run_id).encode()
 
 
 def info(ctx: Context, _args: Args) -> Reply:
     """CLUSTER INFO"""
-    _, others = _nodes(ctx)
-    return Verbatim((_INFO % (1 + len(others))).replace("\n", "\r\n").encode())
+    _, standbys = _nodes(ctx)
+    return Verbatim((_INFO % (1 + len(standbys))).replace("\n", "\r\n").encode())
 
 
 def keyslot(ctx: Context, args: Args) -> Reply:

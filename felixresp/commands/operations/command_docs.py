@@ -1,6 +1,7 @@
-"""What COMMAND DOCS tells of each command: one row each, beside the table's.
+"""The data of COMMAND DOCS: one row per command in the command table.
 
-``since`` is the Redis version that had it first, felixresp's own for its own verbs.
+``since`` is the first Redis version with the command, or the felixresp version for its
+own commands.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 
 # fmt: off
 _ROWS = (
-    # A row has the name, since, the group, the complexity and a summary.
+    # Name, since, group, complexity, summary.
     ("auth", "1.0.0", "connection", "O(N) where N is the number of passwords", "Signs the connection in."),
     ("client", "2.4.0", "connection", "Depends on the subcommand", "Commands on connections."),
     ("client|caching", "6.0.0", "connection", "O(1)", "Says of the next command whether the client keeps what it reads."),
@@ -286,7 +287,7 @@ _ROWS = (
 
 FACTS = {name: facts for name, *facts in _ROWS}
 
-# Since when there is something better, and what.
+# The version that deprecated a command, and its replacement.
 DEPRECATED = {
     b"cluster|slaves": ("5.0.0", "`CLUSTER REPLICAS`"),
     b"cluster|slots": ("7.0.0", "`CLUSTER SHARDS`"),

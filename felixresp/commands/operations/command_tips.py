@@ -1,6 +1,8 @@
-"""What COMMAND INFO tells clients of Redis Cluster: which servers to ask, how to put
-their answers together, and whether the same request may be answered otherwise; and the
-notes on what a command does with its keys."""
+"""COMMAND INFO's tips and key spec notes.
+
+Tips tell cluster clients which nodes to send a command to, how to merge the replies,
+and whether the output is nondeterministic.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ _VARIES, _ANY_ORDER = "nondeterministic_output", "nondeterministic_output_order"
 
 # fmt: off
 _ROWS: Sequence[tuple[Sequence[str], str]] = (
-    # A row has the tips, in Redis's order, and the commands that have them.
+    # The tips, in Redis's order, and the commands that have them.
     ((_ALL_NODES, _SUCCEEDED), "acl|deluser acl|save acl|setuser client|setinfo client|setname config|resetstat config|rewrite config|set script|flush script|load slowlog|reset"),
     ((_ALL_NODES, _SUM), "latency|reset"),
     ((_ALL_NODES, _SUM, _VARIES), "slowlog|len"),
@@ -44,7 +46,7 @@ TIPS: Mapping[bytes, Sequence[bytes]] = {
     for name in names.split()
 }
 
-# Redis says why the flags of these keys are what they are; tools show it as it is.
+# Redis's explanations of these commands' key flags; tools display them verbatim.
 NOTES: Mapping[bytes, bytes] = {
     b"bitfield": b"This command allows both access and modification of the key",
     b"eval": b"We cannot tell how the keys will be used so we assume the worst,"

@@ -1,10 +1,9 @@
-"""COMMAND: what the server knows of its own commands.
+"""The COMMAND command: introspection of the command table.
 
-The handlers are methods, for they read the very table that lists them. COMMAND DOCS
-gives a row of facts and the handler's own grammar line: the arguments are read out of
-the grammar that every handler has as its docstring: ``[optional]``,
-``<one | of | these>``, ``word [word ...]`` for several. Words in capitals are tokens,
-the others names of values.
+The handlers are methods because they read the table that lists them. COMMAND DOCS
+combines a row of command_docs with arguments parsed from the handler's docstring, which
+is its grammar: ``[optional]``, ``<one | of | these>``, and ``arg [arg ...]`` for
+repetition. Upper-case words are tokens; the others name values.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ _HELP = (
     b"HELP",
     b"    Print this help.",
 )
-_WORD = re.compile(r"\[|\]|<|>|\||\.\.\.|[^\s\[\]<>|]+")
+_LEXEME = re.compile(r"\[|\]|<|>|\||\.\.\.|[^\s\[\]<>|]+")
 _INTEGERS = frozenset(
     (
         "bit",
@@ -99,10 +98,10 @@ _KEYS = frozenset(("destination", "destkey", "key", "key1", "key2", "newkey", "s
 class Introspection:
     def __init__(self, commands: Mapping[bytes, Command]) -> None:
         self._commands = commands
-        self._documents: dict[bytes, Reply] = {}  # Each is made when somebody asks.
+        self._documents: dict[bytes, Reply] = {}  # COMMAND DOCS replies, built lazily.
 
     def take_over(self, command: Command) -> Command:
-        """COMMAND of another table, made to describe this one."""
+        """Return another table's COMMAND, rebound to describe this table."""
         return replace(
             command,
             handler=getattr(self, command.handler.__name__),
@@ -140,7 +139,7 @@ class Introspection:
         if not args:
             return [_info(command) for command in self._commands.values()]
         names, shown = args.rest(), dict[bytes, bytes]()
-        for name in set(names):  # A client may name one thousands of times.
+        for name in set(names):  # A client may repeat a name thousands of times.
             command = self._find(name)
             reply = _info(command) if command else None
             shown[name] = encode(reply, ctx.client.resp)
@@ -173,7 +172,7 @@ class Introspection:
         ]
 
     def _keys(self, request: Sequence[bytes]) -> tuple[list[bytes], Sequence[str]]:
-        """The keys of a request, and what it does with each of them, or with all."""
+        """Return a request's keys and their flags, either per key or for all."""
         command = self._commands.get(request[0].lower())
         if command is not None and command.subcommands and len(request) > 1:
             command = command.subcommands.get(request[1].lower())
@@ -198,7 +197,7 @@ class Introspection:
             yield from command.subcommands.values()
 
     def _find(self, name: bytes) -> Command | None:
-        """``xgroup`` or ``xgroup|create``."""
+        """Look up a name such as ``xgroup`` or ``xgroup|create``."""
         name = name.lower()
         command = self._commands.get(name.partition(b"|")[0])
         if command is None or command.name == name:
@@ -303,11 +302,11 @@ def describe(command: Command) -> Reply:
         (b"complexity", complexity.encode()),
     ]
     if command.name in DEPRECATED:
-        since, instead = DEPRECATED[command.name]
+        since, replacement = DEPRECATED[command.name]
         pairs += [
             (b"doc_flags", Set([Simple(b"deprecated")])),
             (b"deprecated_since", since.encode()),
-            (b"replaced_by", instead.encode()),
+            (b"replaced_by", replacement.encode()),
         ]
     arguments = [argument.reply() for argument in read_grammar(grammar(command))]
     if arguments:
@@ -319,7 +318,7 @@ def describe(command: Command) -> Reply:
 
 
 def grammar(command: Command) -> str:
-    """The arguments in the handler's docstring; empty where it shows none."""
+    """Return the grammar of the arguments from the handler's docstring, if any."""
     handler = command.handler
     text = handler.func.__doc__ if isinstance(handler, partial) else handler.__doc__
     name = command.name.decode().replace("|", " ").upper()
@@ -327,30 +326,30 @@ def grammar(command: Command) -> str:
 
 
 def read_grammar(text: str) -> list[Argument]:
-    words = _WORD.findall(text)
-    arguments = _sequence(words, "")
-    assert not words, text
+    lexemes = _LEXEME.findall(text)
+    arguments = _sequence(lexemes, "")
+    assert not lexemes, text
     return arguments
 
 
-def _sequence(words: list[str], end: str) -> list[Argument]:
-    """Reads ``words`` from the front, through the closing ``end``."""
+def _sequence(lexemes: list[str], end: str) -> list[Argument]:
+    """Consume ``lexemes`` from the front, up to and including the closing ``end``."""
     choices: list[list[Argument]] = [[]]
-    while words:
-        word = words.pop(0)
-        if word == end:
+    while lexemes:
+        lexeme = lexemes.pop(0)
+        if lexeme == end:
             break
         here = choices[-1]
-        if word == "|":
+        if lexeme == "|":
             choices.append([])
-        elif word == "[":
-            _add_optional(here, words)
-        elif word == "<":
-            here.append(_one(_sequence(words, ">")))
-        elif word == "...":
+        elif lexeme == "[":
+            _add_optional(here, lexemes)
+        elif lexeme == "<":
+            here.append(_one(_sequence(lexemes, ">")))
+        elif lexeme == "...":
             here.append(Argument("...", "more"))
         else:
-            here.append(_plain(word))
+            here.append(_plain(lexeme))
     joined = [_join(choice) for choice in choices]
     if len(joined) == 1:
         return joined[0]
@@ -358,14 +357,14 @@ def _sequence(words: list[str], end: str) -> list[Argument]:
     return [Argument(parts[0].name, "oneof", parts=parts)]
 
 
-def _add_optional(before: list[Argument], words: list[str]) -> None:
-    inner = _sequence(words, "]")
+def _add_optional(before: list[Argument], lexemes: list[str]) -> None:
+    inner = _sequence(lexemes, "]")
     if inner[-1].kind != "more":
         optional = _one(inner)
         optional.flags.insert(0, "optional")
         before.append(optional)
         return
-    repeated = inner[:-1]  # They stand there twice, as in "key [key ...]".
+    repeated = inner[:-1]  # These appear twice, as in "key [key ...]".
     del before[len(before) - len(repeated) :]
     several = _one(repeated)
     several.flags.append("multiple")
@@ -373,7 +372,7 @@ def _add_optional(before: list[Argument], words: list[str]) -> None:
 
 
 def _join(arguments: list[Argument]) -> list[Argument]:
-    """Give a token the values that follow it: ``COUNT count``."""
+    """Attach to each token the values that follow it: ``COUNT count``."""
     joined: list[Argument] = []
     for argument in arguments:
         last = joined[-1] if joined else None
@@ -390,12 +389,12 @@ def _join(arguments: list[Argument]) -> list[Argument]:
             argument.token = last.token
             joined[-1] = argument
         else:
-            joined[-1] = _grown(last, argument)
+            joined[-1] = _extend_block(last, argument)
     return joined
 
 
-def _grown(first: Argument, second: Argument) -> Argument:
-    """A token with one more value: a block."""
+def _extend_block(first: Argument, second: Argument) -> Argument:
+    """Add another value to a token, which makes it a block."""
     if first.kind == "block" and not first.flags:
         first.parts.append(second)
         return first
@@ -409,13 +408,13 @@ def _one(arguments: Sequence[Argument]) -> Argument:
     return Argument(arguments[0].name, "block", parts=list(arguments))
 
 
-def _plain(word: str) -> Argument:
-    if word.upper() == word and not word.isdigit():
-        return Argument(word.lower(), "pure-token", word)
-    if word in _KEYS:
-        return Argument(word, "key")
-    if word == "pattern":
-        return Argument(word, "pattern")
-    if word.startswith("unix-time"):
-        return Argument(word, "unix-time")
-    return Argument(word, "integer" if word in _INTEGERS else "string")
+def _plain(lexeme: str) -> Argument:
+    if lexeme.upper() == lexeme and not lexeme.isdigit():
+        return Argument(lexeme.lower(), "pure-token", lexeme)
+    if lexeme in _KEYS:
+        return Argument(lexeme, "key")
+    if lexeme == "pattern":
+        return Argument(lexeme, "pattern")
+    if lexeme.startswith("unix-time"):
+        return Argument(lexeme, "unix-time")
+    return Argument(lexeme, "integer" if lexeme in _INTEGERS else "string")

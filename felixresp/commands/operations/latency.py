@@ -1,7 +1,7 @@
-"""LATENCY: when commands took at least ``latency-monitor-threshold`` milliseconds.
+"""The LATENCY monitor: commands that took ``latency-monitor-threshold`` ms or more.
 
-An event has one sample a second, its worst, and the last 160 of them, as in Redis.
-Apart from that every command has a histogram of its times (LATENCY HISTOGRAM).
+As in Redis, an event keeps its worst sample per second, and its last 160 samples.
+Separately, every command has a latency histogram (LATENCY HISTOGRAM).
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from felixresp.commands.error_texts import no_latency_samples
 from felixresp.protocol.reply import Map, Reply, Simple, Verbatim
 
 _SAMPLES_MAX = 160
-_LINE = 80  # So long is the line under the heading, as in Redis.
-_BAR = 40  # The longest bar of LATENCY GRAPH has so many characters.
+_RULE_WIDTH = 80  # The line under LATENCY GRAPH's heading, as in Redis.
+_BAR_WIDTH = 40  # The longest bar of LATENCY GRAPH.
 
-Sample = tuple[int, int]  # A unix time in seconds stands before the milliseconds.
+Sample = tuple[int, int]  # Unix time in seconds, and latency in milliseconds.
 
 _HELP = (
     b"LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -43,7 +43,7 @@ _HELP = (
 
 
 class LatencyEvents:
-    """By event: ``command`` and ``fast-command``."""
+    """Latency samples by event: ``command`` and ``fast-command``."""
 
     def __init__(self) -> None:
         self._samples: dict[bytes, deque[Sample]] = {}
@@ -60,7 +60,7 @@ class LatencyEvents:
         return list(self._samples.get(event, ()))
 
     def latest(self) -> Iterator[tuple[bytes, int, int, int]]:
-        """Event, unix time, milliseconds then, and the most there ever were."""
+        """Yield each event with its latest Unix time and latency, and its maximum."""
         for event, samples in self._samples.items():
             yield event, *samples[-1], self._worst_ms[event]
 
@@ -123,11 +123,11 @@ def graph(ctx: Context, args: Args) -> Reply:
     lines = [
         b"%b - high %d ms, low %d ms (all time high %d ms)"
         % (event, worst_ms, min(times_ms), ever_ms),
-        b"-" * _LINE,
+        b"-" * _RULE_WIDTH,
         b"seconds ago, milliseconds:",
     ]
     for wall_s, took_ms in samples:
-        bar = b"#" * max(1, took_ms * _BAR // worst_ms)
+        bar = b"#" * max(1, took_ms * _BAR_WIDTH // worst_ms)
         lines.append(b"%7d %7d %b" % (ctx.wall_ms // 1000 - wall_s, took_ms, bar))
     return Verbatim(b"\n".join(lines) + b"\n")
 

@@ -1,7 +1,7 @@
-"""MEMORY: what a key takes, what all takes, and giving back what is spare.
+"""The MEMORY command: usage per key and in total, and releasing free memory.
 
-Most numbers are those of INFO memory, under the names that Redis has for them here.
-What only its own allocator could tell is left out.
+Most figures are those of INFO memory, under the names that Redis uses in MEMORY STATS.
+Figures that only Redis's allocator could provide are omitted.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from felixresp.engine.keys.databases import Database
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
 from felixresp.system import memory
 
-_SAMPLES = 5  # Without SAMPLES, so many nodes of a stream are measured.
-_KEY_BYTES = 96  # A key costs so much besides its own bytes.
-_EXPIRY_BYTES = 136  # The note of when a key expires takes about so much.
+_SAMPLES = 5  # The number of stream nodes measured without SAMPLES.
+_KEY_BYTES = 96  # Overhead of a key, besides its name.
+_EXPIRY_BYTES = 136  # Approximate overhead of an expiry.
 
-_LITTLE_BYTES = 64 * MiB  # With less there is nothing to be said.
-_MUCH_OF_SYSTEM = 0.8
-_FAR_ABOVE = 1.5  # The peak was so many times what is taken now.
-_MUCH_OF_CLIENTS = 0.25
+_REPORT_BYTES_MIN = 64 * MiB  # MEMORY DOCTOR's thresholds.
+_SYSTEM_SHARE_MAX = 0.8
+_PEAK_RATIO_MAX = 1.5
+_CLIENTS_SHARE_MAX = 0.25
 
 _HELP = (
     b"MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -45,7 +45,7 @@ _HELP = (
 
 
 def index_bytes(database: Database) -> tuple[int, int]:
-    """What it takes to find its keys, and to know when they expire."""
+    """Return the sizes of a database's key index and expiry index."""
     return sys.getsizeof(database), database.expiring * _EXPIRY_BYTES
 
 
@@ -66,23 +66,23 @@ def usage(ctx: Context, args: Args) -> Reply:
 
 def stats(ctx: Context, _args: Args) -> Reply:
     """MEMORY STATS"""
-    told = _numbers(ctx)
-    used, startup = told["used_memory"], told["used_memory_startup"]
+    info = _numbers(ctx)
+    used, startup = info["used_memory"], info["used_memory_startup"]
     since_start = max(used - startup, 0)
     databases = ctx.keyspace.databases
     key_count = sum(map(len, databases))
     indexes = {db: index_bytes(each) for db, each in enumerate(databases) if each}
     pairs: list[tuple[bytes, Reply]] = [
-        (b"peak.allocated", told["used_memory_peak"]),
+        (b"peak.allocated", info["used_memory_peak"]),
         (b"total.allocated", used),
         (b"startup.allocated", startup),
         (b"replication.backlog", 0),
         (b"replica.fullsync.buffer", 0),
         (b"clients.slaves", 0),
-        (b"clients.normal", told["mem_clients_normal"]),
+        (b"clients.normal", info["mem_clients_normal"]),
         (b"cluster.links", 0),
-        (b"aof.buffer", told["mem_aof_buffer"]),
-        (b"lua.caches", told["used_memory_scripts_eval"]),
+        (b"aof.buffer", info["mem_aof_buffer"]),
+        (b"lua.caches", info["used_memory_scripts_eval"]),
         (b"functions.caches", 0),
         (b"script.VMs", 0),
     ]
@@ -95,16 +95,16 @@ def stats(ctx: Context, _args: Args) -> Reply:
     pairs += [
         (b"overhead.db.hashtable.lut", sum(keys for keys, _ in indexes.values())),
         (b"overhead.db.hashtable.rehashing", 0),
-        (b"overhead.total", told["used_memory_overhead"]),
+        (b"overhead.total", info["used_memory_overhead"]),
         (b"db.dict.rehashing.count", 0),
         (b"keys.count", key_count),
         (b"keys.bytes-per-key", since_start // key_count if key_count else 0),
-        (b"dataset.bytes", told["used_memory_dataset"]),
-        (b"dataset.percentage", _percent(told["used_memory_dataset"], since_start)),
-        (b"peak.percentage", _percent(used, told["used_memory_peak"])),
-        (b"allocator.resident", told["allocator_resident"]),
-        (b"rss-overhead.ratio", used / max(told["allocator_resident"], 1)),
-        (b"rss-overhead.bytes", told["rss_overhead_bytes"]),
+        (b"dataset.bytes", info["used_memory_dataset"]),
+        (b"dataset.percentage", _percent(info["used_memory_dataset"], since_start)),
+        (b"peak.percentage", _percent(used, info["used_memory_peak"])),
+        (b"allocator.resident", info["allocator_resident"]),
+        (b"rss-overhead.ratio", used / max(info["allocator_resident"], 1)),
+        (b"rss-overhead.bytes", info["rss_overhead_bytes"]),
         (b"fragmentation", 1.0),
         (b"fragmentation.bytes", 0),
     ]
@@ -113,21 +113,21 @@ def stats(ctx: Context, _args: Args) -> Reply:
 
 def doctor(ctx: Context, _args: Args) -> Reply:
     """MEMORY DOCTOR"""
-    told = _numbers(ctx)
-    used, peak = told["used_memory"], told["used_memory_peak"]
-    system, clients = told["total_system_memory"], told["mem_clients_normal"]
+    info = _numbers(ctx)
+    used, peak = info["used_memory"], info["used_memory_peak"]
+    system, clients = info["total_system_memory"], info["mem_clients_normal"]
     lines = []
-    if used > _MUCH_OF_SYSTEM * system:
+    if used > _SYSTEM_SHARE_MAX * system:
         lines.append(
             f"The server takes {_mib(used)} of the machine's {_mib(system)}."
             " Lower cache-max-bytes, or delete strings that nobody needs."
         )
-    if peak >= _LITTLE_BYTES and peak > _FAR_ABOVE * used:
+    if peak >= _REPORT_BYTES_MIN and peak > _PEAK_RATIO_MAX * used:
         lines.append(
             f"It once took {_mib(peak)}, and takes {_mib(used)} now:"
             " the machine should have room for the peak to come again."
         )
-    if used >= _LITTLE_BYTES and clients > _MUCH_OF_CLIENTS * used:
+    if used >= _REPORT_BYTES_MIN and clients > _CLIENTS_SHARE_MAX * used:
         lines.append(
             f"Clients take {_mib(clients)}: CLIENT LIST shows in tot-mem which do."
             " They may not read their replies, or send more than they wait for."
@@ -154,7 +154,7 @@ def help_(_ctx: Context, _args: Args) -> Reply:
 
 
 def _numbers(ctx: Context) -> Mapping[str, int]:
-    """Of INFO memory."""
+    """Return the integer fields of INFO memory."""
     fields = ctx.server.info(ctx.client.port_kind)["Memory"]()
     return {name: value for name, value in fields.items() if isinstance(value, int)}
 

@@ -1,8 +1,8 @@
-"""The commands at sentinel-port, for clients of Redis Sentinel. None touches a key.
+"""Redis Sentinel emulation: the commands of ``sentinel-port``. None touches a key.
 
-Every server is a Sentinel to them. The one that owns the data is the master, and the
-only one that answers: those that stand by pass each question on to it. So the answer is
-always right. There are no replicas, for nobody may read from a server that stands by.
+Every server appears as a Sentinel, and the primary as the master. Standbys proxy each
+request to the primary, so replies are never stale. No replicas are listed, because
+clients cannot read from a standby.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from felixresp.commands.operations.introspection import Introspection
 from felixresp.commands.ports import own_host
 from felixresp.protocol.reply import NIL_ARRAY, Error, Map, Reply, Simple
 
-# There is one, so it has the name that examples for Sentinel use. Any other is refused:
-# who listens for a new master compares the name in the message with its own.
+# There is one master, named as in Sentinel's examples. Other names are rejected,
+# because clients compare the name in +switch-master with their own.
 MASTER_NAME: Final = b"mymaster"
 SWITCH_CHANNEL: Final = b"+switch-master"
 
 _NO_SUCH_MASTER = b"ERR No such master with that name"
 _NO_PUBLISH = b"ERR Only HELLO messages are accepted by Sentinel instances."
-# These answer as at the plain port. A real Sentinel has all but QUIT and RESET.
+# Commands that work as on the plain port. A real Sentinel has all but QUIT and RESET.
 _SHARED = (
     *(b"acl", b"auth", b"client", b"hello", b"ping", b"quit", b"reset", b"shutdown"),
     *(b"psubscribe", b"punsubscribe", b"subscribe", b"unsubscribe"),
@@ -63,18 +63,18 @@ _Address = tuple[bytes, int]
 _Fields = Iterator[tuple[bytes, bytes]]
 
 
-def _here(ctx: Context) -> bytes:
+def _own_host(ctx: Context) -> bytes:
     return own_host(ctx.settings, ctx.client.local_address)
 
 
 def _sentinels(ctx: Context) -> Sequence[_Address]:
-    """All of them, the primary first."""
+    """Return the addresses of all Sentinels, the primary's first."""
     peers = [(peer.host.encode(), peer.sentinel_port) for peer in ctx.server.peers]
-    own = _here(ctx), ctx.settings.sentinel_port
+    own = _own_host(ctx), ctx.settings.sentinel_port
     return [own, *(address for address in peers if address[1])]
 
 
-def _asked(ctx: Context) -> _Address:
+def _connected_sentinel(ctx: Context) -> _Address:
     """The Sentinel that the client is connected to: it may be a standby."""
     for peer in ctx.server.peers:
         if peer.id == ctx.client.relayed:
@@ -87,7 +87,8 @@ def _id(address: _Address) -> bytes:
 
 
 def _instance(name: bytes, address: _Address, kind: bytes) -> _Fields:
-    """What Redis tells of any server. It is well, or it would not be told of."""
+    """Yield the fields that Sentinel reports for any instance. Only healthy ones are
+    listed."""
     yield b"name", name
     yield b"ip", address[0]
     yield b"port", b"%d" % address[1]
@@ -103,7 +104,7 @@ def _instance(name: bytes, address: _Address, kind: bytes) -> _Fields:
 
 def _master(ctx: Context) -> Map:
     def fields() -> _Fields:
-        yield from _instance(MASTER_NAME, (_here(ctx), ctx.server.port), b"master")
+        yield from _instance(MASTER_NAME, (_own_host(ctx), ctx.server.port), b"master")
         yield b"info-refresh", b"0"
         yield b"role-reported", b"master"
         yield b"role-reported-time", b"0"
@@ -143,7 +144,7 @@ def get_master_addr_by_name(ctx: Context, args: Args) -> Reply:
     """SENTINEL GET-MASTER-ADDR-BY-NAME master"""
     if args.bytes() != MASTER_NAME:
         return NIL_ARRAY
-    return [_here(ctx), b"%d" % ctx.server.port]
+    return [_own_host(ctx), b"%d" % ctx.server.port]
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
@@ -164,7 +165,7 @@ def masters(ctx: Context, _args: Args) -> Reply:
 
 def myid(ctx: Context, _args: Args) -> Reply:
     """SENTINEL MYID"""
-    return _id(_asked(ctx))
+    return _id(_connected_sentinel(ctx))
 
 
 def replicas(_ctx: Context, args: Args) -> Reply:
@@ -193,7 +194,10 @@ def info(ctx: Context, args: Args) -> Reply:
     """INFO [section [section ...]]"""
     every = ctx.server.info(ctx.client.port_kind)
     sections = {name: every[name] for name in ("Server", "Clients", "Stats", "CPU")}
-    sections["Server"] = lambda: {**every["Server"](), "tcp_port": _asked(ctx)[1]}
+    sections["Server"] = lambda: {
+        **every["Server"](),
+        "tcp_port": _connected_sentinel(ctx)[1],
+    }
     sections["Sentinel"] = lambda: _sentinel_section(ctx)
     return show_sections(sections, args)
 
@@ -209,7 +213,7 @@ def _sentinel_section(ctx: Context) -> Mapping[str, object]:
         "sentinel_simulate_failure_flags": 0,
         "master0": (
             f"name={MASTER_NAME.decode()},status=ok,"
-            f"address={_here(ctx).decode()}:{ctx.server.port},"
+            f"address={_own_host(ctx).decode()}:{ctx.server.port},"
             f"slaves=0,sentinels={len(_sentinels(ctx))}"
         ),
     }
@@ -241,7 +245,7 @@ def _subcommand(name: bytes, arity: int, handler: Handler) -> Command:
 
 
 def sentinel_commands(plain: Mapping[bytes, Command]) -> Mapping[bytes, Command]:
-    """The command table of the port, made from that of the plain port."""
+    """Build the Sentinel port's command table from that of the plain port."""
     table = {name: plain[name] for name in _SHARED}
     for name, handler in ((b"info", info), (b"publish", publish), (b"role", role)):
         table[name] = replace(plain[name], handler=handler)

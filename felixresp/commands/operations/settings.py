@@ -1,7 +1,7 @@
-"""CONFIG: settings, and facts that are settings in Redis.
+"""The CONFIG command: settings, and Redis settings that are constants here.
 
-A fact is how it is here, and stays. Setting it to just that is no error; setting it
-to anything else is refused, so that nobody counts on what will not happen.
+Setting a constant to its own value succeeds. Any other value is rejected, so that no
+client relies on behaviour that it will not get.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from felixresp.config import SETTINGS, InvalidSetting
 from felixresp.protocol.reply import OK, Map, Reply, Simple
 from felixresp.system.file_limit import raise_file_limit
 
-_FACTS = {
+_CONSTANTS = {
     "activedefrag": "no",
     "appendonly": "yes",
     "io-threads": "1",
@@ -38,7 +38,7 @@ _FACTS = {
     "slaveof": "",
     "stop-writes-on-bgsave-error": "yes",
 }
-_TLS_LINKS = ("tls-cluster", "tls-replication")  # Servers speak it with each other.
+_TLS_LINKS = ("tls-cluster", "tls-replication")  # TLS between servers.
 _FSYNC = {"always": "always", "interval": "everysec", "none": "no"}
 
 _HELP = (
@@ -60,13 +60,13 @@ def get(ctx: Context, args: Args) -> Reply:
     """CONFIG GET parameter [parameter ...]"""
     found: dict[bytes, Reply] = {}
     patterns = args.rest()
-    facts = _facts(ctx)
-    for name in (*SETTINGS, *facts):
+    constants = _constants(ctx)
+    for name in (*SETTINGS, *constants):
         for pattern in patterns:
             if matches(pattern.lower(), name.encode()):
                 # A name without a wildcard comes back as the client spelled it.
                 plain = pattern.lower() == name.encode()
-                text = facts[name] if name in facts else _shown(ctx, name)
+                text = constants[name] if name in constants else _shown(ctx, name)
                 value = text.encode("utf-8", "surrogateescape")
                 found[pattern if plain else name.encode()] = value
                 break
@@ -77,35 +77,35 @@ def set_(ctx: Context, args: Args) -> Reply:
     """CONFIG SET parameter value [parameter value ...]"""
     if args.remaining() % 2:
         raise CommandError(SYNTAX)
-    facts = _facts(ctx)
+    constants = _constants(ctx)
     values: dict[str, str] = {}
     while args:
-        word, value = args.bytes(), args.bytes()
-        name = word.decode("latin-1").lower()
+        arg, value = args.bytes(), args.bytes()
+        name = arg.decode("latin-1").lower()
         setting = SETTINGS.get(name)
         text = value.decode("utf-8", "surrogateescape")
-        if setting is None and name not in facts:
-            raise config_unknown(word)
-        if facts.get(name) == text.lower():
+        if setting is None and name not in constants:
+            raise config_unknown(arg)
+        if constants.get(name) == text.lower():
             continue
         if setting is None or setting.fixed:
-            raise config_failed(word, b"can't set immutable config")
+            raise config_failed(arg, b"can't set immutable config")
         if name in values:
-            raise config_failed(word, b"duplicate parameter")
+            raise config_failed(arg, b"duplicate parameter")
         try:
             setting.parse(text)
         except InvalidSetting as exc:
             reason = str(exc).encode("utf-8", "surrogateescape")
-            raise config_failed(word, reason) from None
+            raise config_failed(arg, reason) from None
         if name == "maxclients":
-            _check_room(word, int(text))
+            _check_file_limit(arg, int(text))
         values[name] = text
-    put_in_force = _read_certificates(ctx, values)
+    activate_certificates = _read_certificates(ctx, values)
     ctx.server.keep_settings(values)
     before = {name: ctx.settings.get(name) for name in SETTINGS}
     for name, text in values.items():
         ctx.settings.set(name, text)
-    put_in_force()
+    activate_certificates()
     # One setting may change others.
     ctx.settings.changed.update(
         name for name, text in before.items() if ctx.settings.get(name) != text
@@ -136,13 +136,15 @@ def help_(_ctx: Context, _args: Args) -> Reply:
 
 
 def _shown(ctx: Context, name: str) -> str:
-    """Whoever asks for the directory need not know where the server was started."""
+    """Return a setting's value. ``dir`` is made absolute, because the client does not
+    know the server's working directory."""
     text = ctx.settings.get(name)
     return os.path.abspath(text) if name == "dir" else text
 
 
 def _read_certificates(ctx: Context, values: Mapping[str, str]) -> Callable[[], None]:
-    """Files may have changed though their names did not."""
+    """Reload the certificates if any TLS setting is set, even to the same path: the
+    files may have changed. Return a function that activates them."""
     names = [name for name in values if name.startswith("tls-")]
     if not names:
         return lambda: None
@@ -156,21 +158,21 @@ def _read_certificates(ctx: Context, values: Mapping[str, str]) -> Callable[[], 
         raise config_failed(names[0].encode(), reason) from None
 
 
-def _check_room(word: bytes, wanted: int) -> None:
+def _check_file_limit(arg: bytes, wanted: int) -> None:
     possible = raise_file_limit(wanted)
     if possible < wanted:
         reason = (
             b"The operating system is not able to handle the specified number of"
             b" clients, try with %d" % possible
         )
-        raise config_failed(word, reason)
+        raise config_failed(arg, reason)
 
 
-def _facts(ctx: Context) -> Mapping[str, str]:
+def _constants(ctx: Context) -> Mapping[str, str]:
     durability = ctx.settings.durability.partition(" ")[0]
     enabled = "yes" if ctx.client.port_kind is PortKind.CLUSTER else "no"
     return {
-        **_FACTS,
+        **_CONSTANTS,
         "appendfsync": _FSYNC[durability],
         "cluster-enabled": enabled,
         **dict.fromkeys(_TLS_LINKS, "yes" if ctx.settings.tls_port else "no"),

@@ -1,7 +1,7 @@
-"""SLOWLOG: the commands that took long to run, the newest first.
+"""SLOWLOG: the log of slow commands, newest first.
 
-Of each only the beginning is kept: 32 words, and 128 bytes of a word. Passwords are
-left out, here and wherever somebody is shown what others do.
+Each is truncated to 32 arguments of 128 bytes. Passwords are redacted, here and
+wherever one client is shown another's commands.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from felixresp.commands.error_texts import BAD_SLOWLOG_COUNT, CommandError
 from felixresp.config import Settings
 from felixresp.protocol.reply import OK, Reply, Simple
 
-_WORDS_MAX = 32
-_WORD_BYTES_MAX = 128
-_SHOWN = 10  # SLOWLOG GET shows so many without a count.
+_ARGS_MAX = 32
+_ARG_BYTES_MAX = 128
+_DEFAULT_COUNT = 10
 
 _HELP = (
     b"SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -36,7 +36,7 @@ _HELP = (
     b"    Print this help.",
 )
 _REDACTED = b"(redacted)"
-_SECRET_SETTINGS = (  # Redis has more of them than felixresp takes.
+_SECRET_SETTINGS = (  # Includes Redis settings that felixresp lacks.
     b"REQUIREPASS", b"MASTERAUTH", b"MASTERUSER", b"TLS-KEY-FILE-PASS",
     b"TLS-CLIENT-KEY-FILE-PASS",
 )  # fmt: skip
@@ -45,9 +45,9 @@ _SECRET_SETTINGS = (  # Redis has more of them than felixresp takes.
 @dataclass(frozen=True, slots=True)
 class SlowCommand:
     number: int
-    began_s: int  # This is a unix time.
+    began_s: int  # Unix time.
     took_us: int
-    words: Sequence[bytes]
+    argv: Sequence[bytes]
     address: bytes
     client_name: bytes
 
@@ -62,7 +62,7 @@ class Slowlog:
         self.clear_totals()
 
     def clear_totals(self) -> None:
-        """INFO shows them. SLOWLOG RESET keeps them."""
+        """Reset the totals that INFO shows. SLOWLOG RESET keeps them."""
         self.total = self.total_us = self.longest_us = 0
 
     def __len__(self) -> int:
@@ -99,7 +99,7 @@ class Slowlog:
 def get(ctx: Context, args: Args) -> Reply:
     """SLOWLOG GET [count]"""
     log = ctx.server.statistics.slowlog
-    count = args.int(error=BAD_SLOWLOG_COUNT) if args else _SHOWN
+    count = args.int(error=BAD_SLOWLOG_COUNT) if args else _DEFAULT_COUNT
     if count < -1:
         raise CommandError(BAD_SLOWLOG_COUNT)
     return [
@@ -107,7 +107,7 @@ def get(ctx: Context, args: Args) -> Reply:
             slow.number,
             slow.began_s,
             slow.took_us,
-            slow.words,
+            slow.argv,
             slow.address,
             slow.client_name,
         )
@@ -132,43 +132,44 @@ def help_(_ctx: Context, _args: Args) -> Reply:
 
 
 def _shorten(request: Sequence[bytes]) -> Sequence[bytes]:
-    words = redact(request[:_WORDS_MAX])
-    left = len(request) - _WORDS_MAX
+    argv = redact(request[:_ARGS_MAX])
+    left = len(request) - _ARGS_MAX
     if left > 0:
-        words[-1] = b"... (%d more arguments)" % (left + 1)
-    return [cut(word, _WORD_BYTES_MAX) for word in words]
+        argv[-1] = b"... (%d more arguments)" % (left + 1)
+    return [cut(arg, _ARG_BYTES_MAX) for arg in argv]
 
 
 def redact(request: Sequence[bytes]) -> list[bytes]:
-    """What Redis hides in MONITOR and SLOWLOG. It is hidden wherever it stands: a
-    request that is refused for its order or its names has a password in it too."""
-    words = list(request)
-    match [word.upper() for word in words[:2]]:
+    """Redact the secrets that Redis hides in MONITOR and SLOWLOG, in any position: a
+    request that is rejected for a misplaced or misspelled argument still contains the
+    password."""
+    argv = list(request)
+    match [arg.upper() for arg in argv[:2]]:
         case [b"AUTH", *_]:
-            _hide(words, 1, len(words))
+            _hide(argv, 1, len(argv))
         case [b"HELLO", _]:
-            for place, word in enumerate(request):
-                if word.upper() == b"AUTH":
-                    _hide(words, place + 1, place + 3)
+            for index, arg in enumerate(request):
+                if arg.upper() == b"AUTH":
+                    _hide(argv, index + 1, index + 3)
         case [b"ACL", b"SETUSER"]:
-            _hide(words, 2, len(words))
+            _hide(argv, 2, len(argv))
         case [b"ACL", b"DRYRUN"]:
-            words[3:] = redact(words[3:])
+            argv[3:] = redact(argv[3:])
         case [b"CONFIG", b"SET"]:
-            for place, word in enumerate(request):
-                if word.upper() in _SECRET_SETTINGS:
-                    _hide(words, place + 1, place + 2)
+            for index, arg in enumerate(request):
+                if arg.upper() in _SECRET_SETTINGS:
+                    _hide(argv, index + 1, index + 2)
         case _:
             pass
-    return words
+    return argv
 
 
-def cut(word: bytes, bytes_max: int) -> bytes:
-    """Its beginning, and how much more there is."""
-    left = len(word) - bytes_max
-    return word if left <= 0 else b"%b... (%d more bytes)" % (word[:bytes_max], left)
+def cut(arg: bytes, bytes_max: int) -> bytes:
+    """Truncate an argument, noting how many bytes were cut."""
+    left = len(arg) - bytes_max
+    return arg if left <= 0 else b"%b... (%d more bytes)" % (arg[:bytes_max], left)
 
 
-def _hide(words: list[bytes], first: int, end: int) -> None:
-    for place in range(first, min(end, len(words))):
-        words[place] = _REDACTED
+def _hide(argv: list[bytes], first: int, end: int) -> None:
+    for index in range(first, min(end, len(argv))):
+        argv[index] = _REDACTED

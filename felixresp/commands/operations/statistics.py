@@ -1,7 +1,7 @@
-"""What is counted of commands: how often each ran, how long, how often it failed.
+"""Command statistics: calls, latency histograms, failures and errors.
 
-A call adds its time to a sum, and one to a list: the server does that itself, for
-every command. All the rest is worked out when somebody asks.
+For every command, the server itself adds the duration to a sum and increments one
+histogram bucket. Everything else is computed on demand.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from felixresp.config import Settings
 from felixresp.engine.due import NEVER
 from felixresp.protocol.reply import Error
 
-_TIMES = 64  # The last place in a list of times reaches to 292 years.
+_BUCKETS = 64  # The last histogram bucket reaches 292 years.
 _SPELLINGS_MAX = 4096
 _ERROR_CODES_MAX = 128
 _CODE_BYTES_MAX = 32
-# INFO shows errorstat_CODE:count=NUMBER, so a code has nothing that parts such a line.
+# INFO shows errorstat_CODE:count=NUMBER, so a code must not contain its separators.
 _CODE_BYTES = bytes(
     byte if 0x20 < byte < 0x7F and byte not in b"#,:=" else ord("_")
     for byte in range(256)
@@ -29,15 +29,15 @@ _CODE_BYTES = bytes(
 
 
 def is_done(answer: Answer | Unfinished) -> bool:
-    """Whether the command's time is over."""
+    """Whether the command has finished, so that its duration is final."""
     if isinstance(answer, Outcome):
         return not any(isinstance(effect, After) for effect in answer.effects)
     return not isinstance(answer, Unfinished)
 
 
 class Calls:
-    """Of one command. ``times[n]`` calls took less than 2**n nanoseconds, and half
-    of that or more."""
+    """One command's statistics. ``times[n]`` counts the calls that took from 2**(n-1)
+    up to 2**n nanoseconds."""
 
     __slots__ = ("event", "failed", "in_slowlog", "name", "ns", "rejected", "times")
 
@@ -48,7 +48,7 @@ class Calls:
         self.clear()
 
     def clear(self) -> None:
-        self.times = [0] * _TIMES
+        self.times = [0] * _BUCKETS
         self.ns = self.failed = self.rejected = 0
 
     @property
@@ -60,32 +60,33 @@ class Calls:
         self.times[took_ns.bit_length()] += 1
 
     def take_back(self, took_ns: int) -> None:
-        """It did not run after all: it is no call."""
+        """Undo ``add`` for a call that did not run after all."""
         self.ns -= took_ns
         self.times[took_ns.bit_length()] -= 1
 
     def histogram(self) -> Iterator[tuple[int, int]]:
-        """Microseconds, and how many calls took no more: where that number grows."""
-        calls = sum(self.times[:11])  # They took less than 1024 ns.
+        """Yield microseconds and the cumulative call count, for each non-empty
+        bucket."""
+        calls = sum(self.times[:11])  # Under 1024 ns.
         if calls:
             yield 1, calls
-        for place, more in enumerate(self.times[11:], 1):
+        for bucket, more in enumerate(self.times[11:], 1):
             if more:
                 calls += more
-                yield 1 << place, calls
+                yield 1 << bucket, calls
 
     def percentile_us(self, percent: float) -> float:
-        """So many calls took no longer, give or take a factor of two."""
+        """Return a latency percentile, accurate to a factor of two."""
         wanted, calls = self.count * percent / 100, 0
-        for place, more in enumerate(self.times):
+        for bucket, more in enumerate(self.times):
             calls += more
             if more and calls >= wanted:
-                return (1 << place) / 1000
+                return (1 << bucket) / 1000
         return 0.0
 
 
 class Statistics:
-    """``clock_ns`` measures how long something takes."""
+    """The statistics of all commands. ``clock_ns`` times them."""
 
     def __init__(
         self,
@@ -101,7 +102,7 @@ class Statistics:
             for each in (command, *command.subcommands.values()):
                 self._calls[each.name] = Calls(each.name, each.flags)
         self._unknown = Calls(b"NULL")
-        # Names stand here as clients typed them, but for those with subcommands.
+        # Lookup cache, by name as clients spell it; omits commands with subcommands.
         self.spellings: dict[bytes, Calls] = {}
         self.errors: Counter[str] = Counter()
         self.slowlog = Slowlog(settings)
@@ -109,10 +110,10 @@ class Statistics:
         self.read_settings()
 
     def read_settings(self) -> None:
-        """They were changed."""
+        """Recompute ``slow_ns`` after the settings have changed."""
         slowlog_us = self._settings.slowlog_log_slower_than
         event_ms = self._settings.latency_monitor_threshold
-        self.slow_ns = min(  # What takes as long is looked at.
+        self.slow_ns = min(  # Threshold for note_slow().
             NEVER if slowlog_us < 0 else slowlog_us * 1000,
             event_ms * 1_000_000 or NEVER,
         )
@@ -125,23 +126,24 @@ class Statistics:
 
     @property
     def total(self) -> int:
-        """Commands that ran. As in Redis, one that was refused is none."""
+        """The number of commands run. As in Redis, rejected ones do not count."""
         return sum(calls.count for calls in self._calls.values())
 
     @property
     def busy_us(self) -> int:
-        """All commands took so long. The time of EXEC is that of what it ran."""
+        """The total time in commands. EXEC is left out: its commands count already."""
         every = (*self._calls.values(), self._unknown)
         return (sum(calls.ns for calls in every) - self._calls[b"exec"].ns) // 1000
 
     def used(self) -> Iterator[Calls]:
-        """Those of commands that somebody sent."""
+        """Yield the statistics of the commands that were called or rejected."""
         for calls in self._calls.values():
             if calls.rejected or calls.count:
                 yield calls
 
     def of_command(self, name: bytes) -> Sequence[Calls]:
-        """Those of a command and its subcommands, or of one subcommand."""
+        """Return the statistics of a command and its subcommands, or of a
+        subcommand."""
         command = self._commands.get(name)
         names = (
             [name, *(c.name for c in command.subcommands.values())]
@@ -152,9 +154,9 @@ class Statistics:
         return [calls for calls in found if calls and calls.count]
 
     def find(self, request: Sequence[bytes]) -> Calls:
-        """Those of the command that the request names."""
-        word = request[0]
-        command = self._commands.get(word.lower())
+        """Return the statistics of the request's command."""
+        first = request[0]
+        command = self._commands.get(first.lower())
         if command is None:
             return self._unknown
         if command.subcommands:
@@ -163,7 +165,7 @@ class Statistics:
             return self._calls[command.name] if command else self._unknown
         calls = self._calls[command.name]
         if len(self.spellings) < _SPELLINGS_MAX:
-            self.spellings[word] = calls
+            self.spellings[first] = calls
         return calls
 
     def count(
@@ -174,8 +176,8 @@ class Statistics:
         answer: Answer,
         began_ns: int,
     ) -> int:
-        """One command of a transaction, which counts like any other. The time now: the
-        next one begins then."""
+        """Record one command of a transaction like any other. Return the current time,
+        which is the next command's start."""
         ended_ns = self.clock_ns()
         took_ns = ended_ns - began_ns
         calls = self._calls[command.name]
@@ -190,22 +192,22 @@ class Statistics:
     def extend(
         self, ctx: Context, request: Sequence[bytes], counted_ns: int, more_ns: int
     ) -> None:
-        """The command took longer than was counted: its reply had to wait."""
+        """Add to a recorded call the time that its reply had to wait."""
         calls = self.find(request)
-        if calls.times[counted_ns.bit_length()]:  # Nobody cleared them since.
+        if calls.times[counted_ns.bit_length()]:  # Not reset in the meantime.
             calls.take_back(counted_ns)
             calls.add(counted_ns + more_ns)
         if counted_ns + more_ns >= self.slow_ns:
             self.note_slow(ctx, request, counted_ns + more_ns)
 
     def count_error(self, error: Error) -> None:
-        word = error.text.split(b" ", 1)[0][:_CODE_BYTES_MAX]
-        code = word.translate(_CODE_BYTES).decode()
+        first = error.text.split(b" ", 1)[0][:_CODE_BYTES_MAX]
+        code = first.translate(_CODE_BYTES).decode()
         if code in self.errors or len(self.errors) < _ERROR_CODES_MAX:
             self.errors[code] += 1
 
     def note_slow(self, ctx: Context, request: Sequence[bytes], took_ns: int) -> None:
-        """It took at least ``slow_ns``."""
+        """Log a command that took at least ``slow_ns`` in SLOWLOG and LATENCY."""
         if ctx.not_run:
             return
         calls = self.find(request)

@@ -1,7 +1,7 @@
-"""What a script sees while it runs: KEYS, ARGV and redis.call.
+"""A running script's environment: KEYS, ARGV and redis.call.
 
-Errors name the script and the line, as Redis does; so a call says on which line of
-the script's text it stands.
+As in Redis, errors name the script and the line, so each call passes its line number in
+the Lua source.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from felixresp.commands.error_texts import (
     lua_failure,
     script_failure,
 )
-from felixresp.commands.users.permission import check_rights
+from felixresp.commands.users.permission import check_permissions
 from felixresp.protocol.reply import Error, Reply
 
 
@@ -50,13 +50,13 @@ class ScriptRun:
         """``ARGV[number]``; None is nil."""
         return self._arguments[number - 1] if number <= len(self._arguments) else None
 
-    def call(self, line: int, *words: bytes | None) -> Reply:
-        """redis.call: as the user that runs the script. Raises CommandError."""
-        request = [word for word in words if word is not None]
-        if len(request) < len(words):
+    def call(self, line: int, *argv: bytes | None) -> Reply:
+        """redis.call: run a command as the script's user. Raises CommandError."""
+        request = [arg for arg in argv if arg is not None]
+        if len(request) < len(argv):
             raise self.failure(line, SCRIPT_ARGUMENT_MISSING)
         command = self._commands[request[0]]
-        self._check_rights(line, command, request)
+        self._check_permissions(line, command, request)
         if self._read_only and Flags.WRITE in command.flags:
             raise self.failure(line, SCRIPT_IS_READ_ONLY)
         answer = command.run(self._ctx, request)
@@ -69,18 +69,18 @@ class ScriptRun:
         return script_failure(text, self._sha1, line)
 
     def lua_failure(self, line: int, text: bytes) -> CommandError:
-        """An error of the language, not of a command."""
+        """Build a Lua runtime error, as opposed to a command's error."""
         return script_failure(lua_failure(text, line), self._sha1, line)
 
-    def _check_rights(
+    def _check_permissions(
         self, line: int, command: Command, request: Sequence[bytes]
     ) -> None:
         ctx = self._ctx
-        if ctx.client.user.all_rights:
+        if ctx.client.user.unrestricted:
             return
         ctx.in_script = True
         try:
-            check_rights(ctx, command, request)
+            check_permissions(ctx, command, request)
         except CommandError as refusal:
             raise self.failure(line, acl_failure(refusal.text)) from None
         finally:

@@ -1,7 +1,7 @@
-"""EVAL, SCRIPT, FUNCTION: there is no Lua here, but a few well-known scripts are.
+"""EVAL, SCRIPT and FUNCTION. There is no Lua: only a few well-known scripts run.
 
-A script is recognised by the SHA1 of its text, see lock_scripts. As in Redis,
-EVALSHA finds only what SCRIPT LOAD or EVAL brought since the start.
+A script is recognised by the SHA1 of its source; see lock_scripts. As in Redis, EVALSHA
+finds only scripts that SCRIPT LOAD or EVAL has loaded since the server started.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from felixresp.commands.scripts.lock_scripts import SCRIPTS
 from felixresp.commands.scripts.script_run import ScriptRun
 from felixresp.protocol.reply import OK, Reply, Simple
 
-_SHA1_BYTES = 40  # It comes in hexadecimal digits.
+_SHA1_BYTES = 40  # In hexadecimal digits.
 _SCRIPT_HELP = (
     b"SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     b"EXISTS <sha1> [<sha1> ...]",
@@ -55,7 +55,7 @@ _FUNCTION_HELP = (
 
 
 class Scripting:
-    """The commands that run scripts: those call other commands of the table."""
+    """The EVAL handlers. They hold the command table, because scripts call commands."""
 
     def __init__(self, commands: Mapping[bytes, Command]) -> None:
         self._commands = commands
@@ -99,8 +99,8 @@ class Scripting:
         *,
         read_only: bool,
     ) -> Reply:
-        words = args.rest()
-        keys, arguments = words[:keys_count], words[keys_count:]
+        rest = args.rest()
+        keys, arguments = rest[:keys_count], rest[keys_count:]
         run = ScriptRun(ctx, self._commands, sha1, keys, arguments, read_only=read_only)
         return SCRIPTS[sha1](run)
 
@@ -146,9 +146,9 @@ def function_list(_ctx: Context, args: Args) -> Reply:
     """FUNCTION LIST [LIBRARYNAME library-name-pattern] [WITHCODE]"""
     seen = set()
     while args:
-        option, word = args.peek().upper(), args.bytes()
+        option, arg = args.peek().upper(), args.bytes()
         if option in seen or option not in (b"LIBRARYNAME", b"WITHCODE"):
-            raise unknown_argument(word)
+            raise unknown_argument(arg)
         seen.add(option)
         if option == b"LIBRARYNAME":
             if not args:
@@ -163,7 +163,7 @@ def function_help(_ctx: Context, _args: Args) -> Reply:
 
 
 def _load(ctx: Context, text: bytes) -> bytes:
-    """The SHA1 of the script, which EVALSHA knows from now on."""
+    """Add a script to the cache for EVALSHA, and return its SHA1."""
     sha1 = hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()
     if sha1 not in SCRIPTS:
         raise CommandError(SCRIPT_UNKNOWN)
@@ -181,6 +181,6 @@ def _keys_count(args: Args) -> int:
 
 
 def _is_flush_option(args: Args) -> bool:
-    """Whether nothing stands there, or one of both ways: they are the same here."""
-    words = [word.upper() for word in args.rest()]
-    return words in ([], [b"SYNC"], [b"ASYNC"])
+    """Whether the rest is empty, SYNC or ASYNC, which are all equivalent here."""
+    rest = [arg.upper() for arg in args.rest()]
+    return rest in ([], [b"SYNC"], [b"ASYNC"])

@@ -1,9 +1,9 @@
-"""ACL: users, what they may do, and what was refused to them."""
+"""The ACL command: users, their permissions, and the log of denials."""
 
 from __future__ import annotations
 
 from felixresp.commands.args import Args
-from felixresp.commands.context import Answer, Client, Context, Outcome, ends
+from felixresp.commands.context import Answer, Client, Context, Outcome, disconnect
 from felixresp.commands.error_texts import CommandError, bad_subcommand, wrong_arity
 from felixresp.commands.users.acl_texts import (
     BAD_PASSWORD_BITS,
@@ -91,9 +91,9 @@ def deluser(ctx: Context, args: Args) -> Answer:
     names = args.rest()
     if DEFAULT_USER in names:
         raise CommandError(DEFAULT_USER_STAYS)
-    gone = ctx.server.users.delete(names)
-    victims = [client for client in ctx.server.clients() if client.user in gone]
-    return Outcome(len(gone), ends(ctx, victims))
+    removed = ctx.server.users.delete(names)
+    targets = [client for client in ctx.server.clients() if client.user in removed]
+    return Outcome(len(removed), disconnect(ctx, targets))
 
 
 def dryrun(ctx: Context, args: Args) -> Reply:
@@ -117,7 +117,7 @@ def dryrun(ctx: Context, args: Args) -> Reply:
         return OK
     return b"User %b has no permissions to %b" % (
         name,
-        _NEEDS[found.reason] % found.word,
+        _NEEDS[found.reason] % found.subject,
     )
 
 
@@ -162,18 +162,18 @@ def load(ctx: Context, _args: Args) -> Answer:
     """ACL LOAD"""
     file = _users_file(ctx)
     try:
-        gone = ctx.server.users.load(ctx.server.users_file.read(), file)
+        removed = ctx.server.users.load(ctx.server.users_file.read(), file)
     except OSError as error:
         reason = (error.strerror or str(error)).encode()
         raise unreadable_users_file(file, reason) from None
     except BadUsersFile as error:
         raise CommandError(b"ERR " + error.text) from None
-    victims = [
+    targets = [
         client
         for client in ctx.server.clients()
-        if client.user in gone or _hears_too_much(ctx, client)
+        if client.user in removed or _has_forbidden_subscription(ctx, client)
     ]
-    return Outcome(OK, ends(ctx, victims))
+    return Outcome(OK, disconnect(ctx, targets))
 
 
 def log(ctx: Context, args: Args) -> Reply:
@@ -209,12 +209,12 @@ def setuser(ctx: Context, args: Args) -> Answer:
         raise unmatched_parenthesis(error.start) from None
     except RuleError as error:
         raise bad_rule(error.rule, error.text) from None
-    victims = [
+    targets = [
         client
         for client in ctx.server.clients()
-        if client.user.name == name and _hears_too_much(ctx, client)
+        if client.user.name == name and _has_forbidden_subscription(ctx, client)
     ]
-    return Outcome(OK, ends(ctx, victims)) if victims else OK
+    return Outcome(OK, disconnect(ctx, targets)) if targets else OK
 
 
 def users(ctx: Context, _args: Args) -> Reply:
@@ -228,7 +228,7 @@ def whoami(ctx: Context, _args: Args) -> Reply:
 
 
 def _show(selector: Selector) -> list[tuple[Reply, Reply]]:
-    """Its part of GETUSER; groups only where they are limited."""
+    """Return a selector's fields for GETUSER; ``groups`` only if it is restricted."""
     shown: list[tuple[Reply, Reply]] = [
         (b"commands", selector.show_commands()),
         (b"keys", selector.show_keys()),
@@ -246,7 +246,7 @@ def _logged(ctx: Context, refusal: LoggedRefusal) -> Reply:
             (b"count", refusal.count),
             (b"reason", refusal.reason),
             (b"context", refusal.context),
-            (b"object", refusal.word),
+            (b"object", refusal.subject),
             (b"username", refusal.user),
             (b"age-seconds", age_s),
             (b"client-info", refusal.client),
@@ -257,8 +257,8 @@ def _logged(ctx: Context, refusal: LoggedRefusal) -> Reply:
     )
 
 
-def _hears_too_much(ctx: Context, client: Client) -> bool:
-    """It listens to what its user may not listen to any more."""
+def _has_forbidden_subscription(ctx: Context, client: Client) -> bool:
+    """Whether the client has a subscription that its user is no longer allowed."""
     if client.subscriptions is None:
         return False
     user = ctx.server.users.effective_user(client)

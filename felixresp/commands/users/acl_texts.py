@@ -1,6 +1,6 @@
-"""Error texts of users and rights, worded as Redis words them.
+"""ACL error messages, worded as in Redis.
 
-A rule's error is shown behind the rule; those of an ACL file are put in one line.
+A rule's error follows the rule; the errors of an ACL file are joined into one line.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def no_command_right(user: bytes, command: bytes) -> CommandError:
 
 
 def rights_changed(reason: bytes) -> bytes:
-    """EXEC runs into a command that the user may not run any more."""
+    """The error for a queued command that the user may no longer run at EXEC."""
     return (
         b"NOPERM ACLs rules changed between the moment the transaction was accumulated "
         b"and the EXEC call. This command is no longer allowed for the following "
@@ -81,8 +81,8 @@ def unmatched_parenthesis(start: bytes) -> CommandError:
     )
 
 
-def unknown_category(word: bytes) -> CommandError:
-    return CommandError(b"ERR Unknown category '%b'" % printed(word))
+def unknown_category(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unknown category '%b'" % printed(arg))
 
 
 def user_not_found(name: bytes) -> CommandError:
@@ -100,7 +100,7 @@ def unreadable_users_file(file: bytes, reason: bytes) -> CommandError:
 
 
 def bad_line_start(file: bytes, number: int) -> bytes:
-    """What is wrong with a line of the ACL file; one text is put behind the other."""
+    """An error in one line of the ACL file. Such messages are concatenated."""
     return b"%b:%d should start with user keyword followed by the username. " % (
         file,
         number,
@@ -123,7 +123,8 @@ def duplicate_user(name: bytes, number: int) -> bytes:
 
 
 def _shown_user(name: bytes) -> bytes:
-    """Without a password that a tab or a missing space has joined to it."""
+    """Return the user name, minus any password joined to it by a tab or a missing
+    space."""
     return escaped(shown(re.split(rb"[\t<>]", name)[0]))
 
 
@@ -143,6 +144,9 @@ def unknown_rule(file: bytes, number: int, rule: bytes) -> bytes:
     return bad_line_rule(file, number, text)
 
 
-def unknown_rule_at(file: bytes, number: int, place: int) -> bytes:
-    """For a rule that may be a password without its sign, or a part of one."""
-    return bad_line_rule(file, number, b"Error in rule %d: %b" % (place, RULE_UNKNOWN))
+def unknown_rule_at(file: bytes, number: int, position: int) -> bytes:
+    """Name a bad rule by position only: it may be all or part of a password without its
+    prefix."""
+    return bad_line_rule(
+        file, number, b"Error in rule %d: %b" % (position, RULE_UNKNOWN)
+    )

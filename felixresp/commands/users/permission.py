@@ -1,7 +1,7 @@
-"""The check of a user's rights, wherever a request is about to run.
+"""The ACL permission check, made wherever a request is about to run.
 
-A request is checked when it comes, when MULTI queues it, once more when EXEC runs
-it, and whenever a blocked one is run again: rights may be taken away meanwhile.
+A request is checked when it arrives or MULTI queues it, again when EXEC runs it, and
+whenever a blocked request runs again: permissions may be revoked meanwhile.
 """
 
 from __future__ import annotations
@@ -40,20 +40,21 @@ _NO_LONGER = {
 }
 
 
-def check_rights(ctx: Context, command: Command, request: Sequence[bytes]) -> None:
-    """Raises CommandError: NOAUTH, or NOPERM, which the ACL log has then."""
+def check_permissions(ctx: Context, command: Command, request: Sequence[bytes]) -> None:
+    """Raise CommandError with NOAUTH, or with NOPERM, which also goes to the ACL
+    log."""
     found = _refusal(ctx, command, request)
     if found is None:
         return
     if found.reason is Reason.COMMAND:
-        raise no_command_right(ctx.user, found.word)
+        raise no_command_right(ctx.user, found.subject)
     raise CommandError(_TEXTS[found.reason])
 
 
-def still_refused(
+def recheck_queued(
     ctx: Context, command: Command, request: Sequence[bytes]
 ) -> Error | None:
-    """The reply of EXEC to a command that was queued and may not run any more."""
+    """Return the error for a queued command that is no longer allowed, or None."""
     try:
         found = _refusal(ctx, command, request)
     except CommandError as error:
@@ -62,20 +63,20 @@ def still_refused(
 
 
 def is_refused(ctx: Context, command: Command, request: Sequence[bytes]) -> bool:
-    """Only looks: nothing is logged."""
+    """Whether the request would be denied. Nothing is logged."""
     if command.no_auth:
         return False
     user = ctx.server.users.effective_user(ctx.client)
     return user is None or user.check(command, request) is not None
 
 
-def log_refusal(ctx: Context, reason: bytes, word: bytes, user: bytes) -> None:
+def log_refusal(ctx: Context, reason: bytes, subject: bytes, user: bytes) -> None:
     client = ctx.client
     where = b"multi" if ctx.in_multi or client.queued is not None else b"toplevel"
     ctx.server.users.refusals.add(
         reason,
         b"lua" if ctx.in_script else where,
-        word,
+        subject,
         user,
         ctx.server.describe(client, ctx.now_ms),
         ctx.wall_ms,
@@ -90,5 +91,5 @@ def _refusal(
         raise CommandError(NO_AUTH)
     found = user.check(command, request) if user else None
     if found is not None:
-        log_refusal(ctx, _NAMES[found.reason], found.word, ctx.user)
+        log_refusal(ctx, _NAMES[found.reason], found.subject, ctx.user)
     return found

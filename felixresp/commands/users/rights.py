@@ -1,9 +1,9 @@
-"""Users and what they may do: commands, keys, channels, and groups.
+"""ACL selectors: permissions for commands, keys, channels and groups.
 
-A user has one selector or more; a request is allowed where one of them allows all
-of it. A selector without group rules lets its commands work on every group, as in
-Redis; with ``group:<key pattern>/<group pattern>`` rules, commands that name a group
-(those of @consume and @manage) only work on groups that match one.
+A user has one or more selectors, and a request is allowed if one of them allows all of
+it. A selector without group rules allows its commands on every group, as in Redis. With
+``group:<key pattern>/<group pattern>`` rules, commands that name a group (those in
+@consume and @manage) work only on matching groups.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from felixresp.commands.key_uses import uses_of
 
 
 class Reason(IntEnum):
-    """Why a request is refused; of several refusals the highest one is told."""
+    """Why a request is denied. Of several denials, the highest is reported."""
 
     COMMAND = 1
     KEY = 2
@@ -30,11 +30,11 @@ class Reason(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """``word`` is the command's name, the key, the channel, or ``key/group``."""
+    """A denial. ``subject`` is the command name, key, channel or ``key/group``."""
 
     reason: Reason
-    word: bytes
-    place: int = 0  # The key or channel is this word of the request.
+    subject: bytes
+    index: int = 0  # Index of the key or channel in the request.
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +67,11 @@ class GroupPattern:
 
 
 class Selector:
-    """A set of rules; every one of its parts must allow a request. There may be
-    thousands of a kind, so they are found by what they say, and kept in their order."""
+    """A set of ACL rules, every part of which must allow a request.
+
+    There may be thousands of rules of one kind, so they are kept in ordered dicts,
+    keyed by their text.
+    """
 
     __slots__ = (
         "all_channels",
@@ -86,20 +89,21 @@ class Selector:
     )
 
     def __init__(self, *, all_channels: bool = False) -> None:
-        self.all_commands = False  # The rules start from this: +@all or -@all.
-        # They are shown like this: +get, -@dangerous. The sign is not in the key.
+        self.all_commands = False  # The base of the rules: +@all or -@all.
+        # The rules as displayed (+get, -@dangerous), keyed without the sign.
         self.rules: dict[bytes, bytes] = {}
-        self.allowed: set[bytes] = set()  # The rules come to these names.
-        self.narrow_rules: dict[bytes, list[bytes]] = {}  # Of SELECT, select|0 is one.
-        # The rule +select|0 adds one.
+        self.allowed: set[bytes] = set()  # The command names that the rules allow.
+        # First-argument rules by command, such as select|0 for SELECT.
+        self.narrow_rules: dict[bytes, list[bytes]] = {}
+        # Allowed first arguments by command, from rules such as +select|0.
         self.first_args: dict[bytes, dict[bytes, None]] = {}
-        self.manages = False  # It needs every command of @manage.
+        self.manages = False  # True if every command in @manage is allowed.
         self.all_keys = False
         self.keys: dict[bytes, KeyPattern] = {}
         self.all_channels = all_channels
         self.channels: dict[bytes, Match] = {}
         self.all_groups = True
-        self.groups: dict[bytes, GroupPattern] = {}  # Each is called key/group.
+        self.groups: dict[bytes, GroupPattern] = {}  # Keyed by key/group.
 
     def copy(self) -> Selector:
         other = copy(self)
@@ -112,7 +116,7 @@ class Selector:
 
     @property
     def unlimited(self) -> bool:
-        """But for channels."""
+        """Whether everything is allowed, channels aside."""
         everything = self.all_commands and all(
             rule[:1] == b"+" for rule in self.rules.values()
         )
@@ -120,21 +124,21 @@ class Selector:
 
     def check(self, command: Command, request: Sequence[bytes]) -> Refusal | None:
         name = command.name
-        if name not in self.allowed and not self._takes(name, request):
+        if name not in self.allowed and not self._allows_first_arg(name, request):
             return Refusal(Reason.COMMAND, name)
         if command.keys is not None and not self.all_keys:
-            for place, key, read, write in _keys(command, request):
+            for index, key, read, write in _keys(command, request):
                 if not self._covers_key(key, read=read, write=write):
-                    return Refusal(Reason.KEY, key, place)
+                    return Refusal(Reason.KEY, key, index)
         if command.names_group and not self.all_groups:
-            for place, key, group in _groups(command, request):
+            for index, key, group in _groups(command, request):
                 if not self.covers_group(key, group):
-                    return Refusal(Reason.GROUP, b"%b/%b" % (key, group), place)
+                    return Refusal(Reason.GROUP, b"%b/%b" % (key, group), index)
         if command.names_channel and not self.all_channels:
             is_pattern = name == b"psubscribe"
-            for place, channel in _channels(command, request):
+            for index, channel in _channels(command, request):
                 if not self.covers_channel(channel, is_pattern=is_pattern):
-                    return Refusal(Reason.CHANNEL, channel, place)
+                    return Refusal(Reason.CHANNEL, channel, index)
         return None
 
     def covers_group(self, key: bytes, group: bytes) -> bool:
@@ -143,7 +147,8 @@ class Selector:
         )
 
     def covers_channel(self, name: bytes, *, is_pattern: bool) -> bool:
-        """A pattern must be one of the rules' own, to the letter."""
+        """Whether a channel is allowed. A pattern must equal a rule's pattern
+        exactly."""
         if self.all_channels or (is_pattern and name in self.channels):
             return True
         return not is_pattern and any(
@@ -164,7 +169,7 @@ class Selector:
             and (group is None or self.covers_group(key, group))
         )
 
-    def _takes(self, name: bytes, request: Sequence[bytes]) -> bool:
+    def _allows_first_arg(self, name: bytes, request: Sequence[bytes]) -> bool:
         first_args = self.first_args.get(name)
         return (
             first_args is not None
@@ -191,7 +196,7 @@ class Selector:
         return b" ".join(b"&" + channel for channel in self.channels)
 
     def show_groups(self) -> bytes:
-        """Empty where every group is allowed, as in Redis."""
+        """Format the group rules; empty if every group is allowed, as in Redis."""
         if self.all_groups:
             return b""
         return b" ".join(b"group:" + name for name in self.groups) or b"resetgroups"
@@ -207,72 +212,76 @@ class Selector:
 def _keys(
     command: Command, request: Sequence[bytes]
 ) -> Iterator[tuple[int, bytes, bool, bool]]:
-    """Each key with its place, and whether it is read and written."""
+    """Yield each key's index, the key, and whether it is read and written."""
     keys = command.keys
     assert keys is not None
     if keys.are_channels:
         return
     if keys.keyword:
         read, write = _needs(keys.uses[0])
-        for place, key in _stream_keys(request):
-            yield place, key, read, write
+        for index, key in _stream_keys(request):
+            yield index, key, read, write
         return
     uses = uses_of(command, request)
-    for at, place in enumerate(keys.places(request)):
+    for at, index in enumerate(keys.indexes(request)):
         read, write = _needs(uses[min(at, len(uses) - 1)])
-        yield place, request[place], read, write
+        yield index, request[index], read, write
 
 
 @lru_cache
 def _needs(use: str) -> tuple[bool, bool]:
-    """Where a use is neither, any pattern that matches is enough."""
-    words = set(use.split())
-    return "access" in words, bool(words & {"insert", "delete", "update"})
+    """Return whether key flags need read and write permission. If they need neither,
+    any matching pattern suffices."""
+    flags = set(use.split())
+    return "access" in flags, bool(flags & {"insert", "delete", "update"})
 
 
 def _groups(
     command: Command, request: Sequence[bytes]
 ) -> Iterator[tuple[int, bytes, bytes]]:
-    """Each group with its key. Its name stands behind the key; in XREADGROUP behind
-    GROUP, of which the last would count, and each is checked."""
+    """Yield the key's index, the key and the name of each group in the request.
+
+    The group name follows the key. In XREADGROUP it follows GROUP; if that is repeated
+    the last one counts, but all are checked.
+    """
     keys = command.keys
     assert keys is not None
     if not keys.keyword:
         yield keys.first, request[keys.first], request[keys.first + 1]
         return
     names = [
-        request[place + 1]
-        for place in _options(request)
-        if request[place].upper() == b"GROUP"
+        request[index + 1]
+        for index in _options(request)
+        if request[index].upper() == b"GROUP"
     ]
-    for place, key in _stream_keys(request):
+    for index, key in _stream_keys(request):
         for name in names:
-            yield place, key, name
+            yield index, key, name
 
 
 def _channels(
     command: Command, request: Sequence[bytes]
 ) -> Iterator[tuple[int, bytes]]:
-    """PUBLISH speaks to one, SUBSCRIBE listens to any number."""
+    """Yield the channels with their indexes: one for PUBLISH, all for SUBSCRIBE."""
     end = 2 if command.name.endswith(b"publish") else len(request)
     return enumerate(request[1:end], 1)
 
 
 def _stream_keys(request: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
-    """The keys of XREAD and XREADGROUP as their handlers find them: a group or a
-    consumer called STREAMS does not begin them."""
-    for place in _options(request):
-        if request[place].upper() == b"STREAMS":
-            half = (len(request) - place - 1) // 2
-            yield from enumerate(request[place + 1 : place + 1 + half], place + 1)
+    """Yield the keys of XREAD or XREADGROUP as their handlers parse them: a group or
+    consumer named STREAMS does not start the key list."""
+    for index in _options(request):
+        if request[index].upper() == b"STREAMS":
+            half = (len(request) - index - 1) // 2
+            yield from enumerate(request[index + 1 : index + 1 + half], index + 1)
 
 
 def _options(request: Sequence[bytes]) -> Iterator[int]:
-    """The places of the options up to STREAMS, their values passed over."""
-    place = 1
-    while place < len(request) - 1:
-        yield place
-        word = request[place].upper()
-        if word == b"STREAMS":
+    """Yield the indexes of the options up to STREAMS, skipping their values."""
+    index = 1
+    while index < len(request) - 1:
+        yield index
+        option = request[index].upper()
+        if option == b"STREAMS":
             return
-        place += 1 + READ_OPTIONS.get(word, 0)
+        index += 1 + READ_OPTIONS.get(option, 0)

@@ -1,7 +1,7 @@
-"""The rules of ACL SETUSER and of the ACL file: words that change a user.
+"""Parse and apply the rules of ACL SETUSER and of the ACL file.
 
-Rules are read from left to right. Of rules on the same command or category only
-the last is kept, so a user's rules do not grow with every change.
+Rules apply from left to right. Only the last rule for a command or category is kept, so
+a user's rule list does not grow with every change.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from felixresp.commands.users.rights import (
 )
 from felixresp.commands.users.user import User, digest
 
-# Redis's categories come in its order, whether or not a command here is in one;
-# felixresp's own follow.
+# All of Redis's categories in its order, including those without commands here; then
+# felixresp's own.
 # fmt: off
 CATEGORIES = (
     b"keyspace", b"read", b"write", b"set", b"sortedset", b"list", b"hash", b"string",
@@ -40,11 +40,11 @@ CATEGORIES = (
 )
 # fmt: on
 _HASH = re.compile(rb"[0-9a-f]{64}")
-_SPACE = re.compile(rb"[\s\0]")  # No rule may hold it: it ends a word of the ACL file.
+_SPACE = re.compile(rb"[\s\0]")  # Forbidden in rules: it ends a word in the ACL file.
 
 
 class RuleError(Exception):
-    """``rule`` is wrong; ``text`` says why."""
+    """``rule`` is invalid; ``text`` says why."""
 
     def __init__(self, rule: bytes, text: bytes) -> None:
         super().__init__(rule, text)
@@ -53,7 +53,7 @@ class RuleError(Exception):
 
 
 class UnmatchedParenthesis(Exception):
-    """A selector that begins with ``start`` has no end."""
+    """The selector that begins with ``start`` is not closed."""
 
     def __init__(self, start: bytes) -> None:
         super().__init__(start)
@@ -61,7 +61,7 @@ class UnmatchedParenthesis(Exception):
 
 
 class Catalog:
-    """The command table as rules name it: containers and subcommands by full name."""
+    """An index of commands and subcommands by full name and by category."""
 
     def __init__(self, commands: Mapping[bytes, Command]) -> None:
         self.commands: dict[bytes, Command] = {}
@@ -84,11 +84,11 @@ class Catalog:
             yield inner.name
 
 
-def joined(words: Sequence[bytes]) -> list[bytes]:
-    """The rules, each selector's words put together: ``( ~a +get )``."""
+def joined(args: Sequence[bytes]) -> list[bytes]:
+    """Return the rules, joining each selector's arguments: ``( ~a +get )``."""
     rules: list[bytes] = []
     selector: list[bytes] = []
-    for word in words:
+    for word in args:
         if not selector and word[:1] != b"(":
             rules.append(word)
             continue
@@ -104,8 +104,9 @@ def joined(words: Sequence[bytes]) -> list[bytes]:
 def change_user(
     user: User, rule: bytes, catalog: Catalog, *, all_channels: bool = False
 ) -> None:
-    """Raises RuleError. ``all_channels`` is what a user starts with."""
-    word, mark = rule.lower(), rule[:1]
+    """Apply one rule. ``all_channels`` is the default for a reset user or a new
+    selector. Raises RuleError."""
+    word, prefix = rule.lower(), rule[:1]
     match word:
         case b"on" | b"off":
             user.enabled = word == b"on"
@@ -121,9 +122,9 @@ def change_user(
             del user.selectors[1:]
         case b"reset":
             user.take(User(user.name, all_channels=all_channels))
-        case _ if mark in (b">", b"#", b"<", b"!"):
-            _change_password(user, rule, mark)
-        case _ if mark == b"(" and rule[-1:] == b")":
+        case _ if prefix in (b">", b"#", b"<", b"!"):
+            _change_password(user, rule, prefix)
+        case _ if prefix == b"(" and rule[-1:] == b")":
             selector = Selector(all_channels=all_channels)
             for inner in rule[1:-1].split():
                 if inner[-1:] == b")":  # In the ACL file it would end the selector.
@@ -134,14 +135,14 @@ def change_user(
             _change_selector(user.root, rule, catalog, whole=rule)
 
 
-def _change_password(user: User, rule: bytes, mark: bytes) -> None:
-    if mark in (b">", b"<"):
+def _change_password(user: User, rule: bytes, prefix: bytes) -> None:
+    if prefix in (b">", b"<"):
         password = digest(rule[1:])
     else:
         password = rule[1:]
         if not _HASH.fullmatch(password):
             raise RuleError(rule, RULE_BAD_HASH)
-    if mark in (b">", b"#"):
+    if prefix in (b">", b"#"):
         user.passwords.setdefault(password)
         user.no_password = False
     elif password in user.passwords:
@@ -153,7 +154,7 @@ def _change_password(user: User, rule: bytes, mark: bytes) -> None:
 def _change_selector(
     selector: Selector, rule: bytes, catalog: Catalog, *, whole: bytes
 ) -> None:
-    """``whole`` is what an error shows: the selector that the rule is in."""
+    """Apply a rule to a selector. Errors quote ``whole``, the enclosing rule."""
     try:
         _change_part(selector, rule, catalog)
     except RuleError as error:
@@ -185,10 +186,10 @@ def _change_part(selector: Selector, rule: bytes, catalog: Catalog) -> None:
         case word if word.startswith(b"group:"):
             _add_group(selector, rule)
         case _:
-            _change_by_mark(selector, rule, catalog)
+            _change_by_prefix(selector, rule, catalog)
 
 
-def _change_by_mark(selector: Selector, rule: bytes, catalog: Catalog) -> None:
+def _change_by_prefix(selector: Selector, rule: bytes, catalog: Catalog) -> None:
     match rule[:1]:
         case b"~" | b"%":
             _add_key(selector, rule)
@@ -209,14 +210,14 @@ def _change_by_mark(selector: Selector, rule: bytes, catalog: Catalog) -> None:
 def _add_key(selector: Selector, rule: bytes) -> None:
     if selector.all_keys:
         raise RuleError(rule, RULE_AFTER_ALL_KEYS)
-    marks, _, pattern = rule[1:].partition(b"~")
+    modes, _, pattern = rule[1:].partition(b"~")
     if rule[:1] == b"~":
-        marks, pattern = b"RW", rule[1:]
-    marks = marks.upper()
-    if marks not in (b"R", b"W", b"RW", b"WR"):
+        modes, pattern = b"RW", rule[1:]
+    modes = modes.upper()
+    if modes not in (b"R", b"W", b"RW", b"WR"):
         raise RuleError(rule, RULE_SYNTAX)
     _refuse_space(rule)
-    read, write = b"R" in marks, b"W" in marks
+    read, write = b"R" in modes, b"W" in modes
     known = selector.keys.get(pattern)
     if known is not None:
         read, write = read or known.read, write or known.write
@@ -225,8 +226,8 @@ def _add_key(selector: Selector, rule: bytes) -> None:
 
 
 def _add_group(selector: Selector, rule: bytes) -> None:
-    """``group:<key pattern>/<group pattern>``, parted at the last slash that is not
-    inside brackets."""
+    """Add ``group:<key pattern>/<group pattern>``, split at the last slash outside
+    brackets."""
     _refuse_space(rule)
     text = rule[len(b"group:") :]
     slash = _last_slash(text)
@@ -239,19 +240,19 @@ def _add_group(selector: Selector, rule: bytes) -> None:
 
 
 def _last_slash(text: bytes) -> int:
-    """-1 where there is none. A backslash takes the meaning of what follows it."""
-    found, inside, place = -1, False, 0
-    while place < len(text):
-        match text[place : place + 1]:
+    """Return the index of the last unescaped slash outside brackets, or -1."""
+    found, inside, index = -1, False, 0
+    while index < len(text):
+        match text[index : index + 1]:
             case b"\\":
-                place += 1
+                index += 1
             case b"[":
                 inside = True
             case b"]":
                 inside = False
             case b"/" if not inside:
-                found = place
-        place += 1
+                found = index
+        index += 1
     return found
 
 
@@ -306,7 +307,7 @@ def _change_command(
 def _allow(
     selector: Selector, rule: bytes, names: Sequence[bytes], catalog: Catalog
 ) -> None:
-    selector.rules.pop(rule[1:], None)  # The newest stands at the end.
+    selector.rules.pop(rule[1:], None)  # Move the rule to the end.
     selector.rules[rule[1:]] = rule
     if rule[:1] == b"+":
         selector.allowed.update(names)

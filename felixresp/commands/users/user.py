@@ -1,7 +1,7 @@
-"""One user: password, flags, and the selectors that say what the user may do.
+"""An ACL user: passwords, flags and selectors.
 
-Every command asks for a user's rights: this is apart from the selectors because it is
-compiled.
+Every command checks its user's permissions, so this module is compiled. That is why it
+is separate from the selectors.
 """
 
 from __future__ import annotations
@@ -19,27 +19,27 @@ _NOT_SANITIZED = b"skip-sanitize-payload"
 
 
 class User:
-    """One user. Connections hold the object, so that a change is seen at once."""
+    """An ACL user. Connections hold the object, so changes take effect at once."""
 
     __slots__ = (
-        "all_rights",
         "enabled",
         "name",
         "no_password",
         "passwords",
         "sanitized",
         "selectors",
+        "unrestricted",
     )
 
     def __init__(self, name: bytes, *, all_channels: bool = False) -> None:
         self.name = name
         self.enabled = False
         self.no_password = False
-        self.sanitized = True  # It is only shown: RESTORE always checks what it takes.
-        # They are SHA-256 hashes, in hexadecimal.
+        self.sanitized = True  # Display only: RESTORE always validates its payload.
+        # SHA-256 hashes, in hexadecimal.
         self.passwords: dict[bytes, None] = {}
         self.selectors = [Selector(all_channels=all_channels)]  # The root comes first.
-        self.all_rights = False  # With it, only channels need to be checked.
+        self.unrestricted = False  # If set, only channels need to be checked.
 
     @property
     def root(self) -> Selector:
@@ -47,12 +47,12 @@ class User:
 
     @property
     def open(self) -> bool:
-        """Whoever connects is this user (asked of the default user)."""
+        """For the default user: whether new connections need no authentication."""
         return self.no_password and self.enabled
 
     def check(self, command: Command, request: Sequence[bytes]) -> Refusal | None:
-        """What stands against the request; None where the user may run it."""
-        if command.no_auth or (self.all_rights and not command.names_channel):
+        """Return why the request is denied, or None if it is allowed."""
+        if command.no_auth or (self.unrestricted and not command.names_channel):
             return None
         worst = None
         for selector in self.selectors:
@@ -64,20 +64,21 @@ class User:
         return worst
 
     def may_manage(self, key: bytes, group: bytes) -> bool:
-        """All of @manage on this group: what concerns other users' claims."""
-        return self.all_rights or any(
+        """Whether the user has all of @manage on this group, which covers other users'
+        claims."""
+        return self.unrestricted or any(
             selector.may_manage(key, group) for selector in self.selectors
         )
 
     def may_see(self, command: bytes, key: bytes, group: bytes | None = None) -> bool:
-        """Whether a command that tells of all keys tells of this one, and of this
+        """Whether a command that reports on all keys may include this key, and this
         group of it."""
-        return self.all_rights or any(
+        return self.unrestricted or any(
             selector.may_see(command, key, group) for selector in self.selectors
         )
 
     def may_hear(self, subscriptions: Subscriptions) -> bool:
-        """Whether all of it may be listened to still."""
+        """Whether all these subscriptions are still allowed."""
         return all(
             any(
                 selector.covers_channel(name, is_pattern=kind is Kind.PATTERN)
@@ -88,11 +89,11 @@ class User:
         )
 
     def accepts(self, password: bytes) -> bool:
-        """Takes as long for a wrong password as for a right one."""
-        given = digest(password)
+        """Check a password in constant time."""
+        offered = digest(password)
         found = False
         for stored in self.passwords:
-            found |= hmac.compare_digest(stored, given)
+            found |= hmac.compare_digest(stored, offered)
         return self.enabled and (self.no_password or found)
 
     def draft(self) -> User:
@@ -104,12 +105,12 @@ class User:
         return draft
 
     def take(self, draft: User) -> None:
-        """Become what the draft is."""
+        """Adopt the draft's state in place."""
         self.enabled = draft.enabled
         self.no_password, self.passwords = draft.no_password, draft.passwords
         self.sanitized = draft.sanitized
         self.selectors = draft.selectors
-        self.all_rights = any(selector.unlimited for selector in self.selectors)
+        self.unrestricted = any(selector.unlimited for selector in self.selectors)
 
     def flags(self) -> list[bytes]:
         flags = [b"on" if self.enabled else b"off"]
@@ -121,8 +122,8 @@ class User:
         """The line of ACL LIST and of the ACL file."""
         passwords = [b"#" + password for password in self.passwords]
         others = [b"(%b)" % bytes(selector) for selector in self.selectors[1:]]
-        words = (b"user", self.name, *self.flags(), *passwords)
-        return b" ".join((*words, bytes(self.root), *others))
+        parts = (b"user", self.name, *self.flags(), *passwords)
+        return b" ".join((*parts, bytes(self.root), *others))
 
 
 def digest(password: bytes) -> bytes:
@@ -130,4 +131,4 @@ def digest(password: bytes) -> bytes:
 
 
 def _weight(refusal: Refusal) -> tuple[int, int]:
-    return refusal.reason, refusal.place
+    return refusal.reason, refusal.index

@@ -1,12 +1,11 @@
-"""Every user of the server, who a connection is, and what was refused.
+"""The registry of ACL users, authentication, and the ACL log.
 
-The default user is who connects without signing in, while it is enabled and has no
-password. While it is not, such a connection is the guest: ``default`` by name,
-with no rights at all.
+While the default user is enabled and has no password, an unauthenticated connection
+acts as that user. Otherwise it is the guest: named ``default``, with no permissions.
 
-The ACL log has the newest refusal first. The same one within a minute is counted, not
-listed again; the log never holds more than ``acllog-max-len`` refusals, and of each
-word only its beginning.
+The ACL log lists denials, newest first. A repeat within a minute increments the
+existing entry. The log holds at most ``acllog-max-len`` entries, and long names are
+truncated.
 """
 
 from __future__ import annotations
@@ -41,13 +40,13 @@ from felixresp.config import Settings
 
 _SPACES = b" \t\r\n"
 _DEFAULT_RULES = (b"on", b"nopass", b"~*", b"&*", b"+@all")
-_SAME_MS = 60_000
-_WORD_BYTES_MAX = 1024
+_MERGE_MS = 60_000
+_NAME_BYTES_MAX = 1024
 
 
 class BadUsersFile(Exception):
-    """An ACL file with mistakes; ``text`` names each of them as Redis does, and
-    ``log_text`` without quoting any rule."""
+    """An invalid ACL file. ``text`` lists the errors as Redis does; ``log_text`` does
+    so without quoting any rule."""
 
     def __init__(self, text: bytes, log_text: bytes = b"") -> None:
         super().__init__(log_text or text)
@@ -56,8 +55,11 @@ class BadUsersFile(Exception):
 
 
 class Users:
-    """``refusals`` is the ACL log. ``keep`` is told what users will be, None where they
-    will be gone; where it raises an exception nothing changes."""
+    """All users. ``refusals`` is the ACL log.
+
+    ``keep`` is called before each change with the new users (None for a deleted one),
+    so that it can persist them. If it raises, nothing changes.
+    """
 
     def __init__(self, commands: Mapping[bytes, Command], settings: Settings) -> None:
         self.keep: Callable[[Mapping[bytes, User | None]], None] = lambda _: None
@@ -78,32 +80,34 @@ class Users:
         return self._users.get(name)
 
     def initial_user(self) -> User:
-        """Who a connection is before it signs in."""
+        """Return the user of a connection that has not authenticated."""
         return self.default if self.default.open else self.guest
 
     def effective_user(self, client: Client) -> User | None:
-        """Whose rights the connection has; None where it has to sign in first."""
+        """Return the user whose permissions apply; None if the client must
+        authenticate."""
         user = client.user
         if user is not self.guest:
             return user
         return self.default if self.default.open else None
 
-    def sign_in(self, name: bytes, password: bytes) -> User | None:
+    def authenticate(self, name: bytes, password: bytes) -> User | None:
         user = self._users.get(name)
         return user if user is not None and user.accepts(password) else None
 
     def require_password(self) -> None:
-        """The setting ``requirepass`` is the default user's only password."""
+        """Make ``requirepass`` the default user's only password."""
         self.default.take(self.default_with(self._settings.requirepass))
 
     def default_with(self, password: str) -> User:
-        """What the default user is with this as its only password; empty for none."""
+        """Return a copy of the default user with only this password, or none if
+        empty."""
         draft = self.default.draft()
         self._change(draft, (b"resetpass", _password_rule(password)))
         return draft
 
     def change(self, name: bytes, rules: Sequence[bytes]) -> None:
-        """ACL SETUSER: all of the rules or none. Raises RuleError."""
+        """ACL SETUSER: apply all of the rules or none. Raises RuleError."""
         user = self._users.get(name)
         draft = user.draft() if user is not None else self._new(name)
         self._change(draft, rules)
@@ -113,20 +117,20 @@ class Users:
         user.take(draft)
 
     def delete(self, names: Iterable[bytes]) -> list[User]:
-        """Returns those that there were."""
-        there = [name for name in dict.fromkeys(names) if name in self._users]
-        self.keep(dict.fromkeys(there))
-        return [self._users.pop(name) for name in there]
+        """Delete users, and return those that existed."""
+        existing = [name for name in dict.fromkeys(names) if name in self._users]
+        self.keep(dict.fromkeys(existing))
+        return [self._users.pop(name) for name in existing]
 
     def dump(self) -> bytes:
-        """The ACL file."""
+        """Serialise all users in the format of the ACL file."""
         return b"".join(bytes(user) + b"\n" for user in self.all())
 
     def load(self, data: bytes, file: bytes) -> list[User]:
-        """Take the users of an ACL file, or none of them: raises BadUsersFile.
-        Returns the users that are gone.
+        """Replace all users with those of an ACL file; return the removed users.
 
-        A default user whom the file does not name is the one of the settings.
+        Raises BadUsersFile, and then changes nothing. If the file has no default user,
+        it is rebuilt from the settings.
         """
         found = self.parse(data, file)
         found.setdefault(DEFAULT_USER, self._new_default())
@@ -134,30 +138,30 @@ class Users:
         return self.become(found)
 
     def become(self, found: Mapping[bytes, User]) -> list[User]:
-        """Have these and no others. Returns the users that are gone."""
-        gone = [user for name, user in self._users.items() if name not in found]
-        kept: dict[bytes, User] = {}
+        """Replace all users with these; return the removed users."""
+        removed = [user for name, user in self._users.items() if name not in found]
+        users: dict[bytes, User] = {}
         for name, draft in found.items():
-            kept[name] = self._users.get(name) or User(name)
-            kept[name].take(draft)
-        self._users = kept
-        return gone
+            users[name] = self._users.get(name) or User(name)
+            users[name].take(draft)
+        self._users = users
+        return removed
 
     def parse(self, data: bytes, file: bytes) -> dict[bytes, User]:
-        """The users that an ACL file names. Raises BadUsersFile."""
+        """Parse an ACL file into users. Raises BadUsersFile."""
         found: dict[bytes, User] = {}
-        mistakes: list[BadUsersFile] = []
+        errors: list[BadUsersFile] = []
         for number, line in enumerate(data.split(b"\n"), 1):
             words = line.strip(_SPACES).split(b" ")
             if words != [b""] and not words[0].startswith(b"#"):
                 try:
                     self._parse_line(words, found, file, number)
-                except BadUsersFile as mistake:
-                    mistakes.append(mistake)
-        if mistakes:
+                except BadUsersFile as error:
+                    errors.append(error)
+        if errors:
             raise BadUsersFile(
-                b"".join(one.text for one in mistakes) + USERS_FILE_UNCHANGED,
-                b"".join(one.log_text for one in mistakes) + USERS_FILE_UNCHANGED,
+                b"".join(one.text for one in errors) + USERS_FILE_UNCHANGED,
+                b"".join(one.log_text for one in errors) + USERS_FILE_UNCHANGED,
             )
         return found
 
@@ -220,14 +224,14 @@ def is_user_name(name: bytes) -> bool:
 
 @dataclass(slots=True)
 class LoggedRefusal:
-    """``reason`` is command, key, group, channel or auth."""
+    """An ACL log entry. ``reason`` is command, key, group, channel or auth."""
 
     number: int
     reason: bytes
-    context: bytes  # It is toplevel, multi or lua.
-    word: bytes  # It is the command, key, group or channel.
+    context: bytes  # toplevel, multi or lua.
+    subject: bytes  # The command, key, group or channel.
     user: bytes
-    client: bytes  # This is its line of CLIENT LIST.
+    client: bytes  # The client's CLIENT LIST line.
     created_ms: int
     updated_ms: int
     count: int = 1
@@ -238,7 +242,8 @@ class Refusals:
         self._settings = settings
         self._newest_first: list[LoggedRefusal] = []
         self._number = 0
-        self.counts: Counter[bytes] = Counter()  # RESETSTAT clears them.
+        # By reason; cleared by CONFIG RESETSTAT.
+        self.counts: Counter[bytes] = Counter()
 
     def newest(self, count: int) -> Iterator[LoggedRefusal]:
         return islice(self._newest_first, max(count, 0))
@@ -250,20 +255,20 @@ class Refusals:
         self,
         reason: bytes,
         context: bytes,
-        word: bytes,
+        subject: bytes,
         user: bytes,
         client: bytes,
         wall_ms: int,
     ) -> None:
-        what = reason, context, word[:_WORD_BYTES_MAX], user[:_WORD_BYTES_MAX]
+        what = reason, context, subject[:_NAME_BYTES_MAX], user[:_NAME_BYTES_MAX]
         log = self._newest_first
         self.counts[reason] += 1
-        for place, known in enumerate(log):
-            same = (known.reason, known.context, known.word, known.user) == what
-            if same and abs(wall_ms - known.updated_ms) <= _SAME_MS:
+        for index, known in enumerate(log):
+            same = (known.reason, known.context, known.subject, known.user) == what
+            if same and abs(wall_ms - known.updated_ms) <= _MERGE_MS:
                 known.count += 1
                 known.updated_ms, known.client = wall_ms, client
-                log.insert(0, log.pop(place))
+                log.insert(0, log.pop(index))
                 break
         else:
             log.insert(0, LoggedRefusal(self._number, *what, client, wall_ms, wall_ms))

@@ -97,7 +97,7 @@ def test_a_limited_user_keeps_the_short_way_and_not_its_neighbours_channels(
 ) -> None:
     driver.script("ACL SETUSER u on nopass +@all ~* &mine\n AUTH u x")
 
-    assert driver.client.user.all_rights
+    assert driver.client.user.unrestricted
     assert driver.run("PUBLISH mine m") == 0
     assert (
         driver.error("PUBLISH yours m") == "NOPERM No permissions to access a channel"

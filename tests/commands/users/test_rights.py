@@ -316,7 +316,7 @@ def test_only_users_who_are_limited_are_looked_at_closely(driver: Driver) -> Non
         driver.script(f"ACL SETUSER u {rules}")
         user = driver.server.users.get(b"u")
         assert user is not None
-        assert user.all_rights is unlimited, rules
+        assert user.unrestricted is unlimited, rules
 
 
 def test_a_command_in_the_short_way_is_refused_too(driver: Driver) -> None:
