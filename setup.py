@@ -1,10 +1,10 @@
-"""The compiled core: the modules that every message passes, through mypyc.
+"""Build the compiled core: the modules on every message's path, compiled by mypyc.
 
-They stay the Python that is read, tested and debugged; where there is no C compiler
-they run as that. FELIX_CORE=python does not compile them, FELIX_CORE=compiled fails
-where it cannot. What a compiled function loses is its docstring, and handlers show
-their grammar there: these stay as they are. Everything else stands in setup.cfg, but
-for the long description: that is the README without its links to files.
+Their source remains the Python that is read, tested and debugged, and runs as it is
+without a C compiler. FELIX_CORE=python skips compilation; FELIX_CORE=compiled fails if
+it is impossible. Compiled functions lose their docstrings, so command handlers, whose
+docstrings hold their syntax, are not compiled. All other metadata is in setup.cfg,
+except for the long description: the README without its links to files.
 """
 
 from __future__ import annotations
@@ -24,24 +24,29 @@ from pathlib import Path
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
-WISH = os.environ.get("FELIX_CORE", "")
-# A call jumps to its function, and not to a table of jumps. What a debugger reads would
-# take a quarter of the time, and nobody mends warnings in generated code.
+CORE = os.environ.get("FELIX_CORE", "")
+# Call functions directly, not through the PLT. Debug information would take a quarter
+# of the build time, and warnings in generated code are of no use.
 OPTIONS = ["-fvisibility=hidden", "-fno-plt", "-g0", "-w"]
 COMPILER = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "gcc")
 # These passes take a fifth of gcc's time, and find next to nothing in generated code.
-SPARED = ["-fno-tree-pta", "-fno-tree-dse", "-fno-dse", "-fno-tree-dominator-opts"]
+SKIPPED_PASSES = [
+    "-fno-tree-pta",
+    "-fno-tree-dse",
+    "-fno-dse",
+    "-fno-tree-dominator-opts",
+]
 PROFILE = os.environ.get("FELIX_PROFILE", "")
-# The compiler arranges the code by what ran how often, across all files. tox -m wheels
-# does both steps, which have to agree on the level.
+# Profile-guided and link-time optimisation. tox -m wheels runs both steps, which must
+# use the same optimisation level.
 PROFILE_OPTIONS = {
-    "": SPARED if "gcc" in COMPILER[0] else [],
+    "": SKIPPED_PASSES if "gcc" in COMPILER[0] else [],
     "make": ["-O2", "-fprofile-generate", "-fprofile-update=atomic"],
     "use": ["-O2", "-flto=auto", "-fprofile-use", "-fprofile-correction"],
 }[PROFILE]
-PARTS = 8  # So many processors can compile the core.
-# pip asks for the package's name and needs first, which takes no compilation.
-FACTS_ONLY = {"dist_info", "egg_info"}
+PARTS = 8  # The core is compiled as this many files, in parallel.
+# pip first asks for the package's metadata, which needs no compilation.
+METADATA_ONLY = {"dist_info", "egg_info"}
 HOT = {
     ".": ["build_info", "clock", "config"],
     "commands": ["args", "context", "dispatch", "fast_path", "lookup"],
@@ -108,10 +113,10 @@ HOT = {
 
 
 class BuildCore(build_ext):
-    """All of the modules, or none."""
+    """Builds all of the modules, or none."""
 
     def build_extensions(self) -> None:
-        """Compiles as many files at once as there are processors."""
+        """Compile as many files in parallel as there are CPUs."""
         compile_some = self.compiler.compile
 
         def compile_all(sources: list[str], **settings: object) -> list[str]:
@@ -127,8 +132,8 @@ class BuildCore(build_ext):
         super().build_extensions()
 
     def precompile_header(self) -> None:
-        """The small libraries take longest over Python.h. gcc takes this file in its
-        place, if it is there; other compilers do not look for it."""
+        """Precompile Python.h, on which the small libraries spend most of their time.
+        gcc uses the result if it exists; other compilers ignore it."""
         folder = Path(self.build_temp, "header")
         folder.mkdir(parents=True, exist_ok=True)
         header = Path(sysconfig.get_path("include"), "Python.h")
@@ -142,21 +147,23 @@ class BuildCore(build_ext):
     def run(self) -> None:
         try:
             super().run()
-            # The tests compare times, and a file that needs no build keeps its old one.
+            # The tests compare mtimes, and a file that was not rebuilt keeps its old
+            # one.
             if self.inplace:
                 for extension in self.extensions:
                     Path(self.get_ext_fullpath(extension.name)).touch()
         except Exception as error:
-            go_without(error)
+            fall_back(error)
             for name in self.get_outputs():
                 Path(name).unlink(missing_ok=True)
             self.extensions = []
 
 
 def joined(sources: list[str]) -> list[str]:
-    """The modules' C files as a few, for each file takes long over the same headers."""
+    """Merge the modules' C files into a few, as each file spends long on the same
+    headers."""
     modules = [name for name in sources if "__native_felixresp___" in name]
-    modules.sort(key=os.path.getsize)  # So the parts are of much the same size.
+    modules.sort(key=os.path.getsize)  # This balances the sizes of the parts.
     parts = []
     for number, first in enumerate(modules[:PARTS]):
         part = Path(first).with_name(f"part_{number}.c")
@@ -166,14 +173,14 @@ def joined(sources: list[str]) -> list[str]:
     return parts + [name for name in sources if name not in modules]
 
 
-def go_without(error: BaseException) -> None:
-    if WISH == "compiled":
+def fall_back(error: BaseException) -> None:
+    if CORE == "compiled":
         raise error
     print(f"felixresp will run as plain Python: {error}", file=sys.stderr)
 
 
 def missing_tools() -> str:
-    """What a compilation needs and this machine has not."""
+    """Which build tool this machine lacks; empty if none."""
     if not shutil.which(COMPILER[0]):
         return "there is no C compiler"
     if not Path(sysconfig.get_path("include"), "Python.h").exists():
@@ -182,20 +189,22 @@ def missing_tools() -> str:
 
 
 def extensions() -> list[Extension]:
-    if WISH == "python" or sys.implementation.name != "cpython":
+    if CORE == "python" or sys.implementation.name != "cpython":
         return []
     if missing := missing_tools():
         msg = f"{missing}; on Debian: apt install gcc python3-dev"
-        go_without(FileNotFoundError(msg))
+        fall_back(FileNotFoundError(msg))
         return []
     native = Extension("felixresp.native", ["felixresp/native.c"])
-    if FACTS_ONLY & set(sys.argv):
+    if METADATA_ONLY & set(sys.argv):
         return [native]
     print("compiling felixresp's core, which takes about a minute", file=sys.stderr)
     from mypyc.build import mypycify  # noqa: PLC0415
 
-    paths = [str(Path("felixresp", room, f"{m}.py")) for room in HOT for m in HOT[room]]
-    # What is wrong with a type is for the type check to say.
+    paths = [
+        str(Path("felixresp", folder, f"{m}.py")) for folder in HOT for m in HOT[folder]
+    ]
+    # Reporting type errors is the job of the type check, not of the build.
     options = ["--config-file=", "--ignore-missing-imports"]
     settings = {
         # Without a profile, -O2 takes half as long again and the server is no faster.
@@ -206,20 +215,20 @@ def extensions() -> list[Extension]:
     }
     try:
         found = [native, *mypycify([*options, *paths], **settings)]
-        gc.freeze()  # At its end Python would search mypy's objects for seconds.
-        for extension in found:  # They share the list of their options.
-            given = extension.extra_compile_args
-            extension.extra_compile_args = given + OPTIONS + PROFILE_OPTIONS
+        gc.freeze()  # Otherwise collecting mypy's objects takes seconds at exit.
+        for extension in found:  # They share one list of options, so do not mutate it.
+            existing = extension.extra_compile_args
+            extension.extra_compile_args = existing + OPTIONS + PROFILE_OPTIONS
             extension.extra_link_args += ["-g0", *PROFILE_OPTIONS]
         return found
-    except (Exception, SystemExit) as error:  # It exits where it cannot compile.
-        go_without(error)
+    except (Exception, SystemExit) as error:  # mypyc exits if it cannot compile.
+        fall_back(error)
         return []
 
 
 def description() -> str:
-    """The README as a package index can show it: a link to a file leads nowhere there,
-    so its text, which is the path of the file, stands alone."""
+    """The README for a package index. Links to files would be broken there, so only
+    their text, the file's path, is kept."""
     text = Path("README.md").read_text(encoding="utf-8")
     text = re.sub(r"!\[.*\)\n+", "", text)  # An image would not load either.
     return re.sub(r"\[([^]]+)\]\((?!https?:)[^)]+\)", r"\1", text)

@@ -1,7 +1,7 @@
-"""The composition root: settings, clock, store and server, put together.
+"""Startup and shutdown: wire up the settings, clock, store and server.
 
-Everything is checked before the port opens: a server that says it is ready has
-its directory, its last state and its address.
+Everything is checked before the port opens: a server that reports ready has its
+directory, its recovered data and its addresses.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from felixresp.log import (
 )
 from felixresp.server.config_files.acl_file import UsersFileError
 from felixresp.server.failover.relay import Relay
-from felixresp.server.net.addresses import leave_path, take_addresses
+from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
 from felixresp.server.net.client_info import address_of
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.server import Server
@@ -39,11 +39,18 @@ from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import choose_store
 from felixresp.system.file_limit import raise_file_limit
 from felixresp.system.gc_tuning import GCTuner, gc_paused
-from felixresp.system.systemd import beat, tell_loading, tell_ready, tell_stopping
+from felixresp.system.systemd import (
+    notify_loading,
+    notify_ready,
+    notify_stopping,
+    ping_watchdog,
+)
 from felixresp.system.time_slice import shorten_slices
 
-_ENDING = (signal.SIGTERM, signal.SIGINT)
-_CONNECTION_OBJECTS = 2  # Most leave none, but a transport of asyncio may hold itself.
+_STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+# Garbage per closed connection: usually none, but an asyncio transport may have a
+# cycle.
+_CONNECTION_OBJECTS = 2
 
 
 class StartError(Exception):
@@ -60,51 +67,51 @@ def run(settings: Settings, announce: Callable[[str], object]) -> None:
 async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
     shorten_slices()
     loop = asyncio.get_running_loop()
-    beat(loop)
+    ping_watchdog(loop)
     clock = SystemClock()
     began_ms = clock.now_ms()
     try:
         certificates = Certificates(settings) if settings.tls_port else None
-        sockets = await take_addresses(settings)
+        sockets = await bind_addresses(settings)
     except InvalidSetting as error:
         raise StartError(str(error)) from None
-    loop.add_signal_handler(signal.SIGHUP, _open_again, settings, certificates)
+    loop.add_signal_handler(signal.SIGHUP, _on_sighup, settings, certificates)
     try:
         store = await _choose_store(settings, sockets, certificates)
     except asyncio.CancelledError:  # A standby was asked to stop.
-        tell_stopping()
-        leave_path(settings)
+        notify_stopping()
+        unlink_unix_socket(settings)
         _ignore_signals(loop)
         return
-    tell_loading()
+    notify_loading()
     with gc_paused():
-        server = _open(settings, store, clock, certificates)
+        server = _open_server(settings, store, clock, certificates)
         gc.freeze()
-    _make_room(settings)  # Another server's machine may have had more.
-    warn_of_strangers(server, sockets)
+    _fit_maxclients(settings)  # maxclients may come from a host with a higher limit.
+    warn_if_unprotected(server, sockets)
     await server.listen(sockets)
-    for number in _ENDING:
-        loop.add_signal_handler(number, _end, server.stopped.set, number)
-    collector = GCTuner(partial(_garbage, server))
-    collector.start()
+    for number in _STOP_SIGNALS:
+        loop.add_signal_handler(number, _on_stop_signal, server.stopped.set, number)
+    gc_tuner = GCTuner(partial(_garbage, server))
+    gc_tuner.start()
     ready = _ready_line(server, clock.now_ms() - began_ms)
     announce(ready)
-    tell_ready(ready)
+    notify_ready(ready)
     await server.stopped.wait()
     if isinstance(store, SharedStore):
         await store.retire()
-    tell_stopping()
+    notify_stopping()
     began_ms = clock.now_ms()
-    leave_path(settings)
+    unlink_unix_socket(settings)
     await server.stop()
-    collector.stop()
+    gc_tuner.stop()
     log_line(f"stopped in {(clock.now_ms() - began_ms) / 1000:.2f} s", "info")
     _ignore_signals(loop)
 
 
 def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:
-    """None must disturb the exit."""
-    for number in (*_ENDING, signal.SIGHUP):
+    """Ignore signals from now on, so that none interrupts the exit."""
+    for number in (*_STOP_SIGNALS, signal.SIGHUP):
         loop.remove_signal_handler(number)
         signal.signal(number, signal.SIG_IGN)
 
@@ -114,20 +121,20 @@ def _garbage(server: Server) -> int:
     return server.partition.keyspace.ledger.garbage + closed * _CONNECTION_OBJECTS
 
 
-def _open_again(settings: Settings, certificates: Certificates | None) -> None:
-    """These files may have been replaced."""
+def _on_sighup(settings: Settings, certificates: Certificates | None) -> None:
+    """Reopen the log and reload the certificates, which may have been replaced."""
     reopen_log()
     if certificates is not None:
-        certificates.renew(settings)
+        certificates.reload(settings)
 
 
-def _end(stop: Callable[[], object], number: signal.Signals) -> None:
+def _on_stop_signal(stop: Callable[[], object], number: signal.Signals) -> None:
     log_line(f"{number.name} asks for a stop", "info")
     note_stop_request()
     stop()
 
 
-def _make_room(settings: Settings) -> None:
+def _fit_maxclients(settings: Settings) -> None:
     possible = raise_file_limit(settings.maxclients)
     if possible < settings.maxclients:
         settings.maxclients = possible
@@ -140,11 +147,12 @@ def _make_room(settings: Settings) -> None:
 async def _choose_store(
     settings: Settings, sockets: Sequence[socket], certificates: Certificates | None
 ) -> Store:
-    """A shared one when its turn has come: until then clients are passed on."""
+    """Return the store. With a shared store, first act as a standby and proxy clients
+    until this server becomes the primary."""
     try:
         store = choose_store(settings)
         if isinstance(store, SharedStore):
-            # Each client that is passed on takes two connections.
+            # Each proxied client takes two descriptors.
             clients = raise_file_limit(2 * settings.maxclients) // 2
             relay = Relay(store, settings, clients, certificates)
             await relay.open(sockets)
@@ -158,17 +166,20 @@ async def _choose_store(
 
 
 async def _stand_by(store: SharedStore, port: int, relay: Relay) -> None:
-    """SIGTERM and SIGINT cancel it."""
+    """Wait until this server becomes the primary. SIGTERM and SIGINT cancel the
+    wait."""
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     assert task is not None
-    for number in _ENDING:
-        loop.add_signal_handler(number, _end, task.cancel, number)
+    for number in _STOP_SIGNALS:
+        loop.add_signal_handler(number, _on_stop_signal, task.cancel, number)
     await store.stand_by(port, relay.follow, rejoin=RESTARTED in os.environ)
-    for number in _ENDING:  # Loading blocks the loop, and there is nothing to save yet.
+    for (
+        number
+    ) in _STOP_SIGNALS:  # Loading blocks the loop, and there is nothing to save yet.
         signal.signal(number, lambda *_: os._exit(0))
 
 
-def _open(
+def _open_server(
     settings: Settings,
     store: Store,
     clock: SystemClock,
@@ -190,26 +201,26 @@ def _ready_line(server: Server, took_ms: int) -> str:
     settings = server.settings
     return (
         f"felixresp {__version__} ({build_info.name_and_remedy()}) ready on"
-        f" {_places(server)}, data in {server.partition.store.place},"
+        f" {_addresses(server)}, data in {server.partition.store.place},"
         f" durability {settings.durability};"
         f" {_recovery(server.partition.recovered)} in {took_ms / 1000:.2f} s"
     )
 
 
-def _places(server: Server) -> str:
-    """Where clients reach it, at the plain port first."""
-    settings, places = server.settings, []
+def _addresses(server: Server) -> str:
+    """The addresses for the ready line, the plain port first."""
+    settings, addresses = server.settings, []
     if port := settings.port or (not settings.tls_port and server.port):
-        places.append(f"{settings.bind}:{port}")
+        addresses.append(f"{settings.bind}:{port}")
     if settings.tls_port:
-        places.append(f"{settings.bind}:{settings.tls_port} (TLS)")
+        addresses.append(f"{settings.bind}:{settings.tls_port} (TLS)")
     if settings.unixsocket:
-        places.append(settings.unixsocket)
-    return ", ".join(places)
+        addresses.append(settings.unixsocket)
+    return ", ".join(addresses)
 
 
-def warn_of_strangers(server: Server, sockets: Sequence[socket]) -> None:
-    """Before anybody is served."""
+def warn_if_unprotected(server: Server, sockets: Sequence[socket]) -> None:
+    """Log a warning if remote clients could connect without authenticating."""
     settings = server.settings
     if settings.protected_mode == "no" and server.users.default.open:
         for sock in sockets:

@@ -1,4 +1,5 @@
-"""Whether the hot modules run compiled. setup.py says which they are; this is one."""
+"""Whether the core is compiled. This module is in setup.py's HOT list, so it can
+tell."""
 
 from __future__ import annotations
 
@@ -10,11 +11,11 @@ NAME = "compiled core" if COMPILED else "plain Python"
 
 
 def name_and_remedy() -> str:
-    """With what brings the compiled core, where it does not run."""
+    """NAME, plus how to get the compiled core if it is not in use."""
     if COMPILED:
         return NAME
     if Path(__file__).parents[1].joinpath("setup.py").exists():  # This is a checkout.
-        way = "pip install . and start felixresp"
+        remedy = "pip install . and start felixresp"
     else:
-        way = "install it again with a C compiler and without FELIX_CORE=python"
-    return f"{NAME}; for the compiled core: {way}"
+        remedy = "install it again with a C compiler and without FELIX_CORE=python"
+    return f"{NAME}; for the compiled core: {remedy}"

@@ -1,9 +1,8 @@
-"""The one place where time is read.
+"""The only module that reads the time.
 
-``wall_ms`` is the system's clock: IDs, key expiry, TIME. ``now_ms`` is a clock
-that starts at the wall time and then only moves forward at its own pace:
-claims, deadlines and waits use it, so a jump of the system's clock neither
-ends a claim early nor keeps it for ever.
+``wall_ms`` is the system clock, used for IDs, key expiry and TIME. ``now_ms`` is a
+monotonic clock that starts at the wall time. Claims, deadlines and waits use it, so a
+jump of the system clock neither expires a claim early nor keeps it forever.
 """
 
 from __future__ import annotations
@@ -12,30 +11,30 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-seconds = time.monotonic  # It is the time of asyncio's loop.
-processor_seconds = time.process_time  # All threads have worked for so long.
+seconds = time.monotonic  # The clock of asyncio's loop.
+cpu_seconds = time.process_time  # Summed over all threads.
 
 
 def boot_seconds() -> float:
-    """It also goes on while the machine sleeps."""
+    """A monotonic time that also advances while the machine is suspended."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def stamp() -> str:
-    """The time of a line in the log, as ``2030-01-31T23:59:59.999Z``."""
+    """The timestamp for a log line, such as ``2030-01-31T23:59:59.999Z``."""
     now = datetime.now(UTC).replace(tzinfo=None)
     return f"{now.isoformat(timespec='milliseconds')}Z"
 
 
 class SystemClock:
-    """Both clocks, in unix milliseconds, made of two that count nanoseconds."""
+    """Both clocks in Unix milliseconds, derived from two nanosecond sources."""
 
     def __init__(
         self,
         ns: Callable[[], int] = time.monotonic_ns,
         wall_ns: Callable[[], int] = time.time_ns,
     ) -> None:
-        self.ns = ns  # It also tells how long something took.
+        self.ns = ns  # Also used to measure durations.
         self.wall_ns = wall_ns
         self.sleep = time.sleep
         self._offset_ns = wall_ns() - ns()

@@ -1,9 +1,9 @@
-"""Every setting: its name, kind, default and limits, in one table.
+"""The table of all settings: name, kind, default and limits.
 
-A setting has one name in three places: ``CONFIG GET/SET name``, the flag
-``--name`` and the environment variable ``FELIX_NAME`` (upper case, ``-`` as
-``_``). A flag wins over the environment, and that over the settings file. Code reads
-``settings.name`` with ``-`` as ``_``.
+A setting has the same name in ``CONFIG GET/SET name``, the flag ``--name`` and the
+environment variable ``FELIX_NAME`` (upper case, ``-`` as ``_``). A flag overrides the
+environment, which overrides the settings file. Code reads ``settings.name``, with ``-``
+as ``_``.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ _BACKOFF = re.compile(
     .replace("FACTOR", r"[0-9]{1,3}([.][0-9]{1,6})?")
     .replace("JITTER", r"(0|1|0?[.][0-9]{1,6})")
 )
-KEY_EVENTS = "g$lshzxetd"  # A stands for these classes of keyspace events.
-_EVENT_FLAGS = f"A{KEY_EVENTS}nocKEm"  # They are shown in this order.
+KEY_EVENTS = "g$lshzxetd"  # The keyspace event classes that the flag A includes.
+_EVENT_FLAGS = f"A{KEY_EVENTS}nocKEm"  # In CONFIG GET's order.
 TLS_PROTOCOLS = ("TLSv1.2", "TLSv1.3")
 _PERMISSIONS = re.compile(r"0*[0-7]{1,3}")
 _UNITS = {
@@ -43,7 +43,7 @@ Value = int | str
 
 
 class InvalidSetting(ValueError):
-    """A value that the setting does not take; the text says what it takes."""
+    """An invalid value; the message says what is allowed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,10 +56,10 @@ class Setting:
     low: int = 0
     high: int = _HUGE
     choices: tuple[str, ...] = ()
-    fixed: bool = False  # It is set only at the start: CONFIG SET refuses it.
-    environment: str = ""  # This environment name is read too.
-    words: bool = False  # The value may have several words.
-    local: bool = False  # It is for one machine, and no other server takes it over.
+    fixed: bool = False  # Startup only: CONFIG SET refuses it.
+    environment: str = ""  # An additional environment variable.
+    words: bool = False  # The value may have several space-separated parts.
+    local: bool = False  # Specific to one host: not shared with other servers.
 
     @property
     def attribute(self) -> str:
@@ -71,7 +71,7 @@ class Setting:
         return (self.environment, usual) if self.environment else (usual,)
 
     def parse(self, text: str) -> Value:
-        """The value that ``text`` means. Raises InvalidSetting."""
+        """Parse and validate ``text``. Raises InvalidSetting."""
         match self.kind:
             case "int":
                 return self._within(_integer(text))
@@ -140,7 +140,7 @@ _ROWS = (
     Setting("tcp-backlog", "int", 511, 0, 2**31 - 1, fixed=True),
     Setting("tcp-keepalive", "int", 60, 0, 2**31 - 1),
     Setting("tracking-table-max-keys", "int", 1_000_000),
-    # LMDB holds no value of 4 GiB, and a record has more than a string's bytes.
+    # LMDB values must be under 4 GiB, and a record adds overhead to a string.
     Setting("proto-max-bulk-len", "bytes", 512 * MiB, MiB, 4095 * MiB),
     Setting("client-query-buffer-limit", "bytes", 1024 * MiB, MiB),
     Setting("client-output-buffer-bytes", "bytes", 16 * MiB, 64 * 1024),
@@ -180,34 +180,34 @@ _ROWS = (
 # fmt: on
 
 SETTINGS: Mapping[str, Setting] = {row.name: row for row in _ROWS}
-# These are the names in the environment; of two for one setting the last wins.
+# Setting names by environment variable. Of two for one setting, the later wins.
 VARIABLES: Mapping[str, str] = {
     variable: row.name for row in _ROWS for variable in row.variables
 }
 
 
 class Settings:
-    """The values in force. Reading an unknown name is an AttributeError."""
+    """The current values. Reading an unknown name is an AttributeError."""
 
     bind: str
     port: int
     dir: str
-    store: str  # A URL; the data is in dir where there is none.
-    store_allow: str  # What the store need not promise, by PostgreSQL's names.
-    announce_ip: str  # Other servers reach this one there.
-    redirect_port: int  # Clients of Redis Cluster come there; 0 is none.
-    sentinel_port: int  # Clients of Redis Sentinel come there; 0 is none.
-    unixsocket: str  # It is a path.
-    unixsocketperm: str  # It has octal digits; at 0 the umask says who may connect.
+    store: str  # A URL; if empty, the data is in dir.
+    store_allow: str  # PostgreSQL settings exempt from the safety checks.
+    announce_ip: str  # The address that other servers use for this one.
+    redirect_port: int  # Port for Redis Cluster clients; 0 for none.
+    sentinel_port: int  # Port for Redis Sentinel clients; 0 for none.
+    unixsocket: str  # A path.
+    unixsocketperm: str  # Octal; with 0 the umask decides.
     protected_mode: str
-    tls_port: int  # 0 is none, and then the others of TLS have no effect.
+    tls_port: int  # 0 turns TLS off, and the other tls_ settings are ignored.
     tls_cert_file: str
     tls_key_file: str
     tls_key_file_pass: str
     tls_ca_cert_file: str
     tls_ca_cert_dir: str
     tls_auth_clients: str
-    tls_protocols: str  # It has some of TLS_PROTOCOLS; all where it is empty.
+    tls_protocols: str  # A subset of TLS_PROTOCOLS; empty for all.
     tls_ciphers: str
     databases: int
     requirepass: str
@@ -216,22 +216,22 @@ class Settings:
     acl_pubsub_default: str
     enable_debug_command: str
     loglevel: str
-    logfile: str  # It is a path; in dir, where it is not a whole one.
+    logfile: str  # A path: absolute, or relative to dir.
     log_format: str
-    slowlog_log_slower_than: int  # It counts microseconds; at -1 nothing is logged.
+    slowlog_log_slower_than: int  # Microseconds; -1 turns it off.
     slowlog_max_len: int
-    latency_monitor_threshold: int  # It counts milliseconds; at 0 nothing is watched.
-    notify_keyspace_events: str  # It has the letters of classes, in Redis's order.
+    latency_monitor_threshold: int  # Milliseconds; 0 turns it off.
+    notify_keyspace_events: str  # Event class letters, in Redis's order.
     maxclients: int
     timeout: int
     tcp_backlog: int
     tcp_keepalive: int
-    tracking_table_max_keys: int  # At 0 their number has no limit.
+    tracking_table_max_keys: int  # 0 for no limit.
     proto_max_bulk_len: int
     client_query_buffer_limit: int
     client_output_buffer_bytes: int
-    client_output_buffer_limit: str  # output_limits() reads it.
-    durability: str  # It is "always", "interval MS" or "none".
+    client_output_buffer_limit: str  # Parsed by output_limits().
+    durability: str  # "always", "interval MS" or "none".
     journal_segment_bytes: int
     journal_max_bytes: int
     checkpoint_bytes: int
@@ -262,10 +262,10 @@ class Settings:
     group_consumer_expiry_ms: int
 
     def __init__(self, **values: Value) -> None:
-        self.copies: dict[object, Settings] = {}  # Groups with own settings use these.
-        self.file = ""  # The whole path of the file that the server was started with.
-        self.changed: set[str] = set()  # CONFIG SET has changed these.
-        # Those in the file, by name; each has its line, which an ACL file could have.
+        self.copies: dict[object, Settings] = {}  # For groups with overrides.
+        self.file = ""  # Absolute path of the settings file, if any.
+        self.changed: set[str] = set()  # Names changed by CONFIG SET.
+        # Users defined in the settings, as ACL file lines by name.
         self.users: dict[str, bytes] = {}
         for row in SETTINGS.values():
             setattr(self, row.attribute, row.default)
@@ -285,13 +285,14 @@ class Settings:
         return str(getattr(self, SETTINGS[name].attribute))
 
     def set(self, name: str, text: str) -> None:
-        """Raises InvalidSetting for a bad value, KeyError for a bad name."""
+        """Parse and set a value. Raises InvalidSetting, or KeyError for a bad name."""
         row = SETTINGS[name]
         self._put(row, row.parse(text))
 
     def _put(self, row: Setting, value: Value) -> None:
-        """One class's output limits leave the others as they are. The bytes for all are
-        also those after which a listener is closed."""
+        """Store a parsed value. Output limits for one client class leave the other
+        classes unchanged. client-output-buffer-bytes also sets the pubsub hard
+        limit."""
         if row.kind == "output limits":
             self._limit_output(str(value))
             return
@@ -307,7 +308,7 @@ class Settings:
 
     @property
     def interval_ms(self) -> int:
-        """The most a reply may be ahead of its commit; 0 without an interval."""
+        """The longest a reply may precede its commit; 0 without an interval."""
         word, _, ms = self.durability.partition(" ")
         return int(ms) if word == "interval" else 0
 
@@ -327,9 +328,9 @@ def _memory(text: str) -> int:
     return int(found[1]) * _UNITS[found[2]]
 
 
-def _choice(text: str, choices: tuple[str, ...], otherwise: str) -> str:
+def _choice(text: str, choices: tuple[str, ...], error_text: str) -> str:
     if text.lower() not in choices:
-        raise InvalidSetting(otherwise)
+        raise InvalidSetting(error_text)
     return text.lower()
 
 
@@ -381,8 +382,8 @@ def _output_limits(text: str) -> str:
 
 @lru_cache
 def output_limits(text: str) -> Mapping[str, tuple[int, int, int]]:
-    """By class of clients: the hard limit and the soft one in bytes, and for how many
-    seconds a client may be above the soft one. 0 bytes are no limit."""
+    """Parse client-output-buffer-limit: by client class, the hard limit and the soft
+    limit in bytes (0 for none), and the seconds allowed above the soft limit."""
     words = text.split()
     return {
         words[at]: (int(words[at + 1]), int(words[at + 2]), int(words[at + 3]))
@@ -391,15 +392,15 @@ def output_limits(text: str) -> Mapping[str, tuple[int, int, int]]:
 
 
 def _key_events(text: str) -> str:
-    given = set(text)
-    if not given.issubset(_EVENT_FLAGS):
+    chosen = set(text)
+    if not chosen.issubset(_EVENT_FLAGS):
         msg = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
         raise InvalidSetting(msg)
-    if given.issuperset(KEY_EVENTS):
-        given.add("A")
-    if "A" in given:
-        given -= set(KEY_EVENTS)
-    return "".join(flag for flag in _EVENT_FLAGS if flag in given)
+    if chosen.issuperset(KEY_EVENTS):
+        chosen.add("A")
+    if "A" in chosen:
+        chosen -= set(KEY_EVENTS)
+    return "".join(flag for flag in _EVENT_FLAGS if flag in chosen)
 
 
 def _octal(text: str) -> str:
@@ -410,13 +411,13 @@ def _octal(text: str) -> str:
 
 
 def _tls_protocols(text: str) -> str:
-    """Older ones are refused, as they can be broken."""
-    given = text.lower().split()
+    """Normalise a list of TLS versions. Older versions are refused as insecure."""
+    chosen = text.lower().split()
     known = {name.lower(): name for name in TLS_PROTOCOLS}
-    if not known.keys() >= set(given):
+    if not known.keys() >= set(chosen):
         msg = f"argument must be one or several of: {' '.join(TLS_PROTOCOLS)}"
         raise InvalidSetting(msg)
-    return " ".join(name for key, name in known.items() if key in given)
+    return " ".join(name for key, name in known.items() if key in chosen)
 
 
 _TEXTS: Mapping[str, Callable[[str], str]] = {

@@ -1,9 +1,8 @@
-"""What the operator is told: lines on standard error, or in a file, each with its time
-and level.
+"""The server's log: lines with time and level, on standard error or in a file.
 
-A log that takes no line now costs that line and never the server: the disk may be full,
-the reader gone, or alive and not reading. How many were lost is said when it takes
-lines again.
+Logging never blocks or fails. If the disk is full, or the reader is gone or not
+reading, the line is dropped. The number of dropped lines is logged once writing works
+again.
 """
 
 from __future__ import annotations
@@ -22,12 +21,12 @@ from typing import Final, NoReturn, TextIO
 from felixresp.clock import stamp
 from felixresp.config import Settings
 
-# A pipe or a socket that is ready takes this many bytes without making us wait.
-_PIECE_BYTES = select.PIPE_BUF if hasattr(select, "PIPE_BUF") else 512
+# A writable pipe or socket accepts this many bytes without blocking.
+_CHUNK_BYTES = select.PIPE_BUF if hasattr(select, "PIPE_BUF") else 512
 
 
-RESTARTED: Final = "FELIXRESP_RESTARTED"  # In the environment after begin_anew().
-_FILE_MODE = 0o640  # Lines have addresses of clients and names of keys.
+RESTARTED: Final = "FELIXRESP_RESTARTED"  # Variable set by restart_process().
+_FILE_MODE = 0o640  # The log contains client addresses and key names.
 _HIDDEN: Final[Mapping[str, tuple[str, ...]]] = {
     "debug": (),
     "verbose": ("debug",),
@@ -37,19 +36,19 @@ _HIDDEN: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 class _Log:
-    settings = Settings()  # CONFIG SET changes those of the running server.
-    file: TextIO | None = None  # It is standard error where there is none.
-    lost = 0  # So many lines were not taken.
+    settings = Settings()  # The server's own object, so CONFIG SET applies at once.
+    file: TextIO | None = None  # None means standard error.
+    lost = 0  # Lines dropped since the last successful write.
     stopping = False
 
 
 def open_log(settings: Settings) -> None:
-    """From now on the log is as these say. Raises OSError."""
+    """Configure the log from ``settings``, and open its file. Raises OSError."""
     if settings.logfile:
         path = Path(settings.dir, settings.logfile)
         if path.parent == Path(settings.dir):
             path.parent.mkdir(parents=True, exist_ok=True)
-        # A pipe that nobody reads is an error then, and does not make us wait.
+        # With O_NONBLOCK, opening a pipe without a reader fails instead of blocking.
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK | os.O_NOCTTY
         old, _Log.file = _Log.file, os.fdopen(os.open(path, flags, _FILE_MODE), "w")
         if old is not None:
@@ -58,7 +57,7 @@ def open_log(settings: Settings) -> None:
 
 
 def reopen_log() -> None:
-    """The file may have another name since, so that a new one is begun."""
+    """Reopen the log file, as needed after log rotation."""
     try:
         open_log(_Log.settings)
     except OSError as error:
@@ -68,7 +67,7 @@ def reopen_log() -> None:
 
 
 def announce(line: str) -> None:
-    """On standard output, for whoever waits for the start; in a log file too."""
+    """Print the ready line on standard output, and to the log file if there is one."""
     is_json = _Log.settings.log_format == "json"
     put(sys.stdout, _formatted(line, "info") if is_json else line)
     if _Log.file is not None:
@@ -76,23 +75,23 @@ def announce(line: str) -> None:
 
 
 def log_line(text: str, level: str = "warning") -> None:
-    """Each line of the text is a line of the log; as JSON, all of it is one."""
+    """Log ``text``: one record per line, or a single record in JSON format."""
     settings = _Log.settings
     if level in _HIDDEN[settings.loglevel]:
         return
-    if _Log.lost and _say(f"{_Log.lost} lines were lost before this one", level):
+    if _Log.lost and _write_line(f"{_Log.lost} lines were lost before this one", level):
         _Log.lost = 0
     for line in [text] if settings.log_format == "json" else text.splitlines():
-        _Log.lost += not _say(line, level)
+        _Log.lost += not _write_line(line, level)
 
 
 def log_exception() -> None:
-    """The exception that is being handled, which is a bug."""
+    """Log the traceback of the current exception, which is a bug."""
     log_line(traceback.format_exc(), "error")
 
 
 def fatal_exit(line: str) -> None:
-    """Memory and disk may disagree: end before a reply says so."""
+    """Log and exit at once: memory and disk may disagree, so no reply may be sent."""
     log_line(line, "error")
     os._exit(1)
 
@@ -102,46 +101,48 @@ def note_stop_request() -> None:
 
 
 def restart_process(line: str) -> NoReturn:
-    """As the same process, with the same arguments: its memory is worth nothing."""
+    """Discard all memory by re-executing with the same PID and arguments. Exits instead
+    if a stop was requested."""
     if _Log.stopping:
         log_line(line)
         os._exit(0)
     log_line(f"{line}: starting anew")
     os.environ[RESTARTED] = "1"
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A handler would not outlive this.
+    # A handler would not survive the exec.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
     os.execv(sys.executable, sys.orig_argv)
 
 
 class LogHandler(logging.Handler):
-    """What asyncio logs becomes lines like all others."""
+    """Sends records of the logging module, such as asyncio's, to this log."""
 
     def emit(self, record: logging.LogRecord) -> None:
         log_line(self.format(record), record.levelname.lower())
 
 
 def put(stream: TextIO | None, line: str) -> bool:
-    """Whether the stream took the line. It never waits, and never fails."""
-    if stream is None:  # It was closed before the start.
+    """Write a line without blocking or raising; return whether it was written."""
+    if stream is None:  # The stream was closed before startup.
         return False
     try:
         file = stream.fileno()
-    except OSError:  # It is no file but an object in memory.
+    except OSError:  # An in-memory stream, not a file.
         stream.write(line + "\n")
         return True
     data = line.encode("utf-8", "backslashreplace") + b"\n"
-    room = select.poll()
-    room.register(file, select.POLLOUT)
+    poller = select.poll()
+    poller.register(file, select.POLLOUT)
     try:
-        for start in range(0, len(data), _PIECE_BYTES):
-            piece = data[start : start + _PIECE_BYTES]
-            if not room.poll(0) or os.write(file, piece) < len(piece):
+        for start in range(0, len(data), _CHUNK_BYTES):
+            piece = data[start : start + _CHUNK_BYTES]
+            if not poller.poll(0) or os.write(file, piece) < len(piece):
                 return False
     except OSError:
         return False
     return True
 
 
-def _say(line: str, level: str) -> bool:
+def _write_line(line: str, level: str) -> bool:
     return put(_Log.file or sys.stderr, _formatted(line, level))
 
 

@@ -1,10 +1,10 @@
-/* What a compiled Python leaves slow: bytes to requests, entries and changes to bytes,
- * entry IDs by the dozen, the calls that read and write sockets, and a hint to the caches.
+/* C versions of what stays slow under mypyc: parsing requests, encoding entries and
+ * changes, batches of entry IDs, and socket calls.
  *
- * Each function does what the Python function does that its comment names, which runs
- * where this is not compiled; tests/test_native.py gives both the same input. An entry
- * ID is one int, ms << 64 | seq. All of it runs under the interpreter's lock, which only
- * a wait gives back.
+ * Each function behaves like the Python function named in its comment, which runs when
+ * this file is not compiled; tests/test_native.py gives both the same input. An entry
+ * ID is one int, ms << 64 | seq. Everything runs under the GIL, which only wait()
+ * releases.
  */
 
 #define PY_SSIZE_T_CLEAN
@@ -19,20 +19,21 @@
 #endif
 #include <sys/socket.h>
 
-#define DIGITS_MAX 6       /* Larger numbers are for the parser's exact path. */
-#define WORDS_AT_ONCE 64   /* A longer request has to show its words first. */
-#define ID_TEXT_MAX 20     /* No part of a shorter ID is out of range. */
+#define DIGITS_MAX 6       /* Larger numbers take the parser's slow path. */
+#define PREALLOC_MAX 64    /* Longer requests are not preallocated. */
+#define ID_TEXT_MAX 20     /* Up to this length, neither part of an ID can overflow. */
 #define ID_BYTES 16
-#define EVENTS_MAX 256     /* More are told of by the next wait. */
+#define EVENTS_MAX 256     /* The next wait reports the rest. */
 #define END_BYTES 4
 
-/* Commands of most requests. Whoever looks one up finds its hash worked out. */
+/* The most common commands. Their objects are reused, so their hashes are cached. */
 static const char *const COMMON[] = {"XADD", "XACK", "XREADGROUP", "SET", "GET", "PING"};
 #define COMMON_COUNT (sizeof COMMON / sizeof *COMMON)
 static PyObject *common[COMMON_COUNT];
 
-/* Of the first three, so many words name a key, a group or an option. Most are those of
- * the last such request, so these are kept too, with their hashes. */
+/* For the first three commands, NAMES is the number of leading arguments that name a
+ * key, a group or an option. They mostly repeat the previous request's, so their
+ * objects are reused too. */
 #define NAMES_MAX 10
 #define NAME_BYTES_MAX 64
 static const Py_ssize_t NAMES[] = {1, 2, NAMES_MAX};
@@ -83,14 +84,15 @@ make_id(uint64_t ms, uint64_t seq)
     return PyLong_FromUnsignedNativeBytes(bytes, ID_BYTES, Py_ASNATIVEBYTES_LITTLE_ENDIAN);
 }
 #else
-/* These versions have no public functions for large ints, so arithmetic parts an ID and
- * joins it. Most IDs have the ms of the one before: its first and last ID are at hand. */
-static uint64_t known_ms;
-static PyObject *known_first, *known_last;
+/* These versions have no public functions for large ints, so IDs are split and joined
+ * by arithmetic. Most IDs share their ms with the previous one, so the first and last
+ * ID of that ms are cached. */
+static uint64_t cached_ms;
+static PyObject *cached_first, *cached_last;
 
 /* `number` may be NULL, after an exception. */
 static PyObject *
-work_out(binaryfunc operation, PyObject *number, uint64_t other)
+apply_op(binaryfunc operation, PyObject *number, uint64_t other)
 {
     PyObject *operand = number ? PyLong_FromUnsignedLongLong(other) : NULL;
     PyObject *result = operand ? operation(number, operand) : NULL;
@@ -99,30 +101,30 @@ work_out(binaryfunc operation, PyObject *number, uint64_t other)
 }
 
 static int
-know(uint64_t ms)
+cache_ms(uint64_t ms)
 {
     PyObject *high = PyLong_FromUnsignedLongLong(ms);
-    PyObject *first = work_out(PyNumber_Lshift, high, 64);
-    PyObject *last = work_out(PyNumber_Add, first, UINT64_MAX);
+    PyObject *first = apply_op(PyNumber_Lshift, high, 64);
+    PyObject *last = apply_op(PyNumber_Add, first, UINT64_MAX);
     Py_XDECREF(high);
     if (last == NULL) {
         Py_XDECREF(first);
         return -1;
     }
-    Py_XDECREF(known_first);
-    Py_XDECREF(known_last);
-    known_ms = ms, known_first = first, known_last = last;
+    Py_XDECREF(cached_first);
+    Py_XDECREF(cached_last);
+    cached_ms = ms, cached_first = first, cached_last = last;
     return 0;
 }
 
-/* Both are ints, so it cannot fail. */
+/* Whether low <= high. Both are ints, so this cannot fail. */
 static int
-ascend(PyObject *low, PyObject *high)
+less_or_equal(PyObject *low, PyObject *high)
 {
     PyObject *answer = PyLong_Type.tp_richcompare(low, high, Py_LE);
-    int is_so = answer == Py_True;
+    int result = answer == Py_True;
     Py_DECREF(answer);
-    return is_so;
+    return result;
 }
 
 static int
@@ -132,27 +134,28 @@ read_id(PyObject *id, uint64_t *ms, uint64_t *seq)
         PyErr_SetString(PyExc_TypeError, "an entry ID is an int");
         return -1;
     }
-    *ms = known_ms;
+    *ms = cached_ms;
     *seq = PyLong_AsUnsignedLongLongMask(id);
-    if (known_first != NULL && ascend(id, known_last) && ascend(known_first, id))
+    if (cached_first != NULL && less_or_equal(id, cached_last) &&
+        less_or_equal(cached_first, id))
         return 0;
-    PyObject *high = work_out(PyNumber_Rshift, id, 64);
+    PyObject *high = apply_op(PyNumber_Rshift, id, 64);
     if (high == NULL)
         return -1;
-    /* The function for a long is much the quicker one. */
+    /* The function for a long is much faster. */
     *ms = sizeof(long) == 8 ? PyLong_AsUnsignedLong(high) : PyLong_AsUnsignedLongLong(high);
     Py_DECREF(high);
     if (*ms == UINT64_MAX && PyErr_Occurred())
         return -1;
-    return *seq ? know(*ms) : 0; /* The first ID of a ms is often its only one. */
+    return *seq ? cache_ms(*ms) : 0; /* The first ID of a ms is often its only one. */
 }
 
 static PyObject *
 make_id(uint64_t ms, uint64_t seq)
 {
-    if ((known_first == NULL || ms != known_ms) && know(ms) < 0)
+    if ((cached_first == NULL || ms != cached_ms) && cache_ms(ms) < 0)
         return NULL;
-    return work_out(PyNumber_Add, known_first, seq);
+    return apply_op(PyNumber_Add, cached_first, seq);
 }
 #endif
 
@@ -163,7 +166,7 @@ put_big(unsigned char *to, uint64_t value)
     memcpy(to, &value, 8);
 }
 
-/* In the order in which bytes compare as the IDs do. */
+/* Big-endian, so that the bytes sort as the IDs do. */
 static int
 put_id(unsigned char *to, PyObject *id)
 {
@@ -186,7 +189,7 @@ put_ids(unsigned char *to, PyObject *ids)
     return 0;
 }
 
-/* storage.fields.pack_ids */
+/* storage.formats.fields.pack_ids */
 static PyObject *
 pack_ids(PyObject *module, PyObject *ids)
 {
@@ -278,7 +281,7 @@ decode_index(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return both;
 }
 
-/* The part of an ID that starts at *at and ends at `end`, or before a dash. */
+/* Parse the digits from *at up to `end` or a dash; 0 if there are none. */
 static int
 read_part(const char **at, const char *end, uint64_t *part)
 {
@@ -288,25 +291,25 @@ read_part(const char **at, const char *end, uint64_t *part)
     return *at > start;
 }
 
-/* engine.ids.parse_ids; None where one is not written `ms-seq`, or is long. */
+/* engine.ids.parse_ids; None if an ID is long or not of the form `ms-seq`. */
 static PyObject *
-parse_ids(PyObject *module, PyObject *words)
+parse_ids(PyObject *module, PyObject *args)
 {
-    if (!PyList_Check(words)) {
+    if (!PyList_Check(args)) {
         PyErr_SetString(PyExc_TypeError, "parse_ids takes a list");
         return NULL;
     }
-    Py_ssize_t count = PyList_GET_SIZE(words);
+    Py_ssize_t count = PyList_GET_SIZE(args);
     PyObject *ids = PyList_New(count);
     const char *ms_text = NULL; /* Most IDs have the ms of the one before. */
     Py_ssize_t ms_size = 0;
     uint64_t ms = 0, seq;
     for (Py_ssize_t i = 0; ids != NULL && i < count; i++) {
-        PyObject *word = PyList_GET_ITEM(words, i);
-        if (!PyBytes_Check(word) || PyBytes_GET_SIZE(word) > ID_TEXT_MAX)
+        PyObject *arg = PyList_GET_ITEM(args, i);
+        if (!PyBytes_Check(arg) || PyBytes_GET_SIZE(arg) > ID_TEXT_MAX)
             goto unusual;
-        const char *text = PyBytes_AS_STRING(word), *at = text;
-        const char *end = text + PyBytes_GET_SIZE(word);
+        const char *text = PyBytes_AS_STRING(arg), *at = text;
+        const char *end = text + PyBytes_GET_SIZE(arg);
         if (ms_size && end - text > ms_size && !memcmp(text, ms_text, (size_t)ms_size))
             at += ms_size;
         else if (read_part(&at, end, &ms) && at != end && *at++ == '-')
@@ -357,7 +360,7 @@ delete_each(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 
 /* --- entries, in RESP */
 
-/* How many bytes a line with this number takes. */
+/* The size of a RESP header line with this number. */
 static Py_ssize_t
 line_size(Py_ssize_t number)
 {
@@ -421,9 +424,9 @@ encode_entry(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return entry;
 }
 
-/* --- changes, as the journal has them */
+/* --- changes, in the journal's format */
 
-/* storage.stream_codec.pack_appended: kind, stream, id, size, opens, entry */
+/* storage.formats.stream_codec.pack_appended: kind, stream, id, size, opens, entry */
 static PyObject *
 pack_appended(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
@@ -454,7 +457,7 @@ pack_appended(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return packed;
 }
 
-/* storage.fields.pack_listed: kind, target, ids */
+/* storage.formats.fields.pack_listed: kind, target, ids */
 static PyObject *
 pack_listed(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
@@ -481,8 +484,8 @@ pack_listed(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return packed;
 }
 
-/* storage.group_codec.pack_delivered: kind, group, consumer, head, read, passed, now_ms,
- * deadline_ms, nonce, ids, user */
+/* storage.formats.group_codec.pack_delivered: kind, group, consumer, head, read, passed,
+ * now_ms, deadline_ms, nonce, ids, user */
 static PyObject *
 pack_delivered(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
@@ -501,7 +504,7 @@ pack_delivered(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     put_little(to + 9, PyLong_AsUnsignedLongLong(args[2]), 8);
     put_little(to + 33, PyLong_AsUnsignedLongLong(args[4]), 8);
     put_little(to + 41, PyLong_AsUnsignedLongLong(args[5]), 8);
-    put_little(to + 49, PyLong_AsUnsignedLongLongMask(args[6]), 8); /* It has a sign. */
+    put_little(to + 49, PyLong_AsUnsignedLongLongMask(args[6]), 8); /* Signed. */
     put_little(to + 57, PyLong_AsUnsignedLongLongMask(args[7]), 8);
     put_little(to + 65, PyLong_AsUnsignedLongLong(args[8]), 8);
     put_little(to + 73, (uint64_t)size, 4);
@@ -514,15 +517,15 @@ pack_delivered(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 
 /* --- requests */
 
-/* The number of a header line, and where the next line starts. -1: it is not written
- * the usual way, or not all there. */
+/* Parse a header line's number and move *at to the next line. Returns -1 if the line is
+ * incomplete or not canonical. */
 static Py_ssize_t
 read_number(const char **at, const char *end)
 {
     Py_ssize_t number = 0;
     int digits = 0;
     for (; *at < end && digits < DIGITS_MAX; ++*at, digits++) {
-        if (**at < '0' || **at > '9' || (digits && !number)) /* No zero may lead. */
+        if (**at < '0' || **at > '9' || (digits && !number)) /* No leading zeros. */
             break;
         number = number * 10 + (**at - '0');
     }
@@ -533,72 +536,72 @@ read_number(const char **at, const char *end)
 }
 
 static int
-is_word(PyObject *word, const char *from, Py_ssize_t size)
+bytes_equal(PyObject *arg, const char *from, Py_ssize_t size)
 {
-    return PyBytes_GET_SIZE(word) == size &&
-           memcmp(PyBytes_AS_STRING(word), from, (size_t)size) == 0;
+    return PyBytes_GET_SIZE(arg) == size &&
+           memcmp(PyBytes_AS_STRING(arg), from, (size_t)size) == 0;
 }
 
 static PyObject *
 make_command(const char *from, Py_ssize_t size)
 {
     for (size_t i = 0; i < COMMON_COUNT; i++)
-        if (is_word(common[i], from, size))
+        if (bytes_equal(common[i], from, size))
             return Py_NewRef(common[i]);
     return PyBytes_FromStringAndSize(from, size);
 }
 
-/* `place` counts from 0, behind the command. */
+/* `position` 0 is the first argument after the command. */
 static PyObject *
-make_argument(PyObject *command, Py_ssize_t place, const char *from, Py_ssize_t size)
+make_argument(PyObject *command, Py_ssize_t position, const char *from, Py_ssize_t size)
 {
     for (size_t i = 0; i < NAMING_COUNT; i++)
-        if (command == common[i] && place < NAMES[i] && size <= NAME_BYTES_MAX) {
-            PyObject **last = &last_names[i][place];
-            if (*last == NULL || !is_word(*last, from, size))
+        if (command == common[i] && position < NAMES[i] && size <= NAME_BYTES_MAX) {
+            PyObject **last = &last_names[i][position];
+            if (*last == NULL || !bytes_equal(*last, from, size))
                 Py_XSETREF(*last, PyBytes_FromStringAndSize(from, size));
             return Py_XNewRef(*last);
         }
     return PyBytes_FromStringAndSize(from, size);
 }
 
-/* The words of one request; NULL without an exception where it is not whole. */
+/* Parse one request; NULL without an exception if it is incomplete or unusual. */
 static PyObject *
 read_request(const char **at, const char *end)
 {
-    ++*at; /* It is a star. */
+    ++*at; /* Skip the '*'. */
     Py_ssize_t count = read_number(at, end);
     if (count <= 0)
         return NULL;
-    PyObject *request = PyList_New(count <= WORDS_AT_ONCE ? count : 0);
+    PyObject *request = PyList_New(count <= PREALLOC_MAX ? count : 0);
     for (Py_ssize_t i = 0; request != NULL && i < count; i++) {
         if (*at >= end || **at != '$')
-            goto not_whole;
+            goto incomplete;
         ++*at;
         Py_ssize_t size = read_number(at, end);
         if (size < 0 || end - *at < size + 2 || (*at)[size] != '\r' ||
             (*at)[size + 1] != '\n')
-            goto not_whole;
-        PyObject *word = i ? make_argument(PyList_GET_ITEM(request, 0), i - 1, *at, size)
+            goto incomplete;
+        PyObject *arg = i ? make_argument(PyList_GET_ITEM(request, 0), i - 1, *at, size)
                            : make_command(*at, size);
         *at += size + 2;
-        if (word == NULL)
+        if (arg == NULL)
             Py_CLEAR(request);
-        else if (count <= WORDS_AT_ONCE)
-            PyList_SET_ITEM(request, i, word);
+        else if (count <= PREALLOC_MAX)
+            PyList_SET_ITEM(request, i, arg);
         else {
-            if (PyList_Append(request, word) < 0)
+            if (PyList_Append(request, arg) < 0)
                 Py_CLEAR(request);
-            Py_DECREF(word);
+            Py_DECREF(arg);
         }
     }
     return request;
-not_whole:
+incomplete:
     Py_DECREF(request);
     return NULL;
 }
 
-/* protocol.whole.take_whole: data, requests */
+/* protocol.fast_parser.take_whole: data, requests */
 static PyObject *
 take_whole(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
@@ -650,7 +653,7 @@ list_events(const struct epoll_event *events, int count)
     return list;
 }
 
-/* select.epoll.poll: epoll, seconds, how many at most. A signal ends the wait. */
+/* select.epoll.poll: epoll, timeout in seconds, maximum events. A signal ends the wait. */
 static PyObject *
 wait_events(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
@@ -665,7 +668,7 @@ wait_events(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     if (PyErr_Occurred())
         return NULL;
     int wait_ms = timeout_ms < INT_MAX ? (int)timeout_ms : INT_MAX;
-    wait_ms += wait_ms < timeout_ms && wait_ms < INT_MAX; /* It may not end early. */
+    wait_ms += wait_ms < timeout_ms && wait_ms < INT_MAX; /* Round up. */
     int count;
     Py_BEGIN_ALLOW_THREADS
     count = epoll_wait(epoll, events, at_most < EVENTS_MAX ? (int)at_most : EVENTS_MAX,
@@ -683,7 +686,7 @@ wait_events(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 static PyObject *
 receive(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
-    static char room[64 * 1024];
+    static char buffer[64 * 1024];
     if (nargs != 2) {
         PyErr_SetString(PyExc_TypeError, "receive takes a descriptor and a size");
         return NULL;
@@ -693,13 +696,13 @@ receive(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     if (PyErr_Occurred())
         return NULL;
     ssize_t got;
-    while ((got = recv(descriptor, room, size < sizeof room ? size : sizeof room, 0)) < 0) {
+    while ((got = recv(descriptor, buffer, Py_MIN(size, sizeof buffer), 0)) < 0) {
         if (errno != EINTR)
             return PyErr_SetFromErrno(PyExc_OSError);
         if (PyErr_CheckSignals() < 0)
             return NULL;
     }
-    return PyBytes_FromStringAndSize(room, got);
+    return PyBytes_FromStringAndSize(buffer, got);
 }
 
 /* os.write: descriptor, data */

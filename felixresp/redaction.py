@@ -1,7 +1,7 @@
-"""Recognises a password that was typed in the wrong place, before a message quotes it.
+"""Detect a password typed in the wrong place, before a message can quote it.
 
-Paths, addresses and unknown names appear in the log, so a value that may hold a
-password is refused at the start, and such a name is left out of its error.
+Paths, addresses and unknown names appear in the log. So a value that may contain a
+password is refused at startup, and such a name is left out of its error message.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def may_hold_password(text: str) -> bool:
 
 
 def is_plain_name(name: str) -> bool:
-    """Whether it looks like the name of a setting, with no value stuck to it."""
+    """Whether ``name`` looks like a setting's name, with no value attached."""
     return _NAME.fullmatch(name) is not None
 
 

@@ -75,11 +75,11 @@ class Authority:
 def shake_hands(sock: socket.socket, context: ssl.SSLContext) -> TLSSession:
     """For what ssl.SSLSocket cannot do: to end one way only."""
     context.check_hostname = False
-    tunnel = TLSSession(context, at_server=False)
-    done = tunnel.shake(b"")
+    tunnel = TLSSession(context, server_side=False)
+    done = tunnel.handshake(b"")
     while not done:
-        sock.sendall(tunnel.seal(b""))
-        done = tunnel.shake(sock.recv(65536))
+        sock.sendall(tunnel.encrypt(b""))
+        done = tunnel.handshake(sock.recv(65536))
     return tunnel
 
 

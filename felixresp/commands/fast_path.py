@@ -18,7 +18,7 @@ from felixresp.engine.ids import InvalidID, parse_ids
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.nodes import total_bytes
 from felixresp.engine.streams.stream import Stream
-from felixresp.protocol.fast_parser import as_taken
+from felixresp.protocol.fast_parser import intern_command
 from felixresp.protocol.reply import OK, PONG, Reply, Streams
 
 _GET_ARGC: Final = 2
@@ -171,7 +171,7 @@ _PATHS: Final[dict[bytes, FastPath]] = {
     b"XACK": xack,
 }
 FAST_PATHS: Final[dict[bytes, FastPath]] = {
-    as_taken(name): path
+    intern_command(name): path
     for upper, path in _PATHS.items()
     for name in (upper, upper.lower())
 }

@@ -1,8 +1,8 @@
-"""Reply values to bytes, in the connection's RESP version.
+"""Encode reply values as RESP2 or RESP3.
 
-Dispatch is by exact type through one table, so that the common replies cost a
-dict look-up and a format. What an Entries reply brings is bytes already, or a
-deferred read that is handed through for the server to resolve.
+Dispatch is by exact type through one table, so a common reply costs one dict lookup and
+one format. The parts of an Entries reply are already bytes, or are deferred reads that
+are passed through for the server to resolve.
 """
 
 from __future__ import annotations
@@ -28,17 +28,18 @@ from felixresp.protocol.reply import (
 
 Parts = list[object]
 _Writer = Callable[[Any, int, Parts], None]
-# A string of this size is not copied into its reply.
-WHOLE_BYTES: Final = 64 * 1024
-_SIZE_LINES: Final = [b"$%d\r\n" % size for size in range(256)]
-_COUNT_LINES: Final = [b"*%d\r\n" % count for count in range(256)]
-_OK: Final = b"+OK\r\n"  # EXEC may answer it thousands of times.
+# Strings of at least this size are referenced, not copied into the reply.
+LARGE_BULK_BYTES: Final = 64 * 1024
+_BULK_HEADERS: Final = [b"$%d\r\n" % size for size in range(256)]
+_ARRAY_HEADERS: Final = [b"*%d\r\n" % count for count in range(256)]
+_OK: Final = b"+OK\r\n"  # Shared: an EXEC reply may contain it thousands of times.
 _LINE_ENDS = bytes.maketrans(b"\r\n", b"  ")
 _INTEGRAL_MAX = 1e17  # From here on Redis 7.0 writes an exponent.
 
 
-class Whole(NamedTuple):
-    """A part that is the value itself: one may stand in a reply thousands of times."""
+class LargeBulk(NamedTuple):
+    """A reply part that references a large value, which one reply may repeat thousands
+    of times."""
 
     data: bytes
 
@@ -51,23 +52,23 @@ def encode(reply: Reply, resp: int) -> bytes:
 
 
 def part_data(part: object) -> object:
-    return part.data if type(part) is Whole else part
+    return part.data if type(part) is LargeBulk else part
 
 
 def encode_parts(reply: Reply, resp: int, parts: Parts) -> None:
     """Append the reply's bytes, and its deferred parts, to ``parts``."""
-    if type(reply) is Streams:  # XREADGROUP's answer needs no look at the table.
+    if type(reply) is Streams:  # Fast path for XREADGROUP's reply.
         _streams(reply, resp, parts)
     else:
         _writer(reply)(reply, resp, parts)
 
 
 def encode_short(reply: bytes | int) -> bytes:
-    """A bulk string or an integer: what XADD and XACK answer."""
+    """Encode a bulk string or an integer, the replies of XADD and XACK."""
     if isinstance(reply, bytes):
         size = len(reply)
-        if size < len(_SIZE_LINES):
-            return b"%b%b\r\n" % (_SIZE_LINES[size], reply)
+        if size < len(_BULK_HEADERS):
+            return b"%b%b\r\n" % (_BULK_HEADERS[size], reply)
         return b"$%d\r\n%b\r\n" % (size, reply)
     return b":%d\r\n" % reply
 
@@ -96,10 +97,10 @@ def _nil_array(_reply: NilArray, resp: int, parts: Parts) -> None:
 
 
 def _bulk(reply: bytes, _resp: int, parts: Parts) -> None:
-    if len(reply) < WHOLE_BYTES:
+    if len(reply) < LARGE_BULK_BYTES:
         parts.append(encode_short(reply))
     else:
-        parts += b"$%d\r\n" % len(reply), Whole(reply), b"\r\n"
+        parts += b"$%d\r\n" % len(reply), LargeBulk(reply), b"\r\n"
 
 
 def _integer(reply: int, _resp: int, parts: Parts) -> None:
@@ -172,15 +173,15 @@ def _map(reply: Map, resp: int, parts: Parts) -> None:
 
 def _streams(reply: Streams, resp: int, parts: Parts) -> None:
     pair = b"*2\r\n" if resp == 2 else b""
-    if len(reply.pairs) == 1:  # It is so nearly always, and takes one part, not four.
+    if len(reply.pairs) == 1:  # The common case: one part instead of four.
         head = b"*1\r\n*2\r\n" if resp == 2 else b"%1\r\n"
     else:
         parts.append(b"%b%d\r\n" % (b"*" if resp == 2 else b"%", len(reply.pairs)))
         head = pair
     for key, value in reply.pairs:
         name = encode_short(key)
-        if type(value) is Entries and value.count < len(_COUNT_LINES):
-            parts.append(b"%b%b%b" % (head, name, _COUNT_LINES[value.count]))
+        if type(value) is Entries and value.count < len(_ARRAY_HEADERS):
+            parts.append(b"%b%b%b" % (head, name, _ARRAY_HEADERS[value.count]))
             parts.extend(value.parts)
         else:
             parts.append(b"%b%b" % (head, name))
@@ -195,8 +196,8 @@ def _entries(reply: Entries, _resp: int, parts: Parts) -> None:
 def _items(items: Sequence[Reply], resp: int, parts: Parts) -> None:
     for item in items:
         # Most items of a long reply are short strings and integers.
-        if type(item) is bytes and len(item) < len(_SIZE_LINES):
-            parts.append(_SIZE_LINES[len(item)] + item + b"\r\n")
+        if type(item) is bytes and len(item) < len(_BULK_HEADERS):
+            parts.append(_BULK_HEADERS[len(item)] + item + b"\r\n")
         elif type(item) is int:
             parts.append(b":%d\r\n" % item)
         elif item is OK:

@@ -1,8 +1,8 @@
-"""Requests that are whole and written the one usual way: nearly all there are.
+"""The parser's fast path: complete requests in canonical RESP, which is nearly all.
 
-There are two ways to take them, which find the same. Where the core is compiled,
-native.c goes over the bytes; in plain Python hiredis is fastest, though everything it
-says has to be checked. What neither takes is for the parser's exact path.
+There are two implementations with the same results. The compiled core uses native.c. In
+plain Python hiredis is fastest, although its output must be verified. Anything else is
+left to the slow path in parser.py.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ from felixresp.build_info import COMPILED
 if COMPILED:
     from felixresp import native
 
-# For a large count, hiredis would allocate; of a set, it would make a list.
+# hiredis would allocate memory for a large count, and would turn a set into a list.
 _COUNT_LINE_BYTES = 7
 _UNUSUAL = re.compile(rb"\*\d{6}|~\d")
-# Its reader may raise these: a map whose key is a list or a map is a TypeError.
-_REFUSED = (hiredis.HiredisError, TypeError, ValueError)
-# Each also ends the line before it.
-_SIZE_LINES = [b"\r\n$%d\r\n" % size for size in range(256)]
+# TypeError comes from a map whose key is a list or a map.
+_HIREDIS_ERRORS = (hiredis.HiredisError, TypeError, ValueError)
+# Each starts with the line end of the preceding line.
+_BULK_HEADERS = [b"\r\n$%d\r\n" % size for size in range(256)]
 
 
-class _Parsed:
-    """hiredis, which was made for replies.
+class _HiredisParser:
+    """Parses requests with hiredis, which is designed for replies.
 
-    It takes more than a request may be and does not say where it stands, so what it
-    found counts only if writing it down again gives the data. It allocates what a
-    count says, so a large one is not for it.
+    hiredis accepts more than valid requests and does not report its position, so a
+    result counts only if re-encoding it reproduces the input. It also allocates
+    whatever an array header announces, so large counts are kept away from it.
     """
 
     def __init__(self) -> None:
-        self._reader = hiredis.Reader()  # It is empty between two calls.
+        self._reader = hiredis.Reader()  # Empty between calls.
 
     def take(self, data: bytes, requests: list[list[bytes]]) -> int:
         if not data.startswith(b"*"):
@@ -50,10 +50,10 @@ class _Parsed:
             reader.feed(data)
             try:
                 request = reader.gets()
-                whole = _canonical(request) == data
-            except _REFUSED:
-                whole = False
-            if whole:
+                complete = _canonical(request) == data
+            except _HIREDIS_ERRORS:
+                complete = False
+            if complete:
                 requests.append(request)
                 return 0
             self._reader = hiredis.Reader()
@@ -69,38 +69,38 @@ class _Parsed:
             while (request := reader.gets()) is not False:
                 found.append(request)
             canonical = b"".join(map(_canonical, found))
-        except _REFUSED:
+        except _HIREDIS_ERRORS:
             canonical = b""
         accepted = bool(canonical) and data.startswith(canonical)
         if not accepted or len(canonical) < len(data):
-            self._reader = hiredis.Reader()  # The old one may be amid a request.
+            self._reader = hiredis.Reader()  # The old one may hold a partial request.
         if not accepted:
             return len(data)
         requests += found
         return len(data) - len(canonical)
 
 
-# Take the requests at the start of some bytes; how many bytes are left.
+# Append the complete requests at the start of the data; return the bytes left over.
 take_whole: Final[Callable[[bytes, list[list[bytes]]], int]] = (
-    native.take_whole if COMPILED else _Parsed().take
+    native.take_whole if COMPILED else _HiredisParser().take
 )
 
 
-def as_taken(word: bytes) -> bytes:
-    """A command as requests have it. A common one is always the same object there: a
-    dict that has that as its key finds it without a look at the bytes."""
+def intern_command(name: bytes) -> bytes:
+    """The command name as the parser returns it. A common name is always the same
+    object, so a dict keyed by it matches by identity, without comparing bytes."""
     requests: list[list[bytes]] = []
-    take_whole(b"*1\r\n$%d\r\n%b\r\n" % (len(word), word), requests)
+    take_whole(b"*1\r\n$%d\r\n%b\r\n" % (len(name), name), requests)
     return requests[0][0]
 
 
 def _canonical(request: Sequence[bytes]) -> bytes:
-    """The request written the one usual way. Raises TypeError for anything else."""
+    """Encode a request in canonical RESP. Raises TypeError if it is not a request."""
     if type(request) is not list or not request:
         raise TypeError
     if len(request) == 5:  # XADD key * field value needs no loop.
         a, b, c, d, e = request
-        lines = _SIZE_LINES
+        lines = _BULK_HEADERS
         if len(a) < 256 > len(b) and len(c) < 256 > len(d) and len(e) < 256:
             # fmt: off
             return b"".join((
@@ -111,7 +111,7 @@ def _canonical(request: Sequence[bytes]) -> bytes:
     parts = [b"*%d" % len(request)]
     for argument in request:
         size = len(argument)
-        parts.append(_SIZE_LINES[size] if size < 256 else b"\r\n$%d\r\n" % size)
+        parts.append(_BULK_HEADERS[size] if size < 256 else b"\r\n$%d\r\n" % size)
         parts.append(argument)
     parts.append(b"\r\n")
     return b"".join(parts)

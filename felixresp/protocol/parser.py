@@ -1,9 +1,9 @@
-"""Bytes to requests: RESP arrays of bulk strings, and inline commands.
+"""Parse requests: RESP arrays of bulk strings, and inline commands.
 
-However the bytes are cut, the requests and the error are the same. A run of
-whole requests in their usual form is fast_parser.py's work; what is unusual or not
-complete yet goes to the exact path, one request at a time. Both hold Redis's
-limits, and a length is checked as soon as its line is there.
+The requests and errors are the same however the input is split. Complete, canonical
+requests take the fast path in fast_parser.py. Unusual or incomplete ones take the slow
+path here, one at a time. Both enforce Redis's limits, and each length is checked as
+soon as its header arrives.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _ARGUMENT_OVERHEAD_BYTES = 40
 _SHORT_HEADERS = {b"$%d\r\n" % size: size for size in range(256)}
 _SHORT_HEADER_BYTES = 6
 _INTEGER = re.compile(rb"0|-?[1-9]\d{0,18}")
-_EMPTY = re.compile(rb"(?:\r?\n|\*0\r\n)+")  # These ask for nothing.
+_EMPTY = re.compile(rb"(?:\r?\n|\*0\r\n)+")  # Empty requests.
 _STAR = ord("*")
 
 _BAD_COUNT = b"invalid multibulk length"
@@ -46,7 +46,7 @@ _ESCAPED = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
 
 class ProtocolError(Exception):
-    """The connection cannot go on; the text is the reply, empty for none."""
+    """A fatal error for the connection. ``text`` is the reply, or empty for none."""
 
     def __init__(self, reason: bytes) -> None:
         super().__init__(reason)
@@ -54,12 +54,12 @@ class ProtocolError(Exception):
 
 
 class Parser:
-    """One connection's input.
+    """The incremental parser for one connection.
 
-    ``error`` is to be answered after the requests that came before it; from
-    then on nothing is read. While ``trusted`` is False (not authenticated)
-    the limits are tight, and each ``feed`` gives at most one request, because
-    that one may be AUTH: while there is ``more``, feed ``b""`` for the next.
+    ``error`` must be sent after the replies to earlier requests; nothing more is parsed
+    after it. While ``trusted`` is False (not authenticated), the limits are tight and
+    each ``feed`` returns at most one request, because it may be AUTH. While ``more`` is
+    set, feed ``b""`` to get the next.
     """
 
     __slots__ = (
@@ -84,60 +84,67 @@ class Parser:
         self.more = False
         self._data = b""
         self._pos = 0
-        self._args: list[bytes] | None = None  # This request is not complete.
+        self._args: list[bytes] | None = None  # Arguments of an incomplete request.
         self._args_bytes = 0
-        self._missing = 0  # So many arguments are still to come.
-        # These are of the argument being read; at -1 its header is next.
+        self._missing = 0  # Arguments still to come.
+        # State of the argument being read; -1 means that its header is next.
         self._bulk_bytes = -1
         self._pieces: list[bytes] = []
         self._pieces_bytes = 0
 
     @property
     def missing_bytes(self) -> int:
-        """So many are still to come of the argument being read."""
+        """Bytes still missing from the argument being read."""
         return max(self._bulk_bytes + 2 - self._pieces_bytes, 0)
 
     @property
     def unread_bytes(self) -> int:
-        """So many were fed that no whole argument came of yet."""
+        """Bytes fed that are not yet part of a complete argument."""
         return len(self._data) - self._pos + self._pieces_bytes
 
     @property
     def arguments(self) -> list[bytes]:
-        """Those that are here of a request that is not complete."""
+        """The arguments received so far of an incomplete request."""
         return self._args or []
 
     def feed(self, data: bytes) -> list[list[bytes]]:
         """The requests that ``data`` completes."""
         requests: list[list[bytes]] = []
-        # take_whole() is tried only once, as it looks at all that is left.
-        whole = self.trusted
-        if whole and self._args is None and not self._data and self.error is None:
-            whole = False
-            left = take_whole(data, requests)
-            if not left:
+        # The fast path is tried only once, because it scans all remaining input.
+        try_fast_path = self.trusted
+        if (
+            try_fast_path
+            and self._args is None
+            and not self._data
+            and self.error is None
+        ):
+            try_fast_path = False
+            remaining = take_whole(data, requests)
+            if not remaining:
                 return requests
-            data = data[-left:]
+            data = data[-remaining:]
         elif self.error is not None:
             return requests
         if data:
             self._data = self._data[self._pos :] + data if self._data else data
             self._pos = 0
         try:
-            self._parse(requests, whole=whole)
+            self._parse(requests, try_fast_path=try_fast_path)
         except ProtocolError as error:
-            self.error = error.with_traceback(None)  # It would hold all callers.
+            # A traceback would keep the callers' frames alive.
+            self.error = error.with_traceback(None)
             self.more = False
             self._data, self._args, self._pieces = b"", None, []
             return requests
         self.more = bool(requests) and not self.trusted and self._pos < len(self._data)
-        if self._pos and not self.more:  # Otherwise it is cut when bytes are added.
+        # Otherwise it is trimmed when more data arrives.
+        if self._pos and not self.more:
             self._data = self._data[self._pos :]
             self._pos = 0
         return requests
 
-    def _parse(self, requests: list[list[bytes]], *, whole: bool) -> None:
-        """The exact path; ``whole``: back to the other when a request is done."""
+    def _parse(self, requests: list[list[bytes]], *, try_fast_path: bool) -> None:
+        """The slow path. With ``try_fast_path``, switch back once between requests."""
         while self._pos < len(self._data):
             if self._args is None:
                 if empty := _EMPTY.match(self._data, self._pos):
@@ -145,10 +152,10 @@ class Parser:
                     continue
                 if self._data[self._pos] != _STAR:
                     step = self._inline(requests)
-                elif whole:
-                    whole = False
-                    left = take_whole(self._data[self._pos :], requests)
-                    self._pos = len(self._data) - left
+                elif try_fast_path:
+                    try_fast_path = False
+                    remaining = take_whole(self._data[self._pos :], requests)
+                    self._pos = len(self._data) - remaining
                     continue
                 else:
                     step = self._multibulk()
@@ -175,13 +182,13 @@ class Parser:
         return True
 
     def _short_bulks(self) -> None:
-        """Take short arguments that are here, but the last: of some requests there are
-        a million. What is not as usual is left."""
+        """Read short, complete arguments in a tight loop, as a request may have a
+        million. The last one, and anything unusual, is left to the general code."""
         data, at, args = self._data, self._pos, self._args
         assert args is not None
         before = len(args)
-        most = before + self._missing - 1
-        while len(args) < most:
+        limit = before + self._missing - 1
+        while len(args) < limit:
             start = data.find(b"\n", at, at + _SHORT_HEADER_BYTES) + 1
             size = _SHORT_HEADERS.get(data[at:start], -1)
             end = start + size
@@ -208,7 +215,7 @@ class Parser:
         return True
 
     def _bulk(self, requests: list[list[bytes]]) -> bool:
-        """Take what is here of the argument, which two bytes of line end follow."""
+        """Read what has arrived of an argument and its CRLF; True if it is complete."""
         needed = self._bulk_bytes + 2 - self._pieces_bytes
         start = self._pos
         piece = self._data[start : start + needed]
@@ -217,7 +224,7 @@ class Parser:
             self._pieces.append(piece)
             self._pieces_bytes += len(piece)
             return False
-        if self._pieces and len(piece) > 1:  # This copies a large one only once.
+        if self._pieces and len(piece) > 1:  # Copies a large argument only once.
             argument = b"".join((*self._pieces, piece[:-2]))
         else:
             argument = b"".join((*self._pieces, piece))[:-2]

@@ -1,9 +1,9 @@
-"""Reply values; the encoder turns them into RESP2 or RESP3.
+"""Reply values, which the encoder turns into RESP2 or RESP3.
 
-``None`` is the null bulk, ``int`` an integer, ``float`` a double, ``bool`` a
-boolean, ``bytes`` a bulk string, a list or tuple an array. Everything else is one
-of the classes below. Those that the busiest requests make have an ``__init__`` of
-their own, since the one that a dataclass gets is not compiled.
+``None`` is the null bulk, ``int`` an integer, ``float`` a double, ``bool`` a boolean,
+``bytes`` a bulk string, and a list or tuple an array. Everything else is one of the
+classes below. Those on hot paths define their own ``__init__``, because mypyc does not
+compile the one that a dataclass generates.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Map:
 
 @dataclass(slots=True, init=False)
 class Streams:
-    """What XREAD answers: a map in RESP3, an array of pairs in RESP2."""
+    """XREAD's reply: a map in RESP3, an array of pairs in RESP2."""
 
     pairs: Sequence[tuple[bytes, Reply]]
 
@@ -75,17 +75,17 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class Replies:
-    """Several replies, one behind the other: SUBSCRIBE answers each channel."""
+    """Several consecutive replies: SUBSCRIBE sends one per channel."""
 
     items: Sequence[Reply]
 
 
 @dataclass(slots=True, init=False)
 class Entries:
-    """An array of ``count`` entries that are raw RESP already.
+    """An array of ``count`` entries that are already encoded as RESP.
 
-    ``parts`` are bytes, or deferred reads that the encoder hands through and
-    the server resolves while the socket drains.
+    ``parts`` are bytes, or deferred reads that the encoder passes through and the
+    server resolves as the socket drains.
     """
 
     count: int

@@ -1,8 +1,8 @@
-"""BACKUP: the records of one moment, for a client that writes them into a file.
+"""BACKUP: stream a snapshot to a client, which writes it to a file.
 
-It asks for a checkpoint and then reads that, piece by piece, while the server goes on.
-Until it is done the store keeps the pages of that moment and takes new ones: so only
-one client does it at a time, and who is too slow is cut off.
+The client requests a checkpoint and then reads it in chunks while the server keeps
+running. Until then the store must keep the snapshot's pages and allocate new ones, so
+only one backup runs at a time, and a slow one is aborted.
 """
 
 from __future__ import annotations
@@ -27,29 +27,30 @@ from felixresp.storage.local.store import JournalStore
 if TYPE_CHECKING:
     from felixresp.server.partition import Partition
 
-_SILENT_MS = 60_000
+_IDLE_TIMEOUT_MS = 60_000
 _GROWTH_BYTES = 1024 * MiB
 
 
 class Backups:
     def __init__(self, partition: Partition) -> None:
         self._partition = partition
-        self._client_id = 0  # That of who makes one; 0 is nobody.
+        self._client_id = 0  # The client that is making a backup; 0 for none.
         self._pieces: Iterator[bytes] | None = None
-        self._open = ExitStack()
+        self._resources = ExitStack()
         self._read_ms = self._size_bytes = 0
-        self._why = b""  # It says why the last one was ended.
+        self._abort_error = b""  # Why the last backup was aborted.
 
     @property
     def _image(self) -> CheckpointFile | None:
-        """Where several servers share the data, its database has backups of its own."""
+        """The local checkpoint; None for a shared store, which has its own backups."""
         store = self._partition.store
         return store.image if isinstance(store, JournalStore) else None
 
     def begin(self, client_id: int, now_ms: int) -> None:
-        """A checkpoint follows, of which ``read`` gives the records."""
-        silent = now_ms - self._read_ms > _SILENT_MS
-        if self._client_id not in (0, client_id) and not silent:
+        """Start a backup. The caller then starts the checkpoint that ``read``
+        returns."""
+        abandoned = now_ms - self._read_ms > _IDLE_TIMEOUT_MS
+        if self._client_id not in (0, client_id) and not abandoned:
             raise CommandError(BACKUP_RUNNING)
         if self._image is None:
             raise CommandError(BACKUP_ELSEWHERE)
@@ -57,48 +58,48 @@ class Backups:
         self._client_id, self._read_ms = client_id, now_ms
 
     def read(self, client_id: int, now_ms: int) -> bytes | None:
-        """The next piece, none at the end; None while the checkpoint is made."""
+        """The next chunk: empty at the end, None while the checkpoint is running."""
         if self._client_id != client_id:
-            raise CommandError(self._why or BACKUP_NOT_BEGUN)
+            raise CommandError(self._abort_error or BACKUP_NOT_BEGUN)
         self._read_ms = now_ms
         if self._pieces is None:
-            if self._partition.save_asked:
+            if self._partition.save_requested:
                 if trouble := self._partition.store.trouble():
                     raise CommandError(save_failed(trouble))
                 return None
             self._pieces = self._begin_reading()
         try:
             piece = next(self._pieces, b"")
-        except Exception as failure:  # Whatever it is, it ends the backup only.
-            self._give_up(str(failure) or repr(failure))
-            raise CommandError(self._why) from None
+        except Exception as failure:  # Any failure ends only the backup.
+            self._abort(str(failure) or repr(failure))
+            raise CommandError(self._abort_error) from None
         if not piece:
             self.end(client_id)
         return piece
 
     def end(self, client_id: int) -> None:
-        """The client is gone, or done."""
+        """End the client's backup, if it has one."""
         if client_id == self._client_id:
-            self._client_id, self._pieces, self._why = 0, None, b""
-            self._open.close()
+            self._client_id, self._pieces, self._abort_error = 0, None, b""
+            self._resources.close()
 
-    def look(self, now_ms: int) -> None:
-        """End one that costs too much room, or that nobody goes on with."""
+    def enforce_limits(self, now_ms: int) -> None:
+        """Abort a backup that is abandoned or costs too much disk space."""
         if self._pieces is None:
             return
         image = self._image
         assert image is not None
-        if now_ms - self._read_ms > _SILENT_MS:
-            self._give_up("nobody read it for a minute")
+        if now_ms - self._read_ms > _IDLE_TIMEOUT_MS:
+            self._abort("nobody read it for a minute")
         elif image.size_bytes > 2 * self._size_bytes + _GROWTH_BYTES:
-            self._give_up("the database has grown too much meanwhile")
+            self._abort("the database has grown too much meanwhile")
 
     def _begin_reading(self) -> Iterator[bytes]:
         image = self._image
         assert image is not None
         self._size_bytes = image.size_bytes
-        return write_pieces(self._open.enter_context(image.reader()))
+        return write_pieces(self._resources.enter_context(image.reader()))
 
-    def _give_up(self, why: str) -> None:
+    def _abort(self, reason: str) -> None:
         self.end(self._client_id)
-        self._why = backup_ended(why)
+        self._abort_error = backup_ended(reason)

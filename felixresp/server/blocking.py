@@ -1,14 +1,14 @@
-"""Clients that wait: parked by Block, served in the order of blocking.
+"""Blocked readers: clients that wait in XREAD, XREADGROUP or XPOLL, served in order.
 
-After each command or EXEC, before anyone's next command, every touched key
-serves its waiters: the same request is dispatched again. That goes on until nothing
-they changed touches another key. One that still finds nothing stays at its place, with
-its first deadline.
+After each command or EXEC, and before the next command from any client, the waiters of
+every touched key are served by dispatching their requests again. This repeats until
+their own changes touch no further key. A waiter that still gets nothing keeps its
+position and its original deadline.
 
-All XREAD waiters are tried; of one group's waiters no more once one has found nothing.
-Those with NOACK are a line of their own, since they are served where the cap stops the
-others; so are those with CLAIM and one idle time: they are also tried again when a
-claim has been idle for so long.
+All XREAD waiters are tried; a group's waiters only until one gets nothing. NOACK
+waiters have their own queue, because the in-flight limit does not stop them. CLAIM
+waiters have one queue per min-idle time, which is also retried when a claim has been
+idle that long.
 """
 
 from __future__ import annotations
@@ -42,45 +42,50 @@ if TYPE_CHECKING:
     from felixresp.server.server import Server
 
 
-Key = tuple[int, bytes]  # The fields are the database and the key.
+Key = tuple[int, bytes]  # Database and key.
 
 _KEPT_BYTES_MAX: Final = 1024
 
 
 class Waiter:
-    """A connection's parked request. Workers wait for the same again and again, so it
-    is kept for the next time, with a short request and its place: what is made now and
-    freed after thousands of others would scatter Python's memory."""
+    """A connection's blocked request.
+
+    Workers block on the same request again and again, so the Waiter is reused, along
+    with a short request and its WaitNode. Allocating them each time and freeing them
+    thousands of allocations later would fragment Python's memory.
+    """
 
     __slots__ = (
         "connection",
         "deadline_ms",
         "frozen_ids",
-        "kept",
         "must_wait",
+        "node",
         "order",
         "parked",
-        "place",
         "request",
+        "reusable",
         "timeout",
     )
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.request: Sequence[bytes] = ()
-        self.place: WaitNode | None = None  # It leads to those of its other keys.
+        self.node: WaitNode | None = None  # Head of a list with one node per key.
         self.order = 0
         self.deadline_ms = NEVER
         self.frozen_ids: Sequence[int] | None = None
-        self.must_wait = False  # Its answer makes a change that it has to wait for.
+        self.must_wait = False  # Serving it makes a change that must be durable first.
         self.timeout: Reply = None
-        self.parked = self.kept = False
+        self.parked = self.reusable = False
 
     def begin(self, order: int, request: list[bytes], block: Block) -> None:
         if request != self.request:
             self.clear()
             self.request = request
-            self.kept = len(block.keys) == 1 and total_bytes(request) <= _KEPT_BYTES_MAX
+            self.reusable = (
+                len(block.keys) == 1 and total_bytes(request) <= _KEPT_BYTES_MAX
+            )
         self.order = order
         self.deadline_ms = NEVER if block.deadline_ms is None else block.deadline_ms
         self.frozen_ids = block.frozen_ids
@@ -88,42 +93,42 @@ class Waiter:
         self.timeout = block.timeout
         self.parked = True
 
-    def stand_in(self, line: WaitQueue, group: Group | None) -> None:
-        place = self.place
-        if place is None or not self.kept:
-            place = self.place = WaitNode(self, line)
-        place.line, place.group = line, group
-        line.append(place)
+    def enqueue(self, queue: WaitQueue, group: Group | None) -> None:
+        node = self.node
+        if node is None or not self.reusable:
+            node = self.node = WaitNode(self, queue)
+        node.queue, node.group = queue, group
+        queue.append(node)
 
     def clear(self) -> None:
-        """It holds nothing any more, and no place holds it."""
-        while (place := self.place) is not None:
-            self.place, place.other = place.other, None
+        """Drop the request, and break the reference cycles with the nodes."""
+        while (node := self.node) is not None:
+            self.node, node.sibling = node.sibling, None
         self.request, self.frozen_ids = (), None
 
 
 class Waiters:
-    """Every parked request: by key and group, and by deadline."""
+    """All blocked requests, indexed by key and group, and by deadline."""
 
     def __init__(self) -> None:
-        self.awaited: dict[Key, BlockedKey] = {}
-        # A connection stands here once, at its ``ends_ms``, however often it waits: by
-        # then it may wait for something else, and longer.
-        self.deadlines: DeadlineQueue[Connection] = DeadlineQueue(_is_next_end)
-        self.claims_due: DeadlineQueue[WaitQueue] = DeadlineQueue(_is_next_claim)
+        self.keys: dict[Key, BlockedKey] = {}
+        # A connection is queued once, at its ``wait_deadline_ms``, however often it
+        # blocks. By then it may be in another wait with a later deadline.
+        self.deadlines: DeadlineQueue[Connection] = DeadlineQueue(_is_current_timeout)
+        self.claims_due: DeadlineQueue[WaitQueue] = DeadlineQueue(_is_current_claim)
         self._order = 0
         self.count = 0
-        self.must_wait = 0  # This many of them have Waiter.must_wait.
-        self._claiming = 0  # This many lines use CLAIM.
+        self.must_wait = 0  # Number of waiters with Waiter.must_wait.
+        self._claiming = 0  # Number of queues that use CLAIM.
 
     @property
     def key_count(self) -> int:
-        return len(self.awaited)
+        return len(self.keys)
 
     @property
     def group_key_count(self) -> int:
-        """Keys that also wake someone when they go away."""
-        return sum(key.lines.keys() != {None} for key in self.awaited.values())
+        """The number of keys whose deletion also wakes a waiter."""
+        return sum(key.queues.keys() != {None} for key in self.keys.values())
 
     def park(
         self, connection: Connection, request: list[bytes], block: Block
@@ -132,68 +137,71 @@ class Waiters:
         waiter = connection.last_waiter or Waiter(connection)
         waiter.begin(self._order, request, block)
         for key in block.keys:
-            line = self._line(connection.db, key, block)
-            if line.last is not None and line.last.waiter is waiter:
-                continue  # It has named the key twice.
-            group = line.group_in(connection.context.keyspace.get(connection.db, key))
+            queue = self._queue_for(connection.db, key, block)
+            if queue.last is not None and queue.last.waiter is waiter:
+                continue  # The request names the key twice.
+            group = queue.group_in(connection.context.keyspace.get(connection.db, key))
             if group is not None and group.durable_claims:
                 waiter.must_wait = True
-            waiter.stand_in(line, group)
-        self._end_in_time(waiter)
+            waiter.enqueue(queue, group)
+        self._schedule_timeout(waiter)
         self.count += 1
         self.must_wait += waiter.must_wait
-        self.stay(waiter, block)
+        self.keep_waiting(waiter, block)
         return waiter
 
-    def _line(self, db: int, key: bytes, block: Block) -> WaitQueue:
-        """It is opened if nobody waits in that way yet."""
-        awaited = self.awaited.get((db, key))
-        if awaited is None:
-            awaited = self.awaited[db, key] = BlockedKey(db, key)
-        lines = awaited.lines.get(block.group)
-        if lines is None:
-            lines = awaited.lines[block.group] = []
-        for line in lines:
-            if line.no_ack == block.no_ack and line.min_idle_ms == block.min_idle_ms:
-                return line
-        lines.append(WaitQueue(awaited, block))
+    def _queue_for(self, db: int, key: bytes, block: Block) -> WaitQueue:
+        """The queue for this kind of wait, created if needed."""
+        blocked_key = self.keys.get((db, key))
+        if blocked_key is None:
+            blocked_key = self.keys[db, key] = BlockedKey(db, key)
+        queues = blocked_key.queues.get(block.group)
+        if queues is None:
+            queues = blocked_key.queues[block.group] = []
+        for queue in queues:
+            if queue.no_ack == block.no_ack and queue.min_idle_ms == block.min_idle_ms:
+                return queue
+        queues.append(WaitQueue(blocked_key, block))
         self._claiming += block.min_idle_ms is not None
-        return lines[-1]
+        return queues[-1]
 
-    def _close(self, line: WaitQueue) -> None:
-        """Nobody stands in it any more."""
-        line.claim_ms = NEVER
-        self._claiming -= line.min_idle_ms is not None
-        awaited = line.awaited
-        lines = awaited.lines[line.group_name]
-        if len(lines) > 1:
-            lines.remove(line)
+    def _close(self, queue: WaitQueue) -> None:
+        """Remove an empty queue."""
+        queue.claim_ms = NEVER
+        self._claiming -= queue.min_idle_ms is not None
+        blocked_key = queue.blocked_key
+        queues = blocked_key.queues[queue.group_name]
+        if len(queues) > 1:
+            queues.remove(queue)
             return
-        del awaited.lines[line.group_name]
-        if not awaited.lines:
-            del self.awaited[awaited.db, awaited.key]
+        del blocked_key.queues[queue.group_name]
+        if not blocked_key.queues:
+            del self.keys[blocked_key.db, blocked_key.key]
 
-    def _end_in_time(self, waiter: Waiter) -> None:
+    def _schedule_timeout(self, waiter: Waiter) -> None:
         deadline_ms, connection = waiter.deadline_ms, waiter.connection
-        if deadline_ms < connection.ends_ms:
-            connection.ends_ms = deadline_ms
+        if deadline_ms < connection.wait_deadline_ms:
+            connection.wait_deadline_ms = deadline_ms
             self.deadlines.push(deadline_ms, connection)
 
-    def stay(self, waiter: Waiter, block: Block) -> None:
-        """It found nothing, and has told which claim it waits for."""
+    def keep_waiting(self, waiter: Waiter, block: Block) -> None:
+        """Schedule the retry of a CLAIM waiter for when the oldest claim is idle long
+        enough."""
         if block.min_idle_ms is None:
             return
-        place = waiter.place
-        while place is not None:
-            place.line.claim_ms = NEVER
+        node = waiter.node
+        while node is not None:
+            node.queue.claim_ms = NEVER
             if block.idle_since_ms is not None:
-                self._try_by(place.line, block.idle_since_ms + block.min_idle_ms)
-            place = place.other
+                self._schedule_retry(
+                    node.queue, block.idle_since_ms + block.min_idle_ms
+                )
+            node = node.sibling
 
     def note(self, changes: list[Change], touched: dict[BlockedKey, None]) -> None:
-        """The keys whose waiters are to be tried now are added to ``touched``."""
+        """Add to ``touched`` the keys whose waiters these changes may unblock."""
         for change in changes:
-            if type(change) is Appended:  # The most common is known by its name.
+            if type(change) is Appended:  # Fast path for the most common type.
                 self._touch(change.target.db, change.target.key, touched)
             elif change.WAKES:
                 self._wake(change, touched)
@@ -203,15 +211,15 @@ class Waiters:
                 self._note_claim(change.target, change.handed_ms)
 
     def _wake(self, change: Change, touched: dict[BlockedKey, None]) -> None:
-        """The keys it touched on which someone waits."""
+        """Add to ``touched`` the keys with waiters that the change affects."""
         if isinstance(change, Swapped):
-            for awaited in self.awaited.values():
-                if awaited.db in (change.first, change.second):
-                    touched[awaited] = None
+            for blocked_key in self.keys.values():
+                if blocked_key.db in (change.first, change.second):
+                    touched[blocked_key] = None
         elif isinstance(change, Flushed):
-            for awaited in self.awaited.values():
-                if awaited.db == change.db and awaited.key in change.gone:
-                    touched[awaited] = None
+            for blocked_key in self.keys.values():
+                if blocked_key.db == change.db and blocked_key.key in change.gone:
+                    touched[blocked_key] = None
         else:
             target = change.target
             value = target.stream if isinstance(target, Group) else target
@@ -220,121 +228,124 @@ class Waiters:
                 self._touch(change.old_db, change.old_key, touched)
 
     def _touch(self, db: int, key: bytes, touched: dict[BlockedKey, None]) -> None:
-        awaited = self.awaited.get((db, key))
-        if awaited is not None:
-            touched[awaited] = None
+        blocked_key = self.keys.get((db, key))
+        if blocked_key is not None:
+            touched[blocked_key] = None
 
     def _note_claim(self, group: Group, since_ms: int) -> None:
-        """A claim is idle since then: one day it may go to who waits with CLAIM."""
-        awaited = self.awaited.get((group.stream.db, group.stream.key))
-        if awaited is not None:
-            for line in awaited.lines.get(group.name, ()):
-                if line.min_idle_ms is not None:
-                    self._try_by(line, since_ms + line.min_idle_ms)
+        """Schedule CLAIM waiters for when a claim idle since ``since_ms`` is theirs to
+        take."""
+        blocked_key = self.keys.get((group.stream.db, group.stream.key))
+        if blocked_key is not None:
+            for queue in blocked_key.queues.get(group.name, ()):
+                if queue.min_idle_ms is not None:
+                    self._schedule_retry(queue, since_ms + queue.min_idle_ms)
 
-    def _try_by(self, line: WaitQueue, due_ms: int) -> None:
-        if due_ms < line.claim_ms:
-            line.claim_ms = due_ms
-            self.claims_due.push(due_ms, line)
+    def _schedule_retry(self, queue: WaitQueue, due_ms: int) -> None:
+        if due_ms < queue.claim_ms:
+            queue.claim_ms = due_ms
+            self.claims_due.push(due_ms, queue)
 
     def remove(self, waiter: Waiter) -> None:
         waiter.parked = False
         self.count -= 1
         self.must_wait -= waiter.must_wait
-        place = waiter.place
-        while place is not None:
-            place.line.remove(place)
-            if not place.line.length:
-                self._close(place.line)
-            place = place.other
-        if not waiter.kept:
+        node = waiter.node
+        while node is not None:
+            node.queue.remove(node)
+            if not node.queue.length:
+                self._close(node.queue)
+            node = node.sibling
+        if not waiter.reusable:
             waiter.clear()
 
     def pop_claim(self, now_ms: int) -> BlockedKey | None:
-        """A key where a claim is idle for as long as a line with CLAIM wants."""
-        line = self.claims_due.pop(now_ms)
-        if line is None:
+        """Pop a key that has a claim idle long enough for one of its CLAIM queues."""
+        queue = self.claims_due.pop(now_ms)
+        if queue is None:
             return None
-        line.claim_ms = NEVER
-        return line.awaited
+        queue.claim_ms = NEVER
+        return queue.blocked_key
 
     def pop_due(self, now_ms: int) -> Waiter | None:
-        """A waiter whose deadline has come; it is removed."""
+        """Remove and return a waiter that has timed out, if any."""
         while (connection := self.deadlines.first(NEVER)) is not None:
-            due_ms, waiter = connection.ends_ms, connection.waiter
+            due_ms, waiter = connection.wait_deadline_ms, connection.waiter
             if waiter is None or not waiter.parked:
-                connection.ends_ms = NEVER
+                connection.wait_deadline_ms = NEVER
             elif waiter.deadline_ms != due_ms:
-                connection.ends_ms = NEVER
-                self._end_in_time(waiter)
+                connection.wait_deadline_ms = NEVER
+                self._schedule_timeout(waiter)
             elif due_ms > now_ms:
                 break
             else:
-                connection.ends_ms = NEVER
+                connection.wait_deadline_ms = NEVER
                 self.remove(waiter)
                 return waiter
         return None
 
 
-def _is_next_end(due_ms: int, connection: Connection) -> bool:
-    return connection.ends_ms == due_ms
+def _is_current_timeout(due_ms: int, connection: Connection) -> bool:
+    return connection.wait_deadline_ms == due_ms
 
 
-def _is_next_claim(due_ms: int, line: WaitQueue) -> bool:
-    return line.claim_ms == due_ms
+def _is_current_claim(due_ms: int, queue: WaitQueue) -> bool:
+    return queue.claim_ms == due_ms
 
 
 class BlockedKey:
-    """A key that somebody waits for."""
+    """A key with blocked readers."""
 
-    __slots__ = ("db", "key", "lines")
+    __slots__ = ("db", "key", "queues")
 
     def __init__(self, db: int, key: bytes) -> None:
         self.db = db
         self.key = key
-        # They are kept by the group's name, which is None for XREAD.
-        self.lines: dict[bytes | None, list[WaitQueue]] = {}
+        # By group name; None for XREAD.
+        self.queues: dict[bytes | None, list[WaitQueue]] = {}
 
-    def in_turn(self) -> Iterable[WaitNode]:
-        """Those to try now, if they are parked still."""
-        turns = [line.in_turn() for lines in self.lines.values() for line in lines]
-        if len(turns) == 1:
-            return turns[0]
-        return merge(*turns, key=attrgetter("waiter.order"))
+    def candidates(self) -> Iterable[WaitNode]:
+        """The waiters to try, in blocking order. Some may no longer be blocked."""
+        per_queue = [
+            queue.candidates() for queues in self.queues.values() for queue in queues
+        ]
+        if len(per_queue) == 1:
+            return per_queue[0]
+        return merge(*per_queue, key=attrgetter("waiter.order"))
 
     def count(self, group_name: bytes | None) -> int:
-        """How many wait for this group."""
-        return sum(line.length for line in self.lines[group_name])
+        """The number of waiters for this group."""
+        return sum(queue.length for queue in self.queues[group_name])
 
 
 class WaitNode:
-    """Where someone stands who waits for a key."""
+    """A waiter's position in the queue of one key."""
 
-    __slots__ = ("after", "before", "group", "line", "other", "waiter")
+    __slots__ = ("after", "before", "group", "queue", "sibling", "waiter")
 
-    def __init__(self, waiter: Waiter, line: WaitQueue) -> None:
+    def __init__(self, waiter: Waiter, queue: WaitQueue) -> None:
         self.waiter = waiter
-        self.line = line
-        self.group: Group | None = None  # It asked this one last.
-        self.other = waiter.place  # The same waiter stands there for another key.
+        self.queue = queue
+        self.group: Group | None = None  # The group at the last attempt.
+        self.sibling = waiter.node  # The same waiter's node for another key.
         self.before: WaitNode | None = None
         self.after: WaitNode | None = None
 
 
 class WaitQueue:
-    """Those who wait for one key in the same way."""
+    """A linked list of the waiters that block on one key with the same options."""
 
     __slots__ = (
-        "awaited", "claim_ms", "first", "group_name", "last", "length", "min_idle_ms",
-        "no_ack",
+        "blocked_key", "claim_ms", "first", "group_name", "last", "length",
+        "min_idle_ms", "no_ack",
     )  # fmt: skip
 
-    def __init__(self, awaited: BlockedKey, block: Block) -> None:
-        self.awaited = awaited
+    def __init__(self, blocked_key: BlockedKey, block: Block) -> None:
+        self.blocked_key = blocked_key
         self.group_name = block.group
         self.no_ack = block.no_ack
         self.min_idle_ms = block.min_idle_ms
-        self.claim_ms = NEVER  # With CLAIM it is tried again at this time.
+        self.claim_ms = NEVER  # With CLAIM: when to retry.
         self.first: WaitNode | None = None
         self.last: WaitNode | None = None
         self.length = 0
@@ -344,17 +355,17 @@ class WaitQueue:
             return None
         return value.groups.get(self.group_name)
 
-    def append(self, place: WaitNode) -> None:
+    def append(self, node: WaitNode) -> None:
         last = self.last
         if last is None:
-            self.first = place
+            self.first = node
         else:
-            last.after, place.before = place, last
-        self.last = place
+            last.after, node.before = node, last
+        self.last = node
         self.length += 1
 
-    def remove(self, place: WaitNode) -> None:
-        before, after = place.before, place.after
+    def remove(self, node: WaitNode) -> None:
+        before, after = node.before, node.after
         if before is None:
             self.first = after
         else:
@@ -363,29 +374,29 @@ class WaitQueue:
             self.last = before
         else:
             after.before = before
-        place.before = place.after = place.group = None
+        node.before = node.after = node.group = None
         self.length -= 1
 
-    def in_turn(self) -> Iterable[WaitNode]:
-        """A waiter that stays ends the turn of a group's line."""
+    def candidates(self) -> Iterable[WaitNode]:
+        """The waiters to try. A group's queue stops at the first that stays blocked."""
         if self.group_name is not None and self.length > 1:
             return self._while_served()
         found = []
-        place = self.first
-        while place is not None:
-            found.append(place)
-            place = place.after
+        node = self.first
+        while node is not None:
+            found.append(node)
+            node = node.after
         return found
 
     def _while_served(self) -> Iterator[WaitNode]:
-        while (place := self.first) is not None:
-            yield place
-            if place.waiter.parked:
+        while (node := self.first) is not None:
+            yield node
+            if node.waiter.parked:
                 return
 
 
 class Unblocker:
-    """``touched`` are the keys whose waiters have not looked yet."""
+    """Serves blocked readers. ``touched`` holds the keys whose waiters need a retry."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -394,17 +405,18 @@ class Unblocker:
         self.touched: dict[BlockedKey, None] = {}
 
     def note_all(self) -> None:
-        """Everyone looks again."""
-        self.touched.update(dict.fromkeys(self._waiters.awaited.values()))
+        """Mark every key with waiters for a retry."""
+        self.touched.update(dict.fromkeys(self._waiters.keys.values()))
 
     def serve_claims(self, now_ms: int) -> None:
-        """Claims are idle for as long as someone who waits with CLAIM wants."""
+        """Retry the CLAIM waiters for which a claim has been idle long enough."""
         while key := self._waiters.pop_claim(now_ms):
             self.touched[key] = None
         self.serve()
 
     def serve(self) -> None:
-        """Messages leave first, and what each waiter caused before the next one."""
+        """Retry the waiters of all touched keys. Pub/Sub messages are queued first, and
+        those that a waiter causes before the next waiter runs."""
         self._server.pushes.deliver()
         if self._busy:
             return
@@ -413,28 +425,28 @@ class Unblocker:
             while self.touched:
                 for key in list(self.touched):
                     self.touched.pop(key, None)
-                    for place in key.in_turn():
-                        self._try(place)
+                    for node in key.candidates():
+                        self._try(node)
                         self._server.pushes.deliver()
         finally:
             self._busy = False
 
-    def _try(self, place: WaitNode) -> None:
-        waiter = place.waiter
+    def _try(self, node: WaitNode) -> None:
+        waiter = node.waiter
         server, connection, request = self._server, waiter.connection, waiter.request
         partition = server.partition
         ctx = connection.context
         if server.turn.running:
-            server.give_time(ctx)
+            server.copy_clock(ctx)
         else:
             server.read_clock(ctx)
         if not waiter.parked:  # The store failed, and the client was dropped.
             return
         if server.pause and server.pause.holds(connection, request):
-            return  # It looks again at the end of the pause.
-        if not _may_get(place, partition.keyspace, ctx.now_ms):
+            return  # It is retried when the pause ends.
+        if not _should_retry(node, partition.keyspace, ctx.now_ms):
             return
-        waiters = place.line.awaited.count(place.line.group_name)
+        waiters = node.queue.blocked_key.count(node.queue.group_name)
         ctx.retry = Retry(waiter.deadline_ms, waiter.frozen_ids, waiters)
         began_ns = server.clock.ns()
         answer = server.dispatch(ctx, request)
@@ -448,25 +460,26 @@ class Unblocker:
         if not partition.take_changes(ctx.now_ms):
             return
         if isinstance(answer, Block):
-            self._waiters.stay(waiter, answer)
+            self._waiters.keep_waiting(waiter, answer)
             server.timers.timer.touch()
             return
-        assert not isinstance(answer, Unfinished)  # What waits for a key is short.
+        assert not isinstance(answer, Unfinished)  # Blocking commands take one turn.
         self._waiters.remove(waiter)
         reply = answer.reply if isinstance(answer, Outcome) else answer
-        connection.last_calls.failed += type(reply) is Error  # The call was counted.
+        # The call itself was counted when it blocked.
+        connection.last_calls.failed += type(reply) is Error
         server.answer(connection, reply, claims)
         connection.resume()
 
 
-def _may_get(place: WaitNode, keyspace: Keyspace, now_ms: int) -> bool:
-    """Whether to run its request again."""
-    line = place.line
-    value = keyspace.get(line.awaited.db, line.awaited.key)
-    if line.group_name is None:
-        return isinstance(value, Stream)  # An XREAD waits on, whatever else is there.
-    group = line.group_in(value)
-    if group is None or group is not place.group:
-        place.group = group
-        return True  # It gets an error, or its consumer is made in the new group.
-    return line.min_idle_ms is not None or not has_nothing(group, now_ms)
+def _should_retry(node: WaitNode, keyspace: Keyspace, now_ms: int) -> bool:
+    """Whether running the waiter's request again could unblock it."""
+    queue = node.queue
+    value = keyspace.get(queue.blocked_key.db, queue.blocked_key.key)
+    if queue.group_name is None:
+        return isinstance(value, Stream)  # XREAD stays blocked on other types.
+    group = queue.group_in(value)
+    if group is None or group is not node.group:
+        node.group = group
+        return True  # It gets an error, or becomes a consumer of the new group.
+    return queue.min_idle_ms is not None or not has_nothing(group, now_ms)

@@ -1,9 +1,11 @@
-"""What a command asks of the server besides its reply: done after it or after EXEC,
-or before it where the reply says that it is done.
+"""Side effects of commands on the server, including CLIENT PAUSE.
 
-CLIENT PAUSE holds requests until its end. A paused request waits at its connection, and
-what is behind it too; who is blocked is not served, and no key is dropped because it
-expired. While there is no pause nothing is asked for it but whether there is one.
+An effect is applied after its command or after EXEC, or before the reply if the reply
+reports that it is done.
+
+During a pause, an affected request waits at its connection, as do those behind it.
+Blocked readers are not served, and expired keys are not deleted. Without a pause, the
+only cost is checking that there is none.
 """
 
 from __future__ import annotations
@@ -54,8 +56,8 @@ def reply_after(
     request: Sequence[bytes],
     took_ns: int,
 ) -> Reply:
-    """The reply, after what it has to wait for. That is part of the command's time,
-    which was ``took_ns`` before."""
+    """Run the effects that the reply must wait for, and return the reply. Their time is
+    added to the command's ``took_ns``."""
     reply, ctx = outcome.reply, connection.context
     for effect in outcome.effects:
         if isinstance(effect, After):
@@ -71,12 +73,12 @@ def reply_after(
 
 
 def _complete(effect: After, server: Server, connection: Connection) -> Reply:
-    """Returns what takes the place of the command's reply, if anything."""
+    """Run one effect; return a reply that replaces the command's, if any."""
     match effect.effect:
         case Commit():
             committer = server.partition.committer
             committer.commit()
-            # PostgreSQL has it later, and so has a disk that is full.
+            # PostgreSQL confirms later, and so does a full disk.
             connection.output.wait_for(committer.submitted)
         case TimedReply() as timed:
             return _reply_in_time(timed, server, connection)
@@ -103,10 +105,10 @@ def _reply_in_time(timed: TimedReply, server: Server, connection: Connection) ->
 
 
 def apply(effect: Effect, server: Server, connection: Connection) -> None:
-    """``connection`` is the one that the command came from."""
+    """Apply an effect of a command from ``connection``."""
     match effect:
         case After():
-            pass  # It was done before the reply.
+            pass  # Already run by reply_after().
         case Close():
             connection.end()
         case HangUp():
@@ -121,8 +123,8 @@ def apply(effect: Effect, server: Server, connection: Connection) -> None:
         case Kill():
             _kill(effect, server, connection)
         case Shutdown():
-            who = connection.address.decode("latin-1")
-            log_line(f"SHUTDOWN from {who} asks for a stop", "info")
+            address = connection.address.decode("latin-1")
+            log_line(f"SHUTDOWN from {address} asks for a stop", "info")
             server.stopped.set()
         case PauseClients(until_ms, everything):
             begin_pause(server, Pause(until_ms, everything=everything))
@@ -132,24 +134,24 @@ def apply(effect: Effect, server: Server, connection: Connection) -> None:
             server.partition.begin_save()
 
 
-def _kill(effect: Kill, server: Server, by: Connection) -> None:
+def _kill(effect: Kill, server: Server, killer: Connection) -> None:
     wanted = frozenset(effect.client_ids)
     for connection in server.connections():
-        if connection is by and by.id in wanted:
+        if connection is killer and killer.id in wanted:
             connection.end()
         elif connection.id in wanted:
             connection.kill()
 
 
 class Pause:
-    """``everything``: of reads too."""
+    """A CLIENT PAUSE: of writes, or with ``everything`` of reads too."""
 
     def __init__(self, until_ms: int, *, everything: bool) -> None:
         self.until_ms = until_ms
         self.everything = everything
 
     def join(self, other: Pause | None) -> Pause:
-        """Two pauses are as long and as strict as either."""
+        """Merge two pauses: the later end and the stricter mode win."""
         if other is None:
             return self
         until_ms = max(self.until_ms, other.until_ms)
@@ -158,7 +160,7 @@ class Pause:
     def holds(self, client: Client, request: Sequence[bytes]) -> bool:
         try:
             command = find(COMMANDS, request)
-        except CommandError:  # It will be refused.
+        except CommandError:  # An invalid request is refused, not held.
             return False
         if self.everything:
             return True
@@ -175,9 +177,9 @@ def begin_pause(server: Server, pause: Pause) -> None:
 
 
 def end_pause(server: Server) -> None:
-    """Who was held back goes on."""
+    """End the pause, and resume the clients that it held."""
     server.pause = None
-    server.read_clocks()  # What expired meanwhile is gone before anyone writes.
+    server.read_clocks()  # Delete keys that expired meanwhile before any write.
     server.unblocker.note_all()
     server.unblocker.serve()
     for connection in server.connections():

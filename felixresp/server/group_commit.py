@@ -1,14 +1,14 @@
-"""Batches of changes, and the numbers that replies wait for.
+"""Group commit: batch changes into one fsync, and hold replies until it is done.
 
-``open_seq`` is the number that the batch being gathered will have. A must-wait
-change raises ``watermark`` to it, and schedules the commit; a lazy change only
-keeps its place, and rides along. Replies leave when ``durable`` has reached the
-watermark they were encoded under. A batch ends on a command boundary.
+``open_seq`` is the sequence number of the batch being collected. A must-wait change
+raises ``watermark`` to it and schedules a commit; a lazy change only joins the batch in
+order. A reply is sent once ``durable`` reaches the watermark at which it was encoded. A
+batch always ends between two commands.
 
-On a slow disk, a commit waits a little for the clients that the last one answered.
-Clients that work in step send again as soon as they are answered. Were the commit to
-start with the first of them, the others would wait for the whole of it, and then for
-their own. A wait is a part of a commit at most, and tried only while it pays.
+On a slow disk, a commit is delayed briefly for the clients that the last commit
+answered. Clients in lockstep send again as soon as they have their reply. If the commit
+started with the first of them, the rest would wait for that whole commit and then for
+their own. The delay is a fraction of a commit's time, and is used only while it helps.
 """
 
 from __future__ import annotations
@@ -42,20 +42,20 @@ from felixresp.storage.formats.codec import encode_changes
 _BATCH_BYTES_MAX: Final = MiB
 _BATCH_MS_MAX: Final = 5
 _LAZY_MS_MAX: Final = 1000
-_CHANGES_MAX: Final = 64  # So many are encoded together, before their commit.
-_CHANGE_BYTES: Final = 64  # One change takes about this much beside its data.
-_UNSYNCED_MS: Final = 100  # With durability none, a change waits in memory this long.
-# Only slower commits are worth a wait: the loop's timers count in milliseconds.
+_ENCODE_CHANGES_MAX: Final = 64  # Changes encoded together ahead of their commit.
+_CHANGE_BYTES: Final = 64  # Estimated size of a change without its data.
+_UNSYNCED_MS: Final = 100  # With durability none, how long a change stays in memory.
+# Only slower commits are worth a delay: the loop's timers count in milliseconds.
 _SLOW_S = 0.0015
-_STALL_S = 0.03  # A longer commit counts as this: the disk stood still.
-_SHARE = 0.3  # A wait may take this share of a commit's time.
-_WEIGHT = 0.1  # The newest commit has this weight in the mean.
-_PAYS = 0.2  # A wait has to bring this share of the clients that came.
-_REST = 10  # After a wait that did not pay, this many commits do not wait.
+_STALL_S = 0.03  # Cap on a sample of commit time, to ignore disk stalls.
+_DELAY_SHARE = 0.3  # Longest delay, as a share of the mean commit time.
+_EWMA_WEIGHT = 0.1  # Weight of the newest sample in the mean commit time.
+_GAIN_MIN = 0.2  # Share of a batch's clients that a delay must bring in.
+_COOLDOWN_COMMITS = 10  # Commits without delay after a delay that did not help.
 
 
 class Committer:
-    """Gathers changes, submits them, and releases what waited for them."""
+    """Collects changes, submits them to the store, and releases the held replies."""
 
     def __init__(
         self,
@@ -65,11 +65,11 @@ class Committer:
         turn: Turn,
         fatal: Callable[[str], None],
     ) -> None:
-        self.durable = 0  # Every change up to this number is durable.
+        self.durable = 0  # Every batch up to this number is durable.
         self.watermark = 0
         self.open_seq = 1
-        self.submitted = 0  # The newest batch that went to the store has this number.
-        self.lazy_due_ms: int | None = None  # Lazy changes are committed by then.
+        self.submitted = 0  # The newest batch submitted to the store.
+        self.lazy_due_ms: int | None = None  # Deadline to commit lazy changes.
         self._store = store
         self._loop = loop
         self._turn = turn
@@ -80,41 +80,43 @@ class Committer:
         self._due_s = 0.0  # When the open batch's interval ends, on the loop's clock.
         if settings.durability == "none":
             self._delay_ms = _UNSYNCED_MS
-        # Changes that wait for long leave the processor's caches: to encode and free
-        # them then would stop everybody. But bytes cannot be spread over partitions.
+        # Changes that wait long drop out of the CPU caches, and encoding and freeing
+        # them all at once would stall every client. But encoded changes cannot be split
+        # over partitions.
         self._encodes_early = not self.replies_wait and store.partitions == 1
         self._changes: list[Change] = []
-        self._encoded: list[bytes] = []  # These changes came before the others.
-        self._bytes = 0  # All of them take about so much.
+        self._encoded: list[bytes] = []  # Older changes, already encoded.
+        self._bytes = 0  # Estimated size of both lists.
         self._opened_ms = 0
-        self._committed_s = 0.0  # The last commit ended then, on the loop's clock.
-        self.commits = Calls(b"commit")  # Each lasts until its changes are durable.
-        self._begun_s = 0.0  # The store began with the next one then.
-        self._under_way: deque[tuple[int, float]] = deque()  # These go on, since then.
+        self._committed_s = 0.0  # When the last commit ended, on the loop's clock.
+        self.commits = Calls(b"commit")  # Time until a commit is durable.
+        self._begun_s = 0.0  # When begin() started the next commit.
+        # Sequence number and start time of each unfinished commit.
+        self._in_flight: deque[tuple[int, float]] = deque()
         self._scheduled = False
         self._commit_delay = CommitDelay()
-        self._waits = False  # The commit was put off for clients that will be back.
-        # It ends the time between two commits, or the wait for clients.
+        self._delayed = False  # The commit is waiting for clients expected back.
+        # Ends the durability interval, or the commit delay.
         self._timer: asyncio.TimerHandle | None = None
         self._submitting = False
-        self._blocks = False  # The store returns when a commit is over, as a disk does.
-        self._begun = False  # The store has taken what the next commit is for.
-        self.due = False  # The turn's end has to call end_turn().
+        self._store_blocks = False  # submit() returns only when durable, as on a disk.
+        self._begun = False  # begin() has handed the next batch to the store.
+        self.due = False  # end_turn() must be called at the end of the turn.
         self._epochs: dict[int, int] = {}
-        # These replies wait: for the newest number, and for those before it.
+        # Outputs with held replies: for the newest batch, and for earlier ones.
         self._newest_seq = 0
         self._newest: list[Output] = []
         self._holding: deque[tuple[int, list[Output]]] = deque()
         store.on_durable = self.note_durable
 
     def add(self, changes: list[Change], now_ms: int) -> None:  # noqa: PLR0912
-        """Take the changes of one command or EXEC. In plain Python a call more would
-        make each write 2% dearer."""
+        """Add the changes of one command or EXEC. Not split up: in plain Python one
+        more call would make each write 2% more expensive."""
         must_wait = False
-        gathered = self._changes
+        pending = self._changes
         for change in changes:
             data_bytes, waits = 0, True
-            if type(change) is Appended:  # The most common are known by their names.
+            if type(change) is Appended:  # Fast path for the most common types.
                 data_bytes = len(change.entry)
             elif type(change) is Delivered:
                 waits = change.target.durable_claims
@@ -124,7 +126,7 @@ class Committer:
                 if not change.DURABLE:
                     continue
                 data_bytes, waits = _data_bytes(change), change.MUST_WAIT
-            gathered.append(change)
+            pending.append(change)
             must_wait = must_wait or waits
             self._bytes += _CHANGE_BYTES + data_bytes
         if must_wait:
@@ -132,26 +134,26 @@ class Committer:
                 self.watermark = self.open_seq
             if not self._scheduled:
                 self._schedule(now_ms)
-            elif self._waits:
-                self._end_soon()
+            elif self._delayed:
+                self._commit_at_turn_end()
         elif self._bytes and not self._scheduled and self.lazy_due_ms is None:
             self.lazy_due_ms = now_ms + _LAZY_MS_MAX
         if self._bytes >= _BATCH_BYTES_MAX or (
             now_ms - self._opened_ms >= _BATCH_MS_MAX
             and self._scheduled
             and self.replies_wait
-            # In the turn of a slow commit, a batch opens with the time from before it.
+            # After a slow commit in this turn, _opened_ms is from before that commit.
             and self._loop.time() - self._committed_s >= _BATCH_MS_MAX / 1000
         ):
             self.commit()
-        elif self._encodes_early and len(self._changes) >= _CHANGES_MAX:
+        elif self._encodes_early and len(self._changes) >= _ENCODE_CHANGES_MAX:
             self._encode()
 
     def _encode(self) -> None:
         try:
             self._encoded.append(encode_changes(self._changes))
         except Exception as error:
-            self._lose(error)
+            self._fail(error)
             raise
         self._changes = []
 
@@ -160,7 +162,7 @@ class Committer:
 
     def hold(self, seq: int, output: Output) -> None:
         """Flush ``output`` when ``seq`` is durable."""
-        self._commit_delay.came(output)
+        self._commit_delay.arrived(output)
         if seq != self._newest_seq:
             if self._newest:
                 self._holding.append((self._newest_seq, self._newest))
@@ -169,13 +171,14 @@ class Committer:
         self._newest.append(output)
 
     def begin(self) -> None:
-        """The disk starts on what was gathered, while the server does other work."""
+        """Start writing the open batch, so that the disk works while the server
+        does."""
         if self.watermark == self.open_seq and self._commit_delay.enough:
             batches, began_s = self._batches(), self._loop.time()
             try:
                 self._begun = self._store.begin(batches)
             except Exception as error:
-                self._lose(error)
+                self._fail(error)
                 raise
             if self._begun:
                 self._begun_s = began_s
@@ -183,9 +186,10 @@ class Committer:
                 self._clear()
 
     def commit(self, everything: bool = True) -> None:
-        """Submit what was gathered, and finish what was begun. Lazy changes may stay
-        behind that unless ``everything`` is asked for, as before a checkpoint."""
-        waited, scheduled = self._waits, self._scheduled
+        """Submit the open batch, and finish a commit that begin() started. Lazy changes
+        added since may be left for later unless ``everything`` is set, as before a
+        checkpoint."""
+        waited, scheduled = self._delayed, self._scheduled
         self._unschedule()
         if not self._bytes and not self._begun:
             return
@@ -196,41 +200,41 @@ class Committer:
             if self._bytes:
                 batches, self.submitted = self._batches(), self.open_seq
                 self._clear()
-        elif self._bytes:  # They are lazy: one more write does not pay for them.
+        elif self._bytes:  # Only lazy changes: not worth another write.
             self.lazy_due_ms = self._opened_ms + _LAZY_MS_MAX
         self._begun = False
         self._submitting = True
         try:
             self.open_seq = self._store.submit(batches) + 1
         except Exception as error:
-            self._lose(error)
+            self._fail(error)
             raise
         finally:
             self._submitting = False
         self._committed_s = self._loop.time()
         self._commit_delay.committed(self._committed_s - began_s, waited=waited)
-        self._blocks = self.durable >= self.open_seq - 1
-        if self._blocks:
+        self._store_blocks = self.durable >= self.open_seq - 1
+        if self._store_blocks:
             self._count(since_s, self._committed_s)
         else:
-            self._under_way.append((self.open_seq - 1, since_s))
+            self._in_flight.append((self.open_seq - 1, since_s))
             if self._has_interval and scheduled:
                 self._loop.call_at(self._due_s, self._end_interval, self.open_seq - 1)
         self._release()
         self._store.keep_up()
 
     def _end_interval(self, seq: int) -> None:
-        """If the batch is not durable yet, replies wait for it, as they do during an
-        fsync: otherwise a crash would cost more than the interval."""
-        if self._under_way and self._under_way[0][0] <= seq:
+        """Hold replies if the batch is not durable by the end of its interval, as
+        during an fsync. Otherwise a crash could lose more than the interval."""
+        if self._in_flight and self._in_flight[0][0] <= seq:
             self.watermark = max(self.watermark, seq)
 
     def abandon(self) -> None:
-        """Forget what was gathered: the store lost changes before it."""
+        """Discard the open batch, because the store lost earlier changes."""
         self._unschedule()
         self._clear()
         self._begun = False
-        self._under_way.clear()
+        self._in_flight.clear()
         self._epochs.clear()
         self._holding.clear()
         self._newest = []
@@ -238,17 +242,17 @@ class Committer:
 
     @property
     def gathered_bytes(self) -> int:
-        """About so much waits for the next commit."""
+        """Estimated size of the open batch."""
         return self._bytes
 
     @property
-    def takes_more(self) -> bool:
-        """A commit is due during which nobody will be served, and has not begun."""
-        return self.due and self._scheduled and self._blocks and not self._begun
+    def can_extend(self) -> bool:
+        """Whether a blocking commit is due and has not begun, so more can join it."""
+        return self.due and self._scheduled and self._store_blocks and not self._begun
 
     @property
-    def at_rest(self) -> bool:
-        """No change and no reply is on its way."""
+    def idle(self) -> bool:
+        """Whether no change is uncommitted and no reply is held."""
         return not (self._bytes or self._holding or self._newest)
 
     def _schedule(self, now_ms: int) -> None:
@@ -258,41 +262,41 @@ class Committer:
             self._due_s = self._loop.time() + self._delay_ms / 1000
             self._timer = self._loop.call_at(self._due_s, self.commit)
         else:
-            self._end_soon()
+            self._commit_at_turn_end()
 
-    def _end_soon(self) -> None:
+    def _commit_at_turn_end(self) -> None:
         if self._turn.running:
             self.due = True
         else:
             self._turn.at_end(self.end_turn)
 
     def end_turn(self) -> None:
-        """Commit, or wait for more."""
+        """Commit now, or delay the commit for more clients."""
         self.due = False
-        if self._waits:
+        if self._delayed:
             if self._commit_delay.enough:
                 self.commit(everything=False)
         elif wait_s := self._commit_delay.wait_s():
-            self._waits = True
+            self._delayed = True
             self._timer = self._loop.call_later(wait_s, self.commit)
         else:
             self.commit(everything=False)
 
     def _unschedule(self) -> None:
-        self._scheduled = self._waits = False
+        self._scheduled = self._delayed = False
         self.lazy_due_ms = None
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _lose(self, error: Exception) -> None:
+    def _fail(self, error: Exception) -> None:
         self._fatal(f"the journal cannot be written: {error!r}; nothing was answered")
 
     def note_durable(self, seq: int) -> None:
         self.durable = max(self.durable, seq)
         if not self._submitting:
-            while self._under_way and self._under_way[0][0] <= self.durable:
-                self._count(self._under_way.popleft()[1], self._loop.time())
+            while self._in_flight and self._in_flight[0][0] <= self.durable:
+                self._count(self._in_flight.popleft()[1], self._loop.time())
             self._release()
 
     def _count(self, since_s: float, until_s: float) -> None:
@@ -301,14 +305,15 @@ class Committer:
     def _release(self) -> None:
         holding = self._holding
         while holding and holding[0][0] <= self.durable:
-            self._answer(holding.popleft()[1])
+            self._flush_outputs(holding.popleft()[1])
         if self._newest and self._newest_seq <= self.durable:
             outputs, self._newest = self._newest, []
-            self._answer(outputs)
+            self._flush_outputs(outputs)
 
-    def _answer(self, outputs: list[Output]) -> None:
-        """Workers get their entries first: they work while the others are answered. The
-        newest of those is next, so a reader hears of an entry before its producer."""
+    def _flush_outputs(self, outputs: list[Output]) -> None:
+        """Send released replies. Deliveries go first, so that workers can start while
+        the rest is sent. The rest goes newest first, so that a reader sees an entry
+        before its producer gets the reply."""
         self._commit_delay.answered(outputs)
         others = []
         for output in outputs:
@@ -320,15 +325,15 @@ class Committer:
             output.flush()
 
     def _batches(self) -> list[Batch]:
-        """One for each of the store's numbered partitions that the keys are in."""
+        """Split the open batch by the store's partitions, using the keys' slots."""
         if self._store.partitions == 1:
             return [Batch(0, self._epoch(0), self._changes, self._encoded)]
-        spread: dict[int, list[Change]] = {}
+        by_partition: dict[int, list[Change]] = {}
         for change in self._changes:
             slot = hash_slot(changed_key(change))
             partition = slot * self._store.partitions // SLOT_COUNT
-            spread.setdefault(partition, []).append(change)
-        return [Batch(p, self._epoch(p), part) for p, part in spread.items()]
+            by_partition.setdefault(partition, []).append(change)
+        return [Batch(p, self._epoch(p), part) for p, part in by_partition.items()]
 
     def _epoch(self, partition: int) -> int:
         epoch = self._epochs.get(partition)
@@ -338,7 +343,7 @@ class Committer:
 
 
 def _data_bytes(change: Change) -> int:
-    """What a change of one of the rarer kinds carries, where that may be much."""
+    """The data size of a less common change type, if it can be large."""
     if type(change) is StringWritten:
         return len(change.data)
     if type(change) is Restored:
@@ -347,7 +352,7 @@ def _data_bytes(change: Change) -> int:
 
 
 def changed_key(change: Change) -> bytes:
-    """The key that the changed value has now; none where whole databases change."""
+    """The current key of the changed value; empty if whole databases change."""
     if isinstance(change, Swapped | Flushed):
         return b""
     target = change.target
@@ -355,46 +360,50 @@ def changed_key(change: Change) -> bytes:
 
 
 class CommitDelay:
-    """Told of every commit; says how long the next one waits."""
+    """Tracks commit times and returning clients, to choose the next commit's delay."""
 
     def __init__(self) -> None:
-        self._commit_s = 0.0  # This is a mean.
-        self._missing: set[object] = set()  # They were answered, and are not back yet.
-        self._few = 0  # This many may stay away.
-        self._back = 0  # This many clients wait for the next commit.
-        self._back_at_once = 0  # This many did when it could have started.
-        self._rest = 0
+        self._commit_s = 0.0  # Moving average.
+        # Clients answered that have not sent again.
+        self._expected: set[object] = set()
+        self._absent_max = 0  # Expected clients that need not be waited for.
+        self._arrived = 0  # Clients waiting for the next commit.
+        self._arrived_before_delay = 0
+        self._cooldown = 0
 
     @property
     def enough(self) -> bool:
-        """Nearly all are back."""
-        return len(self._missing) <= self._few
+        """Whether nearly all expected clients have sent again."""
+        return len(self._expected) <= self._absent_max
 
     def committed(self, took_s: float, *, waited: bool) -> None:
-        self._commit_s += _WEIGHT * (min(took_s, _STALL_S) - self._commit_s)
-        in_vain = waited and not self.enough
-        if in_vain and self._back - self._back_at_once < _PAYS * self._back:
-            self._rest = _REST
-        elif self._rest:
-            self._rest -= 1
-        self._missing.clear()
-        self._back = 0
+        self._commit_s += _EWMA_WEIGHT * (min(took_s, _STALL_S) - self._commit_s)
+        timed_out = waited and not self.enough
+        if (
+            timed_out
+            and self._arrived - self._arrived_before_delay < _GAIN_MIN * self._arrived
+        ):
+            self._cooldown = _COOLDOWN_COMMITS
+        elif self._cooldown:
+            self._cooldown -= 1
+        self._expected.clear()
+        self._arrived = 0
 
     def answered(self, clients: Iterable[object]) -> None:
-        """They may send again now."""
-        if self._commit_s > _SLOW_S and not self._rest:
-            self._missing.update(clients)
-            self._few = len(self._missing) // 10
+        """Expect these clients to send again, now that they have their replies."""
+        if self._commit_s > _SLOW_S and not self._cooldown:
+            self._expected.update(clients)
+            self._absent_max = len(self._expected) // 10
 
-    def came(self, client: object) -> None:
-        """It waits for the next commit."""
-        self._back += 1
-        if self._missing:  # On a quick disk nobody is.
-            self._missing.discard(client)
+    def arrived(self, client: object) -> None:
+        """Record that the client waits for the next commit."""
+        self._arrived += 1
+        if self._expected:  # Always empty on a fast disk.
+            self._expected.discard(client)
 
     def wait_s(self) -> float:
-        """How long the commit that could start now should wait; 0: not at all."""
+        """Seconds to delay the commit that could start now; 0 for no delay."""
         if self.enough:
             return 0.0
-        self._back_at_once = self._back
-        return _SHARE * self._commit_s
+        self._arrived_before_delay = self._arrived
+        return _DELAY_SHARE * self._commit_s

@@ -1,7 +1,7 @@
-"""Memory that a burst needed goes back to the system once the server rests.
+"""Return memory to the system after a burst, once the server is idle.
 
-Who needs memory while it is given back may wait for some milliseconds, so that happens
-when hardly anybody is served.
+Trimming can stall allocations for some milliseconds, so it waits until there is hardly
+any load.
 """
 
 from __future__ import annotations
@@ -11,58 +11,67 @@ from contextlib import suppress
 from threading import Thread
 from typing import Final
 
-from felixresp.clock import processor_seconds
+from felixresp.clock import cpu_seconds
 from felixresp.config import MiB
 from felixresp.engine.due import NEVER
-from felixresp.system.memory import give_back, resident_bytes
+from felixresp.system.memory import resident_bytes, trim_heap
 
-_LOOK_MS: Final = 1000
-_REST_S: Final = 0.02  # Who rests has used the processor for less since the last look.
-_WORTH_BYTES: Final = 32 * MiB
-_TRY_MS: Final = 600_000  # Deleted strings are not noticed, so it is tried this often.
+_CHECK_MS: Final = 1000
+_IDLE_CPU_S: Final = 0.02  # Less CPU time than this between two checks means idle.
+_GROWTH_MIN_BYTES: Final = 32 * MiB
+# Deleted strings go unnoticed, so trim this often anyway.
+_FORCED_TRIM_MS: Final = 600_000
 
 
 class HeapTrimmer:
-    """``node_bytes`` tells how much the entries in memory take; ``let_go`` frees what
-    is only there for work."""
+    """``node_bytes`` returns the size of the cached entries; ``free_buffers`` frees
+    working memory."""
 
     def __init__(
-        self, now_ms: int, node_bytes: Callable[[], int], let_go: Callable[[], None]
+        self,
+        now_ms: int,
+        node_bytes: Callable[[], int],
+        free_buffers: Callable[[], None],
     ) -> None:
         self._node_bytes = node_bytes
-        self._let_go = let_go
-        self._look_ms = NEVER
-        self._try_ms = now_ms + _TRY_MS
-        self._worked_s = 0.0
-        self._kept_bytes = self._count_beside()  # So much was there the last time.
+        self._free_buffers = free_buffers
+        self._check_ms = NEVER
+        self._forced_trim_ms = now_ms + _FORCED_TRIM_MS
+        self._cpu_s = 0.0
+        self._baseline_bytes = self._overhead_bytes()  # As of the last trim.
 
-    def look(self, now_ms: int) -> int:
-        """Called whenever something was due; returns when it wants to look again."""
-        if now_ms < self._look_ms < NEVER:
-            return self._look_ms
-        worked_s, before_s = processor_seconds(), self._worked_s
-        rests = self._look_ms < NEVER and worked_s - before_s < _REST_S
-        self._worked_s = worked_s
-        self._look_ms = NEVER if rests else now_ms + _LOOK_MS
-        if rests:
-            self._give_back(now_ms)
-        return self._look_ms
+    def check(self, now_ms: int) -> int:
+        """Trim if the server is idle; return when to check again. Called whenever the
+        server's timer fires."""
+        if now_ms < self._check_ms < NEVER:
+            return self._check_ms
+        cpu_s, before_s = cpu_seconds(), self._cpu_s
+        idle = self._check_ms < NEVER and cpu_s - before_s < _IDLE_CPU_S
+        self._cpu_s = cpu_s
+        self._check_ms = NEVER if idle else now_ms + _CHECK_MS
+        if idle:
+            self._maybe_trim(now_ms)
+        return self._check_ms
 
-    def _give_back(self, now_ms: int) -> None:
-        """If that is worth it."""
-        beside_bytes = self._count_beside()
-        self._kept_bytes = min(self._kept_bytes, beside_bytes)
-        if beside_bytes > self._kept_bytes + _WORTH_BYTES or now_ms >= self._try_ms:
-            self._try_ms = now_ms + _TRY_MS
-            self._let_go()
+    def _maybe_trim(self, now_ms: int) -> None:
+        """Trim on a thread, if the overhead has grown enough or a forced trim is
+        due."""
+        overhead_bytes = self._overhead_bytes()
+        self._baseline_bytes = min(self._baseline_bytes, overhead_bytes)
+        if (
+            overhead_bytes > self._baseline_bytes + _GROWTH_MIN_BYTES
+            or now_ms >= self._forced_trim_ms
+        ):
+            self._forced_trim_ms = now_ms + _FORCED_TRIM_MS
+            self._free_buffers()
             with suppress(RuntimeError):  # The system may allow no more threads.
                 Thread(target=self._trim, daemon=True).start()
 
     def _trim(self) -> None:
-        give_back()
-        self._kept_bytes = self._count_beside()
+        trim_heap()
+        self._baseline_bytes = self._overhead_bytes()
 
-    def _count_beside(self) -> int:
-        """What the process has in memory beside the entries."""
-        of_all, _ = resident_bytes()
-        return of_all - self._node_bytes()
+    def _overhead_bytes(self) -> int:
+        """Resident memory other than the cached entries."""
+        resident, _ = resident_bytes()
+        return resident - self._node_bytes()

@@ -1,15 +1,15 @@
-"""Data with databases and a journal of its own, and what is done to it as a whole.
+"""A keyspace with its store and committer, and the operations on it as a whole.
 
-It is opened, loaded where it is not in memory, saved, opened again; its changes go to
-the committer; claims and keys end when their time has come. It does not know who is
-served: the server sets what is to be called, as it is for a store.
+A Partition opens and reopens the store, loads evicted data, saves checkpoints, passes
+changes to the committer, and expires claims and keys. It knows nothing about clients:
+the server sets callbacks on it, as on a store.
 
-A store may spread the keys over numbered partitions, which the committer fills. Those
-are shares of the data of one Partition, by the slots of its keys.
+A store may also spread keys by slot over numbered partitions, which the committer
+fills. Those are subdivisions of one Partition's data.
 
-A node that cannot be read is lost: a loud line, a counter, and its entries are
-gone from the stream, so that whoever wanted them goes on with the next ones. A
-reply that had already promised them ends with its connection.
+A node that cannot be read is logged as an error and counted, and its entries are
+removed from the stream, so that readers continue with the next ones. A client whose
+reply already announced those entries is disconnected.
 """
 
 from __future__ import annotations
@@ -47,15 +47,18 @@ from felixresp.storage.base import (
 )
 from felixresp.storage.shared import SharedStore
 
-TICK_MS: Final = 10  # The store ticks this soon once it has something to do.
-_UNSETTLED_MS: Final = 100  # It ticks this often while changes are on their way.
-_EVICTION_SLICE: Final = 400  # So many streams and groups are looked at together.
+TICK_MS: Final = 10  # Delay before the store's next tick once it has work.
+_BUSY_TICK_MS: Final = 100  # Tick interval while changes are uncommitted.
+_EVICTION_SLICE: Final = 400  # Streams and groups examined per step.
 
 
 class Partition:
-    """``on_changes`` is called with what a command or a deadline changed, once it is on
-    its way to the store; ``on_due`` when something comes to be due earlier;
-    ``on_reopen`` when ``keyspace`` is another one, with whether changes were lost."""
+    """The data of one server, with three callbacks.
+
+    ``on_changes`` gets the changes of a command or an expiry once the committer has
+    them. ``on_due`` is called when a deadline may have moved earlier. ``on_reopen`` is
+    called when ``keyspace`` was replaced, with whether changes were lost.
+    """
 
     def __init__(
         self,
@@ -76,12 +79,12 @@ class Partition:
         self._fatal = fatal
         self.keyspace, self.recovered = self._open()
         self.committer = Committer(store, settings, loop, turn, fatal)
-        self.tick_due_ms = clock.now_ms()  # The store's next tick is due then.
+        self.tick_due_ms = clock.now_ms()
         self.entries_lost = 0
-        self._unseen: list[Stream] = []  # evict_groups() has these before it.
+        self._eviction_queue: list[Stream] = []  # Streams not yet examined.
         self.backups = Backups(self)
-        self.save_asked = False  # A client asked for a save that is not done yet.
-        # This is the time of the last checkpoint, or of the start.
+        self.save_requested = False  # A requested save is still running.
+        # Time of the last checkpoint, or of the start.
         self.saved_s = clock.wall_ms() // 1000
         self._checkpoints = store.statistics.checkpoints
         store.on_failure = self._on_failure
@@ -89,7 +92,7 @@ class Partition:
     # --- opening and closing
 
     def _open(self) -> tuple[Keyspace, Recovered]:
-        """What the store has; the changes of starting again are the first ones."""
+        """Recover the keyspace. Resuming it produces the first new changes."""
         keyspace = self._loaded_ahead() or new_keyspace(self._settings)
         keyspace.now_ms = self._clock.now_ms()
         recovered = self.store.open(keyspace)
@@ -102,12 +105,12 @@ class Partition:
         if not isinstance(self.store, SharedStore):
             return None
         keyspace = self.store.loaded_ahead()
-        if keyspace is not None:  # Since then, what the last owner was set to came.
+        if keyspace is not None:  # The last primary's settings were applied since.
             keyspace.follow_settings(self._clock.now_ms())
         return keyspace
 
-    def _open_again(self) -> None:
-        """The memory as the store has it."""
+    def _reopen(self) -> None:
+        """Replace the keyspace in memory with the store's state."""
         self.committer.abandon()
         before = self.keyspace
         try:
@@ -121,24 +124,24 @@ class Partition:
         self.on_due()
 
     def _on_failure(self, failure: Failure) -> None:
-        """Batches for some of the store's partitions were lost, and so is all memory:
-        what was done since may rest on them."""
-        word = "may not have been" if failure.unknown else "were not"
+        """Reload everything after the store lost batches for some partitions: later
+        changes in memory may depend on them."""
+        verb = "may not have been" if failure.unknown else "were not"
         partitions = ", ".join(map(str, failure.partitions))
-        log_line(f"changes of {partitions} {word} written", "error")
-        self._open_again()
+        log_line(f"changes of {partitions} {verb} written", "error")
+        self._reopen()
         self.on_reopen(True)
 
     def close(self) -> None:
-        """A clean stop."""
+        """Commit and close the store."""
         self.committer.commit()
         self.store.close()
 
     # --- changes
 
     def take_changes(self, now_ms: int) -> bool:
-        """Take what was changed to the committer. False when the store lost it at
-        once: nothing that saw it may be answered."""
+        """Pass the keyspace's new changes to the committer. Returns False if the store
+        lost them at once: then no reply that saw them may be sent."""
         keyspace = self.keyspace
         changes = keyspace.take()
         while keyspace.ledger.notices:
@@ -157,19 +160,20 @@ class Partition:
         return True
 
     def end_turn(self) -> None:
-        """One commit for all that the turn changed."""
-        if self.keyspace.ledger.full:  # Nodes are closed while the disk writes.
+        """Commit all changes of the turn together."""
+        if self.keyspace.ledger.full:  # Seal full nodes while the disk writes.
             self.committer.begin()
             self.keyspace.ledger.seal()
         if self.committer.due:
             self.committer.end_turn()
-        if self.store.saving:  # A commit may have begun it.
+        if self.store.saving:  # The commit may have started a checkpoint.
             self.tick_soon()
 
     # --- time
 
-    def end_claims(self, now_ms: int) -> None:
-        """Claims whose deadline has come lapse. What arrived by then was served."""
+    def expire_claims(self, now_ms: int) -> None:
+        """Expire the claims due by ``now_ms``. All earlier input must have been
+        served."""
         self.keyspace.ledger.caught_up_ms = now_ms
         while True:
             try:
@@ -179,11 +183,11 @@ class Partition:
                 self.load(missing)
         self.take_changes(now_ms)
 
-    def end_keys(
+    def expire_keys(
         self, now_ms: int, wall_ms: int, *, active: bool, paused: bool
     ) -> None:
-        """Keys that are due by ``wall_ms`` count as gone; ``active``: some of them, or
-        all, are dropped now; ``paused``: none is, even if somebody asks for it."""
+        """Treat keys due by ``wall_ms`` as expired. With ``active``, delete some or all
+        of them now. With ``paused``, delete none, not even on access."""
         self.keyspace.keeps_late = paused
         if active and not paused:
             self.keyspace.expire_due(wall_ms)
@@ -192,65 +196,64 @@ class Partition:
         self.take_changes(now_ms)
 
     def tick_soon(self) -> None:
-        """The store has something to do before long."""
+        """Schedule the store's next tick within TICK_MS."""
         due_ms = self._clock.now_ms() + TICK_MS
         if self.tick_due_ms > due_ms:
             self.tick_due_ms = due_ms
             self.on_due()
 
     def tick(self, now_ms: int) -> None:
-        """The store does what it has to do."""
-        delay_ms = self.store.tick(now_ms, all_submitted=self.committer.at_rest)
-        if delay_ms is None and not self.committer.at_rest:
-            delay_ms = _UNSETTLED_MS
+        """Run the store's background work, and schedule its next tick."""
+        delay_ms = self.store.tick(now_ms, all_submitted=self.committer.idle)
+        if delay_ms is None and not self.committer.idle:
+            delay_ms = _BUSY_TICK_MS
         self.tick_due_ms = NEVER if delay_ms is None else now_ms + delay_ms
 
-    # --- what is not in memory
+    # --- evicting and loading
 
     def evict_groups(self, now_ms: int) -> bool:
-        """Go on looking for groups that nobody uses; True once all were looked at."""
-        unseen = self._unseen = self._unseen or self.keyspace.streams()
-        some, left = [], _EVICTION_SLICE
-        while unseen and left > 0:
-            stream = unseen.pop()
-            left -= 1 + len(stream.groups)
+        """Run one step of the scan that evicts unused groups; True when it is done."""
+        queue = self._eviction_queue = self._eviction_queue or self.keyspace.streams()
+        batch, budget = [], _EVICTION_SLICE
+        while queue and budget > 0:
+            stream = queue.pop()
+            budget -= 1 + len(stream.groups)
             if self.keyspace.ledger.holds(stream):
-                some.append(stream)
-        self.store.evict_groups(some, now_ms)
-        return not unseen
+                batch.append(stream)
+        self.store.evict_groups(batch, now_ms)
+        return not queue
 
     def load(self, missing: NotResident) -> None:
-        """Bring the nodes in; one that is damaged is not missed any more."""
+        """Load missing groups and nodes. A damaged node is dropped from its stream."""
         try:
             self.store.read_groups(missing.groups)
             self._read(missing.stream, missing.nodes)
         except Unreadable as damage:
-            self._lose(missing.stream, damage)
+            self._drop_damaged(missing.stream, damage)
 
     def read_slice(self, part: Slice) -> bytes:
-        """The bytes of a deferred part, which is done with then, also when it
-        raises Unreadable."""
+        """Read a deferred part of a reply and release it, even on Unreadable."""
         try:
             if not part.node.resident:
                 self._read(part.stream, [part.node])
             return part.bytes()
         except Unreadable as damage:
-            self._lose(part.stream, damage)
+            self._drop_damaged(part.stream, damage)
             self.take_changes(self._clock.now_ms())
             raise
         finally:
             part.release()
 
     def _read(self, stream: Stream, nodes: Iterable[Node]) -> None:
-        """Soon the store brings the cache to its size again."""
+        """Load nodes, and schedule a tick that shrinks the cache to its limit again."""
         self.store.read(stream, nodes)
         self.tick_soon()
 
-    def _lose(self, stream: Stream, damage: Unreadable) -> None:
+    def _drop_damaged(self, stream: Stream, damage: Unreadable) -> None:
         node, key = damage.node, stream.key.decode("latin-1")
         line = str(damage)
-        held = self.keyspace.get(stream.db, stream.key) is stream
-        if held and lose(stream, node):
+        is_current = self.keyspace.get(stream.db, stream.key) is stream
+        if is_current and lose(stream, node):
             self.entries_lost += node.live
             first, last = format_id(node.first), format_id(node.last)
             line += (
@@ -262,18 +265,18 @@ class Partition:
     # --- saving on request
 
     def note_checkpoints(self) -> None:
-        """The store had time to work."""
+        """Update the last save time and the BGSAVE state after the store has run."""
         checkpoints = self.store.statistics.checkpoints
         if checkpoints != self._checkpoints:
             self._checkpoints = checkpoints
             self.saved_s = self._clock.wall_ms() // 1000
-        self.save_asked = self.save_asked and self.store.saving
+        self.save_requested = self.save_requested and self.store.saving
 
     def begin_save(self) -> None:
         """BGSAVE"""
         self.committer.commit()
         self.store.checkpoint(wait=False)
-        self.save_asked = True
+        self.save_requested = True
         self.tick_soon()
 
     def save(self) -> Error | None:
@@ -284,17 +287,17 @@ class Partition:
         return None if done else Error(save_failed(self.store.trouble()))
 
     def reload(self) -> Error | None:
-        """DEBUG RELOAD: as a clean stop and a start. A watched key that is there counts
-        as touched."""
+        """DEBUG RELOAD: like a clean stop and start. Watched keys that exist count as
+        modified."""
         failed = self.save()
         if failed or not self.store.writable():
             return failed or Error(save_failed(self.store.trouble()))
-        # The checkpoint has what is still on its way to PostgreSQL.
+        # The checkpoint includes the batches still in flight to PostgreSQL.
         self.committer.note_durable(self.committer.submitted)
         before = self.keyspace
         self.store.close()
-        gc.unfreeze()  # What was there at the start can go now.
-        self._open_again()
+        gc.unfreeze()  # Let the objects frozen at startup be collected.
+        self._reopen()
         self.note_checkpoints()
         self.keyspace.watches = before.watches
         self.keyspace.watches.touch_all(self.keyspace.get)

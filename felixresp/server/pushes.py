@@ -1,13 +1,12 @@
-"""What clients get unasked: messages of channels, and the lines of MONITOR.
+"""Server pushes: Pub/Sub messages and the MONITOR feed.
 
-A message is encoded once, however many listen. It is queued like a reply, so one that
-tells of a change waits for that change's commit. A client that does not read is closed
-before it costs memory.
+A message is encoded once for all subscribers. It is queued like a reply, so a message
+about a change waits for that change's commit. A subscriber that does not read is
+disconnected before it uses much memory.
 
-MONITOR shows every command that runs, before it does; its own after. Commands of an
-open MULTI are shown when EXEC runs them. Passwords, commands of administrators and
-what is refused for want of rights are not shown; of a large command only the
-beginning is.
+MONITOR shows each command before it runs, and the monitor's own commands after.
+Commands queued by MULTI are shown at EXEC. Passwords, admin commands and commands
+denied by ACL are not shown, and large commands are truncated.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from felixresp.server.turn import Turn
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
 
-# A word is cut there, and a line ends after the word that passes it.
+# Arguments are truncated to this, and a line ends with the argument that exceeds it.
 _SHOWN_BYTES_MAX = 64 * 1024
 _ESCAPES = {
     **{byte: b"\\x%02x" % byte for byte in range(256)},
@@ -59,7 +58,7 @@ class Pushes:
             for client_id in message.listeners:
                 connection = self._connections.get(client_id)
                 if connection is None or connection.closing:
-                    continue  # It is not worth a copy of the message.
+                    continue  # Avoid encoding the message for nothing.
                 resp = connection.resp
                 if resp not in encoded:
                     encoded[resp] = encode(message.push, resp)
@@ -70,7 +69,8 @@ class Pushes:
 def feed(
     monitors: Mapping[int, Connection], ctx: Context, request: Sequence[bytes]
 ) -> Sequence[Simple]:
-    """Show a request that is about to run to all but the client it is from."""
+    """Show a request that is about to run to all monitors except its sender; return the
+    lines."""
     lines = list(_lines(ctx, request))
     for monitor in list(monitors.values()):
         if monitor is not ctx.client:
@@ -89,7 +89,7 @@ def _lines(ctx: Context, request: Sequence[bytes]) -> Iterator[Simple]:
     """The lines for one request that is about to run."""
     client = ctx.client
     if ctx.unfinished is not None:
-        return  # It was shown when it began.
+        return  # A long command is shown only when it begins.
     try:
         command = find(COMMANDS, request)
     except CommandError:
@@ -106,25 +106,25 @@ def _lines(ctx: Context, request: Sequence[bytes]) -> Iterator[Simple]:
 
 
 def _line(ctx: Context, request: Sequence[bytes]) -> Simple:
-    words = b" ".join(_words(redact(request)))
+    arguments = b" ".join(_quoted_arguments(redact(request)))
     seconds, us = divmod(ctx.wall_us, 1_000_000)
     client = ctx.client
     address = client.address
     if is_path(address):
         address = b"unix:" + address.removesuffix(b":0")
     where = b"%d %b" % (client.db, address)
-    return Simple(b"%d.%06d [%b] %b" % (seconds, us, where, words))
+    return Simple(b"%d.%06d [%b] %b" % (seconds, us, where, arguments))
 
 
-def _words(request: Sequence[bytes]) -> Iterator[bytes]:
+def _quoted_arguments(request: Sequence[bytes]) -> Iterator[bytes]:
     shown_bytes = 0
-    for place, word in enumerate(request):
+    for index, argument in enumerate(request):
         if shown_bytes > _SHOWN_BYTES_MAX:
-            yield b"... (%d more arguments)" % (len(request) - place)
+            yield b"... (%d more arguments)" % (len(request) - index)
             return
-        yield b'"%b"' % _quote(cut(word, _SHOWN_BYTES_MAX))
-        shown_bytes += len(word)
+        yield b'"%b"' % _quote(cut(argument, _SHOWN_BYTES_MAX))
+        shown_bytes += len(argument)
 
 
-def _quote(word: bytes) -> bytes:
-    return b"".join([_ESCAPES[byte] for byte in word])
+def _quote(argument: bytes) -> bytes:
+    return b"".join([_ESCAPES[byte] for byte in argument])

@@ -1,8 +1,9 @@
-"""The running server: one thread, its connections, and the data they work on.
+"""The server: one thread, its connections, and the data they work on.
 
-A command runs to its end: dispatched, its changes taken to the committer, its
-reply queued, its effects applied, the waiters of what it touched served; only
-then the next command of anyone runs. One with very much to do has several turns.
+Each command runs to completion before the next one from any client: it is dispatched,
+its changes go to the committer, its reply is queued, its effects are applied, and
+readers blocked on the keys it touched are served. A very long command is spread over
+several turns.
 """
 
 from __future__ import annotations
@@ -66,16 +67,16 @@ from felixresp.storage.base import NoAnswer, Store
 from felixresp.storage.shared import SharedStore
 from felixresp.system.file_limit import has_spare_fds
 
-_DISPATCHES_MAX = 1000  # The store is read for one request this often at most.
-_LONG_NS: Final = 1_000_000  # The turn's time is old after a command this long.
-_TURN_MS_MAX: Final = 5  # Then who has much to do waits for the next turn.
-_CROWD_TOLD_MS = 60_000  # Refused clients are logged once a minute at most.
-_STOP_S = 5.0  # A clean stop waits this long for replies to leave.
+_DISPATCHES_MAX = 1000  # Limit on reads from the store for one request.
+_LONG_COMMAND_NS: Final = 1_000_000  # Read the clock again after such a command.
+_TURN_MS_MAX: Final = 5  # After this, clients with much input wait for the next turn.
+_REJECTION_LOG_MS = 60_000  # Refused clients are logged once a minute at most.
+_STOP_TIMEOUT_S = 5.0  # How long a graceful shutdown waits to send replies.
 _INTERNAL_ERROR = Error(b"ERR internal error")
 
 
 class Server:
-    """Runs on the event loop it is made in; ``stopped`` is set by SHUTDOWN."""
+    """Runs on the event loop that it is created in. SHUTDOWN sets ``stopped``."""
 
     def __init__(
         self,
@@ -87,7 +88,7 @@ class Server:
     ) -> None:
         loop = asyncio.get_running_loop()
         self.usage = Usage(clock.now_ms())
-        # There are certificates where TLS is on.
+        # Certificates are None unless TLS is on.
         self.settings, self.certificates = settings, certificates
         self.users, self.users_file = open_users(settings)
         self.keep_settings = load_shared_settings(store, settings, self.users)
@@ -101,7 +102,7 @@ class Server:
         self.partition = Partition(store, settings, clock, loop, self.turn, fatal)
         self._secret = ""
         self.owner_lease: OwnerLease | None = None
-        if isinstance(store, SharedStore):  # It may come to be another server's.
+        if isinstance(store, SharedStore):  # Another server may take the store over.
             self._secret, self.run_id = store.secret, store.node
             self.owner_lease = OwnerLease(self, store)
         self.waiters = Waiters()
@@ -110,13 +111,13 @@ class Server:
         self.stopped = asyncio.Event()
         self.port = settings.port
         self.connections_received = self.connections_rejected = 0
-        self._crowd_told_ms = 0
+        self._rejection_logged_ms = 0
         self.space = StoreSpace()
         self.active_expiry = True
         self.pause: Pause | None = None
         self.monitors: dict[int, Connection] = {}
         self.scripts: set[bytes] = set()
-        # These are the turn's times.
+        # Clock readings cached for the turn.
         self.now_ms = self.wall_ms = self._wall_us = self._turn_began_ms = 0
         self._fatal = fatal
         self._loop = loop
@@ -124,27 +125,26 @@ class Server:
         self.traffic = Traffic(self.connections)
         self.channels = Channels()
         self.tracker = Tracker(self.channels.outbox, self._connections)
-        self._outbox, self._caching = self.channels.outbox, self.tracker.clients
+        self._outbox, self._tracking = self.channels.outbox, self.tracker.clients
         self.pushes = Pushes(self.channels, self._connections, self.turn)
         self.output_limits = OutputLimits(settings, clock, loop)
         self._client_id = 0
         self._ready: deque[Connection] = deque()
-        # When the loop is free, the ready ones have their turns.
-        self._lined_up = self._stopping = False
+        self._turns_scheduled = self._stopping = False
         self._listener = Listener(self)
         self.timers = Timers(self, loop, self.turn, fatal)
         self._timer = self.timers.timer
-        self.partition.on_changes = self._follow
+        self.partition.on_changes = self._on_changes
         self.partition.on_due = self._timer.touch
-        self.partition.on_reopen = self._begin_anew
+        self.partition.on_reopen = self._on_reopen
         self._timer.touch()
 
     # --- listening
 
     async def listen(self, sockets: Sequence[socket]) -> None:
-        """Serve who comes to them."""
+        """Start serving clients on these bound sockets."""
         self.port = port_in(sockets[0].getsockname())
-        self.usage.clear(self.clock.now_ms(), 0)  # What the start took is no work.
+        self.usage.clear(self.clock.now_ms(), 0)  # Startup does not count as busy time.
         await self._listener.open(sockets)
 
     def make_connection(self) -> Connection:
@@ -153,8 +153,8 @@ class Server:
         return Connection(self)
 
     async def stop(self) -> None:
-        """A clean stop: no request is taken any more; what was done becomes durable,
-        and its replies leave."""
+        """Shut down gracefully: stop taking requests, make all changes durable, and
+        send the pending replies."""
         self._stopping = True
         self._listener.stop()
         self._timer.cancel()
@@ -163,21 +163,22 @@ class Server:
                 self.waiters.remove(connection.waiter)
                 connection.waiter = None
             connection.end()
-        await self._settle(lambda: not self._connections)
+        await self._wait_until_durable(lambda: not self._connections)
         for connection in list(self._connections.values()):
             connection.kill()
-        await self._settle(lambda: True)  # They gave back what they never got.
+        # Killing them released undelivered claims.
+        await self._wait_until_durable(lambda: True)
         self.partition.close()
         self._listener.close()
 
-    async def _settle(self, done: Callable[[], bool]) -> None:
-        """Wait until all changes are durable, and for what else is to be done."""
+    async def _wait_until_durable(self, done: Callable[[], bool]) -> None:
+        """Wait until all changes are durable and ``done()`` is true, or time out."""
         partition = self.partition
         partition.committer.commit()
-        give_up = self._loop.time() + _STOP_S
-        while self._loop.time() < give_up:
+        deadline_s = self._loop.time() + _STOP_TIMEOUT_S
+        while self._loop.time() < deadline_s:
             await asyncio.sleep(0.001)
-            if not partition.committer.at_rest:
+            if not partition.committer.idle:
                 partition.store.tick(self.clock.now_ms())
             elif done():
                 break
@@ -199,15 +200,15 @@ class Server:
         return True
 
     def _log_rejections(self, now_ms: int) -> None:
-        if now_ms >= self._crowd_told_ms + _CROWD_TOLD_MS:
-            self._crowd_told_ms = now_ms
+        if now_ms >= self._rejection_logged_ms + _REJECTION_LOG_MS:
+            self._rejection_logged_ms = now_ms
             log_line(f"clients are refused: {len(self._connections)} are connected")
 
     def forget(self, connection: Connection) -> None:
-        """The client is gone: its wait, its watches, what it was never sent."""
+        """Clean up after a client: its wait, its watches, and its unsent deliveries."""
         if self._connections.pop(connection.id, None) is None:
             return
-        self.traffic.keep(connection)
+        self.traffic.add_closed(connection)
         self.monitors.pop(connection.id, None)
         self.channels.leave(connection)
         self.tracker.stop(connection)
@@ -215,46 +216,49 @@ class Server:
         if connection.waiter is not None:
             self.waiters.remove(connection.waiter)
             connection.waiter = None
-        connection.ends_ms = NEVER
+        connection.wait_deadline_ms = NEVER
         keyspace = self.partition.keyspace
         for db, key in connection.watched:
             keyspace.watches.unwatch(db, key)
         connection.watched.clear()
         now_ms = self.clock.now_ms()
         keyspace.return_claims(connection.drop(), now_ms)
-        if not self._stopping:  # Whoever goes on afterwards keeps its claims.
+        if not self._stopping:  # Workers keep their claims across a restart.
             keyspace.detach(connection.id, now_ms)
         self.partition.take_changes(now_ms)
         self.unblocker.serve()
         self._timer.touch()
 
     def ready(self, connection: Connection) -> None:
-        """Give the connection a turn after those that stand in line."""
+        """Append the connection to the ready queue."""
         if not connection.scheduled:
             connection.scheduled = True
             self._ready.append(connection)
-            self._line_up()
+            self._schedule_turns()
 
     def give_turn(self, connection: Connection) -> None:
-        """At once, or after the others where the server's turn is long already."""
-        if self.turn.running and self.turn_is_long:
+        """Run the connection's turn now, or queue it if the server's turn is
+        overdue."""
+        if self.turn.running and self.turn_overdue:
             connection.defer_input()
             self.ready(connection)
         else:
             connection.take_turn()
 
     @property
-    def turn_is_long(self) -> bool:
+    def turn_overdue(self) -> bool:
         return self.now_ms - self._turn_began_ms > _TURN_MS_MAX
 
     def begin_turn(self, alone: bool = False) -> None:
         self.turn.begin()
         self.renew_turn()
         self._turn_began_ms = self.now_ms
-        self.turn.alone = alone  # It is set late: what expired goes with its command.
+        # Set last, so that expiries share the command's commit.
+        self.turn.alone = alone
 
     def renew_turn(self) -> None:
-        """No request runs under a time, or a tenure, from before it came."""
+        """Refresh the clock and check the owner lease, so that no request runs on a
+        reading from before it arrived."""
         self.turn.ended_ns = 0
         if self.owner_lease is not None:
             self.owner_lease.in_doubt()
@@ -264,11 +268,11 @@ class Server:
         self.turn.end()
         self.partition.end_turn()
         if self.timers.soonest_ms() < self._timer.due_ms:
-            self._timer.look()
+            self._timer.reschedule()
         self.check_disk_space()
 
     def check_disk_space(self) -> None:
-        """Whether commands that need memory are taken; said when it changes."""
+        """Update whether commands that add data are refused, and log any change."""
         store, space = self.partition.store, self.space
         full = not store.writable()
         if full:
@@ -284,36 +288,37 @@ class Server:
                     "there is room again: commands that add data are taken", "info"
                 )
 
-    def _line_up(self) -> None:
-        if self._ready and not self._lined_up:
-            self._lined_up = True
+    def _schedule_turns(self) -> None:
+        if self._ready and not self._turns_scheduled:
+            self._turns_scheduled = True
             self._loop.call_soon(self._take_turns)
 
     def _take_turns(self) -> None:
-        self._lined_up = False
+        self._turns_scheduled = False
         if self._ready:
             self.take_turns()
 
     @property
-    def in_line(self) -> Collection[Connection]:
-        """These have input that came before, and wait for a turn."""
+    def ready_queue(self) -> Collection[Connection]:
+        """Connections with buffered input that wait for a turn."""
         return self._ready
 
     def take_turns(self) -> None:
-        """Each that stands in line has one turn, as long as the server's allows: who
-        asks for little must not wait for all of them."""
+        """Give each ready connection one turn. Stop when the server's turn is overdue,
+        so that clients with small requests do not wait for all of them."""
         self.begin_turn()
         for _ in range(len(self._ready)):
             connection = self._ready.popleft()
             connection.scheduled = False
             connection.take_turn()
-            if self.turn_is_long:
+            if self.turn_overdue:
                 break
         self.end_turn()
-        self._line_up()
+        self._schedule_turns()
 
     def catch_up(self, now_ms: int) -> int:
-        """Serve what had arrived by now; the time until which that is done."""
+        """Serve the input that arrived before ``now_ms``; return the time up to which
+        all input has been served."""
         return self._listener.catch_up(now_ms)
 
     def rewrite_settings(self) -> None:
@@ -322,12 +327,12 @@ class Server:
     # --- one command
 
     def read_clock(self, ctx: Context) -> int:
-        """Bring the context's clocks up to date; keys that expired go."""
+        """Read the clocks, expire due keys, and update the context's time."""
         self.read_clocks()
-        return self.give_time(ctx)
+        return self.copy_clock(ctx)
 
-    def give_time(self, ctx: Context) -> int:
-        """The context's clocks show the turn's time."""
+    def copy_clock(self, ctx: Context) -> int:
+        """Copy the turn's cached time into the context."""
         ctx.now_ms = self.now_ms
         ctx.wall_us = self._wall_us
         ctx.wall_ms = self.wall_ms
@@ -340,7 +345,7 @@ class Server:
         self._wall_us = self.clock.wall_us()
         self.wall_ms = self._wall_us // 1000
         if keyspace.expiries.soonest_ms <= self.wall_ms:
-            partition.end_keys(
+            partition.expire_keys(
                 self.now_ms,
                 self.wall_ms,
                 active=self.active_expiry,
@@ -351,9 +356,11 @@ class Server:
     def execute(
         self, connection: Connection, request: list[bytes], began_ns: int
     ) -> int:
-        """Run one request of a connection whose turn it is; with ``began_ns`` 0 the
-        clock is read first. Returns the time at which the next command begins, or
-        0 where more than a short reply has followed this one's end."""
+        """Run one request. ``began_ns`` is the current time, or 0 to read the clock.
+
+        Returns the start time for the next command, or 0 if more work than a short
+        reply followed this command, so that the clock must be read again.
+        """
         calls = self._calls.get(request[0]) or self.statistics.find(request)
         connection.last_calls = calls
         ctx = connection.context
@@ -364,16 +371,16 @@ class Server:
         except NotResident as missing:
             answer = self.dispatch(ctx, request, missing)
         except Exception as error:
-            answer = self._report(request, error)
+            answer = self._handle_failure(request, error)
         ended_ns = self._clock_ns()
         took_ns = ended_ns - began_ns
-        if ctx.unfinished is not None:  # This was its next turn.
+        if ctx.unfinished is not None:  # A long command was continued.
             took_ns += ctx.unfinished.took_ns
             ctx.unfinished = None
-        # This is calls.add(), without the call. Compiled, += takes long in a list.
+        # calls.add(), inlined. Under mypyc, += on a list item is slow.
         calls.ns += took_ns
-        times, place = calls.times, took_ns.bit_length()
-        times[place] = times[place] + 1
+        times, bucket = calls.times, took_ns.bit_length()
+        times[bucket] = times[bucket] + 1
         if took_ns >= self.statistics.slow_ns and is_done(answer):
             self.statistics.note_slow(ctx, request, took_ns)
         partition = self.partition
@@ -386,7 +393,8 @@ class Server:
             connection.kill()
             return 0
         next_ns = 0
-        if type(answer) is bytes or type(answer) is int:  # XADD and XACK answer so.
+        # Fast path, as for XADD and XACK.
+        if type(answer) is bytes or type(answer) is int:
             connection.reply(answer)
             next_ns = ended_ns if seq == partition.committer.open_seq else 0
         elif (
@@ -396,20 +404,21 @@ class Server:
             or type(answer) is Unfinished
             or answer is QUEUED
         ):
-            self._conclude(connection, request, answer, claims, took_ns)
+            self._handle_answer(connection, request, answer, claims, took_ns)
         else:
             connection.reply(answer, claims)
-        if lines and connection.monitoring:  # Its own lines come after their replies.
+        # A monitor sees its own commands after their replies.
+        if lines and connection.monitoring:
             pushes.show(connection, lines)
         if self._touched or self._outbox:
             self.unblocker.serve()
             next_ns = 0
-        if took_ns >= _LONG_NS:  # A time that others ask for starts now.
+        if took_ns >= _LONG_COMMAND_NS:  # Later commands' timeouts must start from now.
             self.read_clocks()
             next_ns = 0
         return next_ns
 
-    def _conclude(
+    def _handle_answer(
         self,
         connection: Connection,
         request: list[bytes],
@@ -417,7 +426,7 @@ class Server:
         claims: Sequence[HandOut],
         took_ns: int,
     ) -> None:
-        """What a command did that cannot merely be sent."""
+        """Slow path for errors, blocking, continuation, effects and QUEUED."""
         calls, ctx = connection.last_calls, connection.context
         if ctx.not_run:
             ctx.not_run = False
@@ -431,7 +440,7 @@ class Server:
         elif isinstance(answer, Unfinished):
             calls.take_back(took_ns)
             answer.took_ns = took_ns
-            connection.go_on_later(request, answer)
+            connection.continue_next_turn(request, answer)
         elif isinstance(answer, Outcome):
             reply = effects.reply_after(answer, self, connection, request, took_ns)
             if not any(isinstance(e, Shutdown | HangUp) for e in answer.effects):
@@ -444,7 +453,8 @@ class Server:
     def dispatch(
         self, ctx: Context, request: Sequence[bytes], missing: NotResident | None = None
     ) -> Answer | Unfinished:
-        """Run a request, again and again until all that is ``missing`` was loaded."""
+        """Run a request, loading ``missing`` data from the store and retrying until
+        nothing more is missing."""
         for _ in range(_DISPATCHES_MAX):
             try:
                 if missing is not None:
@@ -453,12 +463,13 @@ class Server:
             except NotResident as more:
                 missing = more
             except Exception as error:
-                return self._report(request, error)
+                return self._handle_failure(request, error)
         return _INTERNAL_ERROR
 
-    def _report(self, request: Sequence[bytes], error: Exception) -> Error:
-        """A handler's bug, or a read from the store that failed. With changes made by
-        half, memory cannot be trusted."""
+    def _handle_failure(self, request: Sequence[bytes], error: Exception) -> Error:
+        """Turn a handler's bug or a failed store read into an error reply. If the
+        command had already changed something, memory cannot be trusted and the process
+        exits or restarts."""
         name, changed = request[0][:32], bool(self.partition.keyspace.ledger.changes)
         if isinstance(error, NoAnswer):
             if changed:
@@ -478,24 +489,27 @@ class Server:
             self.statistics.count_error(reply)
         connection.reply(reply, claims)
 
-    def _follow(self, changes: list[Change]) -> None:
-        """Changes are on their way to the store: waiters and listeners hear of them."""
+    def _on_changes(self, changes: list[Change]) -> None:
+        """Pass new changes to blocked readers, client tracking and keyspace events."""
         turn, waiters = self.turn, self.waiters
-        if turn.alone:  # The disk writes while the rest is done.
+        if turn.alone:  # Overlap the disk write with the rest of the turn.
             turn.alone = False
             if not waiters.must_wait:
                 self.partition.committer.begin()
         if waiters.count:
             waiters.note(changes, self._touched)
-        if self._caching:
+        if self._tracking:
             self.tracker.follow(changes)
         if self.settings.notify_keyspace_events:
             self.channels.announce(changes, self.settings.notify_keyspace_events)
 
-    def _begin_anew(self, lost: bool) -> None:
-        """The memory is another one, for every connection. Where changes were lost, so
-        are the replies that saw them; otherwise those who wait look again. Where no
-        reply waits, anybody may have been told of what is gone, as before a crash."""
+    def _on_reopen(self, lost: bool) -> None:
+        """Point all connections at the reloaded keyspace.
+
+        If nothing was ``lost``, blocked readers are retried. Otherwise clients that may
+        have seen the lost changes are disconnected. When replies do not wait for
+        commits, that is every client, as after a crash.
+        """
         self._touched.clear()
         self._outbox.clear()
         self.tracker.reset()
@@ -513,14 +527,14 @@ class Server:
                 or connection.watched
                 or connection.context.unfinished
             ):
-                connection.watched.clear()  # They are of the memory that is gone.
+                connection.watched.clear()  # They refer to the old keyspace.
                 connection.kill()
 
-    # --- what handlers ask
+    # --- the interface for command handlers
 
     @property
     def saving(self) -> bool:
-        return self.partition.save_asked
+        return self.partition.save_requested
 
     @property
     def backups(self) -> Backups:
@@ -536,13 +550,13 @@ class Server:
         return store.peers if isinstance(store, SharedStore) else ()
 
     def read_certificates(self, settings: Settings) -> Callable[[], None]:
-        """Those that these settings name; what is returned puts them in force. Raises
-        InvalidSetting."""
+        """Load the certificates named in ``settings``; return a function that activates
+        them. Raises InvalidSetting."""
         certificates = self.certificates
         if certificates is None:
             return lambda: None
         contexts = read_contexts(settings)
-        return lambda: certificates.take(contexts)
+        return lambda: certificates.activate(contexts)
 
     def load(self, missing: NotResident) -> None:
         self.partition.load(missing)
@@ -554,7 +568,7 @@ class Server:
 
     @property
     def idle_ms(self) -> int | None:
-        """There was nothing to do for so long; None where that is not known."""
+        """Total time spent waiting for events; None if unknown."""
         return self._listener.idle_ms
 
     def connections(self) -> Sequence[Connection]:

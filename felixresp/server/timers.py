@@ -1,7 +1,7 @@
-"""The server's one timer: what is due when, and what is done then.
+"""The server's single timer, and the work that runs when it fires.
 
-A timer that fires too early only looks again, so it is moved when something
-comes to be due earlier, never for what went away.
+Firing early is harmless, so the timer is moved when a deadline comes earlier, but not
+when one is cancelled.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 
 
 _IDLE_CHECK_MS: Final = 1000
-_EVICTION_MS: Final = 60_000  # Groups that nobody uses are looked for this often.
+_EVICTION_MS: Final = 60_000  # Interval of the scan for unused groups.
 
 
 class Timers:
-    """Lapses, expiries, ends of waits, lazy changes, the store, idle clients."""
+    """Runs claim and key expiry, block and idle timeouts, lazy commits, store ticks."""
 
     def __init__(
         self,
@@ -42,8 +42,8 @@ class Timers:
         started_ms = server.usage.started_ms
         self._idle_check_ms = started_ms
         self._eviction_ms = started_ms + _EVICTION_MS
-        self._minutes = RateSampler()
-        self._minute_ms = next_minute(started_ms)
+        self._rate_sampler = RateSampler()
+        self._sample_ms = next_minute(started_ms)
         self._upkeep_ms = started_ms
         partition = server.partition
         self._heap = HeapTrimmer(
@@ -52,31 +52,33 @@ class Timers:
             partition.store.rest,
         )
         now_ms = server.clock.now_ms
-        self.timer = Timer(loop, turn, now_ms, self.soonest_ms, self._ring)
+        self.timer = Timer(loop, turn, now_ms, self.soonest_ms, self._on_timer)
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         try:
-            self._on_time()
-        except NoAnswer as silence:  # What was due still is, and is tried again.
-            log_line(str(silence))
-        except Exception:  # It would fail again at once, and for ever.
+            self._run_due()
+        except NoAnswer as error:  # The work is still due, and will be retried.
+            log_line(str(error))
+        except Exception:  # A retry would fail the same way, in a busy loop.
             log_exception()
             self._fatal("work that was due failed")
             raise
 
-    def _on_time(self) -> None:
+    def _run_due(self) -> None:
         server = self._server
         if server.owner_lease is not None and server.owner_lease.in_doubt():
             return
         server.read_clocks()
         now_ms, partition = server.now_ms, server.partition
-        # What a start changed is taken before a checkpoint looks.
+        # Submit the changes from startup before a checkpoint can begin.
         partition.take_changes(now_ms)
-        next_end_ms = self._next_end_ms()
-        if next_end_ms <= now_ms:
+        next_timeout_ms = self._next_timeout_ms()
+        if next_timeout_ms <= now_ms:
             caught_up_ms = server.catch_up(now_ms)
-            if next_end_ms <= caught_up_ms:  # Otherwise the timer rings again at once.
-                self._end(caught_up_ms)
+            if (
+                next_timeout_ms <= caught_up_ms
+            ):  # Otherwise the timer fires again at once.
+                self._expire(caught_up_ms)
         lazy_due_ms = partition.committer.lazy_due_ms
         if lazy_due_ms is not None and lazy_due_ms <= now_ms:
             partition.committer.commit()
@@ -84,24 +86,25 @@ class Timers:
             partition.tick(now_ms)
             server.check_disk_space()
         partition.note_checkpoints()
-        partition.backups.look(now_ms)
+        partition.backups.enforce_limits(now_ms)
         if server.pause and server.pause.until_ms <= now_ms:
             end_pause(server)
         if self._eviction_ms <= now_ms and partition.evict_groups(now_ms):
             self._eviction_ms = now_ms + _EVICTION_MS
-        if self._minute_ms <= now_ms:
+        if self._sample_ms <= now_ms:
             ledger = partition.keyspace.ledger
-            self._minute_ms = self._minutes.look(ledger, now_ms)
-        self._upkeep_ms = min(self._eviction_ms, self._minute_ms)
+            self._sample_ms = self._rate_sampler.look(ledger, now_ms)
+        self._upkeep_ms = min(self._eviction_ms, self._sample_ms)
         if not partition.store.saving:
-            self._upkeep_ms = min(self._upkeep_ms, self._heap.look(now_ms))
+            self._upkeep_ms = min(self._upkeep_ms, self._heap.check(now_ms))
 
-    def _end(self, now_ms: int) -> None:
-        """What ends by its time does: all that had arrived by then was served."""
+    def _expire(self, now_ms: int) -> None:
+        """Expire claims, waits and idle clients. All input from before ``now_ms`` has
+        been served."""
         server, partition = self._server, self._server.partition
         deadline_ms = partition.keyspace.ledger.next_deadline()
         if deadline_ms is not None and deadline_ms <= now_ms:
-            partition.end_claims(now_ms)
+            partition.expire_claims(now_ms)
             server.unblocker.serve()
         server.unblocker.serve_claims(now_ms)
         while waiter := server.waiters.pop_due(now_ms):
@@ -111,11 +114,11 @@ class Timers:
             self._close_idle(now_ms)
 
     def soonest_ms(self) -> int:
-        """Nothing is due before it. Every turn asks, so it is cheap: what was due then
-        may have gone away, and what is next is looked at when the time comes."""
+        """A lower bound for the next deadline. Every turn calls this, so it is kept
+        cheap: it may return a deadline that has since been cancelled."""
         server = self._server
-        if server.owner_lease is not None and server.owner_lease.look_ms:
-            return server.owner_lease.look_ms
+        if server.owner_lease is not None and server.owner_lease.recheck_ms:
+            return server.owner_lease.recheck_ms
         partition, waiters = server.partition, server.waiters
         keyspace = partition.keyspace
         soonest_ms = min(self._upkeep_ms, partition.tick_due_ms)
@@ -124,7 +127,7 @@ class Timers:
         soonest_ms = min(soonest_ms, waiters.deadlines.soonest_ms)
         soonest_ms = min(soonest_ms, waiters.claims_due.soonest_ms)
         expiry_ms = keyspace.expiries.soonest_ms
-        # Expiries are times of the system's clock.
+        # Key expiries are in wall-clock time.
         if expiry_ms != NEVER and server.active_expiry and server.pause is None:
             soonest_ms = min(soonest_ms, expiry_ms - server.wall_ms + server.now_ms)
         lazy_due_ms = partition.committer.lazy_due_ms
@@ -136,9 +139,9 @@ class Timers:
             soonest_ms = min(soonest_ms, self._idle_check_ms)
         return soonest_ms
 
-    def _next_end_ms(self) -> int:
-        """When a claim, a wait or an idle client may come to its end. The process may
-        have stood still until after it, so what a client had sent is served first."""
+    def _next_timeout_ms(self) -> int:
+        """The earliest time at which a claim, a wait or an idle client may time out.
+        The process may have stalled past it, so pending input must be served first."""
         ledger, waiters = self._server.partition.keyspace.ledger, self._server.waiters
         return min(
             ledger.deadlines.soonest_ms,
@@ -179,16 +182,17 @@ class Timer:
         self._handle: asyncio.Handle | None = None
 
     def touch(self) -> None:
-        """Something may be due earlier now. The end of each turn looks anyway."""
+        """Reschedule soon, as a deadline may be earlier now. The end of every turn does
+        so anyway."""
         if not self._turn.running:
-            self._turn.at_end(self.look)
+            self._turn.at_end(self.reschedule)
 
     def cancel(self) -> None:
         self._cancelled = True
         if self._handle is not None:
             self._handle.cancel()
 
-    def look(self) -> None:
+    def reschedule(self) -> None:
         due_ms = self._next_ms()
         if self._cancelled or self.due_ms <= due_ms:
             return
@@ -196,15 +200,15 @@ class Timer:
             self._handle.cancel()
         self.due_ms = due_ms
         delay_ms = max(0, due_ms - self._now_ms())
-        self._handle = self._loop.call_later(delay_ms / 1000, self._ring)
+        self._handle = self._loop.call_later(delay_ms / 1000, self._on_timer)
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         if self._handle is not None:
             self._handle.cancel()
             self._handle = None
-        self.due_ms = 0  # Turns that are had meanwhile need not look.
+        self.due_ms = 0  # Turns run by the callback need not reschedule.
         try:
             self._fire()
         finally:
             self.due_ms = NEVER
-        self.look()
+        self.reschedule()

@@ -1,19 +1,19 @@
-"""How many files the system lets the process open, and so how many clients."""
+"""The limit on open files (RLIMIT_NOFILE), and how many clients it allows."""
 
 from __future__ import annotations
 
 import resource
 from typing import Final
 
-# The journal, the database, the listeners, and what comes and goes need these.
+# Descriptors for the journal, the database, the listeners and temporary files.
 _RESERVED: Final = 64
-# So many are left to the store, whatever took the others. Of few it is a quarter.
-_LAST: Final = 32
+# Descriptors always left free for the store; at most a quarter of the limit.
+_SPARE: Final = 32
 
 
 def raise_file_limit(wanted: int) -> int:
-    """So many of them can connect: clients must never take the descriptors that the
-    journal needs. The limit is raised as far as it may be."""
+    """Raise the limit for ``wanted`` clients as far as permitted; return how many can
+    connect without taking the descriptors that the journal needs."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = wanted + _RESERVED
     if soft == resource.RLIM_INFINITY or soft >= needed:
@@ -24,7 +24,7 @@ def raise_file_limit(wanted: int) -> int:
 
 
 def has_spare_fds(descriptor: int) -> bool:
-    """Whether the store has enough beside this one, which was the lowest free number
-    when the client came."""
+    """Whether enough descriptors remain for the store. ``descriptor`` is a new
+    client's, and so was the lowest free number."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return soft == resource.RLIM_INFINITY or descriptor < soft - min(_LAST, soft // 4)
+    return soft == resource.RLIM_INFINITY or descriptor < soft - min(_SPARE, soft // 4)

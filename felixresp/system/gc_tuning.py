@@ -1,9 +1,9 @@
-"""Python's search for objects that only hold each other.
+"""Keep garbage collection pauses short by freezing long-lived objects.
 
-It stops everyone: to look at all objects takes a tenth of a second where a group has
-200,000 claims. Nearly all of them stay, so what one search has left is not looked at by
-the next ones. Streams and groups hold each other. When enough of them are gone, one
-search looks at everything again.
+A collection stalls all clients: a full one takes 0.1 s when a group has 200,000 claims.
+Nearly all objects survive, so survivors are frozen and later collections skip them.
+Streams and groups form reference cycles, so once enough of them are deleted, everything
+is unfrozen for one full collection.
 """
 
 from __future__ import annotations
@@ -13,53 +13,53 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
-# The youngest are looked at after so many new objects, and what these searches left
-# after a few of them. That is a hundredth of a second's work. A turn makes fewer
-# objects and frees them again, so a steady load starts no search.
+# Generation 0 is collected after 5000 new objects, and generation 1 after a few of
+# those collections, which takes about 10 ms. A turn allocates fewer objects and frees
+# them again, so a steady load triggers no collection.
 _THRESHOLDS: Final = (5000, 3, 0)
 _YOUNGEST: Final = 0
-_ALL: Final = 2
-_LITTER_MAX: Final = 300_000
+_OLDEST: Final = 2
+_GARBAGE_MAX: Final = 300_000
 
 
 @contextmanager
 def gc_paused() -> Iterator[None]:
-    """Who makes very many objects that stay need not have them looked at meanwhile."""
-    searching = gc.isenabled()
+    """Disable garbage collection while creating many long-lived objects."""
+    was_enabled = gc.isenabled()
     gc.disable()
     try:
         yield
     finally:
-        if searching:
+        if was_enabled:
             gc.enable()
 
 
 class GCTuner:
-    """``garbage`` says about how many objects were let go so far that may still hold
-    each other; it may begin anew."""
+    """Freezes and unfreezes objects around collections. ``garbage`` returns an
+    estimated total of released objects that may be in cycles; it may be reset."""
 
     def __init__(self, garbage: Callable[[], int]) -> None:
         self._garbage = garbage
-        self._cleared = garbage()  # So many of them were gone at the last whole search.
+        self._collected = garbage()  # The total at the last full collection.
 
     def start(self) -> None:
-        """The data is loaded: what is there now stays."""
+        """Freeze the loaded data, and start tuning."""
         gc.freeze()
         gc.set_threshold(*_THRESHOLDS)
-        gc.callbacks.append(self._on_search)
+        gc.callbacks.append(self._on_collection)
 
     def stop(self) -> None:
-        gc.callbacks.remove(self._on_search)
+        gc.callbacks.remove(self._on_collection)
         gc.unfreeze()
 
-    def _on_search(self, phase: str, info: Mapping[str, int]) -> None:
+    def _on_collection(self, phase: str, info: Mapping[str, int]) -> None:
         if info["generation"] == _YOUNGEST:
             return
         garbage = self._garbage()
-        if self._cleared <= garbage < self._cleared + _LITTER_MAX:
+        if self._collected <= garbage < self._collected + _GARBAGE_MAX:
             if phase == "stop":
-                gc.freeze()  # Python counts anew then, so no search of all comes.
+                gc.freeze()  # Resets the counters, so no full collection follows.
         elif phase == "start":
             gc.unfreeze()
-            if info["generation"] == _ALL:
-                self._cleared = garbage
+            if info["generation"] == _OLDEST:
+                self._collected = garbage

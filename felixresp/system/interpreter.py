@@ -20,20 +20,21 @@ _LIBRARY = Path(os.__file__).parent
 
 
 def code_command(code: str, *arguments: str) -> list[str]:
-    """As ``python -c``."""
+    """A command line like ``python -c``, with a safe import path."""
     code = f"import sys; sys.path[:] = {_import_path()!a}\n{code}"
     return [sys.executable, "-P", "-c", code, *arguments]
 
 
 def module_command(module: str, *arguments: str) -> list[str]:
-    """As ``python -m``."""
+    """A command line like ``python -m``, with a safe import path."""
     code = f"import runpy; runpy.run_module({module!r}, run_name='__main__')"
     return code_command(code, *arguments)
 
 
 @contextmanager
 def standard_library_first() -> Iterator[None]:
-    """For imports in this process. After the block the project's modules are back."""
+    """Prefer the standard library for imports inside the block, and restore the
+    project's modules afterwards."""
     path = sys.path[:]
     before_library = takewhile(lambda entry: not _is_library(entry), path)
     names = {module.name for module in iter_modules(before_library)}
@@ -54,8 +55,8 @@ def standard_library_first() -> Iterator[None]:
 
 
 def _import_path() -> list[str]:
-    """Ours, reordered: the standard library, this felixresp, installed packages, and
-    last the rest, which may be where the dependencies are."""
+    """sys.path, reordered: the standard library, this felixresp, installed packages,
+    and last the rest, which may contain the dependencies."""
     entries = [os.path.abspath(entry) for entry in sys.path]
     installed = {*site.getsitepackages(), site.getusersitepackages()}
     ordered = [

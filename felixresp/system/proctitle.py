@@ -1,4 +1,4 @@
-"""What the list of processes shows of the command line: no password."""
+"""Hide passwords in the command line that ``ps`` shows."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from pathlib import Path
 from felixresp.redaction import SECRET_SETTINGS
 
 _SELF = Path("/proc/self")
-_PLACE = slice(45, 47)  # These fields behind the name say where the arguments stand.
+_ARGV_FIELDS = slice(45, 47)  # arg_start and arg_end, counted after the process name.
 _FLAGS = "|".join((*SECRET_SETTINGS, "store")).encode()
-# The first group of each is hidden. A null byte ends an argument.
+# The first group of each pattern is hidden. A null byte ends an argument.
 _PASSWORDS = (
     rb"[\0\s]--(?:%b)[\0\s=]([^\0]*)" % _FLAGS,
     rb"[\0\s]>([^\0]*)",
@@ -21,11 +21,11 @@ _PASSWORDS = (
 
 
 def hide_passwords() -> None:
-    """Write stars over them, as Redis hides them: every user of the machine may see the
-    arguments. Where the system has no such file, they stay."""
+    """Overwrite passwords in the arguments with stars, because every local user can
+    read them; Redis hides them too. Does nothing without /proc."""
     try:
         fields = (_SELF / "stat").read_bytes().rpartition(b")")[2].split()
-        start, end = map(int, fields[_PLACE])
+        start, end = map(int, fields[_ARGV_FIELDS])
         with (_SELF / "mem").open("r+b", buffering=0) as memory:
             arguments = os.pread(memory.fileno(), end - start, start)
             for pattern in _PASSWORDS:

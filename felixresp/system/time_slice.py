@@ -1,4 +1,4 @@
-"""How the system shares the processor with a server that clients wait for."""
+"""Ask the Linux scheduler for short time slices, to lower the server's latency."""
 
 from __future__ import annotations
 
@@ -9,34 +9,35 @@ import sys
 from struct import Struct
 from typing import Final
 
-# A struct sched_attr has size, policy, flags, nice, priority, slice in ns, and more.
+# struct sched_attr: size, policy, flags, nice, priority, slice in ns, and more.
 _ATTRIBUTES: Final = Struct("IIQiIQQQII")
-# These are the numbers of sched_getattr and sched_setattr.
-_CALLS: Final = {"x86_64": (315, 314), "aarch64": (275, 274)}
-_SLICE_NS: Final = 100_000  # Linux gives no shorter one.
-# SCHED_FLAG_RESET_ON_FORK spares threads that are begun later: they work for long.
-_NOT_FOR_THREADS: Final = 1
+# System call numbers of sched_getattr and sched_setattr.
+_SYSCALLS: Final = {"x86_64": (315, 314), "aarch64": (275, 274)}
+_SLICE_NS: Final = 100_000  # The minimum that Linux allows.
+# SCHED_FLAG_RESET_ON_FORK: threads started later do long work and keep the default.
+_RESET_ON_FORK: Final = 1
 
 
 def shorten_slices() -> int:
-    """Ask for short time slices, for this thread; returns what it has now, in ns.
+    """Request short time slices for this thread; return its slice in ns, or 0 if the
+    system does not support this.
 
-    From Linux 6.12 on, who has shorter ones gets the processor sooner when something
-    comes in, and leaves it sooner to whom it woke. 0 where the system has none.
+    Since Linux 6.12, a thread with shorter slices gets the CPU sooner when input
+    arrives, and yields it sooner to a thread that it wakes.
     """
     if sys.platform != "linux" or sys.maxsize < 2**32:
-        return 0  # The numbers of the calls are those of Linux with 64 bits.
-    if platform.machine() not in _CALLS:
+        return 0  # The system call numbers are for 64-bit Linux.
+    if platform.machine() not in _SYSCALLS:
         return 0
-    get, put = _CALLS[platform.machine()]
+    get, put = _SYSCALLS[platform.machine()]
     call = ctypes.CDLL(None).syscall
     attributes = ctypes.create_string_buffer(_ATTRIBUTES.size)
     if call(get, 0, attributes, _ATTRIBUTES.size, 0):
         return 0
     size, policy, flags, nice, *_ = _ATTRIBUTES.unpack(attributes)
     if policy == os.SCHED_OTHER:
-        flags |= _NOT_FOR_THREADS
-        wish = _ATTRIBUTES.pack(size, policy, flags, nice, 0, _SLICE_NS, 0, 0, 0, 0)
-        call(put, 0, wish, 0)
+        flags |= _RESET_ON_FORK
+        request = _ATTRIBUTES.pack(size, policy, flags, nice, 0, _SLICE_NS, 0, 0, 0, 0)
+        call(put, 0, request, 0)
         call(get, 0, attributes, _ATTRIBUTES.size, 0)
     return int(_ATTRIBUTES.unpack(attributes)[5])

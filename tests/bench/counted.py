@@ -142,9 +142,7 @@ def _read(key: str, number: int) -> bytes:
 async def main(directory: Path) -> None:
     gc.disable()  # a collection in one run, and none in the next, would be a difference
     lmdb_file._MAP_BYTES = 1024 * MiB  # valgrind cannot map a terabyte
-    group_commit._SLOW_S = (
-        1e9  # no commit waits for others: the loop's timers stand still
-    )
+    group_commit._SLOW_S = 1e9  # no commit delay: the loop's timers do not run
     settings = Settings(port=0, journal_segment_bytes=16 * MiB)
     store = JournalStore(directory, settings)
     server = Server(settings, store, _steady_clock())

@@ -209,7 +209,7 @@ def test_a_slow_client_is_cut_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The store cannot use its pages again until then."""
-    partition: Any = SimpleNamespace(store=house.store, save_asked=False)
+    partition: Any = SimpleNamespace(store=house.store, save_requested=False)
     made = Backups(cast(Partition, partition))
     monkeypatch.setattr("felixresp.storage.checkpoint.backup_file._PIECE_BYTES", 1)
 
@@ -217,10 +217,10 @@ def test_a_slow_client_is_cut_off(
     with pytest.raises(CommandError, match="Another client"):
         made.begin(8, 1000)
     assert made.read(7, 1000)
-    made.look(1001)
+    made.enforce_limits(1001)
     assert made.read(7, 1000)
     monkeypatch.setattr(backups, "_GROWTH_BYTES", growth * 2**40)
-    made.look(1000 + passed_ms)
+    made.enforce_limits(1000 + passed_ms)
 
     with pytest.raises(CommandError) as refused:
         made.read(7, 1000 + passed_ms)

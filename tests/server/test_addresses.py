@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 import redis
 
-from felixresp.app import warn_of_strangers
+from felixresp.app import warn_if_unprotected
 from felixresp.commands.ports import PortKind, port_in
 from felixresp.config import InvalidSetting, Settings, Value
-from felixresp.server.failover.relayed_connection import GREETING, introduce
+from felixresp.server.failover.relayed_connection import GREETING, make_preamble
 from felixresp.server.net import addresses
-from felixresp.server.net.addresses import take_addresses
+from felixresp.server.net.addresses import bind_addresses
 from tests.memory_store import MemoryStore
 from tests.postgresql import store_flags
 from tests.server.running import RunningServer, read_to_end
@@ -29,7 +29,7 @@ SECRET, NODE = "s3cret", "b" * 40
 
 def take(**values: Value) -> list[int]:
     """Their ports."""
-    sockets = asyncio.run(take_addresses(Settings(**values)))
+    sockets = asyncio.run(bind_addresses(Settings(**values)))
     ports = [port_in(sock.getsockname()) for sock in sockets]
     for sock in sockets:
         sock.close()
@@ -168,7 +168,7 @@ def test_a_path_that_is_too_long_is_named(tmp_path: Path) -> None:
 def ask_from(address: bytes, running: RunningServer) -> bytes:
     """What a client gets that comes from there: a server that stands by can tell."""
     running.look(lambda server: setattr(server, "_secret", SECRET))
-    line = introduce(SECRET, address, PortKind.PLAIN, b"10.0.0.2:6379", NODE)
+    line = make_preamble(SECRET, address, PortKind.PLAIN, b"10.0.0.2:6379", NODE)
     with closing(running.connect_raw()) as sock:
         sock.sendall(line + b"PING\r\nQUIT\r\n")
         return read_to_end(sock).removeprefix(GREETING)
@@ -228,7 +228,7 @@ def test_who_is_open_to_everybody_is_warned(
         closing(socket.socket()) as sock,
     ):
         sock.bind((host, 0))  # nobody listens there
-        running.look(lambda server: warn_of_strangers(server, [sock]))
+        running.look(lambda server: warn_if_unprotected(server, [sock]))
     said = capsys.readouterr().err
 
     assert ("can do everything: pass --requirepass, or --protected" in said) == warned

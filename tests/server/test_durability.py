@@ -115,7 +115,7 @@ def test_a_client_killed_before_its_reply_left_gives_its_claims_back(
     running.until(lambda server: len(server.clients()) == 2)
     alive.send("XREADGROUP", "GROUP", "g", "alive", "STREAMS", "s", ">")
     setup.send("XPENDING", "s", "g", "-", "+", 10)
-    running.until(lambda server: not server.partition.committer.at_rest)
+    running.until(lambda server: not server.partition.committer.idle)
     running.look(lambda _: store.finish(ALL))
 
     assert entry_ids(alive.read()) == [b"1-1"]
@@ -385,9 +385,7 @@ def test_the_disk_writes_the_entry_that_woke_a_reader(
             ("start", (blocked_at_start, False)),
             ("sync", (0, False)),
         ]
-        running.until(
-            lambda server: server.partition.committer.at_rest
-        )  # the claim too
+        running.until(lambda server: server.partition.committer.idle)  # the claim too
 
     keyspace = Keyspace(Settings())
     again = JournalStore(tmp_path, Settings())

@@ -32,9 +32,9 @@ class Machine:
         monkeypatch.setattr(
             heap_trimmer, "resident_bytes", lambda: (self.resident_bytes, 0)
         )
-        monkeypatch.setattr(heap_trimmer, "processor_seconds", lambda: self.worked_s)
+        monkeypatch.setattr(heap_trimmer, "cpu_seconds", lambda: self.worked_s)
         monkeypatch.setattr(heap_trimmer, "Thread", AtOnce)
-        monkeypatch.setattr(heap_trimmer, "give_back", self.trim)
+        monkeypatch.setattr(heap_trimmer, "trim_heap", self.trim)
         self.heap = HeapTrimmer(0, lambda: self.node_bytes, self.let_go)
 
     def let_go(self) -> None:
@@ -48,7 +48,7 @@ class Machine:
 
     def rest(self) -> None:
         """The heap is asked until it wants to look no more."""
-        while (look_ms := self.heap.look(self.now_ms)) < NEVER:
+        while (look_ms := self.heap.check(self.now_ms)) < NEVER:
             self.now_ms = look_ms
 
     def load(self, size_bytes: int) -> None:
@@ -119,7 +119,7 @@ def test_what_nobody_noticed_goes_back_by_and_by(machine: Machine) -> None:
     machine.free_bytes += 100 * MiB  # strings were deleted
     for _ in range(20 * 60):
         machine.now_ms += 1000
-        machine.heap.look(machine.now_ms)
+        machine.heap.check(machine.now_ms)
 
     assert machine.resident_bytes == 0
     assert machine.trims <= 3
@@ -130,7 +130,7 @@ def test_who_works_is_not_held_up(machine: Machine) -> None:
     machine.delete(100 * MiB)
     for _ in range(100):
         machine.worked_s += 0.1
-        machine.now_ms = machine.heap.look(machine.now_ms)
+        machine.now_ms = machine.heap.check(machine.now_ms)
     assert machine.trims == 0
 
     machine.rest()
@@ -145,7 +145,7 @@ def test_a_server_that_begins_to_work_after_a_rest_is_not_held_up(
     machine.delete(100 * MiB)
     machine.now_ms += 3_600_000
 
-    assert machine.heap.look(machine.now_ms) < NEVER
+    assert machine.heap.check(machine.now_ms) < NEVER
     assert machine.trims == 0
 
 

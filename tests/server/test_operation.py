@@ -167,7 +167,7 @@ def test_claims_that_a_crash_ended_are_written_down_without_a_command(
     with RunningServer(store) as running:
         # else a checkpoint would overtake them
         running.until(lambda server: not server.partition.keyspace.ledger.changes)
-        running.until(lambda server: server.partition.committer.at_rest)
+        running.until(lambda server: server.partition.committer.idle)
         assert store.statistics.commits == 1
 
 

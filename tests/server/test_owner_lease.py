@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from felixresp.config import Settings
-from felixresp.server.failover.owner_lease import _LOOK_MS, OwnerLease
+from felixresp.server.failover.owner_lease import _RECHECK_MS, OwnerLease
 from felixresp.server.server import Server
 from felixresp.storage.base import NoAnswer
 from tests.memory_store import MemoryStore
@@ -47,7 +47,7 @@ def test_in_doubt_it_looks_now_and_then_whatever_is_due() -> None:
         doubt.over = True
 
         assert running.connect().call("PING") == b"PONG"
-    assert passed_ms > _LOOK_MS * LOOKS / 2
+    assert passed_ms > _RECHECK_MS * LOOKS / 2
 
 
 class Silent(MemoryStore):

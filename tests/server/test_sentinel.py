@@ -256,7 +256,7 @@ def test_a_listener_is_known_however_its_answers_are_cut() -> None:
         listening.read(answers[at:])
 
         assert listening
-        told = listening.tell(OLD, NEW)
+        told = listening.switch_master(OLD, NEW)
         assert told.startswith(b">3\r\n$7\r\nmessage\r\n$14\r\n+switch-master\r\n")
         assert told.endswith(b"\r\nmymaster 10.0.0.1 6379 10.0.0.2 6380\r\n")
 

@@ -45,7 +45,7 @@ def standstill(running: RunningServer) -> Iterator[None]:
     with running.stopped():
         yield
         server.clock.ns = lambda: ns() + LONG_MS * 10**6
-        loop_, ring = running._loop, server.timers.timer._ring
+        loop_, ring = running._loop, server.timers.timer._on_timer
         if (
             server._listener._sockets is None
         ):  # asyncio's timers ring after it has read.

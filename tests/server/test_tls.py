@@ -164,11 +164,11 @@ def test_who_has_sent_all_still_gets_the_answers(
 ) -> None:
     with socket.create_connection((HOST, server.port), timeout=WAIT_S) as client:
         tunnel = shake_hands(client, authority.client(worker))
-        requests = tunnel.seal(b"PING\r\n" * 1000)
+        requests = tunnel.encrypt(b"PING\r\n" * 1000)
         tunnel.end()
-        client.sendall(requests + tunnel.seal(b""))
+        client.sendall(requests + tunnel.encrypt(b""))
 
-        answers = tunnel.open(read_to_end(client))
+        answers = tunnel.decrypt(read_to_end(client))
 
     assert answers == b"+PONG\r\n" * 1000
     assert tunnel.ended

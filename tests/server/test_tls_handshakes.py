@@ -42,19 +42,19 @@ def run(
     admitted: list[object] = []
 
     async def main() -> None:
-        room = Handshakes(server, certificates, lambda *it: admitted.append(it))
+        pending = Handshakes(server, certificates, lambda *it: admitted.append(it))
         clients: list[socket.socket] = []
 
         def come() -> socket.socket:
             here, there = socket.socketpair()
             here.setblocking(False)
             there.setblocking(False)
-            room.take(here)
+            pending.start(here)
             clients.append(there)
             return there
 
         await use(come)
-        room.close()
+        pending.close()
         for client in clients:  # nobody stays
             assert await asyncio.get_running_loop().sock_recv(client, 100) == b""
             client.close()

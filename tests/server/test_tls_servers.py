@@ -100,10 +100,10 @@ def test_who_has_sent_all_still_gets_the_answers_through_another_server(
         context = authority.client(authority.issue("worker"))
         with socket.create_connection((HOST, other.port), WAIT_S) as client:
             tunnel = shake_hands(client, context)
-            sealed = tunnel.seal(requests)
+            sealed = tunnel.encrypt(requests)
             tunnel.end()
-            client.sendall(sealed + tunnel.seal(b""))
-            answers = tunnel.open(read_to_end(client))
+            client.sendall(sealed + tunnel.encrypt(b""))
+            answers = tunnel.decrypt(read_to_end(client))
 
     assert answers == b"+PONG\r\n" * PINGS
 

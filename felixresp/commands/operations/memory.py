@@ -144,7 +144,7 @@ def malloc_stats(_ctx: Context, _args: Args) -> Reply:
 
 def purge(_ctx: Context, _args: Args) -> Reply:
     """MEMORY PURGE"""
-    memory.give_back()
+    memory.trim_heap()
     return OK
 
 

@@ -1,11 +1,11 @@
-"""The ACL file: read when the server starts and at ACL LOAD, written at ACL SAVE.
+"""The ACL file: read at startup and by ACL LOAD, written by ACL SAVE.
 
-It is replaced in one piece and durable before ACL SAVE answers. Names without a
-leading slash are in the data directory.
+ACL SAVE replaces it atomically and durably before replying. A relative path is in the
+data directory.
 
-Editors save text in other ways than the server does. Where one merely says so, the
-users are the same. A line whose names would become others without a word is refused,
-unless ACL SAVE writes it just so: names and patterns may have any bytes.
+Byte order marks and other line endings are accepted. A line with characters that would
+silently change a name is refused, unless ACL SAVE would write exactly that line: names
+and patterns may contain any bytes.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import Settings
 from felixresp.log import log_line
 from felixresp.server.config_files.atomic_write import replace_file
-from felixresp.server.config_files.decoding import NoText, decoded, problem
+from felixresp.server.config_files.decoding import DecodeError, decoded, problem
 
-_MODE = 0o600  # A new file gets this mode.
+_MODE = 0o600  # For a new file.
 
 
 class UsersFileError(Exception):
@@ -35,20 +35,20 @@ class UsersFile:
         self._settings = settings
 
     def read(self) -> bytes:
-        """UTF-8 with plain line ends. Raises OSError and BadUsersFile."""
+        """The content as UTF-8 with LF line ends. Raises OSError and BadUsersFile."""
         try:
             data = decoded(self._path.read_bytes())
-        except NoText as error:
-            raise self._mistake(1, str(error)) from None
+        except DecodeError as error:
+            raise self._error(1, str(error)) from None
         data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
         for number, line in enumerate(data.split(b"\n"), 1):
-            deceit = problem(line)
-            if deceit and not self._is_saved(line):
-                raise self._mistake(number, deceit)
+            reason = problem(line)
+            if reason and not self._is_canonical(line):
+                raise self._error(number, reason)
         return data
 
-    def _is_saved(self, line: bytes) -> bool:
-        """Whether ACL SAVE writes the line just so."""
+    def _is_canonical(self, line: bytes) -> bool:
+        """Whether ACL SAVE would write exactly this line."""
         users = Users(COMMANDS, self._settings)
         try:
             users.load(line, b"")
@@ -56,7 +56,7 @@ class UsersFile:
             return False
         return line in map(bytes, users.all())
 
-    def _mistake(self, number: int, reason: str) -> BadUsersFile:
+    def _error(self, number: int, reason: str) -> BadUsersFile:
         text = f"{self._settings.aclfile}:{number}: {reason}. "
         return BadUsersFile(os.fsencode(text) + USERS_FILE_UNCHANGED)
 
@@ -95,16 +95,16 @@ def open_users(settings: Settings) -> tuple[Users, UsersFile]:
 def _warn_of_unused_password(settings: Settings, users: Users) -> None:
     default, password = users.default, os.fsencode(settings.requirepass)
     if password and digest(password) not in default.passwords:
-        place = settings.aclfile or "the settings"
+        source = settings.aclfile or "the settings"
         effect = ", and clients need no password" if default.open else ""
         log_line(
-            f'requirepass has no effect{effect}: the line "user default" in {place}'
+            f'requirepass has no effect{effect}: the line "user default" in {source}'
             " overrides it; put the password in that line, or delete the line"
         )
 
 
 def users_of(settings: Settings) -> Users:
-    """Those that settings name, which were read without a mistake."""
+    """The users defined by ``user`` lines and flags, which are already validated."""
     users = Users(COMMANDS, settings)
     users.load(b"\n".join(settings.users.values()), b"")
     return users

@@ -1,9 +1,9 @@
-"""Replaces a user's file, and keeps what its owner chose for it: mode, owner, group,
-ACL and other extended attributes, and the symbolic links that lead to it.
+"""Replace a file atomically, preserving its mode, owner, group, ACL, other extended
+attributes, and the symbolic links to it.
 
-The new file is written beside the old one and renamed, so that a reader sees one of the
-two, also after a power cut. Where a rename would lose something, the complete new file
-is copied into the old one instead.
+The new file is written next to the old one and renamed, so a reader sees one version or
+the other, even after a power loss. If a rename would lose something, the complete new
+file is copied over the old one's content instead.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ _NOT_COPIED = "security.ima", "security.evm"
 
 
 def replace_file(path: Path, data: bytes, mode: int) -> None:
-    """Durable when it returns, under each of its hard links. A file that did not exist
-    gets ``mode``. Raises OSError."""
+    """Replace the content durably, under all of the file's hard links. A new file gets
+    ``mode``. Raises OSError."""
     with replacing(path, ".new", mode, follow_hard_links=True) as file:
         file.write(data)
 
@@ -34,15 +34,15 @@ def replace_file(path: Path, data: bytes, mode: int) -> None:
 def replacing(
     path: Path, suffix: str, mode: int, *, follow_hard_links: bool
 ) -> Iterator[BinaryIO]:
-    """The new file, whose name has ``suffix`` until the block ends without an error.
-    Without ``follow_hard_links`` other names of the old file keep the old content.
-    Raises OSError."""
+    """Yield a temporary file, named with ``suffix``, that replaces ``path`` if the
+    block succeeds. Without ``follow_hard_links``, other hard links keep the old
+    content. Raises OSError."""
     path = Path(os.path.realpath(path))
     old = _regular_file(path)
     new = path.with_name(path.name + suffix)
     new.unlink(missing_ok=True)  # Left by a process that was killed.
     first_mode = mode if old is None else 0o600
-    file = open(new, "xb", opener=lambda name, how: os.open(name, how, first_mode))  # noqa: SIM115
+    file = open(new, "xb", opener=lambda name, flags: os.open(name, flags, first_mode))  # noqa: SIM115
     try:
         with file:
             in_place = old is not None and _must_overwrite(
@@ -53,7 +53,7 @@ def replacing(
             os.fsync(file.fileno())
         if not in_place and _renamed(new, path):
             return
-        target = _opened_with_room(path, new.stat().st_size)
+        target = _open_and_allocate(path, new.stat().st_size)
     except BaseException:
         new.unlink(missing_ok=True)
         raise
@@ -73,7 +73,8 @@ def _regular_file(path: Path) -> os.stat_result | None:
 def _must_overwrite(
     new: int, path: Path, old: os.stat_result, *, follow_hard_links: bool
 ) -> bool:
-    """Gives the new file the attributes of the old one, if this user may."""
+    """Try to copy the old file's attributes to the new one; return whether the old file
+    must be overwritten in place instead of renamed over."""
     is_linked = old.st_nlink > 1
     try:
         _copy_attributes(new, path, old)
@@ -88,13 +89,13 @@ def _must_overwrite(
 
 
 def _copy_attributes(new: int, path: Path, old: os.stat_result) -> None:
-    made = os.fstat(new)
-    if (made.st_uid, made.st_gid) != (old.st_uid, old.st_gid):
+    current = os.fstat(new)
+    if (current.st_uid, current.st_gid) != (old.st_uid, old.st_gid):
         os.fchown(new, old.st_uid, old.st_gid)
     wanted, inherited = _extended_attributes(path), _extended_attributes(new)
     for name in inherited.keys() - wanted.keys():
         os.removexattr(new, name)
-    # The ACL comes last: it may take away the right to set the others.
+    # The ACL comes last: it may remove the permission to set the others.
     for name in sorted(wanted, key=lambda name: name.startswith("system.")):
         if inherited.get(name) != wanted[name]:
             os.setxattr(new, name, wanted[name])
@@ -113,7 +114,8 @@ def _extended_attributes(file: Path | int) -> dict[str, bytes]:
 
 
 def _renamed(new: Path, path: Path) -> bool:
-    """False for a mount point, such as a single file mounted into a container."""
+    """Rename durably. Returns False for a mount point, such as a single file mounted
+    into a container."""
     disk = Disk()
     try:
         disk.rename(new, path)
@@ -125,8 +127,9 @@ def _renamed(new: Path, path: Path) -> bool:
     return True
 
 
-def _opened_with_room(path: Path, size: int) -> int:
-    """A full disk is noticed before the old content is touched."""
+def _open_and_allocate(path: Path, size: int) -> int:
+    """Open the file and reserve ``size`` bytes, so that a full disk is noticed before
+    the old content is touched."""
     file = os.open(path, os.O_WRONLY)
     old_size = os.fstat(file).st_size
     try:
@@ -141,7 +144,8 @@ def _opened_with_room(path: Path, size: int) -> int:
 
 
 def _overwrite(file: int, new: Path) -> None:
-    """If this is interrupted, ``new`` stays as the complete copy."""
+    """Copy ``new`` into the file. If interrupted, ``new`` remains as a complete
+    copy."""
     try:
         with open(file, "wb") as target, new.open("rb") as source:
             shutil.copyfileobj(source, target)

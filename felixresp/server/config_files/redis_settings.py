@@ -1,8 +1,8 @@
-"""What settings mean here that only Redis and Valkey have.
+"""How to treat settings that only Redis and Valkey have.
 
-Most say how Redis stores or copies its data, and mean nothing. Some guard the data, or
-who may reach it: whoever wrote them counts on that, so a server that would ignore them
-does not start.
+Most control how Redis stores or replicates data, and are ignored. Some protect the data
+or restrict access. Operators rely on those, so the server refuses to start rather than
+ignore them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _WITHOUT_EFFECT = {
     "tls-cluster", "tls-replication", "tls-session-cache-size",
     "tls-session-cache-timeout", "tls-session-caching", "use-exit-on-panic",
 }  # fmt: skip
-# Names whose first word is one of these have none either.
+# Settings whose name starts with one of these words are ignored too.
 _FAMILIES = {
     "active", "always", "aof", "array", "auto", "bf", "bgsave", "bio", "busy", "cf",
     "cluster", "commandlog", "crash", "disable", "dynamic", "glob", "hash", "hide",
@@ -32,13 +32,13 @@ _FAMILIES = {
     "slave", "slot", "slowlog", "socket", "stop", "syslog", "tcp", "tracking", "ts",
     "vset", "zset",
 }  # fmt: skip
-# As flags, all others take one value, except for the numbers of save.
+# As flags, these take several values. All others take one, except for save's numbers.
 SEVERAL_WORDS = {
     "latency-tracking-info-percentiles", "loadmodule", "loadmodule-ex",
     "oom-score-adj-values", "rdma-bind", "rename-command", "replicaof",
     "sentinel", "shutdown-on-sigint", "shutdown-on-sigterm", "slaveof",
 }  # fmt: skip
-# The other values of appendfsync ask for less than the default, which stays.
+# Other values of appendfsync are weaker than our default, and are ignored.
 _TRANSLATED = {
     ("appendfsync", "always"): ("durability", "always"),
     ("log-format", "legacy"): ("log-format", "text"),
@@ -48,7 +48,7 @@ _NO_REPLICAS = (
     "felixresp copies nothing to or from other servers in Redis's way; delete the"
     " {source}, and see docs/servers.md for several servers with the same data"
 )
-# With one of the values the setting asks for what is so anyway.
+# By name: the harmless values, which match our behaviour, and why others are refused.
 _REFUSED: Mapping[str, tuple[tuple[str, ...], str]] = {
     "cluster-enabled": (
         ("no",),
@@ -92,26 +92,26 @@ _TLS = "felixresp does not have it, and TLS may be weaker without; delete the {s
 _SWITCHED_OFF = ("", "0", "no", "off")
 
 
-def in_own_words(name: str, value: str) -> tuple[str, str]:
-    """Redis's setting as one of ours, where they say the same."""
+def to_own_setting(name: str, value: str) -> tuple[str, str]:
+    """Translate a Redis setting to our equivalent, if there is one."""
     return _TRANSLATED.get((name, value.lower()), (name, value))
 
 
 def is_listed(name: str) -> bool:
-    """Whether it is a setting of Redis that is known by its whole name."""
+    """Whether this Redis setting is listed here by its full name."""
     return name in _WITHOUT_EFFECT or name in _REFUSED
 
 
 def is_known(name: str) -> bool:
-    """Whether it is a setting of Redis, as far as it matters."""
+    """Whether this is a Redis setting, by its full name or its first word."""
     return is_listed(name) or re.split("[-_]", name)[0] in _FAMILIES | {"tls"}
 
 
 def refusal(name: str, value: str) -> str:
-    """Why the server must not ignore it, and what to do with the ``{source}``; empty if
-    it may."""
+    """Why the setting cannot be ignored, with advice that has a ``{source}``
+    placeholder; empty if it can be."""
     if name not in _REFUSED:
-        is_lost = name.startswith("tls-") and name not in _WITHOUT_EFFECT
-        return _TLS if is_lost and value.lower() not in _SWITCHED_OFF else ""
+        unsupported = name.startswith("tls-") and name not in _WITHOUT_EFFECT
+        return _TLS if unsupported and value.lower() not in _SWITCHED_OFF else ""
     harmless, reason = _REFUSED[name]
     return "" if value.lower() in harmless else reason

@@ -1,9 +1,9 @@
-"""A settings file in Redis's form: a name and its value in each line; the last one
-counts.
+"""Read a settings file in redis.conf format: one name and value per line, last one
+wins.
 
-Files come as people write them. What is read in another way than Redis reads it is only
-what Redis refuses: a comment behind a value, dashes before a name. All other mistakes
-are told together, each with its place, and never with a value: it may be a password.
+The syntax differs from Redis's only in accepting what Redis rejects: a comment after a
+value, and dashes before a name. All errors are reported together, each with file and
+line, and never with the value, which may be a password.
 """
 
 from __future__ import annotations
@@ -23,13 +23,17 @@ from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import SETTINGS, InvalidSetting, Setting, Settings
 from felixresp.protocol.parser import split_inline
 from felixresp.redaction import SECRET_SETTINGS, is_plain_name, may_hold_password
-from felixresp.server.config_files.decoding import NoText, decoded, problem
-from felixresp.server.config_files.redis_settings import in_own_words, is_known, refusal
+from felixresp.server.config_files.decoding import DecodeError, decoded, problem
+from felixresp.server.config_files.redis_settings import (
+    is_known,
+    refusal,
+    to_own_setting,
+)
 
 STANDARD_INPUT: Final = "-"
-_BYTES_MAX = 4 * 1024 * 1024  # Of all files together.
+_BYTES_MAX = 4 * 1024 * 1024  # For all files together.
 _DEPTH_MAX = 16
-_MISTAKES_MAX = 20  # A file of another kind has one in each line.
+_MISTAKES_MAX = 20  # The wrong kind of file has an error on every line.
 _NAME_LENGTH_MAX = 64
 _WORD = re.compile(rb"""(?:[^\s"']|"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+')++""")
 
@@ -43,7 +47,7 @@ _MISPLACED = (
 
 
 class BadFile(Exception):
-    """Has a sentence for each mistake."""
+    """An invalid settings file; ``mistakes`` has one message per error."""
 
     def __init__(self, mistakes: Sequence[str]) -> None:
         super().__init__(*mistakes[:_MISTAKES_MAX])
@@ -57,7 +61,7 @@ class BadLine(ValueError):
 
 
 class Line(NamedTuple):
-    """What a line says; ``comment`` is what stands behind it."""
+    """A parsed line: the setting's name, its values, and any trailing comment."""
 
     name: str
     words: Sequence[str]
@@ -65,13 +69,13 @@ class Line(NamedTuple):
 
 
 def read_line(line: bytes) -> Line | None:
-    """None where it says nothing. Raises BadLine."""
+    """Parse a line; None if it is blank or a comment. Raises BadLine."""
     if not line.strip() or line.lstrip().startswith(b"#"):
         return None
     comment = b""
     parts = list(_WORD.finditer(line))
     for found in parts[2:]:
-        # Among the rules of a user it is a password's hash.
+        # In a user's rules, # starts a password hash.
         if found[0].startswith(b"#") and parts[0][0].lower() != b"user":
             line, comment = line[: found.start()], line[found.start() :]
             break
@@ -91,25 +95,26 @@ def read_line(line: bytes) -> Line | None:
 
 
 class SettingsFile:
-    """Reads files into ``settings``, and notes what to tell of them."""
+    """Reads files into ``settings``, and collects ``notices`` for the log."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._room = _BYTES_MAX
-        self._reading: list[str] = []  # Each of these includes the next one.
+        self._bytes_left = _BYTES_MAX
+        self._include_stack: list[str] = []
         self._mistakes: list[str] = []
-        self._without_effect: dict[str, None] = {}  # It keeps their order.
-        self._lacks_password = False  # The next line may then be the password.
+        self._without_effect: dict[str, None] = {}  # An ordered set.
+        self._lacks_password = False  # If so, the next line may be the password.
         self.notices: list[str] = []
 
     def read(self, path: str, data: bytes | None = None) -> None:
-        """``data`` is what to take for the file's. Raises BadFile."""
+        """Read a file, or ``data`` in place of its content. Raises BadFile."""
         self._read_top(path, partial(self._read, path, data))
         if path != STANDARD_INPUT:
             self._settings.file = os.path.abspath(path)
 
     def include(self, pattern: str) -> None:
-        """As the directive does: CONFIG REWRITE leaves these alone. Raises BadFile."""
+        """Read files as ``include`` does: CONFIG REWRITE does not edit them. Raises
+        BadFile."""
         self._read_top(pattern, partial(self._include, pattern))
 
     def _read_top(self, path: str, read: Callable[[], None]) -> None:
@@ -129,24 +134,24 @@ class SettingsFile:
             )
 
     def _read(self, path: str, data: bytes | None = None) -> None:
-        """Raises BadLine where it is no file of settings."""
+        """Apply one file's lines. Raises BadLine if it cannot be read as settings."""
         shown = "standard input" if path == STANDARD_INPUT else _shown(path)
         text = self._load(path, shown) if data is None else data
         text = text.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
         if not text.strip():
             self.notices.append(f"{shown} is empty and sets nothing")
-        self._reading.append(os.path.realpath(path))
+        self._include_stack.append(os.path.realpath(path))
         for number, line in enumerate(text.split(b"\n"), 1):
             try:
                 if found := read_line(line):
-                    self._take(found)
+                    self._apply_line(found)
             except BadLine as error:
                 self._mistakes.append(f"{shown}:{number}: {error}")
-        self._reading.pop()
+        self._include_stack.pop()
 
     def _load(self, path: str, shown: str) -> bytes:
         try:
-            data = decoded(_bytes_of(path, self._room + 1))
+            data = decoded(_read_bytes(path, self._bytes_left + 1))
         except IsADirectoryError:
             msg = (
                 f"{shown} is a directory; name the file in it, or pass --dir {shown} to"
@@ -156,20 +161,20 @@ class SettingsFile:
         except OSError as error:
             msg = f"cannot read {shown}: {error.strerror}"
             raise BadLine(msg) from None
-        except NoText as error:
+        except DecodeError as error:
             msg = f"cannot read {shown}: {error}"
             raise BadLine(msg) from None
-        self._room -= len(data)
-        if self._room < 0:
+        self._bytes_left -= len(data)
+        if self._bytes_left < 0:
             msg = f"{shown} is too large: all settings together have at most 4 MiB"
             raise BadLine(msg)
-        if b"\0" in data:  # Each line would have the same mistake.
+        if b"\0" in data:  # Report it once, not for every line.
             msg = f"cannot read {shown}: {problem(data)}"
             raise BadLine(msg)
         return data
 
-    def _take(self, line: Line) -> None:
-        """Raises BadLine."""
+    def _apply_line(self, line: Line) -> None:
+        """Apply one parsed line. Raises BadLine."""
         name = line.name
         may_be_password = self._lacks_password or not line.words
         self._lacks_password = name in SECRET_SETTINGS and not line.words
@@ -177,7 +182,7 @@ class SettingsFile:
             self._add_user(line)
             return
         if name == "include":
-            value = _only_word(line)
+            value = _single_value(line)
         elif name in SETTINGS:
             value = _value(SETTINGS[name], line)
         elif is_known(name):
@@ -231,23 +236,23 @@ class SettingsFile:
             shown = _shown(os.path.abspath(pattern))
             self.notices.append(f"include {shown}: there is no such file")
         for path in paths:
-            if os.path.realpath(path) in self._reading:
+            if os.path.realpath(path) in self._include_stack:
                 msg = f"include: {_shown(path)} would include itself; delete the line"
                 raise BadLine(msg)
-            if len(self._reading) > _DEPTH_MAX:
+            if len(self._include_stack) > _DEPTH_MAX:
                 msg = f"include: files are more than {_DEPTH_MAX} deep in each other"
                 raise BadLine(msg)
             self._read(path)
 
 
-def _bytes_of(path: str, count: int) -> bytes:
-    """At most so many. Raises OSError."""
+def _read_bytes(path: str, count: int) -> bytes:
+    """Read up to ``count`` bytes of a file or of standard input. Raises OSError."""
     if path != STANDARD_INPUT:
         with open(path, "rb") as file:
             return file.read(count)
     with open(0, "rb", closefd=False) as file:
         data = file.read(count)
-    # The process may begin anew, with the same arguments, and reads it again then.
+    # Keep a copy on standard input: restart_process() makes the server read it again.
     copy = _file_in_memory()
     os.pwrite(copy, data, 0)
     os.dup2(copy, 0)
@@ -256,31 +261,32 @@ def _bytes_of(path: str, count: int) -> bytes:
 
 
 def _file_in_memory() -> int:
-    """Passwords may be in it, so it never reaches a disk."""
+    """Open an anonymous file in memory, so that passwords never reach a disk."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create("settings")
-    # The Pythons of conda-forge are made for older systems.
+    # conda-forge builds Python for older systems, without memfd_create.
     return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)
 
 
 def check_no_password(name: str, value: str) -> None:
-    """Raises BadLine where the setting is not one for a password, and may have got one:
-    it would be logged, and the server would run without it."""
+    """Raise BadLine if a setting that takes no password seems to contain one: it would
+    be logged, and the server would run without it."""
     if name not in _MAY_LOOK_SECRET and may_hold_password(value):
         raise BadLine(_MISPLACED)
 
 
 def translated(name: str, value: str, source: str) -> tuple[str, str]:
-    """A setting of ours or of Redis as one of ours, where there is one. ``source`` is
-    "line" or "flag". Raises BadLine."""
+    """Check a setting, and translate it if it is Redis's name for one of ours.
+    ``source`` is "line" or "flag". Raises BadLine."""
     if name not in SETTINGS and (reason := refusal(name, value)):
         raise BadLine(reason.format(source=source))
     check_no_password(name, value)
-    return in_own_words(name, value)
+    return to_own_setting(name, value)
 
 
 def user_line(settings: Settings, words: Sequence[str]) -> bytes:
-    """A name and its rules as a line of an ACL file. Raises BadLine."""
+    """Validate a user's name and rules, and return its ACL file line. Raises
+    BadLine."""
     line = " ".join(["user", *words]).encode("utf-8", "surrogateescape")
     try:
         Users(COMMANDS, settings).parse(line, b"")
@@ -301,10 +307,10 @@ def _value(setting: Setting, line: Line) -> str:
     if setting.kind == "text" and line.comment[1:2].strip(b" \t#"):
         msg = f"{line.name}: put the value in quotes, or a space behind the #"
         raise BadLine(msg)
-    return _only_word(line)
+    return _single_value(line)
 
 
-def _only_word(line: Line) -> str:
+def _single_value(line: Line) -> str:
     if not line.words:
         msg = f'{line.name} has no value; an empty one is written as ""'
         raise BadLine(msg)

@@ -1,8 +1,7 @@
-"""CONFIG REWRITE: what CONFIG SET and ACL have changed goes into the settings file.
+"""CONFIG REWRITE: save changes made by CONFIG SET and ACL to the settings file.
 
-A setting is changed where the file sets it, so that comments, order and all other lines
-stay. What a file that is included says later would still win: then the setting comes at
-the end.
+A setting is edited in place, so comments, order and all other lines are preserved. If a
+later include would override it, it is also appended at the end.
 """
 
 from __future__ import annotations
@@ -15,29 +14,29 @@ from felixresp.commands.users.users import Users
 from felixresp.config import SETTINGS, Settings
 from felixresp.server.config_files.acl_file import users_of
 from felixresp.server.config_files.atomic_write import replace_file
-from felixresp.server.config_files.decoding import NoText, decoded
+from felixresp.server.config_files.decoding import DecodeError, decoded
 from felixresp.server.config_files.settings_file import BadFile, SettingsFile, read_line
 
 _PLAIN = re.compile(
     rb"[\w.,:;/@%+=~*$^!?|()\[\]{}<>-][\w.,:;/@%+=~*$^!?|()\[\]{}<>#-]*"
 )
-_SPECIAL = re.compile(rb"[^ -~]|[\"\\]")  # An escape stands for it in quotes.
+_SPECIAL = re.compile(rb"[^ -~]|[\"\\]")  # Escaped inside quotes.
 _MODE = 0o600
 
 
 def rewrite(settings: Settings, users: Users) -> None:
-    """Durable when it returns. Raises CommandError; the file is as it was then."""
+    """Rewrite the file durably. Raises CommandError, leaving the file unchanged."""
     if not settings.file:
         raise CommandError(NO_CONFIG_FILE)
     path = Path(settings.file)
     try:
         lines = decoded(path.read_bytes()).splitlines(keepends=True)
-        for name in _missing(settings, lines):
+        for name in _unsaved(settings, lines):
             _replace(lines, name, _line(settings, name))
-        _append(lines, [_line(settings, name) for name in _missing(settings, lines)])
+        _append(lines, [_line(settings, name) for name in _unsaved(settings, lines)])
         if (
             not settings.aclfile
-            and users_of(_told(settings, lines)).dump() != users.dump()
+            and users_of(_parse(settings, lines)).dump() != users.dump()
         ):
             lines = [line for line in lines if _name_in(line) != "user"]
             _append(
@@ -47,65 +46,67 @@ def rewrite(settings: Settings, users: Users) -> None:
                     for user in users.all()
                 ],
             )
-            _told(settings, lines)  # A file that is included may have some of them too.
+            # Fails if an included file defines one of them too.
+            _parse(settings, lines)
         replace_file(path, b"".join(lines), _MODE)
     except OSError as error:
         raise not_rewritten(error.strerror or str(error)) from None
-    except (BadFile, NoText) as error:
+    except (BadFile, DecodeError) as error:
         raise not_rewritten(str(error.args[0])) from None
 
 
-def _told(settings: Settings, lines: list[bytes]) -> Settings:
-    """What a start with these lines would have. Raises BadFile."""
-    told = Settings()
-    SettingsFile(told).read(settings.file, b"".join(lines))
-    return told
+def _parse(settings: Settings, lines: list[bytes]) -> Settings:
+    """The settings that a restart with these lines would have. Raises BadFile."""
+    parsed = Settings()
+    SettingsFile(parsed).read(settings.file, b"".join(lines))
+    return parsed
 
 
-def _missing(settings: Settings, lines: list[bytes]) -> list[str]:
-    """What CONFIG SET has changed, and would be another value after such a start."""
-    told = _told(settings, lines)
+def _unsaved(settings: Settings, lines: list[bytes]) -> list[str]:
+    """The settings changed by CONFIG SET that a restart with these lines would lose."""
+    parsed = _parse(settings, lines)
     return [
         name
         for name in SETTINGS
-        if name in settings.changed and told.get(name) != settings.get(name)
+        if name in settings.changed and parsed.get(name) != settings.get(name)
     ]
 
 
 def _append(lines: list[bytes], new: list[bytes]) -> None:
-    end = _end_of(lines)
-    if new and lines and not _end_of(lines[-1:], b""):
+    end = _line_ending(lines)
+    if new and lines and not _line_ending(lines[-1:], b""):
         lines[-1] += end
     lines += [line + end for line in new]
 
 
 def _replace(lines: list[bytes], name: str, new: bytes) -> None:
-    """The last line that sets it, if there is one; a comment behind the value stays."""
+    """Replace the last line that sets ``name``, if any, keeping its trailing
+    comment."""
     for at in reversed(range(len(lines))):
         if _name_in(lines[at]) == name:
             old, line = lines[at], read_line(lines[at])
             assert line is not None
             indent = old[: len(old) - len(old.lstrip())]
             comment = b" " + line.comment.rstrip() if line.comment else b""
-            lines[at] = indent + new + comment + _end_of([old], b"")
+            lines[at] = indent + new + comment + _line_ending([old], b"")
             return
 
 
 def _name_in(line: bytes) -> str:
-    """Empty where it sets nothing."""
+    """The name that the line sets; empty for a blank line or a comment."""
     found = read_line(line)
     return found.name if found is not None else ""
 
 
 def _line(settings: Settings, name: str) -> bytes:
     value = settings.get(name).encode("utf-8", "surrogateescape")
-    words = value.split(b" ") if SETTINGS[name].words else [value]
-    return b" ".join([name.encode(), *map(_quoted, words)])
+    values = value.split(b" ") if SETTINGS[name].words else [value]
+    return b" ".join([name.encode(), *map(_quoted, values)])
 
 
-def _quoted(word: bytes) -> bytes:
-    """As it is where it means itself."""
-    return word if _PLAIN.fullmatch(word) else b'"%b"' % _SPECIAL.sub(_escape, word)
+def _quoted(value: bytes) -> bytes:
+    """The value, quoted and escaped only if necessary."""
+    return value if _PLAIN.fullmatch(value) else b'"%b"' % _SPECIAL.sub(_escape, value)
 
 
 def _escape(found: re.Match[bytes]) -> bytes:
@@ -113,7 +114,7 @@ def _escape(found: re.Match[bytes]) -> bytes:
     return b"\\" + char if char in b'"\\' else b"\\x%02x" % char[0]
 
 
-def _end_of(lines: list[bytes], otherwise: bytes = b"\n") -> bytes:
-    """How the first line ends."""
+def _line_ending(lines: list[bytes], default: bytes = b"\n") -> bytes:
+    """The line ending of the first line."""
     first = lines[0] if lines else b""
-    return first[len(first.rstrip(b"\r\n")) :] or otherwise
+    return first[len(first.rstrip(b"\r\n")) :] or default

@@ -1,6 +1,6 @@
-"""Standing by: a server that owns nothing passes its clients on to the one that does.
+"""A standby's proxy, which relays client connections to the primary (the owner).
 
-It does so byte for byte, after one line that tells the owner who the client is.
+It copies bytes unchanged, after one preamble line that identifies the client.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from felixresp.log import log_line
 from felixresp.protocol.probe import PROBE, STANDING_BY
 from felixresp.server.failover.relayed_connection import (
     GREETING,
-    introduce,
-    is_introduced,
+    has_preamble,
+    make_preamble,
 )
 from felixresp.server.failover.sentinel_subscribers import SentinelSubscribers
-from felixresp.server.net.client_info import ends_of
-from felixresp.server.net.connection import NO_ROOM
+from felixresp.server.net.client_info import endpoints_of
+from felixresp.server.net.connection import TOO_MANY_CLIENTS
 from felixresp.server.net.event_loop import backlog
 from felixresp.server.tls.async_stream import TLSStream
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.handshakes import HANDSHAKE_S
 from felixresp.storage.shared import Owner, SharedStore
-from felixresp.system.systemd import tell_ready
+from felixresp.system.systemd import notify_ready
 
-_HOLD_S: Final = 4.0  # Most clients give up after 5 s, and then send again.
-_LOOK_S: Final = 0.05
-_REACH_S: Final = 0.5  # A machine that is gone does not even refuse.
-_PIECE_BYTES: Final = 65536
+_HOLD_S: Final = 4.0  # Wait for a primary; most clients time out after 5 s.
+_RETRY_S: Final = 0.05
+_CONNECT_TIMEOUT_S: Final = 0.5  # An unreachable host does not even refuse.
+_CHUNK_BYTES: Final = 65536
 
 
 _Reader = StreamReader | TLSStream
@@ -48,12 +48,12 @@ _Writer = StreamWriter | TLSStream
 
 
 class _Refused(Exception):
-    def __init__(self, answer: bytes) -> None:
-        self.answer = answer
+    def __init__(self, reply: bytes) -> None:
+        self.reply = reply
 
 
 class Relay:
-    """``follow`` tells it who owns the data now."""
+    """Proxies clients to the primary most recently passed to ``follow``."""
 
     def __init__(
         self,
@@ -62,14 +62,14 @@ class Relay:
         clients: int,
         certificates: Certificates | None = None,
     ) -> None:
-        """So many ``clients`` may be here at once: the store needs open files too."""
-        self._certificates = certificates  # There are some where TLS is on.
+        """``clients`` limits the open connections: the store needs descriptors too."""
+        self._certificates = certificates  # None unless TLS is on.
         self._store = store
         self._settings = settings
-        self._room = clients
+        self._free_slots = clients
         self._owner: Owner | None = None
         self._servers: list[asyncio.Server] = []
-        self._passed_on: set[asyncio.Task[None]] = set()
+        self._proxied: set[asyncio.Task[None]] = set()
 
     async def open(self, sockets: Sequence[socket]) -> None:
         host, port = sockets[0].getsockname()[:2]
@@ -81,140 +81,147 @@ class Relay:
             self._servers.append(server)
 
     def follow(self, owner: Owner | None) -> None:
-        """Who was passed on to another one connects again, when there is one."""
+        """Switch to a new primary, and disconnect the clients proxied to the old one.
+        With None, they stay connected until a new primary is known."""
         if owner != self._owner:
             self._owner = owner
             if owner is None:
                 return
-            for client in self._passed_on:
+            for client in self._proxied:
                 client.cancel()
             if owner != self._here:
                 here, there = (f"{host}:{port}" for host, port in (self._here, owner))
                 log_line(f"standing by on {here}: {there} owns the data", "info")
-                tell_ready(f"standing by: {there} owns the data")
+                notify_ready(f"standing by: {there} owns the data")
 
     def close(self) -> None:
-        """This server is the owner. Who waited for one has come to the right place."""
+        """Stop proxying: this server is now the primary. Clients that were waiting for
+        a primary are connected to it."""
         for server in self._servers:
             server.close()
         self.follow(self._here)
 
     async def _accept(self, reader: StreamReader, writer: StreamWriter) -> None:
-        self._room -= 1
+        self._free_slots -= 1
         with suppress(OSError, TimeoutError, asyncio.CancelledError):
             port = port_in(writer.get_extra_info("sockname"))
             if self._certificates is not None and speaks_tls(self._settings, port):
-                if self._room >= 0:
-                    await self._pass_on_secured(reader, writer, self._certificates)
-            elif self._room < 0:
-                writer.write(NO_ROOM)
+                if self._free_slots >= 0:
+                    await self._proxy_tls(reader, writer, self._certificates)
+            elif self._free_slots < 0:
+                writer.write(TOO_MANY_CLIENTS)
             else:
-                await self._pass_on(reader, writer)
-        self._room += 1
+                await self._proxy(reader, writer)
+        self._free_slots += 1
         writer.close()
 
-    async def _pass_on_secured(
+    async def _proxy_tls(
         self, reader: StreamReader, writer: StreamWriter, certificates: Certificates
     ) -> None:
         async with asyncio.timeout(HANDSHAKE_S):
-            client = await TLSStream.shake(certificates, reader, writer, at_server=True)
+            client = await TLSStream.handshake(
+                certificates, reader, writer, server_side=True
+            )
         try:
-            await self._pass_on(client, client)
+            await self._proxy(client, client)
         finally:
             client.close()
 
-    async def _pass_on(self, reader: _Reader, writer: _Writer) -> None:
-        data = await reader.read(_PIECE_BYTES)
-        if not data or is_introduced(data):
-            return  # Another server looked for the owner here, and will look again.
+    async def _proxy(self, reader: _Reader, writer: _Writer) -> None:
+        data = await reader.read(_CHUNK_BYTES)
+        if not data or has_preamble(data):
+            return  # Another standby took this server for the primary, and will retry.
         if data == PROBE:
-            if self._store.secret:  # Until the store has answered, it is not ready.
+            if self._store.secret:  # Not ready until the store has answered.
                 writer.write(STANDING_BY)
             return
         try:
             async with asyncio.timeout(_HOLD_S):
-                answers, requests = await self._reach_owner(writer)
+                replies, requests = await self._connect_to_owner(writer)
         except _Refused as refused:
-            writer.write(refused.answer)
+            writer.write(refused.reply)
             return
         task = asyncio.current_task()
         assert task is not None
-        self._passed_on.add(task)
-        asking: asyncio.Task[None] | None = None
-        owner, listening = self._owner, SentinelSubscribers()
+        self._proxied.add(task)
+        forwarding: asyncio.Task[None] | None = None
+        owner, subscribers = self._owner, SentinelSubscribers()
         at_sentinel = self._port_kind(writer) is PortKind.SENTINEL
         try:
             requests.write(data)
-            asking = asyncio.create_task(_ask(reader, requests))
-            await _copy(answers, writer, listening.read if at_sentinel else None)
-            if listening:
+            forwarding = asyncio.create_task(_forward_requests(reader, requests))
+            await _copy(replies, writer, subscribers.read if at_sentinel else None)
+            if subscribers:
                 await asyncio.sleep(_HOLD_S)
         except asyncio.CancelledError:
-            if listening and owner and self._owner not in {None, owner}:
-                writer.write(listening.tell(owner, self._new_owner(writer)))
+            if subscribers and owner and self._owner not in {None, owner}:
+                writer.write(subscribers.switch_master(owner, self._new_owner(writer)))
         finally:
-            self._passed_on.discard(task)
+            self._proxied.discard(task)
             requests.close()
-            if asking is not None:
-                asking.cancel()
+            if forwarding is not None:
+                forwarding.cancel()
 
     def _new_owner(self, writer: _Writer) -> Owner:
-        """Of this server's addresses, the client knows the one that it came to."""
+        """The new primary's address for this client. If that is this server, use the
+        address that the client connected to."""
         assert self._owner is not None
         if self._owner != self._here:
             return self._owner
-        _, reached = ends_of(writer.get_extra_info)
+        _, reached = endpoints_of(writer.get_extra_info)
         return Owner(own_host(self._settings, reached).decode(), self._here.port)
 
     def _port_kind(self, writer: _Writer) -> PortKind:
         return port_kind_at(self._settings, port_in(writer.get_extra_info("sockname")))
 
-    def _introduce(self, writer: _Writer) -> bytes:
-        client, here = ends_of(writer.get_extra_info)
+    def _preamble(self, writer: _Writer) -> bytes:
+        client, here = endpoints_of(writer.get_extra_info)
         node = self._store.node
-        return introduce(
+        return make_preamble(
             self._store.secret, client, self._port_kind(writer), here, node
         )
 
-    async def _reach_owner(self, client: _Writer) -> tuple[_Reader, _Writer]:
+    async def _connect_to_owner(self, client: _Writer) -> tuple[_Reader, _Writer]:
         while True:
             owner = self._owner
             if owner is not None:
-                introduction = self._introduce(client)  # Only now is the secret known.
+                preamble = self._preamble(client)  # The secret is known only now.
                 with suppress(OSError):
-                    async with asyncio.timeout(_REACH_S):
-                        answers, requests = await self._enter(owner, introduction)
+                    async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+                        replies, requests = await self._connect(owner, preamble)
                     if owner == self._owner:
-                        return answers, requests
+                        return replies, requests
                     requests.close()
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_RETRY_S)
 
-    async def _enter(
-        self, owner: Owner, introduction: bytes
-    ) -> tuple[_Reader, _Writer]:
-        """With TLS where it is on: all servers have the same settings."""
+    async def _connect(self, owner: Owner, preamble: bytes) -> tuple[_Reader, _Writer]:
+        """Connect to the primary, with TLS if it is on here: all servers have the same
+        settings."""
         reader, writer = await asyncio.open_connection(*owner)
         if self._certificates is None:
-            return await _greet(reader, writer, introduction)
+            return await _send_preamble(reader, writer, preamble)
         try:
-            link = await TLSStream.shake(
-                self._certificates, reader, writer, at_server=False
+            link = await TLSStream.handshake(
+                self._certificates, reader, writer, server_side=False
             )
         except BaseException:
             writer.close()
             raise
-        return await _greet(link, link, introduction)
+        return await _send_preamble(link, link, preamble)
 
 
-async def _greet(
-    answers: _Reader, requests: _Writer, introduction: bytes
+async def _send_preamble(
+    replies: _Reader, requests: _Writer, preamble: bytes
 ) -> tuple[_Reader, _Writer]:
-    """Raises OSError without a greeting: a process that is about to end, or does not
-    own the data, may take a connection too. Nothing that the client sent is lost there.
-    Raises _Refused by an owner that has no room."""
+    """Send the preamble and wait for the greeting.
+
+    Raises OSError if none comes: a process that is exiting, or is not the primary, may
+    also accept a connection. No client data has been sent by then, so none is lost.
+    Raises _Refused if the primary has too many clients.
+    """
     try:
-        requests.write(introduction)
-        greeting = await answers.readline()
+        requests.write(preamble)
+        greeting = await replies.readline()
         if greeting.startswith(b"-"):
             raise _Refused(greeting)
         if greeting != GREETING:
@@ -222,10 +229,10 @@ async def _greet(
     except BaseException:
         requests.close()
         raise
-    return answers, requests
+    return replies, requests
 
 
-async def _ask(client: _Reader, owner: _Writer) -> None:
+async def _forward_requests(client: _Reader, owner: _Writer) -> None:
     await _copy(client, owner)
     with suppress(OSError):
         owner.write_eof()
@@ -234,12 +241,12 @@ async def _ask(client: _Reader, owner: _Writer) -> None:
 async def _copy(
     source: _Reader,
     target: _Writer,
-    read_along: Callable[[bytes], None] | None = None,
+    observe: Callable[[bytes], None] | None = None,
 ) -> None:
-    """To its end, and no faster than the other side reads."""
+    """Copy until EOF, with backpressure from the target."""
     with suppress(OSError):
-        while data := await source.read(_PIECE_BYTES):
-            if read_along is not None:
-                read_along(data)
+        while data := await source.read(_CHUNK_BYTES):
+            if observe is not None:
+                observe(data)
             target.write(data)
             await target.drain()

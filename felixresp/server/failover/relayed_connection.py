@@ -1,7 +1,7 @@
-"""A client that another server may have passed on.
+"""The primary's side of a connection that a standby may be proxying.
 
-Then its first line tells who it is, and has the secret that only servers know which
-share their store.
+A proxied connection starts with a preamble line that identifies the client. The line
+carries a secret known only to servers that share the store.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ if TYPE_CHECKING:
 
 _MARK: Final = b"\0felixresp "  # No request begins like this.
 _LINE_BYTES_MAX: Final = 256
-GREETING: Final = b"+\r\n"  # The owner answers the first line with it.
+GREETING: Final = b"+\r\n"  # The primary's reply to the preamble.
 
 
-def introduce(
+def make_preamble(
     secret: str, address: bytes, port_kind: PortKind, here: bytes, node: str
 ) -> bytes:
-    """The door is that of the server that passes the client on, which it reached
-    ``here``; ``node`` is that server's ID."""
-    words = address, port_kind.value.encode(), here, node.encode()
-    return _mark(secret) + b" ".join(words) + b"\r\n"
+    """The preamble for the client at ``address``. ``port_kind`` and ``here`` describe
+    where it connected to the standby; ``node`` is the standby's ID."""
+    fields = address, port_kind.value.encode(), here, node.encode()
+    return _mark(secret) + b" ".join(fields) + b"\r\n"
 
 
-def is_introduced(data: bytes) -> bool:
+def has_preamble(data: bytes) -> bool:
     return data.startswith(_MARK)
 
 
@@ -40,7 +40,8 @@ class RelayedConnection(Connection):
     def __init__(self, server: Server, secret: str) -> None:
         super().__init__(server)
         self._mark = _mark(secret)
-        self._first: bytes | None = b""  # What came, until it is known who it is.
+        # Input buffered until the client is identified.
+        self._first: bytes | None = b""
 
     def data_received(self, data: bytes, began_ns: int = 0) -> None:
         if self._first is not None:
@@ -50,7 +51,7 @@ class RelayedConnection(Connection):
                 if not end and len(data) < _LINE_BYTES_MAX:
                     self._first = data
                     return
-                self._learn(*line[len(self._mark) :].split(b" "))
+                self._apply_preamble(*line[len(self._mark) :].split(b" "))
                 self.output.put(GREETING)
                 self.output.flush()
                 data = rest
@@ -61,17 +62,17 @@ class RelayedConnection(Connection):
         super().data_received(data, began_ns)
 
     def enforce_protected_mode(self) -> None:
-        """It is not known at first who it is."""
+        """Enforce protected-mode only once the real client address is known."""
         if self._first is None:
             super().enforce_protected_mode()
 
-    def _learn(
+    def _apply_preamble(
         self, address: bytes, port_kind: bytes, here: bytes, node: bytes
     ) -> None:
         self.address, self.port_kind = address, PortKind(port_kind.decode())
         self.choose_path()
         if node.decode() == self._server.run_id:
-            self.local_address = here  # It waited there until this was the owner.
+            self.local_address = here  # It waited there until this server took over.
         else:
             self.relayed = node.decode()
             self.redirected = self.port_kind is PortKind.CLUSTER

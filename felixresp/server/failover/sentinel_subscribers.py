@@ -1,8 +1,8 @@
-"""Clients of Redis Sentinel that are passed on, and want to hear of another master.
+"""Announce a failover to the Sentinel clients that a standby is proxying.
 
-When the owner's machine is gone without a word, only the servers that stood by can tell
-them. So these read along in the owner's answers who listens, and to what. Only a reply
-of its own confirms that: what looks like one in a message or a value is not taken.
+If the primary's host becomes unreachable, only the standbys can send +switch-master. So
+they parse the primary's replies to learn what each client subscribes to. Only a
+top-level confirmation counts, never a lookalike inside a message or a value.
 """
 
 from __future__ import annotations
@@ -15,59 +15,62 @@ from felixresp.commands.operations.sentinel import MASTER_NAME, SWITCH_CHANNEL
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Push
 
-_UNREAD_BYTES_MAX: Final = 128 * 1024  # The longest pattern has half of it.
+_UNREAD_BYTES_MAX: Final = 128 * 1024  # Twice the longest pattern.
 _CONFIRMATION: Final = re.compile(
     rb"([*>])3\r\n\$\d+\r\n(p?)(un)?subscribe\r\n\$\d+\r\n(.*)\r\n:\d+\r\n", re.DOTALL
 )
-# What a reply begins with: a list, a map, a text, or all there is of it.
+# The first line of a reply: an array, a map, a string, or a complete scalar.
 _HEAD: Final = re.compile(
     rb"[*~>](\d{1,9})\r\n|%(\d{1,9})\r\n|[$=](\d{1,9})\r\n|[^\r\n]+\r\n"
 )
 
 
 class SentinelSubscribers:
-    """What one client listens to; true while it is to hear of another master."""
+    """One client's subscriptions; true if it should get +switch-master now."""
 
     def __init__(self) -> None:
-        self._unread = b""  # The rest of this reply is still to come.
-        self._lost = False
+        self._unread = b""  # The start of an incomplete reply.
+        self._gave_up = False
         self._protocols: dict[tuple[bytes, bytes], int] = {}  # By kind and name.
 
     def __bool__(self) -> bool:
         return bool(self._protocols) and not self._unread
 
-    def read(self, answers: bytes) -> None:
-        """Who is sent very long replies is no client of Sentinel."""
-        if self._lost:
+    def read(self, replies: bytes) -> None:
+        """Scan replies for confirmations. Gives up on a very long reply, which no
+        Sentinel client would get."""
+        if self._gave_up:
             return
-        data, start = self._unread + answers, 0
+        data, start = self._unread + replies, 0
         while end := _end_of_reply(data, start):
             if found := _CONFIRMATION.fullmatch(data, start, end):
-                self._note(*found.groups(b""))
+                self._note_confirmation(*found.groups(b""))
             start = end
         self._unread = data[start:]
         if len(self._unread) > _UNREAD_BYTES_MAX:
-            self._lost, self._unread = True, b""
+            self._gave_up, self._unread = True, b""
             self._protocols.clear()
 
-    def tell(self, old: tuple[str, int], new: tuple[str, int]) -> bytes:
-        """What Sentinel says when another server is the master."""
-        words = MASTER_NAME.decode(), *old, *new
-        message = SWITCH_CHANNEL, " ".join(map(str, words)).encode()
+    def switch_master(self, old: tuple[str, int], new: tuple[str, int]) -> bytes:
+        """The +switch-master messages that Sentinel would send to this client."""
+        fields = MASTER_NAME.decode(), *old, *new
+        message = SWITCH_CHANNEL, " ".join(map(str, fields)).encode()
         return b"".join(
             encode(Push((kind + b"message", *([name] if kind else []), *message)), resp)
             for (kind, name), resp in self._protocols.items()
         )
 
-    def _note(self, mark: bytes, kind: bytes, ended: bytes, name: bytes) -> None:
-        if ended:
+    def _note_confirmation(
+        self, mark: bytes, kind: bytes, unsubscribed: bytes, name: bytes
+    ) -> None:
+        if unsubscribed:
             self._protocols.pop((kind, name), None)
         elif matches(name, SWITCH_CHANNEL) if kind else name == SWITCH_CHANNEL:
             self._protocols[kind, name] = 3 if mark == b">" else 2
 
 
 def _end_of_reply(data: bytes, at: int) -> int:
-    """0 where it is not all there."""
+    """The offset after the reply that starts at ``at``; 0 if it is incomplete."""
     missing = 1
     while missing:
         head = _HEAD.match(data, at)

@@ -1,12 +1,11 @@
-"""Settings and users that are changed at run time, where several servers share a store.
+"""Runtime changes to settings and users, saved in a shared store to survive failover.
 
-They are kept before they are in force, so the next owner of the data has what was
-answered. But who changes a flag or the ACL file later must not be beaten by that: a
-value is kept together with the one that the server had started with, and is taken up
-only by a server that started with just the same. Each user is a value of its own, as
-its line in the ACL file.
+A change is saved before it takes effect, so the next primary has everything that was
+acknowledged. But it must not override a later edit of a flag or the ACL file. So each
+value is saved with the value that the server started with, and is restored only by a
+server that started with the same one. Each user is a separate value: its ACL file line.
 
-The setting ``requirepass`` is the default user's password too, and both are kept.
+``requirepass`` is also the default user's password, and both are saved.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from felixresp.log import log_line
 from felixresp.storage.base import Store, StoreError
 from felixresp.storage.shared import SharedSettings, SharedStore
 
-_USER: Final = b"user "  # No setting's name begins so.
+_USER: Final = b"user "  # Key prefix; no setting's name starts with it.
 _NEWER: Final = "the flags or the ACL file, which changed since"
 _CHANGEABLE: Final = [
     name for name, row in SETTINGS.items() if not (row.fixed or row.local)
@@ -33,43 +32,43 @@ _CHANGEABLE: Final = [
 def load_shared_settings(
     store: Store, settings: Settings, users: Users
 ) -> Callable[[Mapping[str, str]], None]:
-    """Put in force what earlier owners of the data were set to, beside the flags and
-    the ACL file. Returns what keeps settings from now on. Raises StoreError."""
+    """Apply the runtime changes of earlier primaries on top of the flags and the ACL
+    file. Returns a function that saves further changes. Raises StoreError."""
     if isinstance(store, SharedStore):
-        return _Keeper(store, settings, users).keep_settings
+        return _Saver(store, settings, users).keep_settings
     return lambda _: None
 
 
-class _Keeper:
+class _Saver:
     def __init__(self, store: SharedStore, settings: Settings, users: Users) -> None:
         self._store = store
         self._settings = settings
         self._users = users
-        everyone = {user.name: user for user in users.all()}
-        self._started = {**_texts(settings), **_lines(everyone)}
-        self._now = self._started.copy()
-        self._take_up(store.kept())
+        by_name = {user.name: user for user in users.all()}
+        self._started = {**_setting_values(settings), **_acl_lines(by_name)}
+        self._current = self._started.copy()
+        self._restore(store.kept())
         users.keep = self.keep_users
 
     def keep_settings(self, texts: Mapping[str, str]) -> None:
-        """Raises CommandError. One setting may change others."""
+        """Save settings, and any others that they change. Raises CommandError."""
         draft = self._settings.copy()
         for name, text in texts.items():
             draft.set(name, text)
-        values = _texts(draft)
+        values = _setting_values(draft)
         if "requirepass" in texts:
             default = self._users.default_with(draft.requirepass)
-            values.update(_lines({DEFAULT_USER: default}))
-        self._keep(values)
+            values.update(_acl_lines({DEFAULT_USER: default}))
+        self._save(values)
 
     def keep_users(self, users: Mapping[bytes, User | None]) -> None:
-        """Raises CommandError. None is a user who will be gone."""
-        self._keep(_lines(users))
+        """Save users; None deletes one. Raises CommandError."""
+        self._save(_acl_lines(users))
 
-    def _keep(self, values: Mapping[bytes, bytes]) -> None:
+    def _save(self, values: Mapping[bytes, bytes]) -> None:
         changed: dict[bytes, SharedSettings | None] = {}
         for name, value in values.items():
-            if value != self._now.get(name, b""):
+            if value != self._current.get(name, b""):
                 started = self._started.get(name, b"")
                 changed[name] = (
                     SharedSettings(started, value) if value != started else None
@@ -79,10 +78,10 @@ class _Keeper:
                 self._store.keep(changed)
             except StoreError as error:
                 raise not_kept(str(error)) from None
-            self._now.update(values)
+            self._current.update(values)
 
-    def _take_up(self, kept: Mapping[bytes, SharedSettings]) -> None:
-        beaten: list[bytes] = []
+    def _restore(self, kept: Mapping[bytes, SharedSettings]) -> None:
+        overridden: list[bytes] = []
         for name, (started, value) in kept.items():
             own, shown = self._started.get(name, b""), escaped(name).decode()
             if not self._is_valid(name, value):  # A newer release may have set it.
@@ -90,19 +89,19 @@ class _Keeper:
                     f"{shown}: what was set at run time is unknown to this release"
                 )
             elif own == started:
-                self._now[name] = value
+                self._current[name] = value
             else:
-                beaten.append(name)
+                overridden.append(name)
                 if own != value:
                     log_line(
                         f"{shown}: what was set at run time was given up for {_NEWER}"
                     )
-        if beaten:
+        if overridden:
             with suppress(StoreError):  # The next start will find them again.
-                self._store.keep(dict.fromkeys(beaten))
+                self._store.keep(dict.fromkeys(overridden))
         for setting in _CHANGEABLE:
-            self._settings.set(setting, _text(self._now[setting.encode()]))
-        lines = (line for name, line in self._now.items() if name.startswith(_USER))
+            self._settings.set(setting, _text(self._current[setting.encode()]))
+        lines = (line for name, line in self._current.items() if name.startswith(_USER))
         self._users.become(self._users.parse(b"\n".join(lines), b""))
 
     def _is_valid(self, name: bytes, value: bytes) -> bool:
@@ -116,7 +115,7 @@ class _Keeper:
         return True
 
 
-def _texts(settings: Settings) -> dict[bytes, bytes]:
+def _setting_values(settings: Settings) -> dict[bytes, bytes]:
     return {
         name.encode(): settings.get(name).encode("utf-8", "surrogateescape")
         for name in _CHANGEABLE
@@ -127,8 +126,8 @@ def _text(value: bytes) -> str:
     return value.decode("utf-8", "surrogateescape")
 
 
-def _lines(users: Mapping[bytes, User | None]) -> dict[bytes, bytes]:
-    """Empty for who is gone."""
+def _acl_lines(users: Mapping[bytes, User | None]) -> dict[bytes, bytes]:
+    """ACL lines by store key; empty for a deleted user."""
     return {
         _USER + name: b"" if user is None else bytes(user)
         for name, user in users.items()

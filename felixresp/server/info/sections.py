@@ -42,7 +42,7 @@ _GROUP_COUNTS = (
     "polls_blocked_by_dead_letters",
 )
 # There are no forks, no replicas, no defragmentation, and no threads for clients.
-_NEVER_HERE = (
+_ALWAYS_ZERO = (
     "latest_fork_usec",
     "total_forks",
     "migrate_cached_sockets",
@@ -69,7 +69,7 @@ Section = Mapping[str, object]
 def describe_server(
     server: Server, port_kind: PortKind
 ) -> Mapping[str, Callable[[], Section]]:
-    """Sections are worked out when they are shown."""
+    """The sections by name, each as a function that computes it on demand."""
     sections = _SECTIONS | _SECTIONS_AT.get(port_kind, {})
     return {name: partial(section, server) for name, section in sections.items()}
 
@@ -78,7 +78,7 @@ def _server(server: Server) -> Section:
     uptime_s = (server.clock.now_ms() - server.usage.started_ms) // 1000
     return {
         "redis_version": REDIS_VERSION.decode(),
-        "redis_git_sha1": "00000000",  # Redis says so when it was not built from Git.
+        "redis_git_sha1": "00000000",  # As in a Redis not built from Git.
         "redis_git_dirty": 0,
         "redis_mode": "standalone",
         "felixresp_version": __version__,
@@ -89,7 +89,7 @@ def _server(server: Server) -> Section:
         "multiplexing_api": _MULTIPLEXING,
         "python_version": platform.python_version(),
         "process_id": os.getpid(),
-        "process_supervised": "no",  # It tells no supervisor how it is.
+        "process_supervised": "no",  # Constant, even under systemd.
         "run_id": server.run_id,
         "tcp_port": server.settings.port or server.port,
         "server_time_usec": server.clock.wall_us(),
@@ -134,9 +134,9 @@ def _clients(server: Server) -> Section:
 
 def _memory(server: Server) -> Section:
     """There are no replicas, no Lua, no eviction, and no thread that frees memory."""
-    (used, of_files), peak = memory.resident_bytes(), memory.peak_bytes()
-    peak = max(peak, used)  # The system notes the peak a little late.
-    system, own = memory.system_bytes(), used - of_files
+    (used, file_backed), peak = memory.resident_bytes(), memory.peak_bytes()
+    peak = max(peak, used)  # The kernel updates the peak a little late.
+    system, own = memory.system_bytes(), used - file_backed
     clients_bytes = sum(memory_bytes(client) for client in server.connections())
     return {
         "used_memory": used,
@@ -155,7 +155,7 @@ def _memory(server: Server) -> Section:
         "maxmemory_human": "0B",
         "maxmemory_policy": "noeviction",
         "rss_overhead_ratio": f"{used / max(own, 1):.2f}",
-        "rss_overhead_bytes": of_files,
+        "rss_overhead_bytes": file_backed,
         "mem_fragmentation_ratio": "1.00",
         "mem_fragmentation_bytes": 0,
         "mem_not_counted_for_evict": 0,
@@ -179,7 +179,7 @@ def _memory(server: Server) -> Section:
 
 
 def _overhead(server: Server, used: int, clients_bytes: int) -> Section:
-    """As in Redis, the dataset is what nothing else is known to take."""
+    """As in Redis, the dataset is the memory not attributed to anything else."""
     databases = server.partition.keyspace.databases
     overhead = (
         server.usage.startup_bytes
@@ -201,7 +201,7 @@ def _overhead(server: Server, used: int, clients_bytes: int) -> Section:
 
 
 def _scripts(server: Server) -> Section:
-    """There is no Lua, so all that is kept of a script is its name."""
+    """There is no Lua, so only a script's name is stored."""
     size_bytes = _script_bytes(server)
     return {
         "used_memory_lua": 0,
@@ -225,7 +225,7 @@ def _script_bytes(server: Server) -> int:
 
 
 def _persistence(server: Server) -> Section:
-    """Nothing is saved by a fork, so no memory is copied for one."""
+    """Saving never forks, so the copy-on-write fields are 0."""
     status = "err" if server.space.full else "ok"
     partition = server.partition
     saving, ledger = int(partition.store.saving), partition.keyspace.ledger
@@ -283,7 +283,7 @@ def _stats(server: Server) -> Section:
         "pubsub_channels": len(channels.names(Kind.CHANNEL)),
         "pubsub_patterns": len(channels.names(Kind.PATTERN)),
         "pubsubshard_channels": len(channels.names(Kind.SHARD)),
-        **dict.fromkeys(_NEVER_HERE, 0),
+        **dict.fromkeys(_ALWAYS_ZERO, 0),
         "tracking_total_keys": server.tracker.key_count,
         "tracking_total_items": server.tracker.reader_count,
         "tracking_total_prefixes": server.tracker.prefix_count,
@@ -314,7 +314,7 @@ def _turns(server: Server) -> Section:
     fields = {"eventloop_cycles": cycles, "eventloop_duration_cmd_sum": commands_us}
     if idle_ms is None:
         return fields
-    # Commands are measured more exactly: a few of them may seem to take longer.
+    # Command time has finer resolution, so it can exceed the measured busy time.
     busy_us = max(server.usage.busy_ms(now_ms, idle_ms) * 1000, commands_us)
     cycles_rate = server.usage.rate(now_ms, "cycles", cycles)
     busy_rate = server.usage.rate(now_ms, "busy", busy_us)
@@ -361,7 +361,7 @@ def _key_counts(server: Server) -> Section:
         "expired_subkeys_active": 0,
         expired: counts[expired],
         actively: counts[actively],
-        "expired_stale_perc": "0.00",  # Keys go when their time has come.
+        "expired_stale_perc": "0.00",  # Keys are deleted on time.
         capped: counts[capped],
         "evicted_keys": 0,
         "evicted_clients": 0,
@@ -374,7 +374,7 @@ def _key_counts(server: Server) -> Section:
 
 
 def _groups(server: Server) -> Section:
-    """What the limits of groups have turned away, and what came to an end."""
+    """Counters of consumer groups: expiries, retries, dead letters and limits hit."""
     counts = server.partition.keyspace.ledger.counts
     return {name: counts[name] for name in _GROUP_COUNTS}
 
@@ -476,7 +476,7 @@ def _keyspace(server: Server) -> Section:
 
 
 def _whole_seconds(time_ms: int) -> int:
-    """-1 is none."""
+    """Convert to seconds; -1 (for none) stays -1."""
     return time_ms // 1000
 
 
@@ -506,7 +506,7 @@ _SECTIONS: dict[str, Callable[[Server], Section]] = {
     "Cluster": _cluster,
     "Keyspace": _keyspace,
 }
-# Clients of Redis Cluster and Sentinel look there for what they came to.
+# Cluster and Sentinel clients check these sections for the kind of server.
 _SECTIONS_AT: Mapping[PortKind, dict[str, Callable[[Server], Section]]] = {
     PortKind.CLUSTER: {"Server": _server_of_cluster, "Cluster": _cluster_enabled},
     PortKind.SENTINEL: {"Server": _server_of_sentinel},

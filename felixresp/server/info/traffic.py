@@ -1,6 +1,6 @@
-"""The bytes that came from clients and went to them.
+"""Network byte totals for INFO.
 
-Each connection counts its own. Here is the rest: those of clients that are gone.
+Each connection counts its own bytes; this adds those of closed connections.
 """
 
 from __future__ import annotations
@@ -13,32 +13,30 @@ if TYPE_CHECKING:
 
 
 class Traffic:
-    """``connections`` gives those that are there now."""
+    """``connections`` returns the open connections."""
 
     def __init__(self, connections: Callable[[], Iterable[Connection]]) -> None:
         self._connections = connections
-        self._gone_received_bytes = self._gone_sent_bytes = 0
-        self.closed_for_input = (
-            0  # So many were closed, as too much of their input waited.
-        )
+        self._closed_received_bytes = self._closed_sent_bytes = 0
+        self.closed_for_input = 0  # Clients closed for client-query-buffer-limit.
 
     @property
     def received_bytes(self) -> int:
-        here = sum(connection.received_bytes for connection in self._connections())
-        return self._gone_received_bytes + here
+        live = sum(connection.received_bytes for connection in self._connections())
+        return self._closed_received_bytes + live
 
     @property
     def sent_bytes(self) -> int:
-        here = sum(connection.sent_bytes for connection in self._connections())
-        return self._gone_sent_bytes + here
+        live = sum(connection.sent_bytes for connection in self._connections())
+        return self._closed_sent_bytes + live
 
-    def keep(self, connection: Connection) -> None:
-        """The connection is gone, but not what it had counted."""
-        self._gone_received_bytes += connection.received_bytes
-        self._gone_sent_bytes += connection.sent_bytes
+    def add_closed(self, connection: Connection) -> None:
+        """Keep the totals of a connection that has closed."""
+        self._closed_received_bytes += connection.received_bytes
+        self._closed_sent_bytes += connection.sent_bytes
 
     def clear(self) -> None:
-        """Count from here on, though the connections go on with their own numbers."""
-        self._gone_received_bytes -= self.received_bytes
-        self._gone_sent_bytes -= self.sent_bytes
+        """Reset the totals, without touching the connections' own counters."""
+        self._closed_received_bytes -= self.received_bytes
+        self._closed_sent_bytes -= self.sent_bytes
         self.closed_for_input = 0

@@ -1,7 +1,7 @@
-"""The addresses that the settings name, taken before anybody is listened to.
+"""Bind the configured TCP ports and Unix socket, before any client is served.
 
-The first socket is the one at which other servers, and the clients that Sentinel tells
-of it, reach this one: that for TLS, if there is one.
+The first socket is the advertised one, which other servers and Sentinel clients use to
+reach this server. It is the TLS port, if there is one.
 """
 
 from __future__ import annotations
@@ -21,30 +21,30 @@ from felixresp.server.net.epoll import AVAILABLE
 from felixresp.server.net.event_loop import backlog, bind
 
 _PORTS: Final = ("tls-port", "port", "redirect-port", "sentinel-port")
-_NOBODY: Final = 0o777
+_ALL_PERMISSIONS: Final = 0o777
 
 
-async def take_addresses(settings: Settings) -> list[socket.socket]:
-    """Raises InvalidSetting, which says what to do."""
-    if settings.tls_port and not AVAILABLE:  # Else asyncio would serve it in the clear.
+async def bind_addresses(settings: Settings) -> list[socket.socket]:
+    """Bind all addresses. Raises InvalidSetting with advice on what to change."""
+    if settings.tls_port and not AVAILABLE:  # asyncio would serve it unencrypted.
         msg = "tls-port needs Linux; elsewhere put a proxy for TLS before the --port"
         raise InvalidSetting(msg)
     sockets: list[socket.socket] = []
-    with ExitStack() as taken:
+    with ExitStack() as stack:
         for flag in _PORTS:
             port = int(settings.get(flag))
             if port and port in {port_in(sock.getsockname()) for sock in sockets}:
                 msg = f"port {port} is named twice; pass another --{flag}"
                 raise InvalidSetting(msg)
-            if port or (flag == "port" and _picks_port(settings)):
-                bound = await _take_port(settings, flag, port)
-                sockets += map(taken.enter_context, bound)
+            if port or (flag == "port" and _wants_free_port(settings)):
+                bound = await _bind_port(settings, flag, port)
+                sockets += map(stack.enter_context, bound)
         if settings.store and not sockets:
             msg = "other servers have to reach this one; pass a --port or a --tls-port"
             raise InvalidSetting(msg)
         if settings.unixsocket:
-            sockets.append(_take_path(settings))
-        taken.pop_all()  # They stay open.
+            sockets.append(_bind_unix_socket(settings))
+        stack.pop_all()  # Success: keep the sockets open.
     _check_backlog(settings.tcp_backlog)
     return sockets
 
@@ -59,20 +59,20 @@ def _check_backlog(wanted: int) -> None:
             )
 
 
-def leave_path(settings: Settings) -> None:
-    """The file of the Unix socket goes while somebody still listens there. Later it
-    may be another server's, which had taken it for that of a dead one."""
+def unlink_unix_socket(settings: Settings) -> None:
+    """Remove the Unix socket's file. Call this while still listening: afterwards
+    another server may have replaced the file as stale."""
     if settings.unixsocket:
         with suppress(OSError):
             os.unlink(settings.unixsocket)
 
 
-def _picks_port(settings: Settings) -> bool:
-    """0 is a free port only where clients could not come otherwise."""
+def _wants_free_port(settings: Settings) -> bool:
+    """Port 0 picks a free port only if clients have no other way to connect."""
     return not (settings.tls_port or settings.unixsocket)
 
 
-async def _take_port(settings: Settings, flag: str, port: int) -> list[socket.socket]:
+async def _bind_port(settings: Settings, flag: str, port: int) -> list[socket.socket]:
     try:
         return await bind(settings, port)
     except OSError as error:
@@ -89,11 +89,12 @@ def _port_problem(address: str, flag: str, error: OSError) -> str:
     return f"cannot listen on {address}: {reason}; pass another --bind or --{flag}"
 
 
-def _take_path(settings: Settings) -> socket.socket:
-    """The path is a whole one from now on: it is how its clients are shown."""
+def _bind_unix_socket(settings: Settings) -> socket.socket:
+    """Bind the Unix socket. Makes the setting an absolute path, because that is shown
+    as its clients' address."""
     path = settings.unixsocket = os.path.abspath(settings.unixsocket)
     try:
-        _clear_path(path)
+        _remove_stale_socket(path)
         return _bind_path(path, int(settings.unixsocketperm, 8), backlog(settings))
     except OSError as error:
         reason = error.strerror or str(error)
@@ -101,7 +102,7 @@ def _take_path(settings: Settings) -> socket.socket:
         raise InvalidSetting(msg) from None
 
 
-def _clear_path(path: str) -> None:
+def _remove_stale_socket(path: str) -> None:
     """Remove the socket that a dead server left, and nothing else."""
     with suppress(FileNotFoundError):
         if not stat.S_ISSOCK(Path(path).lstat().st_mode):
@@ -121,16 +122,16 @@ def _is_alive(path: str) -> bool:
             probe.connect(path)
         except ConnectionRefusedError:
             return False
-        except BlockingIOError:  # So many clients wait there.
+        except BlockingIOError:  # The listen backlog is full.
             pass
         return True
 
 
 def _bind_path(path: str, permissions: int, queue_length: int) -> socket.socket:
-    """The file is never open to more than these, not even for a moment. Clients wait
-    there from now on: else another server would take this one for dead."""
+    """Bind with ``permissions`` from the start, so that the file is never more open.
+    Listen at once, or another server would take the socket for stale."""
     sock = socket.socket(socket.AF_UNIX)
-    umask = os.umask(_NOBODY & ~permissions) if permissions else None
+    umask = os.umask(_ALL_PERMISSIONS & ~permissions) if permissions else None
     try:
         sock.bind(path)
         sock.listen(queue_length)

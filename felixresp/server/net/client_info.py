@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 
 def query_bytes(connection: Connection, *, running: bool) -> int:
-    """They came, and are not done with. As in Redis, what came together with a
-    request counts until the last of it was run."""
+    """Bytes received but not yet fully processed. As in Redis, input that arrived
+    together counts until its last request has run."""
     if running or connection.requests:
         return connection.backlog_bytes + connection.fed_bytes
     return connection.backlog_bytes + connection.parser.unread_bytes
 
 
 def memory_bytes(connection: Connection, request: Sequence[bytes] = ()) -> int:
-    """What it takes, with the request that it has run now."""
+    """Memory used by the connection, including the running ``request``."""
     parts = (
         connection,
         connection.context,
@@ -37,14 +37,16 @@ def memory_bytes(connection: Connection, request: Sequence[bytes] = ()) -> int:
     return (
         sum(map(sys.getsizeof, parts))
         + query_bytes(connection, running=bool(request))
-        + sum(map(len, _current(connection, request)))
+        + sum(map(len, _current_arguments(connection, request)))
         + connection.queued_bytes
         + connection.output.size_bytes()
     )
 
 
-def _current(connection: Connection, request: Sequence[bytes]) -> Sequence[bytes]:
-    """The words of what it has run now, or waits with, or has sent in part."""
+def _current_arguments(
+    connection: Connection, request: Sequence[bytes]
+) -> Sequence[bytes]:
+    """Arguments of the request that is blocked, running or partly received."""
     if connection.waiter is not None:
         return connection.waiter.request
     return request or connection.parser.arguments
@@ -53,7 +55,7 @@ def _current(connection: Connection, request: Sequence[bytes]) -> Sequence[bytes
 def describe(
     connection: Connection, now_ms: int, request: Sequence[bytes] = ()
 ) -> bytes:
-    """``request`` is what it has run now."""
+    """The connection's line in CLIENT LIST. ``request`` is the one it is running."""
     flags = "U" if is_path(connection.address) else ""
     flags += "O" if connection.monitoring else ""
     flags += "P" if connection.subscriptions is not None else ""
@@ -71,9 +73,9 @@ def describe(
     redirected_to = (
         connection.tracking.target if connection.tracking is not None else -1
     )
-    listens_to = connection.subscriptions or Subscriptions()
-    sub, psub, ssub = map(listens_to.count, Kind)
-    begun = len(connection.requests) + bool(request or connection.waiter)
+    subscriptions = connection.subscriptions or Subscriptions()
+    sub, psub, ssub = map(subscriptions.count, Kind)
+    not_finished = len(connection.requests) + bool(request or connection.waiter)
     size_bytes = memory_bytes(connection, request)
     return (
         f"id={connection.id} addr={connection.address.decode()}"
@@ -84,22 +86,22 @@ def describe(
         f" multi={-1 if connection.queued is None else len(connection.queued)}"
         f" watch={len(connection.watched)}"
         f" qbuf={query_bytes(connection, running=bool(request))} qbuf-free=0"
-        f" argv-mem={sum(map(len, _current(connection, request)))}"
+        f" argv-mem={sum(map(len, _current_arguments(connection, request)))}"
         f" multi-mem={connection.queued_bytes} rbs=0 rbp=0 obl=0 oll=0"
         f" omem={connection.output.size_bytes()} tot-mem={size_bytes} events=r"
         f" cmd={connection.last_calls.name.decode()}"
         f" user={user} redir={redirected_to} resp={connection.resp}"
         f" lib-name={lib_name} lib-ver={lib_version} io-thread=0"
         f" tot-net-in={connection.received_bytes} tot-net-out={connection.sent_bytes}"
-        f" tot-cmds={connection.requests_begun - begun}"
+        f" tot-cmds={connection.requests_begun - not_finished}"
     ).encode("latin-1")
 
 
-def ends_of(info: Callable[[str], object]) -> tuple[bytes, bytes]:
-    """The client's address, and the one that it came to. As in Redis both are the path
-    of a Unix socket, whose clients have no names."""
-    here, there = info("sockname"), info("peername")
-    return address_of(here if isinstance(here, str) else there), address_of(here)
+def endpoints_of(info: Callable[[str], object]) -> tuple[bytes, bytes]:
+    """The client's address and the local one. As in Redis, both are the path for a Unix
+    socket, whose clients have no address."""
+    local, peer = info("sockname"), info("peername")
+    return address_of(local if isinstance(local, str) else peer), address_of(local)
 
 
 def address_of(name: object) -> bytes:

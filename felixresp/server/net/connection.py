@@ -1,9 +1,9 @@
-"""One client: its input, its turn, its place in CLIENT LIST.
+"""One client connection: its input, its turns, and backpressure.
 
-A turn is at most 128 commands or one millisecond, in which bytes count that ask for
-nothing; what is left takes its next turn after the others. While a request is parked
-the ones behind it wait. Bytes that cannot be taken yet are kept as they came, and
-parsed when it is their turn. Who has not signed in may leave little of both.
+A connection's turn lasts at most 128 commands or one millisecond, including the time
+spent on input that holds no command. Remaining input waits until the other clients have
+had a turn. Requests behind a blocked one wait too. Input that cannot run yet is
+buffered unparsed. Unauthenticated clients get small input and output buffers.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.groups.handouts import HandOut
 from felixresp.engine.streams.nodes import Slice
 from felixresp.log import log_exception, log_line
-from felixresp.protocol.encoder import WHOLE_BYTES, encode_parts, encode_short
+from felixresp.protocol.encoder import LARGE_BULK_BYTES, encode_parts, encode_short
 from felixresp.protocol.parser import Parser, ProtocolError
 from felixresp.protocol.reply import Error, Replies, Reply
-from felixresp.server.net.client_info import ends_of
+from felixresp.server.net.client_info import endpoints_of
 from felixresp.server.net.output import Output, Transport
-from felixresp.server.net.slow_clients import FREE_BYTES
+from felixresp.server.net.slow_clients import UNCOUNTED_BYTES
 
 if TYPE_CHECKING:
     from felixresp.server.blocking import Waiter
     from felixresp.server.server import Server
 
 
-NO_ROOM: Final = b"-ERR max number of clients reached\r\n"
+TOO_MANY_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
 PROTECTED: Final = (
     b"-DENIED protected-mode is on, and as the default user has no password, only"
     b" clients on the server's own machine are served. Set a password with"
@@ -41,14 +41,15 @@ PROTECTED: Final = (
 )
 _TURN_COMMANDS_MAX: Final = 128
 _TURN_MS_MAX: Final = 1
-_CLOCK_COMMANDS: Final = 16  # The clock is read again after this many.
-_PARSED_BYTES: Final = 16 * 1024  # Small requests are made of so much at once.
-_BACKLOG_BYTES_MAX: Final = MiB  # Beyond this, only a parked client's input is read on.
-_STRANGER_BACKLOG_BYTES_MAX: Final = 16 * 1024
+_COMMANDS_PER_CLOCK_READ: Final = 16
+_PARSE_CHUNK_BYTES: Final = 16 * 1024  # Bytes of small requests parsed at a time.
+# Above this, reading pauses unless the client is blocked.
+_BACKLOG_BYTES_MAX: Final = MiB
+_UNAUTHENTICATED_BACKLOG_BYTES_MAX: Final = 16 * 1024
 
 
 class Connection(Client):
-    """The transport's protocol, and the Client that handlers see."""
+    """The protocol object for the transport, and the Client for command handlers."""
 
     output: Output
     transport: Transport
@@ -58,40 +59,43 @@ class Connection(Client):
         super().__init__(server.next_client_id(), user, server.clock.now_ms())
         self._server = server
         self.parser = Parser(server.settings)
-        # The next one is the last: compiled, a list gives that away soonest.
+        # In reverse order: under mypyc, list.pop() is the cheapest way to take the
+        # next.
         self.requests: list[list[bytes]] = []
-        self.backlog: deque[bytes] = deque()  # These bytes are not parsed yet.
+        self.backlog: deque[bytes] = deque()  # Input that is not parsed yet.
         self.backlog_bytes = 0
-        self.received_bytes = 0  # They are all that ever came.
-        self.fed_bytes = 0  # The newest requests were made of so many.
-        self.requests_begun = 0  # So many were parsed; some may still wait.
+        self.received_bytes = 0  # Total, for tot-net-in.
+        self.fed_bytes = 0  # Size of the input that the newest requests came from.
+        self.requests_begun = 0  # Requests parsed in total; some may not have run.
         self._reading = True
-        self._idle = False  # The next bytes may be taken at once.
-        self._ended = False  # The peer will send no more.
+        self._idle = False  # New input may take the fast path.
+        self._eof = False
         self.closing = False
-        self.scheduled = False  # It stands in the server's ready queue.
+        self.scheduled = False  # In the server's ready queue.
         self.monitoring = False
-        self.waiter: Waiter | None = None  # It is set while a request is parked.
+        self.waiter: Waiter | None = None  # Set while a request is blocked.
         self.last_waiter: Waiter | None = None
-        self.ends_ms = NEVER  # Then it is looked whether its wait is over.
-        self.soft_limit_since_ms = (
-            0  # Since then more waits for it than the soft limit allows.
-        )
+        self.wait_deadline_ms = NEVER  # When to check whether the wait timed out.
+        # When the output passed the soft limit; 0 while it is below.
+        self.soft_limit_since_ms = 0
         self.last_calls = server.statistics.find((b"",))
         keyspace = server.partition.keyspace
         self.context = Context(keyspace, server.settings, server, self, server.space)
 
-    # --- the transport's calls
+    # --- transport callbacks
 
-    def connection_made(self, made: object) -> None:
-        transport = made if isinstance(made, Transport) else Transport(made)
+    def connection_made(self, raw: object) -> None:
+        transport = raw if isinstance(raw, Transport) else Transport(raw)
         self.transport = transport
         server = self._server
         partition = server.partition
         self.output = Output(
-            transport, partition.committer, partition.read_slice, self._output_left
+            transport,
+            partition.committer,
+            partition.read_slice,
+            self._on_output_drained,
         )
-        self.address, self.local_address = ends_of(transport.get_extra_info)
+        self.address, self.local_address = endpoints_of(transport.get_extra_info)
         port = int(self.local_address.rpartition(b":")[2])
         self.port_kind = port_kind_at(server.settings, port)
         self.choose_path()
@@ -99,14 +103,14 @@ class Connection(Client):
         if port and server.settings.tcp_keepalive:  # A Unix socket has no port.
             _keep_alive(sock, server.settings.tcp_keepalive)
         if not server.accept(self, sock.fileno()):
-            self.output.put(NO_ROOM)
+            self.output.put(TOO_MANY_CLIENTS)
             self.end()
         else:
             self.enforce_protected_mode()
-            self._rest()
+            self._update_idle()
 
     def enforce_protected_mode(self) -> None:
-        """With protected-mode nobody comes from another machine without a password."""
+        """Refuse a remote client if protected-mode is on and no password is set."""
         server = self._server
         if (
             server.settings.protected_mode == "yes"
@@ -117,18 +121,19 @@ class Connection(Client):
             self.end()
 
     def data_received(self, data: bytes, began_ns: int = 0) -> None:
-        """``began_ns`` is the time now, where the clock was read just before."""
+        """Run or buffer input. ``began_ns`` is the current time if the caller has just
+        read the clock, otherwise 0."""
         size_bytes = len(data)
         self.received_bytes += size_bytes
-        if self._idle and size_bytes <= _PARSED_BYTES:
-            # Nothing stands before it: this is by far the most common.
+        if self._idle and size_bytes <= _PARSE_CHUNK_BYTES:
+            # Fast path: no earlier input is waiting.
             requests = self.parser.feed(data)
             self.fed_bytes = size_bytes
             if len(requests) == 1 and self.parser.error is None:
                 self.requests_begun += 1
-                self._take_one(requests[0], began_ns)
+                self._run_one(requests[0], began_ns)
             else:
-                self._put_requests(requests)
+                self._queue_requests(requests)
                 self._server.give_turn(self)
             return
         if self.closing:
@@ -138,13 +143,16 @@ class Connection(Client):
         if self.waiter is None and not self.scheduled and not self.output.full:
             self._server.give_turn(self)
         else:
-            self._bound_input()
+            self._apply_backpressure()
 
     def eof_received(self) -> bool:
-        """A wait ends at once: entries go to nobody who is gone, and a write that was
-        held back, or has more turns before it, is not made. Otherwise what was asked
-        before is answered."""
-        self._ended = True
+        """Handle the end of input; return whether to stay open for replies.
+
+        A blocked client is dropped at once, so that no entries are delivered to a
+        client that is gone. So is one whose write is paused or needs more turns: that
+        write is not made. Otherwise the requests already received are answered.
+        """
+        self._eof = True
         unfinished = self.context.unfinished is not None
         if self.blocked or unfinished or self.output.holds_claims:
             self._server.forget(self)
@@ -154,10 +162,11 @@ class Connection(Client):
         return True
 
     def connection_lost(self, _exc: Exception | None) -> None:
-        """None of its parts holds it afterwards, so it is freed without a search."""
+        """Forget the client and break its reference cycles, so that it is freed without
+        a garbage collection."""
         self._server.forget(self)
         self.context.client = Client(self.id, self.user, self.created_ms)
-        self.output.on_room = _do_nothing
+        self.output.on_drained = _do_nothing
         if self.last_waiter is not None:
             self.last_waiter.clear()
             self.last_waiter = None
@@ -169,25 +178,26 @@ class Connection(Client):
 
     def resume_writing(self) -> None:
         self.output.resume()
-        if self.soft_limit_since_ms:  # This sees whether it still is.
+        # Stops the soft limit's timer if the client caught up.
+        if self.soft_limit_since_ms:
             self._server.output_limits.is_over(self, self.output.size_bytes())
         if self.output.full:
-            self._output_left()
+            self._on_output_drained()
 
     # --- turns
 
     @property
     def busy(self) -> bool:
-        """There is input to go on with."""
+        """Whether there is input left to process."""
         parser = self.parser
         return not self.closing and bool(
             self.requests or self.backlog_bytes or parser.more or parser.error
         )
 
     def has_served(self, received_bytes: int) -> bool:
-        """Whether all that it sent up to there was run, or has to wait for something
-        else than a turn."""
-        if self.closing or self.blocked or self.output.full or self._ended:
+        """Whether the first ``received_bytes`` of input have run, or wait for something
+        other than a turn."""
+        if self.closing or self.blocked or self.output.full or self._eof:
             return True
         served_bytes = self.received_bytes
         if self.busy:
@@ -196,62 +206,63 @@ class Connection(Client):
 
     @property
     def unauthenticated(self) -> bool:
-        """It has to sign in first."""
         return self._server.users.effective_user(self) is None
 
     def take_turn(self) -> None:
-        """Run what the turn allows; the rest stands in line again."""
+        """Run as many requests as one turn allows, and requeue for the rest."""
         if self.waiter is not None:
-            return  # It parked while in line: its answer gives it a turn.
+            return  # It blocked while queued; resume() will requeue it.
         self._idle = self._server.turn.alone = False
         try:
             self._run()
-        except Exception:  # A bug here must not take the other clients' turns.
+        except Exception:  # A bug here must not cost other clients their turns.
             log_exception()
             self.kill()
             return
-        self._bound_input()
-        if self._ended and not (self.blocked or self.output.full or self.busy):
+        self._apply_backpressure()
+        if self._eof and not (self.blocked or self.output.full or self.busy):
             self.end()
-        self._rest()
+        self._update_idle()
 
-    def _take_one(self, request: list[bytes], began_ns: int) -> None:
-        """A turn of one command, with nothing before or behind it."""
+    def _run_one(self, request: list[bytes], began_ns: int) -> None:
+        """Fast path: a turn of one command, with no other input waiting."""
         server, output = self._server, self.output
         if not server.turn.running:
             server.read_clock(self.context)
         elif self.context.now_ms != server.now_ms:
-            server.give_time(self.context)
+            server.copy_clock(self.context)
         self.active_ms = server.now_ms
         try:
             ended_ns = server.execute(self, request, began_ns)
-            if output.queued_bytes <= FREE_BYTES:  # Otherwise it may be sent first.
+            # A larger reply may be sent first, which takes time.
+            if output.queued_bytes <= UNCOUNTED_BYTES:
                 server.turn.ended_ns = ended_ns
-            if output.may_leave:
+            if output.sendable:
                 self._send_soon()
-        except Exception:  # This is as in take_turn().
+        except Exception:  # As in take_turn().
             log_exception()
             self.kill()
             return
-        if output.queued_bytes > FREE_BYTES:
+        if output.queued_bytes > UNCOUNTED_BYTES:
             self._check_output_limits()
             if output.queued_bytes > server.settings.client_output_buffer_bytes:
                 output.full = True
-                self._bound_input()
+                self._apply_backpressure()
         if output.full or self.waiter is not None or self.closing:
             self._idle = False
 
     def _send_soon(self) -> None:
-        """Commands run faster where no send comes between them. What is large goes at
-        once, for the limits count what the client did not take."""
+        """Send the reply now, or at the end of the turn: commands run faster without
+        sends between them. Large output goes at once, because the output limits count
+        what the client has not read."""
         turn, output = self._server.turn, self.output
-        if turn.alone or not turn.running or output.queued_bytes > FREE_BYTES:
+        if turn.alone or not turn.running or output.queued_bytes > UNCOUNTED_BYTES:
             output.flush()
         else:
             turn.unsent.append(output)
 
-    def _rest(self) -> None:
-        """Nothing is left to do: the next bytes may be taken at once."""
+    def _update_idle(self) -> None:
+        """Enable the fast path for new input if nothing is pending."""
         self._idle = not (
             self.requests
             or self.backlog_bytes
@@ -263,24 +274,24 @@ class Connection(Client):
             or self.parser.error
             or self._server.pause
         )
-        if self._idle:  # It may have signed in since it was parsed for last.
+        if self._idle:  # It may have authenticated since the last parse.
             self.parser.trusted = True
 
     def _run(self) -> None:
         server, output = self._server, self.output
         requests = self.requests
-        left, began_ns = _TURN_COMMANDS_MAX, 0
+        commands_left, began_ns = _TURN_COMMANDS_MAX, 0
         started_ms = server.read_clock(self.context)
         self.active_ms = started_ms
         self.blocked = False
         output_bytes_max = self._output_bytes_max
         while not self.closing and (requests or self.busy):
-            if not requests or left % _CLOCK_COMMANDS == 0:
+            if not requests or commands_left % _COMMANDS_PER_CLOCK_READ == 0:
                 server.read_clock(self.context)
-                began_ns = 0  # What expires or is parsed now is no command's time.
-            elif self.context.now_ms != server.now_ms:  # The clock was read since.
-                server.give_time(self.context)
-            if not left or self.context.now_ms - started_ms > _TURN_MS_MAX:
+                began_ns = 0  # Expiry and parsing are no command's time.
+            elif self.context.now_ms != server.now_ms:  # The turn has a newer time.
+                server.copy_clock(self.context)
+            if not commands_left or self.context.now_ms - started_ms > _TURN_MS_MAX:
                 server.ready(self)
                 break
             if not requests:
@@ -291,7 +302,7 @@ class Connection(Client):
                 self.blocked = True
                 self.last_calls = server.statistics.find(requests[-1])
                 break
-            left -= 1
+            commands_left -= 1
             began_ns = server.execute(self, requests.pop(), began_ns)
             if self.waiter is not None or self.scheduled:
                 break
@@ -299,18 +310,18 @@ class Connection(Client):
                 output.full = True
                 break
         output.flush()
-        if output.size_bytes() > FREE_BYTES:
+        if output.size_bytes() > UNCOUNTED_BYTES:
             self._check_output_limits()
 
     @property
     def _output_bytes_max(self) -> int:
-        """While more than this waits to leave, no request is taken."""
+        """The output size above which no further request is run."""
         if self.unauthenticated:
-            return FREE_BYTES
+            return UNCOUNTED_BYTES
         return self._server.settings.client_output_buffer_bytes
 
-    def go_on_later(self, request: list[bytes], unfinished: Unfinished) -> None:
-        """The request has its next turn after the others; what is behind it waits."""
+    def continue_next_turn(self, request: list[bytes], unfinished: Unfinished) -> None:
+        """Continue a long request after the other clients; later requests wait."""
         self.context.unfinished = unfinished
         self.requests.append(request)
         self.defer_input()
@@ -321,62 +332,63 @@ class Connection(Client):
         self.blocked = True
 
     def resume(self) -> None:
-        """The parked request was answered: send it, and go on behind it."""
+        """Send the blocked request's reply, and continue with later requests."""
         self.waiter = None
         self.blocked = False
         self._send_soon()
         if self.busy:
             self._server.ready(self)
-        self._rest()
+        self._update_idle()
 
-    def _output_left(self) -> None:
-        """Output was sent: input that stood still because of it goes on."""
+    def _on_output_drained(self) -> None:
+        """Resume input that was paused for unsent output, if enough was sent."""
         if self.output.size_bytes() <= self._output_bytes_max:
             self.output.full = False
             if self.waiter is None:
                 self._server.ready(self)
             else:
-                self._bound_input()
+                self._apply_backpressure()
 
     def _parse(self) -> None:
-        """Make requests of the next bytes that came, if they complete any."""
+        """Parse the next chunk of the backlog into requests."""
         parser = self.parser
         if parser.error:
-            self._refuse(parser.error)
+            self._close_on_protocol_error(parser.error)
             return
         parser.trusted = not self.unauthenticated
         data = b""
         if not parser.more:
-            data = self._next_bytes()
+            data = self._next_chunk()
             self.fed_bytes = len(data)
-        self._put_requests(parser.feed(data))
+        self._queue_requests(parser.feed(data))
 
-    def _put_requests(self, requests: list[list[bytes]]) -> None:
-        """None is left of those before."""
+    def _queue_requests(self, requests: list[list[bytes]]) -> None:
+        """Queue parsed requests. The queue must be empty."""
         self.requests_begun += len(requests)
         requests.reverse()
         self.requests.extend(requests)
 
-    def _next_bytes(self) -> bytes:
-        """A large argument is taken as it came, small requests some at a time."""
+    def _next_chunk(self) -> bytes:
+        """Pop input from the backlog: a limited chunk of small requests, or as much of
+        a large argument as came in one read."""
         data = self.backlog.popleft()
-        size_bytes = max(_PARSED_BYTES, self.parser.missing_bytes)
+        size_bytes = max(_PARSE_CHUNK_BYTES, self.parser.missing_bytes)
         if len(data) > size_bytes:
             self.backlog.appendleft(data[size_bytes:])
             data = data[:size_bytes]
         self.backlog_bytes -= len(data)
         return data
 
-    def _refuse(self, error: ProtocolError) -> None:
+    def _close_on_protocol_error(self, error: ProtocolError) -> None:
         if error.text:
             self.reply(Error(error.text))
         else:  # A request was longer than client-query-buffer-limit.
             self._server.traffic.closed_for_input += 1
         self.end()
 
-    def _bound_input(self) -> None:
-        """Stop reading while there is enough to do; a parked client's end must
-        be seen, so its input is bounded by its limit instead."""
+    def _apply_backpressure(self) -> None:
+        """Pause reading while input or output is backed up. Blocked clients are still
+        read, to notice a disconnect, up to client-query-buffer-limit."""
         settings = self._server.settings
         if self.backlog_bytes > settings.client_query_buffer_limit:
             log_line(
@@ -389,7 +401,7 @@ class Connection(Client):
             return
         backlog_bytes_max = _BACKLOG_BYTES_MAX
         if self.unauthenticated:
-            backlog_bytes_max = _STRANGER_BACKLOG_BYTES_MAX
+            backlog_bytes_max = _UNAUTHENTICATED_BACKLOG_BYTES_MAX
         reading = self.backlog_bytes <= backlog_bytes_max or self.waiter is not None
         if self.output.full:
             reading = False
@@ -407,13 +419,15 @@ class Connection(Client):
         return self.transport.sent_bytes()
 
     def reply(self, reply: Reply, claims: Sequence[HandOut] = ()) -> None:
-        """Queue a reply, encoded now, under the newest change's number."""
+        """Encode a reply and queue it until the changes so far are durable."""
         if self.replies_to_skip:
             self.replies_to_skip -= self.replies_to_skip > 0
-            if type(reply) is not Replies:  # What SUBSCRIBE says is sent all the same.
-                self._forgo(reply)
+            if type(reply) is not Replies:  # SUBSCRIBE's confirmations are always sent.
+                self._discard_reply(reply)
                 return
-        if type(reply) is int or (type(reply) is bytes and len(reply) < WHOLE_BYTES):
+        if type(reply) is int or (
+            type(reply) is bytes and len(reply) < LARGE_BULK_BYTES
+        ):
             self.output.put(encode_short(reply))
             return
         parts: list[object] = []
@@ -423,8 +437,8 @@ class Connection(Client):
         elif parts:
             self.output.put_parts(parts, claims)
 
-    def _forgo(self, reply: Reply) -> None:
-        """CLIENT REPLY: what it would have needed may leave memory."""
+    def _discard_reply(self, reply: Reply) -> None:
+        """Drop a reply that CLIENT REPLY suppresses, and release the nodes it pins."""
         parts: list[object] = []
         encode_parts(reply, self.resp, parts)
         for part in parts:
@@ -432,14 +446,15 @@ class Connection(Client):
                 part.release()
 
     def push(self, message: bytes) -> bool:
-        """Queue a message. False: the client reads too slowly, and is closed."""
+        """Queue a Pub/Sub message. Returns False if the client was closed as too
+        slow."""
         if self.closing:
             return True
         output, output_limits = self.output, self._server.output_limits
         size_bytes = output.size_bytes() + len(message)
         if size_bytes == len(message):
             self.soft_limit_since_ms = 0
-        if size_bytes > FREE_BYTES and output_limits.is_over(self, size_bytes):
+        if size_bytes > UNCOUNTED_BYTES and output_limits.is_over(self, size_bytes):
             output.flush()
             size_bytes = output.size_bytes() + len(message)
             if output_limits.is_over(self, size_bytes):
@@ -449,8 +464,8 @@ class Connection(Client):
         return True
 
     def _check_output_limits(self) -> None:
-        """Much waits to be read. Whose replies wait may be closed for them; who listens
-        is closed for a message, and waits with requests until there is room."""
+        """Close the client if its unread replies exceed the limit. Subscribers are
+        closed only by push(); their requests just wait for the output to drain."""
         if self.closing or self.subscriptions is not None:
             return
         output_limits, size_bytes = self._server.output_limits, self.output.size_bytes()
@@ -458,42 +473,42 @@ class Connection(Client):
             output_limits.close(self, size_bytes)
 
     def check_monitor_limit(self) -> None:
-        """It has got lines of MONITOR, whose reader cannot be made to wait."""
+        """Close a MONITOR client that reads too slowly: backpressure cannot slow down
+        its feed."""
         size_bytes = self.output.size_bytes()
         if size_bytes > self._server.settings.client_output_buffer_bytes:
-            self._server.output_limits.tell(
+            self._server.output_limits.log_disconnect(
                 self, size_bytes, "client-output-buffer-bytes"
             )
             self.kill()
 
-    def cut_off(self) -> None:
-        """Close now. The server forgets it later, when the others were served."""
+    def abort(self) -> None:
+        """Close now. The server forgets the client later, after serving the others."""
         self.closing, self._idle = True, False
         self.transport.abort()
 
     def end(self) -> None:
-        """Close after what is queued has left; nothing more is read."""
+        """Stop taking input, and close once the queued output is sent."""
         self.closing, self._idle = True, False
         self.requests.clear()
         self.backlog.clear()
         self.output.close()
 
     def defer_input(self) -> None:
-        """The next bytes may have to wait, or to sign in again: they are not taken at
-        once."""
+        """Turn off the fast path: new input may have to wait or to authenticate."""
         self._idle = False
 
     def kill(self) -> None:
-        """Close now; what is queued is dropped."""
+        """Close now, and drop the queued output."""
         self._server.forget(self)
         self.transport.abort()
 
     def drop(self) -> list[HandOut]:
-        """The connection is gone: the claims that never left with it."""
+        """Discard all buffers; return the deliveries that were never sent."""
         self.closing, self._idle = True, False
         self.requests.clear()
         self.backlog.clear()
-        # What these held is free at once.
+        # Free their memory right away.
         self.parser = Parser(self._server.settings)
         self.context.unfinished = None
         self.queued, self.queued_bytes = None, 0

@@ -1,10 +1,9 @@
-"""Sockets under one epoll, which also watches all that asyncio waits for.
+"""The epoll loop that serves client sockets, and also watches asyncio's descriptors.
 
-asyncio's own transports cost several microseconds of Python an event. Here one
-turn asks the kernel, reads every socket that has something, and ends with
-the commit that all of its replies wait for. Each socket is to its connection what
-an asyncio.Transport would be, so that one does not know the difference; where the
-system has no epoll, asyncio's own transports serve instead.
+asyncio's own transports cost several microseconds of Python per event. Here one turn
+polls, reads every ready socket, and ends with one group commit for all its replies.
+SocketTransport has the interface of asyncio.Transport, so connections work with either;
+on systems without epoll, asyncio's transports are used.
 """
 
 from __future__ import annotations
@@ -38,48 +37,48 @@ if TYPE_CHECKING:
 AVAILABLE = hasattr(select, "epoll")
 
 _READ_BYTES: Final = 64 * 1024
-_EVENTS_MAX: Final = 256  # They share one time, so they must be few.
-_LOOKS_MAX: Final = 8  # Before its commit, a turn asks the kernel so often for more.
-# Python has up to 512 bytes at hand, but has to ask for more. They hold 479 bytes that
-# are read: as long as these are enough, no more is taken.
-_READ_BYTES_FEW: Final = 479
-_ACCEPTS_MAX = 64  # A turn accepts this many from each listener.
-_LAST_READS_MAX = 64  # Who closes reads away this often what came too late.
-_CATCH_UP_MS: Final = 1000  # What is due waits no longer for what came before it.
-_PAUSE_S = 0.1  # A listener pauses this long when the system has no room.
+_EVENTS_MAX: Final = 256  # Kept small: one turn's events share one clock reading.
+_EXTRA_POLLS_MAX: Final = 8  # Per turn, to extend its group commit.
+# The largest read whose bytes object fits pymalloc's 512 bytes and so avoids malloc.
+# Used until a client sends more than that at once.
+_SMALL_READ_BYTES: Final = 479
+_ACCEPTS_MAX = 64  # Per listener and turn.
+_DISCARD_READS_MAX = 64  # Reads of leftover input before a close.
+_CATCH_UP_MS: Final = 1000  # The longest that earlier input may delay a timeout.
+_ACCEPT_PAUSE_S = 0.1  # After running out of descriptors or memory.
 _HIGH_WATER_BYTES = 64 * 1024
 _LOW_WATER_BYTES = 16 * 1024
 
-# These do what the socket's methods do, for less.
+# Cheaper than the socket's recv() and send() methods.
 _receive: Final[Callable[[int, int], bytes]] = native.receive if COMPILED else os.read
 _send: Final[Callable[[int, bytes | bytearray | memoryview], int]] = (
     native.transmit if COMPILED else os.write
 )
 
-# These are select.EPOLLIN and select.EPOLLOUT, which some systems do not have.
+# select.EPOLLIN and select.EPOLLOUT, which some systems do not define.
 _IN: Final = 1
 _OUT: Final = 4
 
 
 class Sockets:
-    """Listens, accepts, and runs the turns.
+    """Listens, accepts clients, and runs the turns.
 
-    ``asked`` is set when asyncio's ready calls or timers may have changed.
+    ``wakeup_requested`` is set when asyncio's callbacks or timers may have changed.
     """
 
     def __init__(self, loop: Loop, server: Server) -> None:
         self.loop = loop
-        self.asked = False
-        self.idle_ms = 0  # There was nothing to do for so long.
+        self.wakeup_requested = False
+        self.idle_ms = 0  # Total time spent waiting for events.
         self._server = server
         self.epoll = select.epoll()
         self._wait = native.wait if COMPILED else select.epoll.poll
-        # What these had sent by then is served before anything ends by its time.
-        self._owed: dict[Connection, int] = {}
-        self._owed_ms = self._caught_up_ms = 0
-        self.transports: list[SocketTransport | None] = []  # Descriptors are the index.
+        # Input offset per client that must be served before timeouts may fire.
+        self._catch_up_to: dict[Connection, int] = {}
+        self._catch_up_began_ms = self._caught_up_ms = 0
+        self.transports: list[SocketTransport | None] = []  # Indexed by descriptor.
         self._listeners: dict[int, socket.socket] = {}
-        self._handshakes: Handshakes | None = None  # There are some where TLS is on.
+        self._handshakes: Handshakes | None = None  # Set if TLS is on.
         if server.certificates is not None:
             self._handshakes = Handshakes(server, server.certificates, self._admit)
         self._asyncio_fd = loop.selector.fileno()
@@ -106,24 +105,25 @@ class Sockets:
         self.epoll.close()
 
     def run_turns(self, timeout_s: float | None) -> bool:
-        """Until asyncio has something to do: True when it is a descriptor."""
+        """Run turns until asyncio has work; return True if a descriptor of its own is
+        ready."""
         server, epoll, wait = self._server, self.epoll, self._wait
         now_ms = server.clock.now_ms()
         due_ms = 0.0 if timeout_s is None else now_ms + timeout_s * 1000
-        self.asked = False
+        self.wakeup_requested = False
         while events := wait(epoll, timeout_s, _EVENTS_MAX):
             try:
                 server.begin_turn(len(events) == 1)
                 self.idle_ms += server.now_ms - now_ms
-                asyncio_has = self._serve(events)
+                asyncio_ready = self._serve(events)
                 if 1 < len(events) < _EVENTS_MAX:
-                    self._serve_latecomers()
+                    self._extend_group_commit()
                 server.end_turn()
-                if asyncio_has:
+                if asyncio_ready:
                     return True
-            except Exception:  # The loop of asyncio would go on too.
+            except Exception:  # asyncio's loop would log it and continue too.
                 log_exception()
-            if self.asked:
+            if self.wakeup_requested:
                 return False
             now_ms = server.clock.now_ms()  # A commit may have taken long.
             if timeout_s is not None:
@@ -134,25 +134,29 @@ class Sockets:
         return False
 
     def catch_up(self, now_ms: int) -> int:
-        """Serve all that had arrived by now, also from clients that are not accepted
-        yet; returns the time until which that is done. Where it is much, it is done in
-        the turns that follow, and the next call sees how far they came: nobody else
-        waits for it. Nor does what is due wait long for who sends without end."""
-        if not self._owed:
-            self._owed_ms = now_ms
-            self._look_who_is_owed()
-        late = now_ms >= self._owed_ms + _CATCH_UP_MS
-        self._owed = {
+        """Serve the input that arrived before ``now_ms``; return the time up to which
+        all input has been served.
+
+        This includes clients that are not accepted yet. A large amount is spread over
+        the following turns, so that other clients do not wait, and the next call checks
+        the progress. A client that never stops sending delays timeouts by at most
+        _CATCH_UP_MS.
+        """
+        if not self._catch_up_to:
+            self._catch_up_began_ms = now_ms
+            self._begin_catch_up()
+        late = now_ms >= self._catch_up_began_ms + _CATCH_UP_MS
+        self._catch_up_to = {
             connection: received_bytes
-            for connection, received_bytes in self._owed.items()
+            for connection, received_bytes in self._catch_up_to.items()
             if not late and not connection.has_served(received_bytes)
         }
-        if not self._owed:
-            self._caught_up_ms = now_ms if late else self._owed_ms
+        if not self._catch_up_to:
+            self._caught_up_ms = now_ms if late else self._catch_up_began_ms
         return self._caught_up_ms
 
-    def _look_who_is_owed(self) -> None:
-        """Note how much each client had sent, and give everyone a turn."""
+    def _begin_catch_up(self) -> None:
+        """Record how much each client has sent so far, and give each a turn."""
         events = self._poll_all()
         if any(fd in self._listeners for fd, _ in events):
             # Linux queues one connection more than the backlog.
@@ -161,18 +165,18 @@ class Sockets:
                 self._accept(listener, queued_max)
             events = self._poll_all()
         events = [event for event in events if self._transport_of(event[0])]
-        owed = {c: c.received_bytes for c in self._server.in_line}
+        offsets = {c: c.received_bytes for c in self._server.ready_queue}
         for fd, _ in events:
             if transport := self._transport_of(fd):
                 connection = transport.connection
-                owed[connection] = connection.received_bytes + _unread_bytes(fd)
-        self._owed = owed
+                offsets[connection] = connection.received_bytes + _unread_bytes(fd)
+        self._catch_up_to = offsets
         for start in range(0, len(events), _EVENTS_MAX):
             part = events[start : start + _EVENTS_MAX]
             self._server.begin_turn(len(part) == 1)
             self._serve(part, all_read=False)
             self._server.end_turn()
-        if self._server.in_line:
+        if self._server.ready_queue:
             self._server.take_turns()
 
     def _transport_of(self, fd: int) -> SocketTransport | None:
@@ -182,14 +186,15 @@ class Sockets:
         return self.epoll.poll(0, len(self.transports) + len(self._listeners) + 1)
 
     def _serve(self, events: list[tuple[int, int]], *, all_read: bool = True) -> bool:
-        """The turn has begun. Whether one of them is asyncio's. ``all_read``: no socket
-        has more than they tell of, unless they are many."""
-        asyncio_has = False
+        """Handle events within a turn; return whether asyncio's descriptor is ready.
+        ``all_read``: the events cover all pending input, unless the list is full."""
+        asyncio_ready = False
         server = self._server
         polled_ms, turn = server.now_ms, server.turn
         transports = self.transports
-        for fd, event in events:  # Read first, so that no command's time has a read.
-            # This is _transport_of(), without the call, which plain Python feels.
+        # Read first, so that reads do not count as command time.
+        for fd, event in events:
+            # _transport_of(), inlined: the call is measurable in plain Python.
             transport = transports[fd] if fd < len(transports) else None
             if transport is not None and event == _IN:
                 transport.receive()
@@ -199,41 +204,41 @@ class Sockets:
             try:
                 if transport is None:
                     if fd == self._asyncio_fd:
-                        asyncio_has = True
+                        asyncio_ready = True
                     elif fd in self._listeners:
                         self._accept(self._listeners[fd])
-                        all_read = False  # Whoever came may have sent something.
+                        all_read = False  # A new client may have sent something.
                 elif event == _IN:
-                    transport.hand_on(began_ns)
+                    transport.deliver_input(began_ns)
                 else:
                     transport.handle(event)
-            except Exception:  # One client's failure is not the others'.
+            except Exception:  # One client's failure must not affect the others.
                 log_exception()
                 if transport is not None:
                     transport.abort()
-        if all_read and len(events) < _EVENTS_MAX and not server.in_line:
+        if all_read and len(events) < _EVENTS_MAX and not server.ready_queue:
             server.partition.keyspace.ledger.caught_up_ms = polled_ms
-        return asyncio_has
+        return asyncio_ready
 
-    def _serve_latecomers(self) -> None:
-        """What has arrived while the others were served shares their commit: otherwise
-        it would wait for that one, and then for its own. Nobody is waited for."""
+    def _extend_group_commit(self) -> None:
+        """Poll again without blocking, so that requests that just arrived share this
+        fsync instead of waiting for it and then for their own."""
         server = self._server
         committer = server.partition.committer
-        for _ in range(_LOOKS_MAX):
-            if not committer.takes_more or server.in_line or server.turn_is_long:
+        for _ in range(_EXTRA_POLLS_MAX):
+            if not committer.can_extend or server.ready_queue or server.turn_overdue:
                 return
             server.turn.send()
             events = self._wait(self.epoll, 0, _EVENTS_MAX)
-            events = [event for event in events if self._is_latecomer(event[0])]
+            events = [event for event in events if self._may_join_commit(event[0])]
             if not events:
                 return
             server.renew_turn()
             self._serve(events, all_read=False)
 
-    def _is_latecomer(self, fd: int) -> bool:
-        """Who waits for a reply has had its share. And were the end of its input read
-        now, it would not get the entries that it was handed."""
+    def _may_join_commit(self, fd: int) -> bool:
+        """Only clients with no pending reply may join. The others have had their share,
+        and reading their EOF now would lose the entries just delivered to them."""
         transport = self._transport_of(fd)
         return transport is not None and transport.connection.output.empty
 
@@ -247,23 +252,23 @@ class Sockets:
                 sock, _ = listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError:  # Descriptors ran out, or memory for buffers.
+            except OSError:  # Out of descriptors or buffer memory.
                 self._pause_accepts(listener)
                 return
             try:
                 sock.setblocking(False)
-                if port:  # A Unix socket has none.
+                if port:  # A Unix socket has no port.
                     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             except OSError:  # The client is gone already.
                 sock.close()
                 continue
             if handshakes is not None:
-                handshakes.take(sock)
-            elif self._admit(sock):  # It was refused: first its descriptor is freed.
+                handshakes.start(sock)
+            elif self._admit(sock):  # Refused: let its descriptor be freed first.
                 return
 
     def _admit(self, sock: socket.socket, tls: TLSSession | None = None) -> bool:
-        """Make a connection of it; whether that is closed already."""
+        """Create a connection for the socket; return whether it was refused."""
         self.transports += [None] * (sock.fileno() + 1 - len(self.transports))
         try:
             connection = self._server.make_connection()
@@ -274,19 +279,19 @@ class Sockets:
             return False
 
     def _pause_accepts(self, listener: socket.socket) -> None:
-        """Those that wait are tried later: the epoll would speak of them at once."""
+        """Stop accepting briefly; epoll would report the pending clients at once."""
         self.epoll.modify(listener.fileno(), 0)
-        self.loop.call_later(_PAUSE_S, self._accept_again, listener)
+        self.loop.call_later(_ACCEPT_PAUSE_S, self._resume_accepts, listener)
 
-    def _accept_again(self, listener: socket.socket) -> None:
+    def _resume_accepts(self, listener: socket.socket) -> None:
         if listener.fileno() in self._listeners:
             self.epoll.modify(listener.fileno(), _IN)
 
 
 class SocketTransport(Transport):
-    """One socket; calls its connection as asyncio's transports do."""
+    """One client socket; calls its connection as an asyncio transport would."""
 
-    __deletable__ = ("connection",)  # This allows it in the compiled core.
+    __deletable__ = ("connection",)  # mypyc needs this to allow `del`.
 
     def __init__(
         self,
@@ -298,10 +303,10 @@ class SocketTransport(Transport):
         self._sockets = sockets
         self._socket = sock
         self._fd = sock.fileno()
-        self._room_bytes = _READ_BYTES_FEW  # It grows once the client sends more.
+        self._read_size = _SMALL_READ_BYTES  # Grows once the client sends more.
         self.connection = connection
         self._tls = tls
-        self._received: bytes | None = None  # The end of its input is b"".
+        self._received: bytes | None = None  # b"" is EOF.
         self._unsent = bytearray()
         self._sent_bytes = 0
         self._events = _IN
@@ -311,35 +316,36 @@ class SocketTransport(Transport):
         sockets.epoll.register(self._fd, _IN)
         connection.connection_made(self)
         if tls is not None:
-            self._open(b"")  # Its first request may have come with its handshake.
+            self._decrypt(b"")  # A request may have come with the handshake.
 
-    # --- what the epoll says
+    # --- epoll events
 
     def receive(self) -> None:
         if not self._events & _IN:
-            return  # It was paused after the kernel had told us.
+            return  # Reading was paused after the event was reported.
         try:
-            data = _receive(self._fd, self._room_bytes)
-            if len(data) == _READ_BYTES_FEW:
+            data = _receive(self._fd, self._read_size)
+            if len(data) == _SMALL_READ_BYTES:
                 data += self._read_more()
             self._received = data
         except (BlockingIOError, InterruptedError):
             pass
         except OSError as error:
-            self._lose(error)
-        except Exception:  # One client's failure is not the others'.
+            self._disconnect(error)
+        except Exception:  # One client's failure must not affect the others.
             log_exception()
             self.abort()
 
-    def hand_on(self, began_ns: int) -> None:
-        """What was received. ``began_ns`` is the time now, or 0."""
+    def deliver_input(self, began_ns: int) -> None:
+        """Pass the received bytes to the connection. ``began_ns`` is the current time,
+        or 0."""
         data, self._received = self._received, None
         if data is None or self._closing:
             return
         if not data:
             self._end_input()
         elif self._tls is not None:
-            self._open(data)
+            self._decrypt(data)
         else:
             self.connection.data_received(data, began_ns)
 
@@ -349,49 +355,50 @@ class SocketTransport(Transport):
         else:
             self.close()
 
-    def _open(self, sealed: bytes) -> None:
-        """Take what came through the tunnel. Bytes count as they came."""
+    def _decrypt(self, ciphertext: bytes) -> None:
+        """Decrypt TLS input for the connection. Statistics count the wire's bytes."""
         tls, connection = self._tls, self.connection
         assert tls is not None
         try:
-            data = tls.open(sealed)
+            data = tls.decrypt(ciphertext)
         except OSError as error:
-            self.write(b"")  # It may say why.
-            self._lose(error)
+            self.write(b"")  # Send the TLS alert, if there is one.
+            self._disconnect(error)
             return
         if tls.must_send:
             self.write(b"")
-        if sealed:
-            connection.received_bytes += len(sealed) - len(data)
+        if ciphertext:
+            connection.received_bytes += len(ciphertext) - len(data)
         if data:
             connection.data_received(data)
         if tls.ended and not self._closing:
             self._end_input()
 
     def _read_more(self) -> bytes:
-        """What came together is one turn's work, and done though its client is gone."""
-        self._room_bytes = _READ_BYTES
+        """Read the rest in the same turn, so that requests sent together run even if
+        the client has disconnected since."""
+        self._read_size = _READ_BYTES
         try:
             return _receive(self._fd, _READ_BYTES)
-        except OSError:  # There is no more; an end is told again.
+        except OSError:  # No more data; epoll will report a disconnect again.
             return b""
 
     def handle(self, event: int) -> None:
-        """Anything but plain readability."""
+        """Handle any event other than plain readability."""
         if event & _OUT:
             self._send_rest()
         if event & ~_OUT and not self._lost:
             if self._events & _IN:
                 self.receive()
-                self.hand_on(0)
+                self.deliver_input(0)
             elif event & (select.EPOLLHUP | select.EPOLLERR):
-                self._lose(ConnectionResetError())
+                self._disconnect(ConnectionResetError())
 
-    # --- what a connection asks of it
+    # --- the transport interface
 
     def write(self, data: bytes) -> None:
         if self._tls is not None:
-            data = self._tls.seal(data)
+            data = self._tls.encrypt(data)
         if self._unsent:
             self._unsent += data
         else:
@@ -400,19 +407,19 @@ class SocketTransport(Transport):
             except (BlockingIOError, InterruptedError):
                 sent = 0
             except OSError as error:
-                self._lose(error)
+                self._disconnect(error)
                 return
             self._sent_bytes += sent
             if sent == len(data):
                 return
             self._unsent += memoryview(data)[sent:]
-            self._watch(self._events | _OUT)
+            self._set_events(self._events | _OUT)
         if len(self._unsent) > _HIGH_WATER_BYTES and not self._paused:
             self._paused = True
             self.connection.pause_writing()
 
     def close(self) -> None:
-        """Close once everything written has left."""
+        """Close once all written data is sent."""
         if not self._closing:
             if self._tls is not None:
                 self._tls.end()
@@ -421,20 +428,20 @@ class SocketTransport(Transport):
             if self._unsent:
                 self.pause_reading()
             else:
-                self._part()
+                self._close_gracefully()
 
     def abort(self) -> None:
-        self._lose(None)
+        self._disconnect(None)
 
     def is_closing(self) -> bool:
         return self._closing
 
     def pause_reading(self) -> None:
-        self._watch(self._events & ~_IN)
+        self._set_events(self._events & ~_IN)
 
     def resume_reading(self) -> None:
         if not self._closing:
-            self._watch(self._events | _IN)
+            self._set_events(self._events | _IN)
 
     def get_write_buffer_size(self) -> int:
         return len(self._unsent)
@@ -457,7 +464,7 @@ class SocketTransport(Transport):
             pass
         return None
 
-    # ---
+    # --- internals
 
     def _send_rest(self) -> None:
         try:
@@ -465,50 +472,50 @@ class SocketTransport(Transport):
         except (BlockingIOError, InterruptedError):
             return
         except OSError as error:
-            self._lose(error)
+            self._disconnect(error)
             return
         self._sent_bytes += sent
         del self._unsent[:sent]
         if not self._unsent:
-            self._watch(self._events & ~_OUT)
+            self._set_events(self._events & ~_OUT)
             if self._closing:
-                self._part()
+                self._close_gracefully()
                 return
         if self._paused and len(self._unsent) <= _LOW_WATER_BYTES:
             self._paused = False
             self.connection.resume_writing()
 
-    def _part(self) -> None:
-        """All has left. If input were unread, the kernel would tell the client of an
-        error, which may overtake the last replies."""
+    def _close_gracefully(self) -> None:
+        """Discard unread input, then close. With input unread the kernel would send a
+        reset, which can overtake the last replies."""
         with suppress(OSError):
-            for _ in range(_LAST_READS_MAX):
+            for _ in range(_DISCARD_READS_MAX):
                 if not _receive(self._fd, _READ_BYTES):
                     break
-        self._lose(None)
+        self._disconnect(None)
 
-    def _watch(self, events: int) -> None:
+    def _set_events(self, events: int) -> None:
         if events != self._events and not self._lost:
             self._events = events
             self._sockets.epoll.modify(self._fd, events)
 
-    def _lose(self, error: Exception | None) -> None:
-        """Forget the socket; the protocol is told when its caller is done."""
+    def _disconnect(self, error: Exception | None) -> None:
+        """Unregister the socket; notify the connection once the caller returns."""
         if self._lost:
             return
         self._closing = self._lost = True
         self._sockets.transports[self._fd] = None
-        self._unsent = bytearray()  # It may be large, so it is freed at once.
+        self._unsent = bytearray()  # May be large, so free it now.
         self._sockets.epoll.unregister(self._fd)
         self._sockets.loop.call_soon(self._finish, error)
 
     def _finish(self, error: Exception | None) -> None:
         self.connection.connection_lost(error)
-        del self.connection  # They would hold each other.
+        del self.connection  # Break the reference cycle.
         self._socket.close()
-        self._fd = -1  # The number may soon be another client's.
+        self._fd = -1  # The descriptor may soon be reused.
 
 
 def _unread_bytes(fd: int) -> int:
-    """What the kernel has received for it."""
+    """The number of bytes in the socket's receive buffer."""
     return int.from_bytes(fcntl.ioctl(fd, termios.FIONREAD, bytes(4)), sys.byteorder)

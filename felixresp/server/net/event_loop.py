@@ -1,11 +1,11 @@
-"""The addresses listened on, and asyncio's loop, past which the clients' turns go.
+"""The asyncio event loop, with the epoll loop plugged in as its selector.
 
-A pass of asyncio's loop costs more than a small command. So the sockets wait in its
-place, and have their turns, until asyncio itself has something to do: a timer that is
-due, a call that someone asked for, a descriptor of its own.
+One pass of asyncio's loop costs more than a small command. So the epoll loop waits in
+its place and runs client turns until asyncio itself has work: a due timer, a scheduled
+callback, or a descriptor of its own.
 
-asyncio resolves and binds the addresses. Where there is an epoll, and the loop is ours,
-the sockets are then served by our own turns; elsewhere by asyncio's transports.
+asyncio resolves and binds the addresses. If epoll is available and the loop is ours,
+epoll.py serves the sockets; otherwise asyncio's transports do.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ _Args = TypeVarTuple("_Args")
 
 
 class Loop(asyncio.SelectorEventLoop):
-    """Tells the sockets what asyncio is asked for."""
+    """An event loop that interrupts the epoll loop when a callback is scheduled."""
 
-    time = staticmethod(seconds)  # The base has the same, for a call more.
+    time = staticmethod(seconds)  # Same as the base class's, with one call less.
 
     def __init__(self) -> None:
         self.selector = Selector()
@@ -44,7 +44,7 @@ class Loop(asyncio.SelectorEventLoop):
         *args: *_Args,
         context: Context | None = None,
     ) -> asyncio.Handle:
-        self.selector.ask()
+        self.selector.request_wakeup()
         return super().call_soon(callback, *args, context=context)
 
     def call_at(
@@ -54,19 +54,19 @@ class Loop(asyncio.SelectorEventLoop):
         *args: *_Args,
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
-        self.selector.ask()
+        self.selector.request_wakeup()
         return super().call_at(when, callback, *args, context=context)
 
 
 class Selector(selectors.DefaultSelector):
-    """What asyncio waits with; where there are sockets, they do."""
+    """asyncio's selector. Once ``sockets`` is set, it runs turns while waiting."""
 
     sockets: Sockets | None = None
 
-    def ask(self) -> None:
-        """asyncio has something to do, or another timer."""
+    def request_wakeup(self) -> None:
+        """Make the epoll loop return: asyncio has a new callback or timer."""
         if self.sockets is not None:
-            self.sockets.asked = True
+            self.sockets.wakeup_requested = True
 
     def select(
         self, timeout: float | None = None
@@ -77,22 +77,24 @@ class Selector(selectors.DefaultSelector):
 
 
 async def bind(settings: Settings, port: int) -> list[socket]:
-    """The addresses are taken; nobody is listened to yet. Raises OSError."""
+    """Bind ``port`` on every address, without listening yet. Raises OSError."""
     loop = asyncio.get_running_loop()
-    at = hosts(settings.bind)
-    bound = await loop.create_server(asyncio.Protocol, at, port, start_serving=False)
+    addresses = hosts(settings.bind)
+    bound = await loop.create_server(
+        asyncio.Protocol, addresses, port, start_serving=False
+    )
     sockets = [sock.dup() for sock in bound.sockets]
     bound.close()
     return sockets
 
 
 def backlog(settings: Settings) -> int:
-    """At least 1: asyncio also takes it as how many to accept at a time."""
+    """The listen backlog. At least 1: asyncio also uses it as its accept batch size."""
     return max(settings.tcp_backlog, 1)
 
 
 class Listener:
-    """The server makes a connection for each client."""
+    """Accepts clients for the server, with epoll or with asyncio's transports."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -101,7 +103,7 @@ class Listener:
         self._caught_up_ms = 0
 
     async def open(self, sockets: Sequence[socket]) -> None:
-        """Serve who comes to these, which are bound."""
+        """Start accepting clients on these bound sockets."""
         loop = asyncio.get_running_loop()
         length = backlog(self._server.settings)
         if AVAILABLE and isinstance(loop, Loop):
@@ -110,8 +112,8 @@ class Listener:
             self._sockets = Sockets(loop, self._server)
             self._sockets.listen(sockets)
             return
-        # A connection has the methods of a protocol, but not that base: it is not
-        # compiled, and would make the connection slow.
+        # Connection implements asyncio.Protocol but does not inherit from it: a base
+        # class that is not compiled would make it slow.
         make_protocol = cast(
             Callable[[], asyncio.Protocol], self._server.make_connection
         )
@@ -120,8 +122,9 @@ class Listener:
             self._bound.append(served)
 
     def catch_up(self, now_ms: int) -> int:
-        """Serve what had arrived by now; the time until which that is done. asyncio's
-        transports read between two rings of a timer: for them it is the last call's."""
+        """Serve the input that arrived before ``now_ms``; return the time up to which
+        all input has been served. asyncio's transports read between two timer
+        callbacks, so for them that is the time of the previous call."""
         if self._sockets is not None:
             return self._sockets.catch_up(now_ms)
         caught_up_ms, self._caught_up_ms = self._caught_up_ms, now_ms
@@ -129,11 +132,11 @@ class Listener:
 
     @property
     def idle_ms(self) -> int | None:
-        """The loop had nothing to do for so long; None where asyncio has the waits."""
+        """Total time spent waiting for events; None with asyncio's transports."""
         return None if self._sockets is None else self._sockets.idle_ms
 
     def stop(self) -> None:
-        """No new clients; the others stay."""
+        """Stop accepting; existing connections stay open."""
         for bound in self._bound:
             bound.close()
         if self._sockets is not None:

@@ -1,28 +1,29 @@
-"""What ``bind`` says, as Redis reads it."""
+"""Parse the ``bind`` setting as Redis does."""
 
 from __future__ import annotations
 
 import socket
 from collections.abc import Sequence
 
-_ALL = {"*": "0.0.0.0", "::*": "::"}
+_WILDCARDS = {"*": "0.0.0.0", "::*": "::"}
 
 
 def hosts(text: str) -> Sequence[str] | None:
-    """The addresses to listen on; None is all of them. One with a minus before it may
-    be missing on this machine."""
-    words = text.split()
-    named = [_ALL.get(word.lstrip("-"), word.lstrip("-")) for word in words]
-    pairs = zip(words, named, strict=True)
-    there = [host for word, host in pairs if word[0] != "-" or _is_here(host)]
-    return there or named or None  # With none of them, the first one's error is told.
+    """The addresses to listen on; None means all. An address with a leading minus is
+    optional, and skipped if this machine does not have it."""
+    items = text.split()
+    named = [_WILDCARDS.get(item.lstrip("-"), item.lstrip("-")) for item in items]
+    pairs = zip(items, named, strict=True)
+    usable = [host for item, host in pairs if item[0] != "-" or _is_bindable(host)]
+    # If none is usable, binding reports the first error.
+    return usable or named or None
 
 
-def _is_here(host: str) -> bool:
+def _is_bindable(host: str) -> bool:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
-        with socket.socket(family) as trial:
-            trial.bind((host, 0))
+        with socket.socket(family) as probe:
+            probe.bind((host, 0))
     except OSError:
         return False
     return True

@@ -1,10 +1,10 @@
-"""One connection's replies, in order, and what each of them waits for.
+"""A connection's output queue, which holds replies until their commit is durable.
 
-A reply may leave when every change it could have seen is durable: when the
-committer's ``durable`` has reached the ``watermark`` of its encoding. Replies
-are one queue, so whatever comes behind a held one (an error, a MONITOR line,
-the close after QUIT) waits with it. Claims that a reply hands out stay with
-its bytes until these are given to the transport.
+A reply may be sent once every change it could have seen is durable: when the
+committer's ``durable`` reaches the ``watermark`` at which it was encoded. There is one
+queue, so anything behind a held reply (an error, a MONITOR line, the close after QUIT)
+waits too. The claims that a reply delivers stay attached to it until its bytes are
+written to the transport.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ if TYPE_CHECKING:
     from felixresp.server.group_commit import Committer
 
 
-_CHUNK_BYTES: Final = 64 * 1024  # The queue gives about this much at once.
-_FLUSH_BYTES: Final = MiB  # After this much, the others have their turn.
+_CHUNK_BYTES: Final = 64 * 1024  # Approximate size of one write from the queue.
+_FLUSH_BYTES: Final = MiB  # Yield to other clients after writing this much.
 
 Part = bytes | Slice
 
 
 class Transport:
-    """What is used of one of asyncio's. epoll.py has a kind of its own."""
+    """Wraps an asyncio transport. SocketTransport in epoll.py is the faster kind."""
 
     def __init__(self, transport: Any) -> None:
         self._transport = transport
@@ -43,7 +43,7 @@ class Transport:
         self._transport.write(data)
 
     def sent_bytes(self) -> int:
-        """All that ever left."""
+        """Total bytes sent to the socket."""
         return self._written_bytes - self.get_write_buffer_size()
 
     def get_write_buffer_size(self) -> int:
@@ -69,10 +69,10 @@ class Transport:
 
 
 class Held:
-    """Replies that wait for the same change, and for those before them. Of the first
-    part, ``given`` bytes are on their way."""
+    """Queued replies that wait for batch ``seq``. ``offset`` bytes of the first part
+    are already written."""
 
-    __slots__ = ("claims", "given", "parts", "seq", "timer")
+    __slots__ = ("claims", "offset", "parts", "seq", "timer")
 
     def __init__(
         self, seq: int, parts: Sequence[Part], claims: Sequence[HandOut]
@@ -80,17 +80,17 @@ class Held:
         self.seq = seq
         self.parts = deque(parts)
         self.claims = claims
-        self.given = 0
+        self.offset = 0
         self.timer: asyncio.TimerHandle | None = None
 
 
 class Output:
     """The queue between the encoder and one transport.
 
-    Its newest replies, where they are all bytes, are ``_parts`` and ``_last``, which
-    is often the only one, and wait for ``_seq``; what has to stay apart from them is
-    in ``_queue`` before them. None stands for what is empty: with thousands of clients,
-    each object that is looked at has to come into the processor's caches first.
+    Fast path: the newest replies, if they are plain bytes, are in ``_parts`` and
+    ``_last`` (often only there) and wait for ``_seq``. Older replies that cannot be
+    merged with them are in ``_queue``. Empty containers are None: with thousands of
+    clients, each extra object touched is a CPU cache miss.
     """
 
     __slots__ = (
@@ -107,7 +107,7 @@ class Output:
         "claims",
         "draining",
         "full",
-        "on_room",
+        "on_drained",
         "queued_bytes",
     )
 
@@ -116,21 +116,21 @@ class Output:
         transport: Transport,
         committer: Committer,
         read_slice: Callable[[Slice], bytes],
-        on_room: Callable[[], None],
+        on_drained: Callable[[], None],
     ) -> None:
         self._transport = transport
         self._committer = committer
         self._read_slice = read_slice
-        self.on_room = on_room
-        self.full = False  # The connection stands still until there is room.
+        self.on_drained = on_drained
+        self.full = False  # Backpressure: no requests run until the output drains.
         self._seq = committer.watermark
         self._parts: list[bytes] | None = None
         self._last = b""
-        self.claims: list[HandOut] | None = None  # The newest replies hand these out.
+        self.claims: list[HandOut] | None = None  # Delivered by the newest replies.
         self._queue: deque[Held] | None = None
         self._paused = False
-        self.draining = False  # What leaves now was there before.
-        self._yielded = False  # The others have their turn first.
+        self.draining = False  # Set while flushing output that was queued earlier.
+        self._yielded = False  # A long flush is letting other clients run.
         self._close = False
         self.queued_bytes = 0
 
@@ -139,13 +139,13 @@ class Output:
         return not self._queue and not self._last
 
     @property
-    def may_leave(self) -> bool:
-        """The newest reply need not wait for a commit."""
+    def sendable(self) -> bool:
+        """Whether the newest reply can be sent without waiting for a commit."""
         return self._seq <= self._committer.durable
 
     @property
     def waiting(self) -> bool:
-        """Some reply's changes are not durable yet."""
+        """Whether any reply still waits for its commit."""
         durable = self._committer.durable
         if self._last and self._seq > durable:
             return True
@@ -153,7 +153,7 @@ class Output:
 
     @property
     def holds_claims(self) -> bool:
-        """Some reply that has not left hands entries out."""
+        """Whether any unsent reply delivers entries."""
         return bool(self.claims) or any(held.claims for held in self._queue or ())
 
     def size_bytes(self) -> int:
@@ -161,13 +161,13 @@ class Output:
 
     @property
     def unread_bytes(self) -> int:
-        """They could leave, but the client does not take them."""
+        """Bytes written to the transport that the client has not read."""
         return self._transport.get_write_buffer_size()
 
     def put(self, data: bytes) -> None:
-        """Queue a reply that is bytes and hands nothing out."""
+        """Queue a reply that is plain bytes and delivers no entries."""
         if not self._last or self._seq != self._committer.watermark:
-            self._begin()
+            self._follow_watermark()
         if self._last:
             if self._parts is None:
                 self._parts = []
@@ -176,14 +176,15 @@ class Output:
         self.queued_bytes += len(data)
 
     def put_parts(self, parts: Sequence[object], claims: Sequence[HandOut]) -> None:
-        """Queue a reply of several parts, some of them deferred or large perhaps."""
+        """Queue a reply of several parts, which may be deferred reads or large
+        values."""
         try:
             data = b"".join(cast(Sequence[bytes], parts))
-        except TypeError:  # Such a reply is given to the transport by and by.
-            self._begin()
-            self._set_apart()
-            whole = cast(Sequence[Part], list(map(part_data, parts)))
-            held = Held(self._seq, whole, claims)
+        except TypeError:  # Not all bytes: such a reply is written in chunks.
+            self._follow_watermark()
+            self._move_to_queue()
+            unwrapped = cast(Sequence[Part], list(map(part_data, parts)))
+            held = Held(self._seq, unwrapped, claims)
             self._enqueue(held)
             self.queued_bytes += sum(map(_bytes_of, held.parts))
         else:
@@ -194,16 +195,17 @@ class Output:
                 self.claims = list(claims)
 
     def wait_for(self, seq: int) -> None:
-        """What is put from now on leaves no sooner than ``seq`` is durable."""
+        """Hold all later replies until batch ``seq`` is durable."""
         if seq > self._committer.durable:
-            self._set_apart()
+            self._move_to_queue()
             self._enqueue(Held(seq, (), ()))
             self._committer.hold(seq, self)
 
     def put_timed(self, data: bytes, seq: int, timeout_ms: int, late: bytes) -> None:
-        """Queue a reply that waits for ``seq``. After the timeout ``late``, which must
-        tell nothing of the data, takes its place and waits only for earlier replies."""
-        self._set_apart()
+        """Queue a reply that waits for ``seq``. On timeout it is replaced by ``late``,
+        which waits only for earlier replies and so must reveal nothing about the
+        data."""
+        self._move_to_queue()
         held = Held(seq, (data,), ())
         loop = asyncio.get_running_loop()
         held.timer = loop.call_later(timeout_ms / 1000, self._time_out, held, late)
@@ -219,7 +221,7 @@ class Output:
             self.flush()
 
     def close(self) -> None:
-        """Close the transport once everything queued has left."""
+        """Close the transport once everything queued is sent."""
         self._close = True
         self.flush()
 
@@ -236,16 +238,16 @@ class Output:
         self.draining = False
 
     def flush(self) -> None:
-        """Give the transport what may leave."""
+        """Write to the transport all replies that may be sent."""
         try:
             self._flush()
-        except Exception:  # Memory was short, which is not the others' trouble.
+        except Exception:  # Out of memory: only this client should suffer.
             log_exception()
             self._transport.abort()
 
     def drop(self) -> list[HandOut]:
-        """Forget everything; the claims whose bytes never left."""
-        self._set_apart()
+        """Discard all output; return the deliveries that were never sent."""
+        self._move_to_queue()
         claims: list[HandOut] = []
         for held in self._queue or ():
             claims += held.claims
@@ -258,18 +260,18 @@ class Output:
         self.queued_bytes = 0
         return claims
 
-    def _begin(self) -> None:
-        """What is put now waits for the newest must-wait change."""
+    def _follow_watermark(self) -> None:
+        """Make new replies wait for the newest must-wait change."""
         committer = self._committer
         seq = committer.watermark
         if seq != self._seq or not self._last:
             if self._last:
-                self._set_apart()
+                self._move_to_queue()
             self._seq = seq
             if seq > committer.durable:
                 committer.hold(seq, self)
 
-    def _set_apart(self) -> None:
+    def _move_to_queue(self) -> None:
         if self._last:
             parts = [*(self._parts or ()), self._last]
             self._enqueue(Held(self._seq, parts, self.claims or ()))
@@ -282,8 +284,8 @@ class Output:
 
     def _flush(self) -> None:
         durable = self._committer.durable
-        if self.queued_bytes > _FLUSH_BYTES:  # It goes by and by.
-            self._set_apart()
+        if self.queued_bytes > _FLUSH_BYTES:  # Large output is written in chunks.
+            self._move_to_queue()
         if self._queue is not None and not self._yielded:
             self._flush_queue(durable)
         if (
@@ -299,7 +301,7 @@ class Output:
             self.queued_bytes -= len(data)
             self._transport.write(data)
             if self.full:
-                self.on_room()
+                self.on_drained()
         if self._close and self.empty and not self._transport.is_closing():
             self._transport.close()
 
@@ -310,10 +312,10 @@ class Output:
                 return
             if sent >= _FLUSH_BYTES:
                 self._yielded = True
-                asyncio.get_running_loop().call_soon(self._go_on)
+                asyncio.get_running_loop().call_soon(self._continue_flush)
                 return
             held = queue[0]
-            held.claims = ()  # From here on their bytes are on the way.
+            held.claims = ()  # They count as sent from here on.
             if held.timer is not None:
                 held.timer.cancel()
             chunks: list[bytes] = []
@@ -321,7 +323,7 @@ class Output:
             while held.parts and size < _CHUNK_BYTES:
                 try:
                     piece = self._next_piece(held)
-                except StoreError:  # The reply cannot be what it began as.
+                except StoreError:  # The reply has begun and cannot be completed.
                     self._transport.abort()
                     return
                 chunks.append(piece)
@@ -333,30 +335,30 @@ class Output:
             self._transport.write(b"".join(chunks))
             sent += size
             if self.full:
-                self.on_room()
+                self.on_drained()
 
     def _next_piece(self, held: Held) -> bytes:
-        """The next part, or what may go at once of a long one: whoever does not read
-        on must not have a copy of the rest."""
+        """The next part, or one chunk of a long part: a client that stops reading must
+        not cost a copy of the rest."""
         part = held.parts[0]
         if isinstance(part, Slice):
             held.parts.popleft()
             self.queued_bytes -= part.kept_bytes
             return self._read_slice(part)
-        start, end = held.given, held.given + _CHUNK_BYTES
-        held.given = end
+        start, end = held.offset, held.offset + _CHUNK_BYTES
+        held.offset = end
         if end >= len(part):
             held.parts.popleft()
-            held.given = 0
+            held.offset = 0
         piece = part[start:end]
         self.queued_bytes -= len(piece)
         return piece
 
-    def _go_on(self) -> None:
+    def _continue_flush(self) -> None:
         self._yielded = False
         self._drain()
 
 
 def _bytes_of(part: Part) -> int:
-    """What is in memory of it: of a deferred part, all but what it will read."""
+    """The part's size in memory, excluding what a deferred read will load."""
     return part.kept_bytes if isinstance(part, Slice) else len(part)

@@ -1,8 +1,9 @@
-"""Who is closed for what it does not read, as Redis's client-output-buffer-limit says.
+"""Disconnect slow clients that exceed client-output-buffer-limit, as Redis does.
 
-A client is closed once the hard limit of its class waits for it, or the soft one for
-as many seconds as that allows. The operator is told, since the client cannot be. Who
-has not signed in is closed for anything that no socket holds, and may not fill the log.
+A client is closed when its pending output reaches the hard limit of its class, or stays
+above the soft limit for the configured seconds. The client cannot be told, so the
+reason is logged. An unauthenticated client is closed as soon as its socket backs up,
+and is logged at a limited rate.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ from felixresp.log import log_line
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
 
-# So much may always wait. In Redis it is a buffer that no limit counts.
-FREE_BYTES: Final = 16 * 1024
-_STRANGERS_TOLD_MS: Final = 60_000  # They are logged once a minute at most.
+# Output that no limit counts, like Redis's fixed reply buffer.
+UNCOUNTED_BYTES: Final = 16 * 1024
+_LOG_INTERVAL_MS: Final = 60_000  # For unauthenticated clients.
 
 
 class OutputLimits:
-    """``closed`` counts them."""
+    """Enforces the output limits; ``closed`` counts the disconnected clients."""
 
     def __init__(
         self, settings: Settings, clock: SystemClock, loop: asyncio.AbstractEventLoop
@@ -32,12 +33,13 @@ class OutputLimits:
         self._clock = clock
         self._loop = loop
         self.closed = 0
-        self._strangers_told_ms = 0
+        self._logged_ms = 0
 
     def is_over(self, connection: Connection, size_bytes: int) -> bool:
-        """Whether the client is to be closed when so much waits for it."""
+        """Whether ``size_bytes`` of pending output exceed the hard limit. Also starts
+        or stops the soft limit's timer."""
         if connection.unauthenticated:
-            return connection.output.unread_bytes > FREE_BYTES
+            return connection.output.unread_bytes > UNCOUNTED_BYTES
         hard_bytes, soft_bytes, seconds = self._limits(connection)
         if hard_bytes and size_bytes >= hard_bytes:
             return True
@@ -45,36 +47,42 @@ class OutputLimits:
             connection.soft_limit_since_ms = 0
         elif not connection.soft_limit_since_ms:
             since_ms = connection.soft_limit_since_ms = self._clock.now_ms()
-            # As in Redis, the last second has to be over.
-            self._loop.call_later(seconds + 1, self._look_again, connection, since_ms)
+            # As in Redis, the last second must have passed completely.
+            self._loop.call_later(
+                seconds + 1, self._enforce_soft_limit, connection, since_ms
+            )
         return False
 
     def close(self, connection: Connection, size_bytes: int) -> None:
-        """Drop the client, and what waits for it."""
+        """Disconnect the client and drop its pending output."""
         if connection.unauthenticated:
-            self._tell_strangers()
+            self._log_unauthenticated()
         else:
-            kind = _kind(connection)
-            self.tell(connection, size_bytes, f"client-output-buffer-limit {kind}")
-        connection.cut_off()
+            kind = _client_class(connection)
+            self.log_disconnect(
+                connection, size_bytes, f"client-output-buffer-limit {kind}"
+            )
+        connection.abort()
 
-    def tell(self, connection: Connection, size_bytes: int, setting: str) -> None:
-        """The client is closed for this setting."""
+    def log_disconnect(
+        self, connection: Connection, size_bytes: int, setting: str
+    ) -> None:
+        """Count and log that the client is closed for exceeding ``setting``."""
         self.closed += 1
         log_line(
             f"client {connection.id} at {connection.address.decode()} is closed:"
             f" {size_bytes} bytes wait for it to read, too many for {setting}"
         )
 
-    def _tell_strangers(self) -> None:
+    def _log_unauthenticated(self) -> None:
         self.closed += 1
         now_ms = self._clock.now_ms()
-        if now_ms >= self._strangers_told_ms + _STRANGERS_TOLD_MS:
-            self._strangers_told_ms = now_ms
+        if now_ms >= self._logged_ms + _LOG_INTERVAL_MS:
+            self._logged_ms = now_ms
             log_line("clients are closed that have not signed in and do not read")
 
-    def _look_again(self, connection: Connection, since_ms: int) -> None:
-        """The seconds of the soft limit are over."""
+    def _enforce_soft_limit(self, connection: Connection, since_ms: int) -> None:
+        """Close the client if it stayed above the soft limit the whole time."""
         if connection.closing or connection.soft_limit_since_ms != since_ms:
             return
         connection.soft_limit_since_ms = 0
@@ -84,8 +92,8 @@ class OutputLimits:
 
     def _limits(self, connection: Connection) -> tuple[int, int, int]:
         limits = output_limits(self._settings.client_output_buffer_limit)
-        return limits[_kind(connection)]
+        return limits[_client_class(connection)]
 
 
-def _kind(connection: Connection) -> str:
+def _client_class(connection: Connection) -> str:
     return "normal" if connection.subscriptions is None else "pubsub"

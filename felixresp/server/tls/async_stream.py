@@ -1,7 +1,7 @@
-"""Streams of asyncio with TLS, which either side may end before the other.
+"""TLS over asyncio streams, with support for half-close.
 
-asyncio's own TLS closes both ways at once: who had sent all of its requests would lose
-the answers.
+asyncio's own TLS closes both directions at once, so a client that closes after sending
+its requests would lose the replies.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import Any, Final, Self
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.session import TLSSession
 
-_PIECE_BYTES: Final = 16 * 1024
+_CHUNK_BYTES: Final = 16 * 1024
 
 
 class TLSStream:
-    """Reader and writer in one."""
+    """A stream reader and writer in one object."""
 
     def __init__(
         self, reader: StreamReader, writer: StreamWriter, tls: TLSSession
@@ -24,47 +24,47 @@ class TLSStream:
         self._reader = reader
         self._writer = writer
         self._tls = tls
-        self._read = tls.open(b"")  # It may have come with the handshake.
-        self._has_ended = False  # Nothing may be written any more.
+        self._buffered = tls.decrypt(b"")  # Data may have come with the handshake.
+        self._write_closed = False
 
     @classmethod
-    async def shake(
+    async def handshake(
         cls,
         certificates: Certificates,
         reader: StreamReader,
         writer: StreamWriter,
         *,
-        at_server: bool,
+        server_side: bool,
     ) -> Self:
-        """Raises OSError."""
+        """Run the TLS handshake and return the stream. Raises OSError."""
 
         async def receive() -> bytes:
-            return await reader.read(_PIECE_BYTES)
+            return await reader.read(_CHUNK_BYTES)
 
         async def send(data: bytes) -> None:
             writer.write(data)
             await writer.drain()
 
-        shake = certificates.welcome if at_server else certificates.reach
-        return cls(reader, writer, await shake(receive, send))
+        handshake = certificates.accept if server_side else certificates.connect
+        return cls(reader, writer, await handshake(receive, send))
 
     async def read(self, size: int) -> bytes:
-        """Raises OSError."""
-        data, self._read = self._read, b""
+        """Read decrypted data; empty at EOF. Raises OSError."""
+        data, self._buffered = self._buffered, b""
         while not data and not self._tls.ended:
-            sealed = await self._reader.read(size)
-            if not sealed:
+            ciphertext = await self._reader.read(size)
+            if not ciphertext:
                 break
-            data = self._tls.open(sealed)
+            data = self._tls.decrypt(ciphertext)
         return data
 
     async def readline(self) -> bytes:
-        """One that the other side wrote at once."""
-        line, end, self._read = (await self.read(_PIECE_BYTES)).partition(b"\n")
+        """Read a line that the peer sent in a single write."""
+        line, end, self._buffered = (await self.read(_CHUNK_BYTES)).partition(b"\n")
         return line + end
 
     def write(self, data: bytes) -> None:
-        self._writer.write(self._tls.seal(data))
+        self._writer.write(self._tls.encrypt(data))
 
     async def drain(self) -> None:
         await self._writer.drain()
@@ -78,8 +78,8 @@ class TLSStream:
         self._writer.close()
 
     def _end(self) -> None:
-        if not self._has_ended:
-            self._has_ended = True
+        if not self._write_closed:
+            self._write_closed = True
             self._tls.end()
             self.write(b"")
 

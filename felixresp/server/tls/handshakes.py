@@ -1,6 +1,7 @@
-"""Clients that come with TLS, until they have shaken hands: then each is a connection.
+"""TLS handshakes of newly accepted clients.
 
-Before that one is no more than a socket, which waits for a few seconds.
+Until its handshake completes, a client is only a socket with a timeout of a few
+seconds. Then it becomes a connection.
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ if TYPE_CHECKING:
     from felixresp.server.server import Server
 
 HANDSHAKE_S: Final = 10.0
-PIECE_BYTES: Final = 16 * 1024
+_CHUNK_BYTES: Final = 16 * 1024
 
 
 class Handshakes:
-    """``admit`` is given each that has shaken hands."""
+    """The pending handshakes. ``admit`` is called for each one that succeeds."""
 
     def __init__(
         self,
@@ -34,37 +35,38 @@ class Handshakes:
         self._server = server
         self._certificates = certificates
         self._admit = admit
-        self._under_way: set[asyncio.Task[None]] = set()
+        self._pending: set[asyncio.Task[None]] = set()
 
-    def take(self, sock: socket) -> None:
-        """As many at once as may be connected; it cannot be told to more of them."""
+    def start(self, sock: socket) -> None:
+        """Start a handshake. With maxclients of them pending, just close the socket: an
+        error reply cannot be sent without TLS."""
         server = self._server
-        crowded = len(self._under_way) >= server.settings.maxclients
-        if crowded or not has_spare_fds(sock.fileno()):
+        full = len(self._pending) >= server.settings.maxclients
+        if full or not has_spare_fds(sock.fileno()):
             server.connections_rejected += 1
             sock.close()
             return
-        task = asyncio.get_running_loop().create_task(self._shake(sock))
-        self._under_way.add(task)
-        task.add_done_callback(partial(self._end, sock))
+        task = asyncio.get_running_loop().create_task(self._handshake(sock))
+        self._pending.add(task)
+        task.add_done_callback(partial(self._on_done, sock))
 
     def close(self) -> None:
-        for task in self._under_way:
+        for task in self._pending:
             task.cancel()
 
-    def _end(self, sock: socket, task: asyncio.Task[None]) -> None:
-        self._under_way.discard(task)
-        if task.cancelled():  # Perhaps before it began.
+    def _on_done(self, sock: socket, task: asyncio.Task[None]) -> None:
+        self._pending.discard(task)
+        if task.cancelled():  # Possibly before the task started.
             sock.close()
 
-    async def _shake(self, sock: socket) -> None:
+    async def _handshake(self, sock: socket) -> None:
         loop = asyncio.get_running_loop()
-        receive = partial(loop.sock_recv, sock, PIECE_BYTES)
+        receive = partial(loop.sock_recv, sock, _CHUNK_BYTES)
         send = partial(loop.sock_sendall, sock)
         try:
             async with asyncio.timeout(HANDSHAKE_S):
-                tls = await self._certificates.welcome(receive, send)
-        except OSError:  # A timeout is one, too.
+                tls = await self._certificates.accept(receive, send)
+        except OSError:  # Includes TimeoutError.
             sock.close()
         else:
             self._admit(sock, tls)

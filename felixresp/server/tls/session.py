@@ -1,7 +1,6 @@
-"""TLS for one connection, between the bytes on the wire and those that they mean.
+"""TLS encryption for one connection, on memory buffers.
 
-It reads and writes no socket, so that one that belongs to our own turns and one of
-asyncio's can both have it.
+It does no socket I/O, so both the epoll loop and asyncio's streams can use it.
 """
 
 from __future__ import annotations
@@ -10,39 +9,39 @@ import ssl
 from contextlib import suppress
 from typing import Final
 
-HANDSHAKE: Final = b"\x16"  # TLS begins with this byte, and no request does.
-_RECORD_BYTES: Final = 16 * 1024  # The most that TLS sends in one piece.
+HANDSHAKE: Final = b"\x16"  # The first byte of TLS; no request starts with it.
+_RECORD_BYTES: Final = 16 * 1024  # The largest TLS record.
 
 
 class TLSSession:
-    """``ended``: the other side has said that it sends no more."""
+    """One TLS session. ``ended`` is set once the peer has sent close_notify."""
 
-    def __init__(self, context: ssl.SSLContext, *, at_server: bool) -> None:
-        self._received, self._sealed = ssl.MemoryBIO(), ssl.MemoryBIO()
+    def __init__(self, context: ssl.SSLContext, *, server_side: bool) -> None:
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(
-            self._received, self._sealed, server_side=at_server
+            self._incoming, self._outgoing, server_side=server_side
         )
         self.ended = False
 
-    def shake(self, data: bytes) -> bool:
-        """Go on with the handshake; whether it is done. What it has to send is there
-        afterwards, also when it raises ssl.SSLError."""
-        self._received.write(data)
+    def handshake(self, data: bytes) -> bool:
+        """Advance the handshake; return whether it is complete. There may be bytes to
+        send afterwards, even if this raises ssl.SSLError."""
+        self._incoming.write(data)
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
             return False
         return True
 
-    def open(self, data: bytes) -> bytes:
-        """What the other side wrote, as far as it came whole. Raises ssl.SSLError."""
-        received, tls = self._received, self._tls
-        received.write(data)
-        room = len(data) or _RECORD_BYTES
+    def decrypt(self, data: bytes) -> bytes:
+        """Return the plaintext of all complete records. Raises ssl.SSLError."""
+        incoming, tls = self._incoming, self._tls
+        incoming.write(data)
+        read_size = len(data) or _RECORD_BYTES
         parts: list[bytes] = []
         try:
-            while part := tls.read(room):
-                if len(part) < room and not received.pending:  # By far the most common.
+            while part := tls.read(read_size):
+                if len(part) < read_size and not incoming.pending:  # The common case.
                     if not parts:
                         return part
                     parts.append(part)
@@ -52,23 +51,24 @@ class TLSSession:
                 self.ended = True
         except ssl.SSLWantReadError:
             pass
-        except ssl.SSLZeroReturnError:  # This side had said so before.
+        except ssl.SSLZeroReturnError:  # This side had already sent close_notify.
             self.ended = True
         return b"".join(parts)
 
     @property
     def must_send(self) -> bool:
-        """TLS has something to tell the other side by itself."""
-        return self._sealed.pending > 0
+        """Whether TLS has protocol messages of its own to send."""
+        return self._outgoing.pending > 0
 
-    def seal(self, data: bytes) -> bytes:
-        """What to send for it, behind all that TLS has to tell. Raises ssl.SSLError."""
-        taken = self._tls.write(data) if data else 0
-        while taken < len(data):  # OpenSSL may stop after each of its records.
-            taken += self._tls.write(data[taken:])
-        return self._sealed.read()
+    def encrypt(self, data: bytes) -> bytes:
+        """Return pending protocol messages, then ``data`` encrypted. Raises
+        ssl.SSLError."""
+        written = self._tls.write(data) if data else 0
+        while written < len(data):  # OpenSSL may stop after each of its records.
+            written += self._tls.write(data[written:])
+        return self._outgoing.read()
 
     def end(self) -> None:
-        """Nothing follows, which is to be sent too. The other side may still go on."""
-        with suppress(ssl.SSLError):  # Its own end has not come, or never will.
+        """Queue close_notify for sending. The peer may still send data."""
+        with suppress(ssl.SSLError):  # The peer's close_notify has not arrived.
             self._tls.unwrap()
