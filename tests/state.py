@@ -137,7 +137,7 @@ def _describe_pending(group: Group, id_: int, now_ms: int) -> tuple[object, ...]
         return "delayed", holder, times, until_ms
     if until_ms or id_ in group.owed:
         return "owed", holder, times
-    deadline_ms = handout.returns_ms if handout.left else handout.deadline_ms
+    deadline_ms = handout.returns_ms if handout.member_left else handout.deadline_ms
     if group.settings.group_claims_follow == "connection":
         deadline_ms = 0  # it begins anew with a start
     return "claimed", holder, times, deadline_ms, handout.nonce

@@ -200,7 +200,7 @@ def test_what_its_turns_needed_is_freed_without_a_search(
     running: RunningServer, words: str
 ) -> None:
     def count_walks(_: Server) -> int:
-        return sum(type(each) is xdlq_scan.Walk for each in gc.get_objects())
+        return sum(type(each) is xdlq_scan.Scan for each in gc.get_objects())
 
     client = running.connect()
     with gc_paused():

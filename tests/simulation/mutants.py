@@ -100,11 +100,11 @@ MUTANTS = (
         [
             Edit(
                 "groups/recovery.py",
-                "    group.forget_clocks()\n",
+                "    group.clear_timers()\n",
                 """\
     if group.dead_letters.redriven:
         group.finish(list(group.dead_letters.redriven))
-    group.forget_clocks()
+    group.clear_timers()
 """,
             )
         ],

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.overview import Figures
+from felixresp.engine.groups.overview import GroupStatus
 from felixresp.storage.formats.records import decode_group, encode_group
 from tests.storage.house import JournalHouse
 from tests.storage.test_eviction import busy_past, look_twice
@@ -20,7 +20,7 @@ OF_THE_PAST = ("group", "finished_rate")
 
 def figures(group: Group, now_ms: int = START_MS + 120_000) -> dict[str, Any]:
     """All are of one moment, when clients would be back after a start."""
-    found = Figures(group, now_ms)
+    found = GroupStatus(group, now_ms)
     told = {name: getattr(found, name) for name in dir(found) if name[0] != "_"}
     return {name: value for name, value in told.items() if not callable(value)}
 
@@ -103,7 +103,7 @@ def test_how_long_entries_wait_is_known_after_a_restart(house: JournalHouse) -> 
 
     group = house.group()
     assert not group.stream.nodes[0].resident
-    assert Figures(group, house.now_ms).oldest_ms == added_ms
+    assert GroupStatus(group, house.now_ms).oldest_ms == added_ms
 
 
 def test_since_when_it_is_paused_is_known_after_a_stop(house: JournalHouse) -> None:
@@ -142,7 +142,7 @@ def test_an_entry_that_was_trimmed_is_not_how_long_others_wait(
     house.stop()
     house.resume()
 
-    oldest_ms = Figures(house.group(), house.now_ms).oldest_ms
+    oldest_ms = GroupStatus(house.group(), house.now_ms).oldest_ms
     assert START_MS + 2000 <= oldest_ms <= START_MS + 3000
 
 

@@ -52,7 +52,7 @@ from felixresp.engine.groups.settle import (
     ack,
     extend,
     holds,
-    is_anothers,
+    is_held_by_other_user,
     nack,
 )
 from felixresp.engine.groups.takeover import ClaimOptions, autoclaim, claim
@@ -356,7 +356,7 @@ def _restrict_to_own(ctx: Context, group: Group, options: _NackOptions) -> None:
     options.marks = [
         (id_, nonce)
         for id_, nonce in options.marks
-        if nonce or not is_anothers(group, ctx.user, id_, ctx.now_ms)
+        if nonce or not is_held_by_other_user(group, ctx.user, id_, ctx.now_ms)
     ]
 
 

@@ -15,7 +15,14 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.groups.xdlq_filters import OPTIONS, Filters
 from felixresp.commands.groups.xdlq_reasons import SAMPLE, Reasons
-from felixresp.commands.groups.xdlq_scan import MOST, STEP, Look, by_death, by_id, named
+from felixresp.commands.groups.xdlq_scan import (
+    BATCH,
+    STEP,
+    Need,
+    by_death,
+    by_id,
+    named,
+)
 from felixresp.commands.incremental import step_by_step
 from felixresp.commands.lookup import existing_group
 from felixresp.engine.groups.dead_letters import TOO_LATE_MS, DeadLetter, ids_of
@@ -70,19 +77,19 @@ def list_(ctx: Context, args: Args) -> Answer | Unfinished:
     if args and (args.peek().upper() not in OPTIONS | {b"COUNT"}):
         start, end = start_id(args.bytes()), end_id(args.bytes())
     filters, count = _parse_filters(args)
-    walk, reply = by_id(filters, start, end), Entries(0, parts := list[bytes]())
+    scanner, reply = by_id(filters, start, end), Entries(0, parts := list[bytes]())
 
     def step(ctx: Context) -> Reply | None:
         """Encode each batch right away: a long list would be slow to encode at the
         end."""
         group = existing_group(ctx, key, name)
-        left = min(count - reply.count, MOST) if count else MOST
-        letters = walk.step(ctx, group, left, Look.PRESENCE)
+        left = min(count - reply.count, BATCH) if count else BATCH
+        letters = scanner.step(ctx, group, left, Need.PRESENCE)
         gone = _gone(ctx, group, ids_of(letters))
         rows = [Map(_row(each, present=each.id not in gone)) for each in letters]
         parts.append(b"".join([encode(row, ctx.client.resp) for row in rows]))
         reply.count += len(rows)
-        return reply if walk.ended or 0 < count == reply.count else None
+        return reply if scanner.ended or 0 < count == reply.count else None
 
     return step_by_step(step, ctx)
 
@@ -94,22 +101,22 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
     key, name, cursor = args.bytes(), args.bytes(), args.bytes()
     filters, requested = _parse_filters(args)
     count = min(requested or _SCAN_ROWS, _ROWS_MAX)
-    walk, rows, steps = by_death(filters), list[Reply](), 0
+    scanner, rows, steps = by_death(filters), list[Reply](), 0
     if cursor != b"0":
-        walk.scanned, position = _read_cursor(cursor)
-        walk.position = min(position, walk.position)
+        scanner.scanned, position = _read_cursor(cursor)
+        scanner.position = min(position, scanner.position)
 
     def step(ctx: Context) -> Reply | None:
         nonlocal steps
         steps += 1
         group = existing_group(ctx, key, name)
-        for letter in walk.step(ctx, group, count - len(rows), Look.ENTRY):
+        for letter in scanner.step(ctx, group, count - len(rows), Need.ENTRY):
             rows.append(_row_with_entry(letter, group.stream.entry(letter.id)))
-        if walk.ended:
-            return [b"0", walk.scanned, rows]
+        if scanner.ended:
+            return [b"0", scanner.scanned, rows]
         if len(rows) < count and steps < _SCAN_STEPS:
             return None
-        return [_cursor(walk.scanned, walk.position), walk.scanned, rows]
+        return [_cursor(scanner.scanned, scanner.position), scanner.scanned, rows]
 
     return step_by_step(step, ctx)
 
@@ -121,11 +128,11 @@ def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
     key, name = args.bytes(), args.bytes()
     filters, count = _parse_filters(args)
     sample = existing_group(ctx, key, name).dead_letters.by_death.sample(SAMPLE)
-    found, walk = Reasons(sample), by_death(filters)
+    found, scanner = Reasons(sample), by_death(filters)
 
     def step(ctx: Context) -> Reply | None:
-        found.add(walk.step(ctx, existing_group(ctx, key, name), STEP))
-        if not walk.ended:
+        found.add(scanner.step(ctx, existing_group(ctx, key, name), STEP))
+        if not scanner.ended:
             return None
         return found.rows(min(count or _REASONS_ROWS, _ROWS_MAX))
 
@@ -139,12 +146,12 @@ def len_(ctx: Context, args: Args) -> Reply:
 
 def redrive(ctx: Context, args: Args) -> Answer | Unfinished:
     """XDLQ REDRIVE key group <id [id ...] | ALL [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>"""  # noqa: E501
-    return _for_letters(ctx, args, redrive_letters, Look.PRESENCE)
+    return _for_letters(ctx, args, redrive_letters, Need.PRESENCE)
 
 
 def discard(ctx: Context, args: Args) -> Answer | Unfinished:
     """XDLQ DISCARD key group <id [id ...] | ALL [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>"""  # noqa: E501
-    return _for_letters(ctx, args, discard_letters, Look.NONE)
+    return _for_letters(ctx, args, discard_letters, Need.NONE)
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
@@ -211,19 +218,19 @@ def _row_with_entry(letter: DeadLetter, entry: bytes | None) -> Reply:
 
 
 def _for_letters(
-    ctx: Context, args: Args, action: _Action, look: Look
+    ctx: Context, args: Args, action: _Action, needed: Need
 ) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
     if args.peek().upper() != b"ALL":
         ids = [args.id() for _ in range(args.remaining())]
-        walk, filters, limit, dry_run = named(ids), Filters(), 0, False
+        scanner, filters, limit, dry_run = named(ids), Filters(), 0, False
     else:
         filters, limit, dry_run = _parse_all(args)
-        walk = by_id(filters)
+        scanner = by_id(filters)
     listed = existing_group(ctx, key, name).dead_letters
-    if filters.until_ms > listed.deaths.newest_ms:
+    if filters.until_ms > listed.rate.newest_ms:
         filters.until_ms = TOO_LATE_MS  # Excludes nothing, so skip the comparison.
     began_ms, done = ctx.now_ms, 0
     latest = {letter.id for letter in listed.died_since(began_ms)}
@@ -232,20 +239,20 @@ def _for_letters(
         """Process one batch, ignoring letters that arrived after the command began."""
         nonlocal done
         group = existing_group(ctx, key, name)
-        letters = walk.step(ctx, group, STEP if dry_run else MOST, look)
-        if group.dead_letters.deaths.newest_ms >= began_ms:
+        letters = scanner.step(ctx, group, STEP if dry_run else BATCH, needed)
+        if group.dead_letters.rate.newest_ms >= began_ms:
             letters = [
                 letter
                 for letter in letters
                 if letter.dead_ms < began_ms or letter.id in latest
             ]
         ids = ids_of(letters)
-        if look is Look.PRESENCE and (gone := _gone(ctx, group, ids)):
+        if needed is Need.PRESENCE and (gone := _gone(ctx, group, ids)):
             ids = [id_ for id_ in ids if id_ not in gone]
         if limit:
             ids = ids[: limit - done]
         done += len(ids) if dry_run else ctx.at_once(partial(action, group, ids))
-        return done if walk.ended or 0 < limit <= done else None
+        return done if scanner.ended or 0 < limit <= done else None
 
     return step_by_step(step, ctx)
 

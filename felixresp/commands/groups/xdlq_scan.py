@@ -32,13 +32,13 @@ from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 
 STEP = 4000  # Most letters scanned per step.
-MOST = 1000  # Most letters returned or changed per step.
+BATCH = 1000  # Most letters returned or changed per step.
 _STEP_BYTES = 256 * 1024  # Approximate bytes of entries read per step.
 _NO_FILTERS = Filters()
 _Position = Any  # An ID, or (dead_ms, ID).
 
 
-class Look(Enum):
+class Need(Enum):
     """What the caller needs to know about each letter's entry."""
 
     NONE = auto()
@@ -46,7 +46,7 @@ class Look(Enum):
     ENTRY = auto()  # Its fields, so the step loads it into memory.
 
 
-class Walk:
+class Scan:
     """A scan in progress: its position, and how to fetch the next letters."""
 
     def __init__(
@@ -64,21 +64,21 @@ class Walk:
         self._fetch = fetch  # Returns letters after a position; none only at the end.
 
     def step(
-        self, ctx: Context, group: Group, limit: int = MOST, look: Look = Look.NONE
+        self, ctx: Context, group: Group, limit: int = BATCH, needed: Need = Need.NONE
     ) -> Sequence[DeadLetter]:
         """Return up to ``limit`` more letters that pass the filters, possibly none.
-        Returns no more than can be read for ``look`` within one step."""
+        Returns no more than can be read for ``needed`` within one step."""
         letters, filters, stream = group.dead_letters, self._filters, group.stream
         batch = self._next(letters, limit)
         found = filters.pick(batch)
         if filters.text is None:
             found = found[:limit]
         else:
-            look = Look.ENTRY
+            needed = Need.ENTRY
         fits = len(found)
-        if look is Look.PRESENCE:
+        if needed is Need.PRESENCE:
             fits = fitting_to_ask(stream, ids_of(found), _STEP_BYTES)
-        elif look is Look.ENTRY:
+        elif needed is Need.ENTRY:
             fits, nodes = fitting(stream, ids_of(found), _STEP_BYTES)
             ctx.at_once(partial(need, stream, [node.first for node in nodes]))
         if fits < len(found):
@@ -98,7 +98,7 @@ class Walk:
         """Fetch about as many letters as one step is likely to get through."""
         count = STEP
         if self._filters.text is not None:
-            count = min(count, MOST)
+            count = min(count, BATCH)
         elif self._filters == _NO_FILTERS:
             count = min(count, limit)
         batch, position = list[DeadLetter](), self.position
@@ -108,9 +108,9 @@ class Walk:
         return batch[:count]
 
 
-def by_id(filters: Filters, start: EntryID = MIN_ID, end: EntryID = MAX_ID) -> Walk:
+def by_id(filters: Filters, start: EntryID = MIN_ID, end: EntryID = MAX_ID) -> Scan:
     """Scan in ascending ID order."""
-    return Walk(
+    return Scan(
         filters,
         start - 1,
         attrgetter("id"),
@@ -118,10 +118,10 @@ def by_id(filters: Filters, start: EntryID = MIN_ID, end: EntryID = MAX_ID) -> W
     )
 
 
-def by_death(filters: Filters) -> Walk:
+def by_death(filters: Filters) -> Scan:
     """Scan newest first, visiting only the time range of SINCE and UNTIL."""
     end = filters.since_ms, MIN_ID
-    return Walk(
+    return Scan(
         replace(filters, since_ms=0, until_ms=TOO_LATE_MS),
         (filters.until_ms, MIN_ID),
         attrgetter("dead_ms", "id"),
@@ -129,7 +129,7 @@ def by_death(filters: Filters) -> Walk:
     )
 
 
-def named(ids: Sequence[EntryID]) -> Walk:
+def named(ids: Sequence[EntryID]) -> Scan:
     """Scan the letters with these IDs."""
     order = sorted(set(ids))
 
@@ -139,7 +139,7 @@ def named(ids: Sequence[EntryID]) -> Walk:
         present = (listed[order[at]] for at in rest if order[at] in listed)
         return list(islice(present, STEP))
 
-    return Walk(Filters(), MIN_ID - 1, attrgetter("id"), fetch)
+    return Scan(Filters(), MIN_ID - 1, attrgetter("id"), fetch)
 
 
 def _with_text(

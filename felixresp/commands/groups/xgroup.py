@@ -28,7 +28,7 @@ from felixresp.engine.errors import WrongMode
 from felixresp.engine.groups import admin
 from felixresp.engine.groups.admin import (
     blocked_by,
-    end_what_is_due,
+    expire_due,
     explain,
     move,
     state,
@@ -37,7 +37,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Attempt
 from felixresp.engine.groups.members import consumer_named, remove_consumer
 from felixresp.engine.groups.modes import LEASE
-from felixresp.engine.groups.overview import Figures, blocked_since
+from felixresp.engine.groups.overview import GroupStatus, blocked_since
 from felixresp.engine.ids import MIN_ID, EntryID, format_id
 from felixresp.engine.rates import DIGITS
 from felixresp.engine.streams.stream import Stream
@@ -250,7 +250,7 @@ def config(ctx: Context, args: Args) -> Reply:
 def describe(ctx: Context, args: Args) -> Reply:
     """XGROUP DESCRIBE key group"""
     group = managed_group(ctx, args.bytes(), args.bytes())
-    ctx.at_once(partial(end_what_is_due, group, ctx.now_ms))
+    ctx.at_once(partial(expire_due, group, ctx.now_ms))
     lag = ctx.at_once(lambda: group.lag)
     claimed = group.in_flight - len(group.delayed)
     deadline_ms = group.next_deadline()
@@ -284,13 +284,13 @@ def describe(ctx: Context, args: Args) -> Reply:
 
 def _status_pairs(ctx: Context, group: Group) -> Iterator[_Pair]:
     """The group's state as XOVERVIEW shows it, and the user's permitted actions."""
-    figures = Figures(group, ctx.now_ms, ctx.wall_ms - ctx.now_ms)
-    since_ms = figures.since_ms(ctx.now_ms)
+    status = GroupStatus(group, ctx.now_ms, ctx.wall_ms - ctx.now_ms)
+    since_ms = status.since_ms(ctx.now_ms)
     blocked_ms = blocked_since(group, next(iter(blocked_by(group)), b""))
-    yield b"state", figures.name
+    yield b"state", status.name
     yield b"since", since_ms and ctx.on_the_wall(since_ms)
     yield b"finished", group.activity.finished
-    yield b"finished-rate", round(figures.finished_rate, DIGITS)
+    yield b"finished-rate", round(status.finished_rate, DIGITS)
     yield b"blocked-since", blocked_ms and ctx.on_the_wall(blocked_ms)
     yield b"allowed", allowed(ctx, group.stream.key, group.name)
 
@@ -302,7 +302,7 @@ def xexplain(ctx: Context, args: Args) -> Reply:
     key, name = args.bytes(), args.bytes()
     id_ = entry_id(args.bytes()) if args else None
     group = existing_group(ctx, key, name)
-    ctx.at_once(partial(end_what_is_due, group, ctx.now_ms))
+    ctx.at_once(partial(expire_due, group, ctx.now_ms))
     if id_ is None:
         return Map(tuple(_explain_cursor(ctx, group)))
     return Map(tuple(_explain_entry(ctx, group, id_)))

@@ -13,8 +13,8 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.lookup import managed_group
-from felixresp.engine.groups.admin import end_what_is_due
-from felixresp.engine.groups.claims import standing
+from felixresp.engine.groups.admin import expire_due
+from felixresp.engine.groups.claims import still_claimed
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Consumer, HandOut
 from felixresp.engine.ids import EntryID, format_id
@@ -73,7 +73,7 @@ def claims(ctx: Context, args: Args) -> Reply:
     handouts = sorted(consumer.handouts, key=_expiry_order) if consumer else []
     rows: list[Reply] = []
     for handout in handouts:
-        ids = sorted(standing(group, handout))[: count - len(rows)]
+        ids = sorted(still_claimed(group, handout))[: count - len(rows)]
         rows += [_claim(ctx, group, handout, id_) for id_ in ids]
         if len(rows) == count:
             break
@@ -96,7 +96,7 @@ def hour(ctx: Context, args: Args) -> Reply:
 def _current_group(ctx: Context, key: bytes, name: bytes) -> Group:
     """Look up the group and expire its due claims, so that the report is current."""
     group = managed_group(ctx, key, name)
-    ctx.at_once(partial(end_what_is_due, group, ctx.now_ms))
+    ctx.at_once(partial(expire_due, group, ctx.now_ms))
     return group
 
 
@@ -109,7 +109,7 @@ def _list_workers(ctx: Context, group: Group, skip: int, count: int) -> Steps:
     for consumer in list(group.consumers.values()):
         holds, checked, oldest, longest = 0, 0, 0, None
         for handout in consumer.handouts:
-            ids = standing(group, handout)
+            ids = still_claimed(group, handout)
             holds += len(ids)
             checked += len(handout.ids)
             if ids and (longest is None or handout.began_ms < longest.began_ms):

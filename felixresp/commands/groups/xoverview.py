@@ -19,7 +19,7 @@ from felixresp.commands.glob import Match, matcher, only_match
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.xoverview_totals import Hours, Row, Sums
 from felixresp.commands.incremental import Steps, run_incrementally
-from felixresp.engine.groups.overview import STATES, Figures
+from felixresp.engine.groups.overview import STATES, GroupStatus
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
 from felixresp.engine.streams.stream import Stream
@@ -43,7 +43,7 @@ _ORDERS: dict[bytes, Callable[[Row], tuple[float, ...]]] = {
     b"state": lambda row: (row.state, -row.waiting),
     b"key": lambda _: (),
     b"waiting": lambda row: (-row.waiting,),
-    b"in-work": lambda row: (-row.in_work,),
+    b"in-work": lambda row: (-row.in_progress,),
     b"oldest": lambda row: (row.oldest_ms or float("inf"),),
     b"added-rate": lambda row: (-row.added_rate,),
     b"finished-rate": lambda row: (-row.finished_rate,),
@@ -84,7 +84,7 @@ class _Options:
     def accepts(self, row: Row) -> bool:
         """Whether the row passes the STATE filter."""
         if self.state == _ATTENTION:
-            return row.needs_look
+            return row.needs_attention
         if self.state == _DEAD:
             return row.dead_letters > 0
         return not self.state or self.state == STATES[row.state]
@@ -165,7 +165,7 @@ class _Overview:
                 if options.accepts(row):
                     self._matching += 1
                     page.add(row)
-                if options.worst and row.needs_look:
+                if options.worst and row.needs_attention:
                     worst.add(row)
             yield from page.compact()
             yield from worst.compact()
@@ -208,12 +208,12 @@ class _Overview:
         user = self._ctx.server.users.effective_user(self._ctx.client)
         for group in list(stream.groups.values()):
             if user and user.may_see(_NAME, stream.key, group.name):
-                figures = Figures(group, self._now_ms, self._ahead_ms)
-                row.add(figures)
+                status = GroupStatus(group, self._now_ms, self._ahead_ms)
+                row.add(status)
                 if hour:
                     row.add_hour(group.ledger.rates.hour(group.number))
                 if in_full:
-                    row.keep(figures)
+                    row.keep(status)
             yield 1
         yield 1
 
@@ -231,11 +231,11 @@ class _Overview:
         yield b"now", self._now_ms + self._ahead_ms
         yield b"streams", sums.streams
         states = [(STATES[state], count) for state, count in sums.states.items()]
-        states += (_ATTENTION, sums.to_look_at), (_DEAD, sums.with_dead_letters)
+        states += (_ATTENTION, sums.needing_attention), (_DEAD, sums.with_dead_letters)
         yield b"states", Map(tuple(states))
         yield b"matching", self._matching
         yield b"waiting", sums.waiting
-        yield b"in-work", sums.in_work
+        yield b"in-work", sums.in_progress
         yield b"oldest", self._age_ms(sums.oldest_ms)
         yield b"added-rate", round(sums.added_rate, DIGITS)
         yield b"finished-rate", round(sums.finished_rate, DIGITS)
@@ -253,7 +253,7 @@ class _Overview:
         yield b"added", stream.entries_added
         yield b"added-rate", round(row.added_rate, DIGITS)
         yield b"waiting", row.waiting
-        yield b"in-work", row.in_work
+        yield b"in-work", row.in_progress
         yield b"oldest", self._age_ms(row.oldest_ms)
         yield b"finished-rate", round(row.finished_rate, DIGITS)
         yield b"dead-letters", row.dead_letters
@@ -263,21 +263,21 @@ class _Overview:
         yield b"groups", [Map(tuple(self._show_group(each))) for each in row.worst()]
         yield b"group-count", row.group_count
 
-    def _show_group(self, figures: Figures) -> Iterator[_Pair]:
-        group, ctx = figures.group, self._ctx
-        since_ms = figures.since_ms(self._now_ms)
+    def _show_group(self, status: GroupStatus) -> Iterator[_Pair]:
+        group, ctx = status.group, self._ctx
+        since_ms = status.since_ms(self._now_ms)
         yield b"name", group.name
-        yield b"state", figures.name
+        yield b"state", status.name
         yield b"since", since_ms and ctx.on_the_wall(since_ms)
-        yield b"waiting", figures.waiting
-        yield b"in-work", figures.in_work
-        yield b"delayed", figures.delayed
-        yield b"owed", figures.owed
-        yield b"oldest", self._age_ms(figures.oldest_ms)
+        yield b"waiting", status.waiting
+        yield b"in-work", status.in_progress
+        yield b"delayed", status.delayed
+        yield b"owed", status.owed
+        yield b"oldest", self._age_ms(status.oldest_ms)
         yield b"finished", group.activity.finished
-        yield b"finished-rate", round(figures.finished_rate, DIGITS)
-        yield b"dead-letters", figures.dead_letters
-        yield b"dead-hour", figures.dead_hour
-        yield b"workers", figures.workers
+        yield b"finished-rate", round(status.finished_rate, DIGITS)
+        yield b"dead-letters", status.dead_letters
+        yield b"dead-hour", status.dead_hour
+        yield b"workers", status.workers
         last_poll_ms = group.activity.last_poll_ms
         yield b"last-poll", last_poll_ms and ctx.on_the_wall(last_poll_ms)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from felixresp.engine.groups.overview import Figures, State
+from felixresp.engine.groups.overview import GroupStatus, State
 from felixresp.engine.rates import MINUTES
 from felixresp.engine.streams.stream import Stream
 
@@ -18,7 +18,8 @@ class Row:
 
     __slots__ = (
         "added_rate", "dead_letters", "finished_hour", "finished_rate", "group_count",
-        "groups", "in_work", "needs_look", "oldest_ms", "state", "stream", "waiting",
+        "groups", "in_progress", "needs_attention", "oldest_ms", "state", "stream",
+        "waiting",
     )  # fmt: skip
 
     def __init__(self, stream: Stream, now_ms: int) -> None:
@@ -26,17 +27,17 @@ class Row:
         rates = stream.ledger.rates
         added = stream.entries_added - rates.moved.get(stream, stream.entries_added)
         self.added_rate = rates.per_second(stream.number, added, now_ms)
-        self.state, self.needs_look = State.IDLE, False
-        self.waiting = self.in_work = self.dead_letters = self.group_count = 0
+        self.state, self.needs_attention = State.IDLE, False
+        self.waiting = self.in_progress = self.dead_letters = self.group_count = 0
         self.oldest_ms, self.finished_rate = 0, 0.0
-        self.groups: list[Figures] = []
+        self.groups: list[GroupStatus] = []
         self.finished_hour: Sequence[int] = ()
 
-    def add(self, group: Figures) -> None:
+    def add(self, group: GroupStatus) -> None:
         self.state = min(self.state, group.state)
-        self.needs_look |= group.needs_look
+        self.needs_attention |= group.needs_attention
         self.waiting = max(self.waiting, group.waiting)
-        self.in_work += group.in_work
+        self.in_progress += group.in_progress
         self.dead_letters += group.dead_letters
         if group.oldest_ms:
             self.oldest_ms = min(self.oldest_ms or group.oldest_ms, group.oldest_ms)
@@ -49,17 +50,17 @@ class Row:
         if not self.finished_hour or sum(finished) < sum(self.finished_hour):
             self.finished_hour = finished
 
-    def keep(self, group: Figures) -> None:
+    def keep(self, group: GroupStatus) -> None:
         """Keep the group for display if it is among the worst."""
         self.groups.append(group)
         if len(self.groups) >= 2 * _GROUPS_MAX:
             self.groups = self.worst()
 
-    def worst(self) -> list[Figures]:
+    def worst(self) -> list[GroupStatus]:
         return sorted(self.groups, key=_group_order)[:_GROUPS_MAX]
 
 
-def _group_order(group: Figures) -> tuple[int, int, bytes]:
+def _group_order(group: GroupStatus) -> tuple[int, int, bytes]:
     return group.state, -group.waiting, group.group.name
 
 
@@ -68,17 +69,17 @@ class Sums:
 
     def __init__(self) -> None:
         self.states = dict.fromkeys(State, 0)
-        self.streams = self.to_look_at = self.with_dead_letters = 0
-        self.waiting = self.in_work = self.dead_letters = self.oldest_ms = 0
+        self.streams = self.needing_attention = self.with_dead_letters = 0
+        self.waiting = self.in_progress = self.dead_letters = self.oldest_ms = 0
         self.added_rate = self.finished_rate = 0.0
 
     def add(self, row: Row) -> None:
         self.streams += 1
         self.states[row.state] += 1
-        self.to_look_at += row.needs_look
+        self.needing_attention += row.needs_attention
         self.with_dead_letters += row.dead_letters > 0
         self.waiting += row.waiting
-        self.in_work += row.in_work
+        self.in_progress += row.in_progress
         self.dead_letters += row.dead_letters
         self.added_rate += row.added_rate
         self.finished_rate += row.finished_rate

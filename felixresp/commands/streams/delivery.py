@@ -12,12 +12,12 @@ from felixresp.commands.lookup import member_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
 from felixresp.engine.groups.liveness import learn
-from felixresp.engine.groups.poll import Past, poll
+from felixresp.engine.groups.poll import PriorClaim, poll
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import NIL_ARRAY, Entries
 
-_NO_PAST = Past(0, 0)  # For new entries.
+_NO_PRIOR_CLAIM = PriorClaim(0, 0)  # For new entries.
 _NO_ENTRIES: Final = Entries(0, ())
 
 
@@ -52,8 +52,11 @@ def hand_out(  # noqa: PLR0913 - the arguments of XREADGROUP >
     if not entries:
         return _NO_ENTRIES
     if min_idle_ms is not None:
-        pasts = chain(polled.pasts, repeat(_NO_PAST))
-        entries = [_with_past(*pair) for pair in zip(entries, pasts, strict=False)]
+        prior_claims = chain(polled.prior_claims, repeat(_NO_PRIOR_CLAIM))
+        entries = [
+            _with_prior_claim(*pair)
+            for pair in zip(entries, prior_claims, strict=False)
+        ]
     return Entries(len(polled.ids), entries)
 
 
@@ -65,9 +68,9 @@ def read_after(stream: Stream, after: EntryID, count: int) -> Entries:
     return Entries(*stream.range(after + 1, MAX_ID, count, reverse=False))
 
 
-def _with_past(entry: bytes, past: Past) -> bytes:
+def _with_prior_claim(entry: bytes, prior: PriorClaim) -> bytes:
     """Append CLAIM's idle time and delivery count to a raw entry."""
-    return b"*4%b:%d\r\n:%d\r\n" % (entry[2:], *past)
+    return b"*4%b:%d\r\n:%d\r\n" % (entry[2:], *prior)
 
 
 def fair_share(

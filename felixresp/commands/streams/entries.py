@@ -50,7 +50,7 @@ from felixresp.engine.groups.references import (
     delete,
     drop,
     present,
-    referred_below,
+    referenced_below,
     thin,
     trim_unneeded,
 )
@@ -284,7 +284,7 @@ class Trimming:
 
     def _with_references(self, ctx: Context, stream: Stream) -> int:
         before = reach(stream, self.wanted)
-        referenced = referred_below(stream, before)
+        referenced = referenced_below(stream, before)
         existing = ctx.in_batches(partial(present, stream), referenced)
         gone = ctx.at_once(partial(stream.trim_below, before))
         drop(stream, chain.from_iterable(existing))

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from felixresp.config import SETTINGS
 from felixresp.engine.changes import Configured, GroupMoved, Sought
 from felixresp.engine.errors import WrongMode
-from felixresp.engine.groups.dead_letters import is_list_full
+from felixresp.engine.groups.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Attempt
 from felixresp.engine.groups.lapses import expire
-from felixresp.engine.groups.members import look_soon
+from felixresp.engine.groups.members import sweep_soon
 from felixresp.engine.groups.modes import MODES
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import estimate
@@ -60,7 +60,7 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
     if "learn-visibility" in settings and own["learn-visibility"] == "no":
         learned_ms = 0
     _record(group, own, now_ms, learned_ms, paused=group.paused)
-    look_soon(group, now_ms)
+    sweep_soon(group, now_ms)
 
 
 def follow_settings(group: Group, now_ms: int) -> None:
@@ -69,7 +69,7 @@ def follow_settings(group: Group, now_ms: int) -> None:
     group.configure(group.own_settings)
     if group.starved:
         group.ready()
-    look_soon(group, now_ms)
+    sweep_soon(group, now_ms)
 
 
 def pause(group: Group, now_ms: int, *, paused: bool) -> None:
@@ -106,7 +106,7 @@ class Explained:
     story: Sequence[Attempt] = ()
 
 
-def end_what_is_due(group: Group, now_ms: int) -> None:
+def expire_due(group: Group, now_ms: int) -> None:
     """Expire due claims and delays, so that a report shows the current state.
 
     The work is bounded so as not to stall other clients; any remainder still shows as
@@ -157,7 +157,7 @@ def blocked_by(group: Group) -> Sequence[bytes]:
         reasons.append(b"acked-ahead")
     if group.paused:
         reasons.append(b"paused")
-    if is_list_full(group):
+    if is_dlq_full(group):
         reasons.append(b"dead-letters")
     return reasons
 

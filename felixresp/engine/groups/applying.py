@@ -67,7 +67,7 @@ def apply_delivered(group: Group, change: Delivered) -> HandOut:
         group.skips_below(ids, change.head)
     if group.head < group.out_of_turn:
         _reset_to_new(group, ids)
-    group.remember(ids)
+    group.index_pending(ids)
     set_each(group.pending, ids, handout)
     group.dirty.hand_out(handout)
     group.passed = change.passed
@@ -84,16 +84,16 @@ def apply_claimed(group: Group, change: Claimed) -> HandOut:
     handout.deadline_ms, handout.nonce = change.deadline_ms, change.nonce
     if change.how:
         claimed = [id_ for id_ in ids if group.is_claimed(id_)]
-        group.tell(claimed, change.began_ms, change.how)
+        group.end_attempts(claimed, change.began_ms, change.how)
     for id_ in ids:
-        group.pending.pop(id_).let_go()
+        group.pending.pop(id_).drop_entry()
         group.pending[id_] = handout
         group.delayed.pop(id_, None)
         if change.how:
             group.reserved.pop(id_, None)
     group.tallies.update(change.tallies)
     if group.owed:
-        group.disown(ids)
+        group.clear_owed(ids)
     group.dirty.pending.update(ids)
     return handout
 
@@ -110,11 +110,11 @@ def apply_extended(group: Group, change: Extended) -> list[HandOut]:
         if len(ids) < old.live:
             handout = old.part(ids)
             for id_ in ids:
-                old.let_go()
+                old.drop_entry()
                 group.pending[id_] = handout
         is_moved = change.handed_ms != handout.handed_ms
         handout.handed_ms, handout.deadline_ms = change.handed_ms, change.deadline_ms
-        handout.left = False
+        handout.member_left = False
         if is_moved and group.idle_order is not None:
             group.idle_order.add(handout)
         changed.append(handout)
@@ -125,7 +125,7 @@ def apply_extended(group: Group, change: Extended) -> list[HandOut]:
 def apply_lapsed(group: Group, change: Lapsed) -> None:
     group.touch(change.ids)
     if change.how:
-        group.tell(change.ids, change.now_ms, change.how)
+        group.end_attempts(change.ids, change.now_ms, change.how)
     group.owe(change.ids)
     group.dirty.pending.update(change.ids)
 
@@ -133,10 +133,10 @@ def apply_lapsed(group: Group, change: Lapsed) -> None:
 def apply_handed_back(group: Group, change: HandedBack) -> None:
     group.touch(change.untils)
     claimed = [id_ for id_ in change.untils if group.is_claimed(id_)]
-    group.tell(claimed, change.now_ms, change.how, change.reason)
+    group.end_attempts(claimed, change.now_ms, change.how, change.reason)
     for id_, until_ms in change.untils.items():
         group.tallies[id_] = change.tallies.get(id_) or group.tally(id_)
-        group.pending.pop(id_).let_go()
+        group.pending.pop(id_).drop_entry()
         if until_ms:
             group.delay(id_, until_ms)
     group.hold(change.untils)
@@ -186,11 +186,11 @@ def apply_moved(group: Group, change: GroupMoved) -> None:
 def apply_sought(group: Group, change: Sought) -> None:
     """Void all claims. Dead letters stay, and redriven entries are owed again."""
     group.touch_all()
-    group.look_again()
+    group.forget_vanished()
     group.release(MIN_ID)
     redriven = [id_ for id_ in group.pending if id_ in group.dead_letters.redriven]
     claimed = [id_ for id_ in redriven if group.is_claimed(id_)]
-    group.tell(claimed, change.now_ms, b"seek")
+    group.end_attempts(claimed, change.now_ms, b"seek")
     of_redriven = {id_: group.stories[id_] for id_ in redriven if id_ in group.stories}
     listed = group.dead_letters.listed
     of_dead = {id_: story for id_, story in group.stories.items() if id_ in listed}
@@ -238,7 +238,7 @@ def apply_died(group: Group, change: Died) -> None:
     group.touch(ids)
     for letter in change.letters:
         if group.is_claimed(letter.id):
-            group.tell([letter.id], letter.dead_ms, change.how, letter.reason)
+            group.end_attempts([letter.id], letter.dead_ms, change.how, letter.reason)
         group.dirty.dead.add(letter.id)
     group.dead_letters.add(*change.letters)
     group.finish(ids)
@@ -296,7 +296,7 @@ def _switch_to_redis(group: Group) -> None:
     group.departures.clear()
     group.reserved.clear()
     for handout in set(group.pending.values()):
-        handout.deadline_ms, handout.left = 0, False
+        handout.deadline_ms, handout.member_left = 0, False
     group.dirty.dead.update(group.dead_letters.redriven)
     group.dead_letters.redriven.clear()
     group.dirty.pending.update(group.pending)
@@ -323,9 +323,9 @@ def _reset_to_new(group: Group, ids: Iterable[EntryID]) -> None:
     group.touch(again)
     group.dirty.finish(again)
     for id_ in again:
-        group.pending.pop(id_).let_go()
+        group.pending.pop(id_).drop_entry()
         group.tallies.pop(id_, None)
-    group.disown(again)
+    group.clear_owed(again)
 
 
 def _make_unowned(group: Group, ids: Iterable[EntryID]) -> None:
@@ -334,7 +334,7 @@ def _make_unowned(group: Group, ids: Iterable[EntryID]) -> None:
     for id_ in ids:
         group.tallies[id_] = group.tally(id_)
     for id_ in ids:
-        group.pending.pop(id_).let_go()
+        group.pending.pop(id_).drop_entry()
     group.hold(ids)
 
 

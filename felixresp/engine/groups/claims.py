@@ -18,7 +18,7 @@ from felixresp.engine.changes import (
     Tally,
 )
 from felixresp.engine.groups.applying import apply_claimed, apply_extended
-from felixresp.engine.groups.dead_letters import is_list_full
+from felixresp.engine.groups.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import HandOut
 from felixresp.engine.ids import EntryID
@@ -29,13 +29,13 @@ def extend_all(group: Group, handout: HandOut, deadline_ms: int) -> None:
 
     If its member has disconnected, the new deadline applies only once it reconnects.
     """
-    ids = tuple(standing(group, handout))
-    member_left, ends_ms = handout.left, handout.deadline_ms
+    ids = tuple(still_claimed(group, handout))
+    member_left, ends_ms = handout.member_left, handout.deadline_ms
     if ids:
         extend_to(group, ids, handout.handed_ms, deadline_ms)
     if ids and member_left:
         handout.returns_ms, handout.deadline_ms = deadline_ms, ends_ms
-        handout.left = True
+        handout.member_left = True
         group.arm(handout)
 
 
@@ -57,15 +57,15 @@ def is_spent(group: Group, tally: Tally) -> bool:
     return bool(attempts_max) and tally.attempts >= attempts_max
 
 
-def standing(group: Group, handout: HandOut) -> list[EntryID]:
+def still_claimed(group: Group, handout: HandOut) -> list[EntryID]:
     """The hand-out's entries that are still claimed under it."""
-    return standing_from(group, handout, 0, len(handout.ids))[0]
+    return still_claimed_from(group, handout, 0, len(handout.ids))[0]
 
 
-def standing_from(
+def still_claimed_from(
     group: Group, handout: HandOut, start: int, count: int
 ) -> tuple[list[EntryID], int]:
-    """Like standing(), for at most ``count`` entries from index ``start`` on. Also
+    """Like still_claimed(), for at most ``count`` entries from index ``start`` on. Also
     returns the index at which to continue."""
     pending, ids = group.pending, handout.ids
     found: list[EntryID] = []
@@ -99,4 +99,4 @@ def deadline_after(group: Group, now_ms: int, visibility_ms: int | None = None) 
 
 def is_held_back(group: Group) -> bool:
     """Whether all deliveries are stopped: the group is paused, or its DLQ is full."""
-    return group.paused or is_list_full(group)
+    return group.paused or is_dlq_full(group)

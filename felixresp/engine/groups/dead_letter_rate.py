@@ -52,4 +52,4 @@ class DeadLetterRate:
         return [at for at in self._minutes if -MINUTES < at - minute < MINUTES]
 
 
-NO_DEATHS: Final = DeadLetterRate()  # Shared by all groups without dead letters.
+NO_RATE: Final = DeadLetterRate()  # Shared by all groups without dead letters.

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Died, Discarded, Finished, Redriven, Tally
 from felixresp.engine.groups.dead_letter_index import DeadLetterIndex
-from felixresp.engine.groups.dead_letter_rate import NO_DEATHS, DeadLetterRate
+from felixresp.engine.groups.dead_letter_rate import NO_RATE, DeadLetterRate
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import gone_among, note_skips
@@ -52,7 +52,7 @@ def ids_of(letters: Sequence[DeadLetter]) -> list[EntryID]:
     return [letter.id for letter in letters]
 
 
-def shared(text: bytes) -> bytes:
+def intern_reason(text: bytes) -> bytes:
     """Intern a reason in a bounded cache. Most letters have the same few reasons, so
     this saves memory and speeds up counting."""
     if len(_interned) >= _INTERNED_MAX:
@@ -64,7 +64,13 @@ class DeadLetters:
     """One group's dead letters, both listed and redriven."""
 
     __slots__ = (
-        "by_death", "by_id", "deaths", "listed", "redriven", "told_half", "told_max"
+        "by_death",
+        "by_id",
+        "listed",
+        "rate",
+        "redriven",
+        "warned_half",
+        "warned_limit"
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -72,10 +78,10 @@ class DeadLetters:
         self.redriven: dict[EntryID, DeadLetter] = {}
         # Indexes of ``listed``, keyed by ID and by (dead_ms, ID).
         self.by_id = self.by_death = _NO_LETTERS
-        self.deaths = NO_DEATHS
+        self.rate = NO_RATE
         # Warnings already logged: half full, and full at this limit.
-        self.told_half = False
-        self.told_max = 0
+        self.warned_half = False
+        self.warned_limit = 0
 
     def add(self, *letters: DeadLetter) -> None:
         self._unlist(ids_of(letters))
@@ -85,13 +91,13 @@ class DeadLetters:
             self.listed[letter.id] = letter
             self.by_id.add(letter)
             self.by_death.add(letter)
-        self.deaths.add(map(_dead_ms, letters))
+        self.rate.add(map(_dead_ms, letters))
 
     def restore(self, letter: DeadLetter, *, listed: bool) -> None:
-        """Restore a stored letter. Call put_in_order() after the last one."""
+        """Restore a stored letter. Call build_indexes() after the last one."""
         (self.listed if listed else self.redriven)[letter.id] = letter
 
-    def put_in_order(self) -> None:
+    def build_indexes(self) -> None:
         if self.listed:
             self._create_indexes()
             letters = sorted(self.listed.values(), key=_id)
@@ -101,7 +107,7 @@ class DeadLetters:
             self.by_death.fill(letters)
             newest = next(self.died_since(0))
             hour = self.died_since(newest.dead_ms - _HOUR_MS)
-            self.deaths.add(map(_dead_ms, hour))
+            self.rate.add(map(_dead_ms, hour))
 
     def _create_indexes(self) -> None:
         if self.by_id is _NO_LETTERS:
@@ -109,14 +115,14 @@ class DeadLetters:
                 DeadLetterIndex(_id),
                 DeadLetterIndex(_death_order),
             )
-            self.deaths = DeadLetterRate()
+            self.rate = DeadLetterRate()
 
     def remove(self, ids: Iterable[EntryID]) -> list[DeadLetter]:
         """Remove letters from the DLQ, and return those that were in it."""
         removed = self._unlist(ids)
-        self.told_max = 0
+        self.warned_limit = 0
         if not self.listed:
-            self.told_half = False
+            self.warned_half = False
         return removed
 
     def _unlist(self, ids: Iterable[EntryID]) -> list[DeadLetter]:
@@ -125,7 +131,7 @@ class DeadLetters:
         if taken:
             self.by_id.remove(taken)
             self.by_death.remove(taken)
-            self.deaths.remove(map(_dead_ms, taken))
+            self.rate.remove(map(_dead_ms, taken))
         return taken
 
     def redrive(self, ids: Iterable[EntryID]) -> None:
@@ -189,7 +195,7 @@ def record_losses(
         counts["entries_dead_by_consumer"] += by_consumer
         counts["entries_dead_by_attempts"] += died - by_consumer
         group.record(Died(group, tuple(letters), how))
-        tell_filling(group)
+        warn_if_filling(group)
     if group.starved and (gone or letters):
         group.ready()
 
@@ -213,7 +219,7 @@ def letters_for(
                 id=id_,
                 attempts=attempts,
                 cause=cause,
-                reason=shared(group.reason(id_) if reason is None else reason),
+                reason=intern_reason(group.reason(id_) if reason is None else reason),
                 consumer=group.last_consumer(id_),
                 first_delivered_ms=first_ms,
                 dead_ms=now_ms,
@@ -223,23 +229,23 @@ def letters_for(
     return letters
 
 
-def is_list_full(group: Group) -> bool:
+def is_dlq_full(group: Group) -> bool:
     return len(group.dead_letters.listed) >= group.settings.group_max_dead_letters
 
 
-def tell_filling(group: Group) -> None:
+def warn_if_filling(group: Group) -> None:
     """Log once when the DLQ is half full, and once when it is full."""
     letters, limit = group.dead_letters, group.settings.group_max_dead_letters
     count = len(letters.listed)
     if count >= limit:
-        if letters.told_max != limit:
-            letters.told_half, letters.told_max = True, limit
+        if letters.warned_limit != limit:
+            letters.warned_half, letters.warned_limit = True, limit
             group.ledger.notices.append(
                 f"{group} hands out nothing: its list of dead letters is full;"
                 f" XDLQ REDRIVE or XDLQ DISCARD some"
             )
-    elif 2 * count >= limit and not letters.told_half:
-        letters.told_half = True
+    elif 2 * count >= limit and not letters.warned_half:
+        letters.warned_half = True
         group.ledger.notices.append(
             f"{group} has {count} dead letters: with {limit} it will hand out no more;"
             f" XDLQ LIST says why they died"

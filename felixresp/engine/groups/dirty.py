@@ -72,8 +72,8 @@ class DirtyRecords:
     def note(self, consumer: Consumer) -> None:
         """Mark a consumer dirty. Checking its mark avoids a cache miss in a large
         dict."""
-        if consumer.noted is not self._mark:
-            consumer.noted = self._mark
+        if consumer.dirty_mark is not self._mark:
+            consumer.dirty_mark = self._mark
             self.consumers[consumer.number] = consumer
 
     def delete(self, consumer: Consumer) -> None:
@@ -285,6 +285,6 @@ def _claim(handout: HandOut) -> Claim:
         user,
         handout.handed_ms,
         handout.began_ms,
-        handout.returns_ms if handout.left else handout.deadline_ms,
+        handout.returns_ms if handout.member_left else handout.deadline_ms,
         handout.nonce,
     )

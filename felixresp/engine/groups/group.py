@@ -47,7 +47,7 @@ from felixresp.engine.streams.snapshots import (
 if TYPE_CHECKING:
     from felixresp.engine.groups.dead_letters import DeadLetter
     from felixresp.engine.groups.idle import IdleOrder
-    from felixresp.engine.groups.overview import Remains
+    from felixresp.engine.groups.overview import EvictedCounts
     from felixresp.engine.streams.stream import Stream
 
 
@@ -78,6 +78,7 @@ class Group:
         "departures",
         "dirty",
         "entries_read",
+        "evicted_counts",
         "head",
         "holes",
         "idle_order",
@@ -98,7 +99,6 @@ class Group:
         "paused_ms",
         "pending",
         "recovered_tail",
-        "remains",
         "reserved",
         "resident",
         "settings",
@@ -164,7 +164,7 @@ class Group:
         self.paused_ms = 0  # When the group was paused; 0 if unknown or not paused.
         self.idle_since_ms = 0
         self.resident = True  # False while evicted: only the store has the records.
-        self.remains: Remains | None = None  # Set while evicted.
+        self.evicted_counts: EvictedCounts | None = None  # Set while evicted.
         self.used = True  # Accessed since the last check for idle groups.
         self.idle_order: IdleOrder | None = None  # Built for CLAIM only.
         self.vanished: Vanished | None = None  # Built for the lag only.
@@ -403,16 +403,16 @@ class Group:
         if self.new_from:
             self.new_from, self.changed = 0, True
 
-    def rest(self, now_ms: int) -> None:
+    def mark_idle(self, now_ms: int) -> None:
         """Start the idle period, which the next access ends."""
         self.used, self.idle_since_ms = False, now_ms
 
-    def turn_away(self, counter: str) -> None:
+    def refuse_poll(self, counter: str) -> None:
         """Note that a limit refused a poll, and increment that limit's counter."""
         self.starved = True
         self.ledger.counts[counter] += 1
 
-    def lapse_to(self, position: tuple[HandOut, int] | None) -> None:
+    def resume_expiry_at(self, position: tuple[HandOut, int] | None) -> None:
         """Save how far the expiry of a large hand-out got, for the next call."""
         self.lapsing = position
 
@@ -423,7 +423,7 @@ class Group:
     def start(self, *, starting: bool) -> None:
         self.starting = starting
 
-    def look_again(self) -> None:
+    def forget_vanished(self) -> None:
         """Drop the cache of deleted owed entries, which can no longer be updated."""
         self.vanished = None
 
@@ -443,7 +443,7 @@ class Group:
         self.mode = MODES[own.get("mode", LEASE.name)]
         self.settings = settings_for(self.ledger.settings, own, self.mode)
 
-    def tell(
+    def end_attempts(
         self, ids: Iterable[EntryID], now_ms: int, how: bytes, reason: bytes = b""
     ) -> None:
         """Append the attempt that just ended to the history of each pending entry.
@@ -551,7 +551,7 @@ class Group:
             return deadlines[0][0] if deadlines else None
         return min(delays[0][0], deadlines[0][0]) if deadlines else delays[0][0]
 
-    def remember(self, ids: list[EntryID]) -> None:
+    def index_pending(self, ids: list[EntryID]) -> None:
         """Add first deliveries, in ascending order, to the index of pending IDs."""
         if len(self._order) > 2 * len(self.pending) + _SLACK:
             indexed = self._order[self._low :]
@@ -570,11 +570,11 @@ class Group:
         if self.ahead:
             self.ahead = {id_ for id_ in self.ahead if id_ > head}
 
-    def disown(self, ids: Iterable[EntryID]) -> None:
+    def clear_owed(self, ids: Iterable[EntryID]) -> None:
         """Remove these entries from the redelivery queue."""
         self.owed.difference_update(ids)
         if self.vanished is not None:
-            self.vanished.disown(ids)
+            self.vanished.clear_owed(ids)
         _drop_head(self._owed_order, self.owed)
 
     def reorder(self) -> None:
@@ -598,7 +598,7 @@ class Group:
         else:
             self._finish_each(ids)
         if self.owed:
-            self.disown(ids)
+            self.clear_owed(ids)
         if self.stream.needed_until:
             self.release(min(ids))
         self._forget(ids)
@@ -626,7 +626,7 @@ class Group:
         for id_ in ids:
             handout = self.pending.pop(id_, None)
             if handout is not None:
-                handout.let_go()
+                handout.drop_entry()
         highest = max(ids) if len(ids) > 1 else ids[0]
         if highest > self.head:
             self.ahead.update(id_ for id_ in ids if id_ > self.head)
@@ -758,7 +758,7 @@ class Group:
 
         Consecutive entries often have the same record, and are restored in bulk.
         """
-        self.dead_letters.put_in_order()
+        self.dead_letters.build_indexes()
         consumers = {c.number: c for c in self.consumers.values()}
         shared: dict[Claim, HandOut] = {}
         owed: list[EntryID] = []
@@ -799,30 +799,30 @@ class Group:
         self.changed = True
         self.dirty = all_dirty(self)
 
-    def forget_clocks(self) -> None:
+    def clear_timers(self) -> None:
         """Reset all timers, for a new process that takes over the group."""
         self.deadlines.clear()
         self.delays.clear()
         self.armed_ms = self.sweep_ms = None
 
-    def forgive_acks(self) -> None:
+    def accept_lost_deliveries(self) -> None:
         """Accept acks up to the stream's last ID: a crash may have lost deliveries."""
         self.recovered_tail = self.stream.last_id
 
-    def clear(self, remains: Remains) -> None:
+    def evict(self, evicted_counts: EvictedCounts) -> None:
         """Free everything that the store holds in separate records."""
-        self.resident, self.remains = False, remains
+        self.resident, self.evicted_counts = False, evicted_counts
         self.consumers = {}
         self.pending, self.tallies, self.stories = {}, {}, {}
         self.dead_letters = DeadLetters()
         self.skips = {}
         self.idle_order = self.vanished = None
-        self.disown(set(self.owed))
+        self.clear_owed(set(self.owed))
         self.deadlines, self.delays = [], []
         self.dirty = DirtyRecords(set())
         self.reorder()
 
-    def bring_back(self) -> None:
+    def mark_resident(self) -> None:
         """Mark the group resident after its records were reloaded.
 
         A group is evicted only if all its pending entries are owed. A record may still
@@ -830,7 +830,7 @@ class Group:
         """
         self.owe(list(self.delayed))
         self.resident = self.used = True
-        self.remains = None
+        self.evicted_counts = None
 
 
 def _drop_head(order: list[EntryID], live: Container[EntryID]) -> None:

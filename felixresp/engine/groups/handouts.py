@@ -16,15 +16,22 @@ if TYPE_CHECKING:
 
 
 DEFAULT_USER = b"default"
-WAITS_UNKNOWN = -1
+MIN_IDLE_UNKNOWN = -1
 
 
 class Consumer:
     """A stored consumer name, and its hand-outs that still have pending entries."""
 
     __slots__ = (
-        "_newest", "_older", "active_ms", "members", "name", "noted", "number",
-        "seen_ms", "waits_ms",
+        "_newest",
+        "_older",
+        "active_ms",
+        "dirty_mark",
+        "members",
+        "min_idle_ms",
+        "name",
+        "number",
+        "seen_ms",
     )  # fmt: skip
 
     def __init__(self, number: int, name: bytes) -> None:
@@ -32,9 +39,9 @@ class Consumer:
         self.name = name
         self.seen_ms = 0
         self.active_ms = -1
-        self.noted: object = None  # See DirtyRecords.note().
+        self.dirty_mark: object = None  # See DirtyRecords.note().
         # The min-idle-time with which it takes over claims. Not stored.
-        self.waits_ms = WAITS_UNKNOWN
+        self.min_idle_ms = MIN_IDLE_UNKNOWN
         # Fast path: most consumers have one hand-out at a time, which needs no dict.
         self._newest: HandOut | None = None
         self._older: dict[HandOut, None] = {}
@@ -154,9 +161,9 @@ class HandOut:
         "group",
         "handed_ms",
         "ids",
-        "left",
         "live",
         "member",
+        "member_left",
         "nonce",
         "returns_ms",
     )
@@ -181,7 +188,7 @@ class HandOut:
         self.charged = False  # A history read on another connection cost an attempt.
         self.chosen = False  # The client chose the deadline.
         self.nonce = 0  # Part of its receipts; 0 if none were issued.
-        self.left = False  # The member's disconnect set the deadline.
+        self.member_left = False  # The member's disconnect set the deadline.
         self.returns_ms = 0  # The deadline to restore if the member reconnects.
         if self.consumer is not None:
             self.consumer.hold(self)
@@ -190,10 +197,10 @@ class HandOut:
 
     def end_early(self, deadline_ms: int) -> None:
         """Set the deadline after a disconnect; reconnecting restores the old one."""
-        self.returns_ms, self.left = self.deadline_ms, True
+        self.returns_ms, self.member_left = self.deadline_ms, True
         self.deadline_ms = deadline_ms
 
-    def let_go(self) -> None:
+    def drop_entry(self) -> None:
         """Drop one entry's reference to this hand-out."""
         self.live -= 1
         if not self.live:

@@ -112,9 +112,7 @@ class IdleOrder:
             if offset < len(handout.ids):
                 for number in range(offset, len(handout.ids)):
                     id_ = handout.ids[number]
-                    if self._remains_in(handout, id_) and self._is_claimable(
-                        handout, id_
-                    ):
+                    if self._is_in(handout, id_) and self._is_claimable(handout, id_):
                         yield id_
             elif at == timeline.low:
                 timeline.low += 1
@@ -127,13 +125,13 @@ class IdleOrder:
         if not handout.live or timeline.times[at] != handout.handed_ms:
             return len(ids)
         first = offset = self._offsets.get(handout, 0)
-        while offset < len(ids) and not self._remains_in(handout, ids[offset]):
+        while offset < len(ids) and not self._is_in(handout, ids[offset]):
             offset += 1
         if offset > first:
             self._offsets[handout] = offset
         return offset
 
-    def _remains_in(self, handout: HandOut, id_: EntryID) -> bool:
+    def _is_in(self, handout: HandOut, id_: EntryID) -> bool:
         return self._group.pending.get(id_) is handout and id_ not in self._gone
 
     def _is_claimable(self, handout: HandOut, id_: EntryID) -> bool:

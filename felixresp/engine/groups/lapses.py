@@ -17,13 +17,13 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.claims import (
     extend_to,
     is_spent,
-    standing,
-    standing_from,
+    still_claimed,
+    still_claimed_from,
 )
 from felixresp.engine.groups.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import HandOut, is_armed
-from felixresp.engine.groups.liveness import end_departed, goes_on_until
+from felixresp.engine.groups.liveness import end_departed, renewable_until
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import gone_among
 
@@ -47,13 +47,13 @@ def expire(group: Group, now_ms: int) -> None:
     renewed = {handout for handout in due if _is_renewed(group, handout, now_ms)}
     has_grace = group.settings.group_disconnect_grace_ms >= 0
     expired = [handout for handout in due if handout not in renewed]
-    lapsing = [id_ for h in expired if not h.left for id_ in due[h]]
-    leaving = [id_ for h in expired if h.left for id_ in due[h]]
+    lapsing = [id_ for h in expired if not h.member_left for id_ in due[h]]
+    leaving = [id_ for h in expired if h.member_left for id_ in due[h]]
     try:
         lapsed = _plan_end(group, lapsing, as_failure=True)
         left = _plan_end(group, leaving, as_failure=not has_grace)
     except NotResident:  # No claim has ended yet: all are still due.
-        group.lapse_to(None)
+        group.resume_expiry_at(None)
         for item in armed:
             heappush(group.deadlines, item)
         raise
@@ -84,10 +84,10 @@ def _take_due(
         start = 0
         if group.lapsing is not None and group.lapsing[0] is handout:
             start = group.lapsing[1]
-        ids, end = standing_from(group, handout, start, budget)
-        group.lapse_to(None)
+        ids, end = still_claimed_from(group, handout, start, budget)
+        group.resume_expiry_at(None)
         if end < len(handout.ids):
-            group.lapse_to((handout, end))
+            group.resume_expiry_at((handout, end))
             heappush(deadlines, item)
             budget = 0
         else:
@@ -107,14 +107,14 @@ def backoff_until(
     return now_ms + delay if delay else 0
 
 
-def give_back(handout: HandOut, now_ms: int) -> None:
+def undo_delivery(handout: HandOut, now_ms: int) -> None:
     """Undo a delivery whose reply was never sent: its entries are owed, and the attempt
     does not count.
 
     In mode redis they stay with their consumer, as in Redis.
     """
     group, member = handout.group, handout.member
-    ids = standing(group, handout)
+    ids = still_claimed(group, handout)
     if not ids or member is None or not group.mode.leases:
         return
     tallies = {id_: group.tally(id_).undone() for id_ in ids}
@@ -193,12 +193,12 @@ def _is_renewed(group: Group, handout: HandOut, now_ms: int) -> bool:
     return (
         member is not None
         and bool(member.connections)
-        and handout.began_ms <= now_ms < goes_on_until(group, handout)
+        and handout.began_ms <= now_ms < renewable_until(group, handout)
     )
 
 
 def _renew(group: Group, handout: HandOut, ids: Sequence[EntryID], now_ms: int) -> None:
-    deadline_ms = min(now_ms + group.visibility_ms, goes_on_until(group, handout))
+    deadline_ms = min(now_ms + group.visibility_ms, renewable_until(group, handout))
     if ids:
         extend_to(group, tuple(ids), handout.handed_ms, deadline_ms)
 

@@ -17,7 +17,7 @@ from felixresp.config import SETTINGS
 from felixresp.engine.changes import Configured
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import (
-    WAITS_UNKNOWN,
+    MIN_IDLE_UNKNOWN,
     Departure,
     HandOut,
     Member,
@@ -34,14 +34,14 @@ _TIMEOUT: Final = "visibility-timeout-ms"
 _DEFAULT_TIMEOUT_MS: Final = SETTINGS[f"group-{_TIMEOUT}"].default
 
 
-def goes_on_until(group: Group, handout: HandOut) -> int:
+def renewable_until(group: Group, handout: HandOut) -> int:
     """The time until which the claim is renewed while its member is connected."""
     settings, consumer = group.settings, handout.consumer
     if settings.group_claims_follow == "connection":
         return handout.began_ms + settings.group_follow_max_ms
     if consumer is None or handout.chosen or settings.group_learn_visibility != "yes":
         return 0
-    return handout.handed_ms + max(group.learned_visibility_ms, consumer.waits_ms)
+    return handout.handed_ms + max(group.learned_visibility_ms, consumer.min_idle_ms)
 
 
 def depart(group: Group, member: Member, now_ms: int) -> None:
@@ -102,7 +102,7 @@ def learn(group: Group, member: Member, min_idle_ms: int, now_ms: int) -> bool:
     if group.settings.group_learn_visibility != "yes":
         return False
     waits_ms = min(min_idle_ms, group.visibility_max_ms)
-    member.consumer.waits_ms = waits_ms
+    member.consumer.min_idle_ms = waits_ms
     learned_ms = group.learned_visibility_ms
     if waits_ms <= max(group.visibility_ms, learned_ms):
         return False
@@ -120,9 +120,9 @@ def learn(group: Group, member: Member, min_idle_ms: int, now_ms: int) -> bool:
 
 def forget(group: Group) -> None:
     """Lower the learned timeout to what the remaining consumers still ask for."""
-    waits = {consumer.waits_ms for consumer in group.consumers.values()}
+    waits = {consumer.min_idle_ms for consumer in group.consumers.values()}
     longest_ms = max(waits, default=0)
-    if WAITS_UNKNOWN not in waits and longest_ms < group.learned_visibility_ms:
+    if MIN_IDLE_UNKNOWN not in waits and longest_ms < group.learned_visibility_ms:
         _record_learned(group, longest_ms if longest_ms > group.visibility_ms else 0)
 
 

@@ -14,7 +14,7 @@ from felixresp.engine.changes import (
     Finished,
     HandedBack,
 )
-from felixresp.engine.groups.claims import extend_all, standing
+from felixresp.engine.groups.claims import extend_all, still_claimed
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import DEFAULT_USER, Consumer, Member
 from felixresp.engine.groups.liveness import depart, forget
@@ -51,7 +51,7 @@ def consumer_named(group: Group, name: bytes, now_ms: int) -> Consumer:
     consumer = group.consumers.get(name)
     if consumer is None:
         consumer = Consumer(group.next_consumer, name)
-        consumer.waits_ms = 0
+        consumer.min_idle_ms = 0
         group.record(ConsumerCreated(group, consumer))
         if group.sweep_ms is None:
             expiry_ms = group.settings.group_consumer_expiry_ms
@@ -73,7 +73,7 @@ def reclaim(group: Group, member: Member, client_id: int) -> None:
         id_
         for handout in member.handouts()
         if handout.client_id < client_id
-        for id_ in standing(group, handout)
+        for id_ in still_claimed(group, handout)
         if group.reserved.get(id_, 0) < client_id
     ]
     group.reserved.update(dict.fromkeys(ids, client_id))
@@ -140,7 +140,7 @@ def remove_consumer(
     return len(ids)
 
 
-def look_soon(group: Group, now_ms: int) -> None:
+def sweep_soon(group: Group, now_ms: int) -> None:
     """Schedule an early sweep: with new settings, consumers may have expired."""
     soon_ms = now_ms + _SWEEP_MS
     if group.consumers and (group.sweep_ms is None or group.sweep_ms > soon_ms):
@@ -183,8 +183,8 @@ def _attach(group: Group, member: Member, client_id: int, now_ms: int) -> None:
         member.since_ms = now_ms
         group.departures.pop(member, None)
         for handout in member.handouts():
-            if handout.left and standing(group, handout):
-                handout.left = False
+            if handout.member_left and still_claimed(group, handout):
+                handout.member_left = False
                 handout.deadline_ms = handout.returns_ms
                 group.arm(handout)
     group.ledger.connections.add(client_id, group, member)
@@ -209,7 +209,7 @@ def _leave(
             continue
         if as_failure:
             extend_all(group, handout, deadline_ms)
-        elif standing(group, handout):
+        elif still_claimed(group, handout):
             handout.end_early(deadline_ms)
             group.arm(handout)
 

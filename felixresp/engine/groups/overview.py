@@ -1,7 +1,7 @@
 """A group's counts and health state, for XOVERVIEW and XGROUP DESCRIBE.
 
 Nothing here reads from disk, since an overview may cover ten thousand groups. An
-evicted group keeps the few numbers needed in ``Remains``.
+evicted group keeps the few numbers needed in ``EvictedCounts``.
 """
 
 from __future__ import annotations
@@ -39,54 +39,54 @@ _BEHIND_MINUTES: Final = 5
 _LOOKS_MAX: Final = 1000  # Most entries to check for deletion in one call.
 
 
-class Remains:
+class EvictedCounts:
     """The counts of an evicted group. Such a group has nothing in flight."""
 
-    __slots__ = ("deaths", "letters", "oldest", "owed", "taken", "workers")
+    __slots__ = ("dlq_rate", "letters", "oldest", "owed", "taken", "workers")
 
     def __init__(self, group: Group) -> None:
         self.owed = len(group.owed)
         self.oldest = next(group.pending_from(), 0)
         self.letters = len(group.dead_letters.listed)
-        self.deaths = group.dead_letters.deaths
+        self.dlq_rate = group.dead_letters.rate
         self.workers = len(group.consumers)
         self.taken = group.stream.length - group.passed - _unread(group)
 
 
-class Figures:
+class GroupStatus:
     """One group's counts and state at ``now_ms``. Entry IDs use the wall clock, which
     is ``ahead_ms`` ahead of that."""
 
     __slots__ = (
-        "dead_hour", "dead_letters", "delayed", "finished_rate", "group", "in_work",
+        "dead_hour", "dead_letters", "delayed", "finished_rate", "group", "in_progress",
         "oldest_ms", "owed", "state", "unread", "waiting", "workers",
     )  # fmt: skip
 
     def __init__(self, group: Group, now_ms: int, ahead_ms: int = 0) -> None:
         self.group = group
-        remains = group.remains
-        if remains is None:
+        counts = group.evicted_counts
+        if counts is None:
             letters = group.dead_letters
             self.owed, self.delayed = len(group.owed), len(group.delayed)
-            self.in_work = len(group.pending) - self.owed - self.delayed
+            self.in_progress = len(group.pending) - self.owed - self.delayed
             self.workers, self.dead_letters = len(group.consumers), len(letters.listed)
             self.unread = _unread(group)
             self.waiting = self.unread + self.owed - _vanished(group)
             oldest = next(group.pending_from(), 0) if group.pending else 0
-            deaths = letters.deaths
+            dlq_rate = letters.rate
         else:
-            self.owed, self.delayed, self.in_work = remains.owed, 0, 0
-            self.workers, self.dead_letters = remains.workers, remains.letters
+            self.owed, self.delayed, self.in_progress = counts.owed, 0, 0
+            self.workers, self.dead_letters = counts.workers, counts.letters
             above = group.stream.length - group.passed
-            self.unread = max(above - remains.taken, 0)
+            self.unread = max(above - counts.taken, 0)
             self.waiting = self.unread + self.owed
-            oldest, deaths = remains.oldest, remains.deaths
+            oldest, dlq_rate = counts.oldest, counts.dlq_rate
         if self.unread > 0:
             new = _first_new(group)
             oldest = min(oldest, new) if oldest else new
         # When the oldest unfinished entry was added; 0 if there is none.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
-        self.dead_hour = deaths.within_hour(now_ms) if deaths.newest_ms else 0
+        self.dead_hour = dlq_rate.within_hour(now_ms) if dlq_rate.newest_ms else 0
         rates, done = group.ledger.rates, group.activity.finished_since_sample
         self.finished_rate = rates.per_second(group.number, done, now_ms)
         self.state = self._find_state(now_ms)
@@ -96,7 +96,7 @@ class Figures:
         return STATES[self.state]
 
     @property
-    def needs_look(self) -> bool:
+    def needs_attention(self) -> bool:
         if self.state == State.PAUSED:
             return self.waiting > 0
         return self.state < State.PAUSED
@@ -134,7 +134,7 @@ class Figures:
             return State.DYING
         if self.group.paused:
             return State.PAUSED
-        is_active = self.in_work or self.delayed or self.finished_rate
+        is_active = self.in_progress or self.delayed or self.finished_rate
         return State.RUNS if is_active or self.waiting > 0 else State.IDLE
 
     def _problem(self, now_ms: int) -> State | None:
@@ -163,7 +163,7 @@ class Figures:
 
         A worker on a long job need not poll, and a dead worker's claim expires.
         """
-        if self.in_work and self.group.mode.leases:
+        if self.in_progress and self.group.mode.leases:
             return False
         return now_ms >= self._unpolled_since_ms() + MINUTE_MS
 
@@ -207,7 +207,8 @@ def is_acked_ahead(group: Group) -> bool:
 
 
 def _dead_letter_rate(group: Group) -> DeadLetterRate:
-    return group.remains.deaths if group.remains else group.dead_letters.deaths
+    counts = group.evicted_counts
+    return counts.dlq_rate if counts else group.dead_letters.rate
 
 
 def _unread(group: Group) -> int:

@@ -23,10 +23,10 @@ from felixresp.engine.groups.claims import (
     is_spent,
 )
 from felixresp.engine.groups.dead_letters import (
-    is_list_full,
+    is_dlq_full,
     letters_for,
     record_losses,
-    tell_filling,
+    warn_if_filling,
 )
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Member
@@ -41,7 +41,7 @@ from felixresp.engine.streams.nodes import total_bytes
 UNBOUNDED_BYTES: Final = 2**62 - 1
 
 
-class Past(NamedTuple):
+class PriorClaim(NamedTuple):
     """The idle time and delivery count of a pending entry before CLAIM took it."""
 
     idle_ms: int
@@ -52,13 +52,13 @@ class Polled:
     """Delivered entries as raw RESP, in reply order: one part per entry, or fewer if
     the poll allowed them to be ``joined``."""
 
-    __slots__ = ("entries", "ids", "pasts")
+    __slots__ = ("entries", "ids", "prior_claims")
 
     def __init__(self, ids: Sequence[EntryID], entries: Sequence[bytes]) -> None:
         self.ids = ids
         self.entries = entries
         # With CLAIM, one for each redelivered entry; new entries follow those.
-        self.pasts: Sequence[Past] = ()
+        self.prior_claims: Sequence[PriorClaim] = ()
 
 
 EMPTY: Final = Polled((), ())
@@ -119,7 +119,7 @@ def poll(  # noqa: PLR0913 - the arguments of XREADGROUP > and XPOLL
         pending = held.ids + again.ids
         polled = Polled(pending + new.ids, held.entries + again.entries + new.entries)
         if min_idle_ms is not None:
-            polled.pasts = [_past(group, id_, now_ms) for id_ in pending]
+            polled.prior_claims = [_prior_claim(group, id_, now_ms) for id_ in pending]
         _record_undeliverable(group, held, b"reclaim", now_ms)
         _record_undeliverable(group, again, b"takeover", now_ms)
     if no_ack:
@@ -277,10 +277,10 @@ def _plan_new(group: Group, limit: int, bytes_max: int, *, joined: bool) -> _New
     return plan
 
 
-def _past(group: Group, id_: EntryID, now_ms: int) -> Past:
+def _prior_claim(group: Group, id_: EntryID, now_ms: int) -> PriorClaim:
     """Unowned entries have been idle since the epoch, as in Redis."""
     idle_ms = max(now_ms - group.pending[id_].handed_ms, 0)
-    return Past(idle_ms, group.tally(id_).deliveries)
+    return PriorClaim(idle_ms, group.tally(id_).deliveries)
 
 
 def _record_undeliverable(
@@ -301,9 +301,9 @@ def _poll_limit(group: Group, count: int) -> int:
     settings = group.settings
     if group.paused:
         return 0
-    if is_list_full(group):
-        group.turn_away("polls_blocked_by_dead_letters")
-        tell_filling(group)  # Not logged yet after a restart.
+    if is_dlq_full(group):
+        group.refuse_poll("polls_blocked_by_dead_letters")
+        warn_if_filling(group)  # Not logged yet after a restart.
         return 0
     return min(count, settings.group_max_poll_entries)
 
@@ -315,7 +315,7 @@ def _under_cap(group: Group, limit: int) -> int:
         limit = left
         if left <= 0:
             group.activity.polls_capped += 1
-            group.turn_away("polls_capped")
+            group.refuse_poll("polls_capped")
     return limit
 
 
@@ -325,7 +325,7 @@ def _ranges_full(group: Group) -> bool:
         return False
     if not group.is_acked_ahead:
         return False
-    group.turn_away("polls_blocked_by_acked_ahead")
+    group.refuse_poll("polls_blocked_by_acked_ahead")
     return True
 
 

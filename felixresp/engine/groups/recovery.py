@@ -15,9 +15,9 @@ from felixresp.engine.changes import Extended, Lapsed
 from felixresp.engine.groups.claims import extend_to
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import HandOut
-from felixresp.engine.groups.liveness import goes_on_until
+from felixresp.engine.groups.liveness import renewable_until
 from felixresp.engine.groups.members import begin_sweeps
-from felixresp.engine.groups.overview import Remains
+from felixresp.engine.groups.overview import EvictedCounts
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.stream import Stream
 
@@ -27,10 +27,10 @@ _RECORDS_MAX = 2000  # Reloading a larger group would stall all clients.
 
 def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
     """Restart the group's timers, and redeliver the entries of lost claims."""
-    group.forget_clocks()
+    group.clear_timers()
     claims_survive = group.durable_claims or not crashed
     if crashed and not claims_survive:
-        group.forgive_acks()
+        group.accept_lost_deliveries()
     held: dict[HandOut, list[EntryID]] = {}
     for id_, handout in group.pending.items():
         if group.is_claimed(id_):
@@ -59,7 +59,7 @@ def _survives(group: Group, handout: HandOut, now_ms: int) -> bool:
         return False
     if not group.mode.leases or group.settings.group_claims_follow == "connection":
         return True
-    return max(handout.deadline_ms, goes_on_until(group, handout)) > now_ms
+    return max(handout.deadline_ms, renewable_until(group, handout)) > now_ms
 
 
 def _restore(
@@ -73,7 +73,7 @@ def _restore(
     # Give members time to reconnect.
     reconnect_ms, latest_ms = (
         now_ms + group.visibility_ms,
-        goes_on_until(group, handout),
+        renewable_until(group, handout),
     )
     if group.settings.group_claims_follow == "connection":
         deadline_ms = reconnect_ms
@@ -92,9 +92,9 @@ def evict_idle_groups(stream: Stream, now_ms: int) -> None:
     """
     for group in stream.groups.values():
         if group.used:
-            group.rest(now_ms)
+            group.mark_idle(now_ms)
         elif _may_evict(group, now_ms):
-            group.clear(Remains(group))
+            group.evict(EvictedCounts(group))
             stream.ledger.counts["groups_evicted"] += 1
 
 

@@ -71,7 +71,7 @@ def drop(stream: Stream, ids: Iterable[EntryID]) -> None:
             group.record(Discarded(group, tuple(letters)))
 
 
-def referred_below(stream: Stream, before: EntryID) -> Sequence[EntryID]:
+def referenced_below(stream: Stream, before: EntryID) -> Sequence[EntryID]:
     """The pending and dead-lettered IDs that a trim up to ``before`` may affect.
 
     Raises NotResident.

@@ -181,7 +181,7 @@ def holds(group: Group, member: Member | None, id_: EntryID, now_ms: int) -> boo
     )
 
 
-def is_anothers(group: Group, user: bytes, id_: EntryID, now_ms: int) -> bool:
+def is_held_by_other_user(group: Group, user: bytes, id_: EntryID, now_ms: int) -> bool:
     """Whether another user holds an unexpired claim on the entry."""
     handout = group.pending.get(id_)
     member = handout.member if handout is not None else None

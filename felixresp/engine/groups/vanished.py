@@ -47,7 +47,7 @@ class Vanished:
     def owe(self, ids: Iterable[EntryID]) -> None:
         self._unchecked.update(dict.fromkeys(ids))
 
-    def disown(self, ids: Iterable[EntryID]) -> None:
+    def clear_owed(self, ids: Iterable[EntryID]) -> None:
         self._gone.difference_update(ids)
         if self._unchecked:
             for id_ in ids:

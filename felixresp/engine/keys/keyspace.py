@@ -40,7 +40,7 @@ from felixresp.engine.groups.admin import follow_settings
 from felixresp.engine.groups.applying import GROUP_CHANGES
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Connections, HandOut
-from felixresp.engine.groups.lapses import expire, give_back
+from felixresp.engine.groups.lapses import expire, undo_delivery
 from felixresp.engine.groups.members import detach, drop_unused
 from felixresp.engine.groups.modes import AUTO, LEASE
 from felixresp.engine.groups.recovery import resume_group
@@ -430,7 +430,7 @@ class Keyspace:
         """These replies never left: nothing they handed out is charged."""
         for handout in handouts:
             if handout.group.exists:
-                give_back(handout, now_ms)
+                undo_delivery(handout, now_ms)
 
     def clear_counts(self) -> None:
         """Those of keys. Those of groups are kept for as long as the server runs."""

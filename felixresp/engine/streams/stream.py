@@ -429,7 +429,7 @@ class Stream(Value):
         self.needed_until, self.heads_max = 0, MAX_ID  # Lower IDs may be added again.
         for group in self.groups.values():
             group.order_by_idle(None)  # An ID that is gone may come again.
-            group.look_again()
+            group.forget_vanished()
 
     # --- checkpoints
 

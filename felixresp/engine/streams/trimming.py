@@ -113,7 +113,7 @@ def apply_lost(change: Lost) -> None:
     stream.length -= node.live
     stream.max_deleted_id = max(stream.max_deleted_id, node.last)
     for group in stream.groups.values():
-        group.look_again()
+        group.forget_vanished()
         passed = group.passed
         if group.head >= node.last:
             group.touch()

@@ -119,7 +119,7 @@ def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
         rows = reader.prefetch(_OF_GROUP, key)
         try:
             _fill_groups(rows, {key: group}, key)
-            group.bring_back()
+            group.mark_resident()
         except (struct.error, LookupError, TypeError, ValueError) as exc:
             raise records.damaged(rows.place, rows.key) from exc
 

@@ -29,7 +29,7 @@ from felixresp.engine.changes import (
     Sought,
     Tally,
 )
-from felixresp.engine.groups.dead_letters import DeadLetter, shared
+from felixresp.engine.groups.dead_letters import DeadLetter, intern_reason
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Consumer
 from felixresp.engine.ids import EntryID
@@ -432,7 +432,7 @@ def decode_letter(data: bytes, at: int) -> tuple[DeadLetter, int]:
     fields = _LETTER.unpack_from(data, at)
     id_, attempts, first_ms, dead_ms, redriven, *lengths = fields
     (cause, reason, consumer), end = read_texts(data, at + _LETTER.size, lengths)
-    cause, reason = shared(cause), shared(reason)
+    cause, reason = intern_reason(cause), intern_reason(reason)
     letter = DeadLetter(
         unpack_id(id_), attempts, cause, reason, consumer, first_ms, dead_ms, redriven
     )

@@ -12,7 +12,7 @@ from felixresp.commands.dispatch import dispatch
 from felixresp.commands.groups import xoverview
 from felixresp.commands.groups.xoverview_totals import Hours
 from felixresp.engine.groups import overview as overview_module
-from felixresp.engine.groups.overview import Figures
+from felixresp.engine.groups.overview import GroupStatus
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.protocol.encoder import encode
 from tests.commands.decode import plain
@@ -610,11 +610,11 @@ def test_it_goes_in_steps_that_do_not_grow(
 ) -> None:
     looked = [0]
 
-    def count(*given: Any) -> Figures:
+    def count(*given: Any) -> GroupStatus:
         looked[-1] += 1
-        return Figures(*given)
+        return GroupStatus(*given)
 
-    monkeypatch.setattr(xoverview, "Figures", count)
+    monkeypatch.setattr(xoverview, "GroupStatus", count)
     for number in range(1000):
         driver.script(f"XGROUP CREATE k{number} g 0 MKSTREAM")
     for number in range(1000):

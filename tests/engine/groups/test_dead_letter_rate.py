@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from felixresp.engine.groups.dead_letter_rate import NO_DEATHS, DeadLetterRate
+from felixresp.engine.groups.dead_letter_rate import NO_RATE, DeadLetterRate
 from tests.scenarios.world import World
 
 MINUTE_MS = 60_000
@@ -48,4 +48,4 @@ def test_deaths_of_a_clock_that_was_far_ahead_are_not_of_this_hour() -> None:
 def test_groups_without_dead_letters_share_one() -> None:
     world = World(entries=1, group_max_attempts=1)
 
-    assert world.group.dead_letters.deaths is NO_DEATHS
+    assert world.group.dead_letters.rate is NO_RATE

@@ -106,7 +106,7 @@ def test_letters_that_were_stored_are_in_order_again() -> None:
 
     for letter in stored:
         found.restore(letter, listed=True)
-    found.put_in_order()
+    found.build_indexes()
 
     assert ids_of(found) == [2, 4, 7, 9]
     newest = sorted(stored, key=lambda each: (each.dead_ms, each.id), reverse=True)

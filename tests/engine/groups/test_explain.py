@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from felixresp.engine.groups.admin import blocked_by, end_what_is_due
+from felixresp.engine.groups.admin import blocked_by, expire_due
 from felixresp.engine.groups.handouts import Attempt
 from felixresp.engine.groups.settle import FATAL, SILENT
 from tests.scenarios.world import VISIBILITY_MS, World
@@ -184,7 +184,7 @@ def test_what_is_due_is_ended_before_anything_is_told() -> None:
         world.poll(count=100)
     world.at(VISIBILITY_MS)
 
-    end_what_is_due(world.group, world.now_ms)
+    expire_due(world.group, world.now_ms)
 
     assert len(world.owed) == 2500
 
@@ -194,7 +194,7 @@ def test_who_looks_ends_no_more_claims_than_others_can_wait_for() -> None:
     world.poll(count=9000)
     world.at(VISIBILITY_MS)
 
-    end_what_is_due(world.group, world.now_ms)
+    expire_due(world.group, world.now_ms)
     assert len(world.owed) == 5000
     world.fire_timer()
 
