@@ -1,7 +1,7 @@
-"""The changes a verb yields: one list, read by everything that must know.
+"""Change records: every mutation that a verb makes, in one list.
 
-The journal records them, recovery applies them again, WATCH, waiters and
-keyspace events look at them. A change names its target by object; the codec
+The journal stores them, recovery replays them, and WATCH, blocked readers and
+keyspace events inspect them. A change refers to its target object; the codec
 writes the target's number. Every durable change is absolute: it carries the
 ids, counts and times that the verb decided on, so that applying it reads
 neither the clock nor a setting.
@@ -10,16 +10,16 @@ The class attributes are the change table:
 
 ``DURABLE``    written to the journal
 ``MUST_WAIT``  a reply that saw it waits for its commit (else it is lazy: it
-               keeps its place and rides with the next commit). Deliveries leave
-               it to the group
+               keeps its order and goes with the next commit). For deliveries
+               the group decides
 ``WAKES``      clients blocked on the target's key are served again
 ``WATCHED``    WATCH sees it. As in Redis, XSETID and changes of groups touch no key
-``KIND``       its number in the journal, 0 where it is not durable. A new one is
-               higher than all others: none is ever used for anything else
+``KIND``       its number in the journal, 0 where it is not durable. A new kind takes
+               the next higher number; numbers are never reused
 ``event``      the name of its keyspace event, empty where it has none; a field
                where the verb gives the name, which is not stored
 
-The busiest rows of the table stand in message_changes.py and string_changes.py.
+The busiest rows of the table are in message_changes.py and string_changes.py.
 """
 
 from __future__ import annotations
@@ -49,22 +49,22 @@ if TYPE_CHECKING:
     from felixresp.engine.value import Value
 
 
-# ruff: noqa: PLC0414 - how a module hands on what it imported
+# ruff: noqa: PLC0414 - explicit re-exports
 
 
-COUNT_MAX = 2**63 - 1  # A client may set no higher count.
-OVERWRITTEN = b"overwritten"  # A Dropped with it makes room for the next change.
+COUNT_MAX = 2**63 - 1  # The highest count that a client may set.
+OVERWRITTEN = b"overwritten"  # Event of a Dropped whose key the next change reuses.
 
 
 class Tally(NamedTuple):
-    """What one pending entry has been through."""
+    """The delivery counters of one pending entry."""
 
     attempts: int
     deliveries: int
-    first_ms: int  # It was first handed out then; a redrive resets it.
+    first_ms: int  # Time of the first delivery; a redrive resets it.
 
     def again(self, now_ms: int, *, attempts: int = 1, deliveries: int = 1) -> Tally:
-        """After another hand-out. No count passes what a reply can say."""
+        """Count another delivery, capped at what a RESP integer can hold."""
         return Tally(
             min(self.attempts + attempts, COUNT_MAX),
             min(self.deliveries + deliveries, COUNT_MAX),
@@ -72,7 +72,7 @@ class Tally(NamedTuple):
         )
 
     def undone(self, times: int = 1) -> Tally:
-        """As if the last hand-out had not been, or so many."""
+        """Take back the last ``times`` deliveries."""
         return Tally(
             max(self.attempts - times, 0),
             max(self.deliveries - times, 0),
@@ -83,7 +83,7 @@ class Tally(NamedTuple):
 # fmt: off
 @dataclass(slots=True)
 class Dropped:
-    """The key is gone: DEL, FLUSH, expiry, or overwritten."""
+    """The key was removed: DEL, FLUSH, expiry, or overwritten."""
     target: Value
     event: bytes = b"del"
     DURABLE: ClassVar[bool] = True
@@ -95,8 +95,7 @@ class Dropped:
 
 @dataclass(slots=True)
 class Renamed:
-    """The value lives under another key now, or in another database: then it is MOVE's
-    keyspace event."""
+    """The value has a new key (RENAME) or database (which raises MOVE's events)."""
     target: Value
     old_db: int
     old_key: bytes
@@ -104,7 +103,7 @@ class Renamed:
     key: bytes
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
-    # Both hold for the old key and for the new one.
+    # Both apply to the old key and to the new one.
     WAKES: ClassVar[bool] = True
     WATCHED: ClassVar[bool] = True
     KIND: ClassVar[int] = 3
@@ -113,13 +112,13 @@ class Renamed:
 
 @dataclass(slots=True)
 class Restored:
-    """A whole value came into being: COPY, RESTORE."""
+    """A whole value was created by COPY or RESTORE."""
     target: Value
     db: int
     key: bytes
     expire_ms: int | None
-    payload: bytes  # The value was read from it: see keys/payload.py.
-    now_ms: int  # Its delays are counted from then on.
+    payload: bytes  # The serialized value; see keys/payload.py.
+    now_ms: int  # The payload's remaining delays count from this time.
     event: bytes = b"restore"
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
@@ -130,13 +129,13 @@ class Restored:
 
 @dataclass(slots=True)
 class Swapped:
-    """The keys of these two databases are the other's now."""
+    """SWAPDB: two databases exchanged their keys."""
     target: Keyspace
     first: int
     second: int
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
-    WAKES: ClassVar[bool] = True  # It wakes whoever waits in one of the two.
+    WAKES: ClassVar[bool] = True  # Wakes clients blocked in either database.
     WATCHED: ClassVar[bool] = True
     KIND: ClassVar[int] = 37
     event: ClassVar[bytes] = b""
@@ -144,11 +143,13 @@ class Swapped:
 
 @dataclass(slots=True)
 class Flushed:
-    """The database is empty now. The journal has it as a Dropped for each value, and
-    recovery applies it as these: so it has no number of its own."""
+    """The database was emptied.
+
+    It is journaled and replayed as one Dropped per value, so it has no KIND of its own.
+    """
     target: Keyspace
     db: int
-    gone: Mapping[bytes, Value]  # What was there, by key.
+    gone: Mapping[bytes, Value]  # The removed values, by key.
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
     WAKES: ClassVar[bool] = True
@@ -160,7 +161,7 @@ class Flushed:
 @dataclass(slots=True)
 class ExpirySet:
     target: Value
-    expire_ms: int | None  # It is wall time; None stands for no expiry.
+    expire_ms: int | None  # Unix time; None for no expiry.
     event: bytes = b"expire"
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
@@ -171,7 +172,7 @@ class ExpirySet:
 
 @dataclass(slots=True)
 class StringWritten:
-    """Data was put into the string, over what was there; zero bytes fill a gap."""
+    """Part of a string was overwritten; a gap is padded with zero bytes."""
     target: String
     offset: int
     data: bytes
@@ -185,7 +186,7 @@ class StringWritten:
 
 @dataclass(slots=True)
 class Deleted:
-    """XDEL: these entries, all of them present, are gone."""
+    """XDEL: these entries, which all existed, were deleted."""
     target: Stream
     ids: tuple[EntryID, ...]
     event: bytes = b"xdel"
@@ -198,7 +199,7 @@ class Deleted:
 
 @dataclass(slots=True)
 class Trimmed:
-    """Every entry below ``before`` is gone."""
+    """Every entry below ``before`` was trimmed."""
     target: Stream
     before: EntryID
     event: bytes = b"xtrim"
@@ -209,12 +210,12 @@ class Trimmed:
 
     @property
     def WATCHED(self) -> bool:  # noqa: N802 - a column of the change table
-        return bool(self.event)  # Without an event, it found no entry.
+        return bool(self.event)  # No event means that no entry was removed.
 
 
 @dataclass(slots=True)
 class Thinned:
-    """XTRIM ACKED: these entries, all of them present, are gone; older ones stay."""
+    """XTRIM ACKED: these entries, which all existed, were removed; older ones stay."""
     target: Stream
     ids: tuple[EntryID, ...]
     event: bytes = b"xtrim"
@@ -227,7 +228,7 @@ class Thinned:
 
 @dataclass(slots=True)
 class Lost:
-    """The node that starts at ``first`` is gone: it was empty, or is unreadable."""
+    """The node that starts at ``first`` was dropped: it was empty or unreadable."""
     target: Stream
     first: EntryID
     DURABLE: ClassVar[bool] = True
@@ -255,7 +256,7 @@ class StreamSet:
 
 @dataclass(slots=True)
 class Remembered:
-    """An entry of an idempotent producer is there: the same again adds nothing."""
+    """An idempotent XADD was recorded, so that a repeat is deduplicated."""
     target: Stream
     tracked: Tracked
     DURABLE: ClassVar[bool] = True
@@ -268,7 +269,7 @@ class Remembered:
 
 @dataclass(slots=True)
 class Repeated:
-    """An entry came again and was not added."""
+    """An idempotent XADD was a duplicate and added nothing."""
     target: Stream
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = False
@@ -280,7 +281,7 @@ class Repeated:
 
 @dataclass(slots=True)
 class ProducersSet:
-    """XCFGSET, or a new stream: this is all that is known of its producers."""
+    """XCFGSET, or a new stream: replaces the stream's whole producer state."""
     target: Stream
     history: History
     DURABLE: ClassVar[bool] = True
@@ -293,11 +294,14 @@ class ProducersSet:
 
 @dataclass(slots=True)
 class GroupCreated:
-    """Head and counts as they were then: more may change in the same batch."""
+    """A group was created.
+
+    Head and counts are copies, as the group may change again in the same batch.
+    """
     target: Group
     head: EntryID
     entries_read: int | None
-    passed: int  # So many live entries are at or below the head.
+    passed: int  # Live entries at or below the head.
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
     WAKES: ClassVar[bool] = False
@@ -319,7 +323,7 @@ class GroupDestroyed:
 
 @dataclass(slots=True)
 class GroupMoved:
-    """XGROUP SETID, XCLAIM LASTID: the head stands at ``head`` now."""
+    """XGROUP SETID, XCLAIM LASTID: the group's head moved to ``head``."""
     target: Group
     head: EntryID
     entries_read: int | None
@@ -332,7 +336,7 @@ class GroupMoved:
 
     @property
     def WAKES(self) -> bool:  # noqa: N802 - a column of the change table
-        return self.target.mode.leases  # Redis wakes nobody for it.
+        return self.target.mode.leases  # Redis wakes no client for this.
 
 
 @dataclass(slots=True)
@@ -349,12 +353,12 @@ class ConsumerCreated:
 
 @dataclass(slots=True)
 class ConsumerDeleted:
-    """The consumer is gone; what it held was handed back or finished before."""
+    """The consumer was deleted; its claims were already released or settled."""
     target: Group
     consumer: Consumer
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
-    WAKES: ClassVar[bool] = False  # HandedBack did, where something is owed now.
+    WAKES: ClassVar[bool] = False  # The HandedBack before it woke readers, if needed.
     WATCHED: ClassVar[bool] = False
     KIND: ClassVar[int] = 14
     event: ClassVar[bytes] = b"xgroup-delconsumer"
@@ -362,7 +366,7 @@ class ConsumerDeleted:
 
 @dataclass(slots=True)
 class Forced:
-    """XCLAIM or XNACK FORCE put these entries back in play, held by nobody yet."""
+    """XCLAIM or XNACK FORCE made these entries pending, with no owner yet."""
     target: Group
     ids: tuple[EntryID, ...]
     DURABLE: ClassVar[bool] = True
@@ -375,8 +379,10 @@ class Forced:
 
 @dataclass(slots=True)
 class Passed:
-    """The head moved over entries that nobody has to settle (NOACK, holes): they are
-    finished, and the cursor moves with it."""
+    """The head moved over entries that need no ack (NOACK, deleted entries).
+
+    They count as finished, and the cursor moves too.
+    """
     target: Group
     head: EntryID
     entries_read: int | None
@@ -391,10 +397,10 @@ class Passed:
 
 @dataclass(slots=True)
 class Died:
-    """The group gave up on these entries: finished, and on the list."""
+    """These entries were finished and moved to the dead-letter queue."""
     target: Group
     letters: tuple[DeadLetter, ...]
-    how: bytes  # It says how a claim that still stood ended.
+    how: bytes  # How the claim ended, if one was still held.
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
     WAKES: ClassVar[bool] = False
@@ -405,7 +411,7 @@ class Died:
 
 @dataclass(slots=True)
 class Redriven:
-    """Dead letters are owed again, with no attempts, and off the list."""
+    """Dead letters left the DLQ and await redelivery, with their attempts reset."""
     target: Group
     ids: tuple[EntryID, ...]
     DURABLE: ClassVar[bool] = True
@@ -418,12 +424,12 @@ class Redriven:
 
 @dataclass(slots=True)
 class Discarded:
-    """Dead letters are off the list for good."""
+    """Dead letters were removed from the DLQ for good."""
     target: Group
     ids: tuple[EntryID, ...]
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
-    WAKES: ClassVar[bool] = True  # A full list may have room now.
+    WAKES: ClassVar[bool] = True  # A full DLQ may have capacity again.
     WATCHED: ClassVar[bool] = False
     KIND: ClassVar[int] = 22
     event: ClassVar[bytes] = b""
@@ -431,11 +437,11 @@ class Discarded:
 
 @dataclass(slots=True)
 class Lapsed:
-    """Claims ended by themselves: owed, and shown under their last holder."""
+    """Claims expired: the entries await redelivery, listed under their last owner."""
     target: Group
     ids: tuple[EntryID, ...]
     now_ms: int
-    how: bytes  # It is empty where the reply never left: that was no attempt.
+    how: bytes  # Empty if the reply was never sent, which counts as no attempt.
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = False
     WAKES: ClassVar[bool] = True
@@ -446,10 +452,11 @@ class Lapsed:
 
 @dataclass(slots=True)
 class HandedBack:
-    """Claims were given back: held by nobody, owed at once or after a delay."""
+    """Claims were released: the entries have no owner and await redelivery or a
+    delay."""
     target: Group
-    untils: dict[EntryID, int]  # The delay is over then; 0 means owed now.
-    tallies: dict[EntryID, Tally]  # Entries that are not in it keep their counts.
+    untils: dict[EntryID, int]  # When each delay ends; 0 to redeliver now.
+    tallies: dict[EntryID, Tally]  # Entries missing here keep their counts.
     now_ms: int
     how: bytes
     reason: bytes
@@ -463,7 +470,7 @@ class HandedBack:
 
 @dataclass(slots=True)
 class Due:
-    """Delays are over: the entries are owed. On disk their times say so."""
+    """Delays ended: the entries await redelivery. The stored times imply this."""
     target: Group
     ids: tuple[EntryID, ...]
     DURABLE: ClassVar[bool] = False
@@ -476,7 +483,7 @@ class Due:
 
 @dataclass(slots=True)
 class Sought:
-    """XGROUP SEEK: every claim, delay and count is void; it starts at ``head``."""
+    """XGROUP SEEK: restart at ``head``, discarding every claim, delay and count."""
     target: Group
     head: EntryID
     entries_read: int | None
@@ -492,15 +499,15 @@ class Sought:
 
 @dataclass(slots=True)
 class Configured:
-    """The group's own settings, and whether it is paused: all of them."""
+    """Replaces all of the group's own settings and its paused flag."""
     target: Group
-    own: dict[str, str]  # Its names leave out ``group-``.
+    own: dict[str, str]  # Names without the ``group-`` prefix.
     paused: bool
     learned_visibility_ms: int
-    deadline_ms: int  # Claims get it where the group becomes a leasing one.
+    deadline_ms: int  # Given to existing claims if the group switches to lease mode.
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
-    WAKES: ClassVar[bool] = False  # Ready follows where polls may go on.
+    WAKES: ClassVar[bool] = False  # A Ready follows if polls may resume.
     WATCHED: ClassVar[bool] = False
     KIND: ClassVar[int] = 27
     event: ClassVar[bytes] = b""
@@ -508,7 +515,7 @@ class Configured:
 
 @dataclass(slots=True)
 class Ready:
-    """Polls that were turned away may try again: there is room, or other settings."""
+    """Throttled polls may try again: capacity was freed, or settings changed."""
     target: Group
     DURABLE: ClassVar[bool] = False
     MUST_WAIT: ClassVar[bool] = False

@@ -1,4 +1,4 @@
-"""What a verb may refuse with. A refusal comes before anything changed."""
+"""The engine's exceptions. A verb raises them before it changes anything."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ if TYPE_CHECKING:
 
 
 class EngineError(Exception):
-    """A verb refused; nothing has changed."""
+    """A verb was rejected; nothing has changed."""
 
 
 class WrongType(EngineError):
-    """The key holds another kind of value."""
+    """The key holds another type of value."""
 
 
 class WrongMode(EngineError):
-    """The group's mode has no such thing."""
+    """The group's mode does not support the operation."""
 
 
 class BadPayload(EngineError):
-    """These bytes are no value that DUMP gave."""
+    """The bytes are not a valid DUMP payload."""
 
 
 class TooLarge(EngineError):
-    """The value is larger than a payload may be."""
+    """The value exceeds the size limit of a payload."""
 
 
 class IDTooSmall(EngineError):
@@ -40,8 +40,7 @@ class IDsExhausted(EngineError):
 
 
 class NotResident(Exception):
-    """The verb needs nodes or groups that are not in memory: read them and call
-    again."""
+    """The verb needs evicted nodes or groups: load them and call it again."""
 
     def __init__(
         self, stream: Stream, nodes: Sequence[Node], groups: Sequence[Group] = ()

@@ -18,11 +18,11 @@ from felixresp.engine.errors import IDsExhausted, IDTooSmall
 if COMPILED:
     from felixresp import native
 
-    _usual_ids: Final = native.parse_ids
+    _parse_ids_fast: Final = native.parse_ids
 
 EntryID = int
-# These are an ID, its ms, its seq, and the text of its ms with the dash. To split an ID
-# and to write it takes time: the next one of the same ms takes over ms and text.
+# (ID, ms, seq, b"<ms>-"). Splitting and formatting an ID is slow, so the next ID in the
+# same millisecond reuses ms and its text.
 IDParts = tuple[EntryID, int, int, bytes]
 
 MIN_ID: Final = 0
@@ -39,9 +39,9 @@ class InvalidID(ValueError):
 
 
 def parse_id(text: bytes, default_seq: int = 0) -> EntryID:
-    """Read ``ms`` or ``ms-seq``. Raises InvalidID."""
+    """Parse ``ms`` or ``ms-seq``. Raises InvalidID."""
     ms, dash, seq = text.partition(b"-")
-    if (  # Most IDs are so short that no part can be out of range.
+    if (  # Fast path: too short for either part to be out of range.
         len(text) <= _SHORT_BYTES and ms.isdigit() and seq.isdigit()
     ):
         return int(ms) << 64 | int(seq)
@@ -50,11 +50,11 @@ def parse_id(text: bytes, default_seq: int = 0) -> EntryID:
     return _part(ms) << 64 | _part(seq)
 
 
-def parse_ids(words: list[bytes]) -> list[EntryID]:
-    """As parse_id() of each."""
-    if COMPILED and (ids := _usual_ids(words)) is not None:
+def parse_ids(args: list[bytes]) -> list[EntryID]:
+    """Parse each argument as parse_id() does."""
+    if COMPILED and (ids := _parse_ids_fast(args)) is not None:
         return ids
-    return [parse_id(word) for word in words]
+    return [parse_id(word) for word in args]
 
 
 def format_id(id_: EntryID) -> bytes:
@@ -74,7 +74,7 @@ def digits_of(seq: int) -> bytes:
 
 
 def next_parts(last: IDParts, wall_ms: int) -> IDParts:
-    """What ``*`` means after the last ID. Raises IDsExhausted."""
+    """Return the ID that ``*`` generates after ``last``. Raises IDsExhausted."""
     last_id, ms, seq, ms_text = last
     if wall_ms > ms:
         return wall_ms << 64, wall_ms, 0, b"%d-" % wall_ms
@@ -86,7 +86,7 @@ def next_parts(last: IDParts, wall_ms: int) -> IDParts:
 
 
 def next_at(last_id: EntryID, ms: int) -> EntryID:
-    """What ``ms-*`` means after the last ID. Raises IDTooSmall."""
+    """Return the ID that ``ms-*`` generates after ``last_id``. Raises IDTooSmall."""
     last_ms = last_id >> 64
     if ms > last_ms:
         return ms << 64
@@ -96,8 +96,10 @@ def next_at(last_id: EntryID, ms: int) -> EntryID:
 
 
 def insert_ids(order: list[EntryID], ids: Iterable[EntryID]) -> int:
-    """Put IDs into the ascending ``order``, where each stands only once; returns the
-    place of the lowest. What is above that is moved once, however many there are."""
+    """Merge IDs into the sorted, duplicate-free ``order``; return the lowest's index.
+
+    The elements above that index move only once, however many IDs are inserted.
+    """
     new = sorted(ids)
     if any(map(eq, new, islice(new, 1, None))):
         new = sorted(set(new))
@@ -107,28 +109,28 @@ def insert_ids(order: list[EntryID], ids: Iterable[EntryID]) -> int:
         return first
     merged: list[EntryID] = []
     for id_ in new:
-        place = bisect_left(order, id_, at)
-        if place > at:
-            merged += order[at:place]
-            at = place
+        index = bisect_left(order, id_, at)
+        if index > at:
+            merged += order[at:index]
+            at = index
         if at == len(order) or order[at] != id_:
             merged.append(id_)
     order[first:at] = merged
     return first
 
 
-def _set_each(of: dict[EntryID, Any], ids: list[EntryID], value: object) -> None:
+def _set_each(mapping: dict[EntryID, Any], ids: list[EntryID], value: object) -> None:
     for id_ in ids:
-        of[id_] = value
+        mapping[id_] = value
 
 
-def _delete_each(of: dict[EntryID, Any], ids: list[EntryID]) -> None:
-    """All of them are there."""
+def _delete_each(mapping: dict[EntryID, Any], ids: list[EntryID]) -> None:
+    """Delete the IDs, which must all be present."""
     for id_ in ids:
-        del of[id_]
+        del mapping[id_]
 
 
-# Compiled code would look at each ID, whether it is a small number.
+# In C, because mypyc's code would try to unbox each ID as a small int.
 set_each: Final[Callable[[dict[EntryID, Any], list[EntryID], object], None]] = (
     native.set_each if COMPILED else _set_each
 )
@@ -138,7 +140,7 @@ delete_each: Final[Callable[[dict[EntryID, Any], list[EntryID]], None]] = (
 
 
 def _part(digits: bytes) -> int:
-    # Alone, isdigit() would let a number of any length through.
+    # isdigit() alone would accept a number of any length.
     if not digits.isdigit() or len(digits) > _TEXT_BYTES_MAX:
         raise InvalidID
     value = int(digits)

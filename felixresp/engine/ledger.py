@@ -1,8 +1,8 @@
-"""Where verbs write what others must know.
+"""The ledger: where verbs record their effects for the server and the store.
 
-``changes`` is the one list of what happened: live, a verb applies its change and
-appends it; the server takes them after each command or EXEC. Beside it stand what is
-due when, what the next checkpoint has to store, and what the operator is told.
+``changes`` lists what happened: a verb applies its change and appends it, and the
+server takes the list after each command or EXEC. The ledger also holds the deadline
+queues, the dirty values for the next checkpoint, and messages for the log.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
 
 
 class Ledger:
-    """Of one keyspace. Every value holds it, and so does every group.
+    """State that all values and groups of one keyspace share.
 
-    ``holds`` says whether a value still stands under its key. ``random64`` gives 64
-    random bits: receipts and jitter come from it.
+    ``holds`` tells whether a value is still in the keyspace. ``random64`` returns 64
+    random bits, for receipts and jitter.
     """
 
     def __init__(
@@ -46,49 +46,53 @@ class Ledger:
         self.connections = connections
         self.holds = holds
         self.changes: list[Change] = []
-        self.takes = 0  # So many commands are over; each change of recovery is one.
-        # The command just run made these hand-outs, at the cost of an attempt.
+        self.takes = 0  # Commands done; recovery counts each replayed change as one.
+        # Deliveries of the last command that were charged an attempt.
         self.handed: list[HandOut] = []
-        self.notices: list[str] = []  # The operator is told these.
-        self.counts: Counter[str] = Counter()  # INFO shows them.
-        # About so many objects were let go that hold each other: they stay in memory
-        # until Python looks for them.
+        self.notices: list[str] = []  # Lines for the log.
+        self.counts: Counter[str] = Counter()  # Counters for INFO.
+        # Estimate of released objects in reference cycles, which only the garbage
+        # collector can free.
         self.garbage = 0
-        self.full: list[Stream] = []  # A node before their last one is still open.
-        # Claims and delays end at a deadline; a sweep drops unused consumers, and
-        # producers' IDs whose time is over.
+        self.full: list[Stream] = []  # Streams with a full node that is not sealed yet.
+        # Deadlines end claims and delays. Sweeps drop idle consumers and expired
+        # idempotent IDs.
         self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed)
         self.sweeps: DeadlineQueue[Group | Producers] = DeadlineQueue(_is_swept)
-        # What is due later than this stands: an ack that arrived before that may not
-        # have been read yet. The server moves it on.
+        # Claims due after this time do not expire yet: an earlier ack may still be
+        # unread in a socket. The server advances it.
         self.caught_up_ms = NEVER
         self._rank = 0
-        self.next_number = 1  # Values and groups share them; none is reused.
-        # It counts the cuts and the minutes. A value of another one is unchanged since.
+        self.next_number = 1  # Shared by values and groups; never reused.
+        # Incremented at each snapshot and each minute. A value with an older epoch has
+        # not changed since.
         self.epoch = 0
         self.rates = Rates()
-        self.unsaved: dict[Value, None] = {}  # These changed since the last cut.
+        self.unsaved: dict[Value, None] = {}  # Dirty since the last snapshot.
         self.dropped: list[Value] = []
-        self._saving: dict[Value, None] = {}  # The cut has not read these yet.
+        self._saving: dict[Value, None] = {}  # In the snapshot, but not read yet.
         self._read_early: list[Any] = []
 
     def take(self) -> list[Change]:
-        """Hand over the changes since the last call."""
+        """Return and clear the changes since the last call."""
         changes = self.changes
         self.changes = []
         self.takes += 1
         return changes
 
     def seal(self) -> None:
-        """Close nodes that are full. It takes as long as ten appends, so the server
-        does it while it waits for the disk."""
+        """Seal full nodes.
+
+        Sealing costs as much as ten appends, so the server does it while it waits for
+        the disk.
+        """
         while self.full:
             stream = self.full.pop()
             if self.holds(stream):
                 stream.seal()
 
     def next_deadline(self) -> int | None:
-        """When the next claim, delay, unused consumer or producer's ID has its time."""
+        """Return when the next claim, delay, idle consumer or idempotent ID expires."""
         armed_ms, swept_ms = self.deadlines.next_ms(), self.sweeps.next_ms()
         if armed_ms is None or swept_ms is None:
             return swept_ms if armed_ms is None else armed_ms
@@ -97,54 +101,58 @@ class Ledger:
     # --- numbers
 
     def number(self) -> int:
-        """For a new value or group."""
+        """Allocate a number for a new value or group."""
         number = self.next_number
         self.next_number += 1
         return number
 
     def know_number(self, number: int) -> None:
-        """It is in use, so no new one may have it."""
+        """Mark a number as used, so that it is not allocated again."""
         self.next_number = max(self.next_number, number + 1)
 
     def next_rank(self) -> int:
-        """Breaks ties in heaps, first come first."""
+        """Return an increasing number that breaks ties in heaps, first in, first
+        out."""
         self._rank += 1
         return self._rank
 
     def nonce(self) -> int:
-        """A hand-out's random number, never 0."""
+        """Return a random nonce for a delivery, never 0."""
         return self.random64() or 1
 
-    # --- what happens in each minute
+    # --- per-minute rates
 
     def start_counting(self, now_ms: int) -> None:
-        """What happened until now is not counted."""
+        """Reset the rates, so that earlier activity is not counted."""
         self.rates = Rates(now_ms)
         self.epoch += 1
 
     def begin_minute(self, now_ms: int) -> dict[Value, int]:
-        """What changed in the minute before, see Rates."""
+        """Start a new minute; return the values that changed in the last. See Rates."""
         self.epoch += 1
         return self.rates.begin_minute(now_ms)
 
-    # --- cuts: what a checkpoint stores
+    # --- snapshots: what a checkpoint stores
 
     def touch(self, value: Value) -> None:
-        """The value is about to change: it belongs to the next cut too."""
+        """Mark a value dirty for the next snapshot. Call before changing it."""
         self.read_before(value)
         value.epoch = self.epoch
         self.unsaved[value] = None
 
     def drop(self, value: Value) -> None:
-        """The value is gone."""
-        self.read_before(value)  # The journal may speak of it after the cut.
+        """Record that a value was removed."""
+        self.read_before(value)  # Journal frames after the snapshot may refer to it.
         self.unsaved.pop(value, None)
         self.rates.moved.pop(value, None)
         self.dropped.append(value)
 
     def drop_all(self, values: Collection[Value], db: int | None) -> None:
-        """These are gone, and were all of ``db``, or all there were. They change no
-        more: a cut that has not read them yet still may, see ``read_before``."""
+        """Record that all values of ``db`` (None: of all databases) were removed.
+
+        They no longer change, so a running snapshot can still read them later; see
+        ``read_before``.
+        """
         moved = self.rates.moved
         if db is None:
             self.unsaved = {}
@@ -155,8 +163,11 @@ class Ledger:
         self.dropped += values
 
     def cut(self) -> list[Value]:
-        """Start a cut: the state as it is now. Returns the values dropped since
-        the last one; next_snapshot() gives the changed ones."""
+        """Start a snapshot of the current state.
+
+        Returns the values dropped since the last one; next_snapshot() yields the
+        changed ones.
+        """
         assert not self._saving and not self._read_early  # noqa: PT018
         self._saving, self.unsaved = self.unsaved, {}
         self.epoch += 1
@@ -164,9 +175,9 @@ class Ledger:
         return dropped
 
     def next_snapshot(self) -> Any:
-        """The cut's next value, in the state it had at the cut; None at the end.
+        """Return the next value as it was when the snapshot began; None at the end.
 
-        Values that change meanwhile are read before they do.
+        Values that change meanwhile are copied first (copy-on-write).
         """
         if self._read_early:
             return self._read_early.pop()
@@ -175,7 +186,7 @@ class Ledger:
         return None
 
     def read_before(self, value: Value) -> None:
-        """The value is about to differ from the cut."""
+        """Copy a value for the running snapshot, if needed, before it changes."""
         if value in self._saving:
             del self._saving[value]
             self._read_early.append(value.snapshot())

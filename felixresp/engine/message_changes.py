@@ -1,8 +1,7 @@
-"""The changes that messages make on their way: added, handed out, finished.
+"""The per-message changes: append, deliver, claim, extend, acknowledge.
 
-They belong to the table in changes.py, whose rules hold here. Thousands of them are
-made in a second: they are classes that the compiled core makes without a dataclass's
-interpreted ``__init__``.
+They are rows of the table in changes.py. Thousands are created per second, so they are
+plain classes: mypyc leaves a dataclass's ``__init__`` interpreted.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Appended:
-    """An entry was added to the end."""
+    """An entry was appended to the stream."""
 
     __slots__ = ("entry", "id", "opens", "size", "target")
     DURABLE: ClassVar[bool] = True
@@ -37,13 +36,13 @@ class Appended:
     ) -> None:
         self.target = target
         self.id = id
-        self.entry = entry  # It is raw RESP.
-        self.size = size  # It would take so many bytes in Redis's listpack node.
-        self.opens = opens  # It is the first of a new node.
+        self.entry = entry  # Raw RESP.
+        self.size = size  # Bytes that it would take in Redis's listpack.
+        self.opens = opens  # Whether it starts a new node.
 
 
 class _Delivery:
-    """Lazy, but in a group whose claims are durable: its replies wait for them."""
+    """Base of delivery changes: lazy, unless the group's claims are durable."""
 
     __slots__ = ("target",)
     DURABLE: ClassVar[bool] = True
@@ -60,7 +59,7 @@ class _Delivery:
 
 
 class Delivered(_Delivery):
-    """New entries were handed out for the first time."""
+    """New entries were delivered for the first time."""
 
     __slots__ = (
         "deadline_ms", "entries_read", "head", "ids", "member", "nonce", "now_ms",
@@ -82,18 +81,18 @@ class Delivered(_Delivery):
     ) -> None:
         self.target = target
         self.member = member
-        self.ids = ids  # They ascend, and there is at least one.
+        self.ids = ids  # Ascending, never empty.
         self.head = head
         self.entries_read = entries_read
         self.passed = passed
         self.now_ms = now_ms
-        # 0 stands for no deadline, and for no receipt.
+        # 0 means no deadline and no receipt, respectively.
         self.deadline_ms = deadline_ms
         self.nonce = nonce
 
 
 class Claimed(_Delivery):
-    """Pending entries changed hands, or their counts changed."""
+    """Pending entries changed owner, or their counts changed."""
 
     __slots__ = (
         "began_ms", "deadline_ms", "handed_ms", "how", "member", "nonce", "tallies"
@@ -114,15 +113,15 @@ class Claimed(_Delivery):
         self.target = target
         self.member = member
         self.tallies = tallies
-        self.handed_ms = handed_ms  # Their idle time starts then.
-        self.began_ms = began_ms  # The attempt began then; a heartbeat keeps it.
+        self.handed_ms = handed_ms  # Start of their idle time.
+        self.began_ms = began_ms  # Start of the attempt; a heartbeat keeps it.
         self.deadline_ms = deadline_ms
         self.nonce = nonce
-        self.how = how  # It says how a standing claim ended, empty if it goes on.
+        self.how = how  # How the previous claim ended; empty if it continues.
 
 
 class Extended(_Delivery):
-    """These claims stand until another deadline."""
+    """These claims were extended to a new deadline."""
 
     __slots__ = ("deadline_ms", "handed_ms", "ids")
     KIND: ClassVar[int] = 24

@@ -1,9 +1,8 @@
-"""What came into each stream and what each group got done, minute by minute, an hour
-back.
+"""Per-minute counts of entries added and finished, for the last hour.
 
-Commands only count; none of them notes a time. A stream that changes for the first
-time in a minute is noted with what its counter said before. Once a minute those are
-looked at, see groups/minutes.py: a million streams that rest cost nothing.
+Commands only increment counters and record no times. On its first change in a minute, a
+stream is noted with its counter's previous value. Only those streams are sampled once a
+minute (see groups/rate_sampler.py), so a million idle streams cost nothing.
 """
 
 from __future__ import annotations
@@ -18,17 +17,17 @@ if TYPE_CHECKING:
 
 
 MINUTE_MS: Final = 60_000
-MINUTES: Final = 60  # So many are remembered.
-DIGITS: Final = 3  # So many decimals are told of what happens in a second.
+MINUTES: Final = 60  # Length of the history.
+DIGITS: Final = 3  # Decimals in reported per-second rates.
 
 
 def next_minute(now_ms: int) -> int:
-    """When the next minute begins."""
+    """Return the time at which the next minute begins."""
     return (now_ms // MINUTE_MS + 1) * MINUTE_MS
 
 
 class _Counts:
-    """Of successive minutes; the last of them ended at minute ``end``."""
+    """Counts of successive minutes, the last of which ended at minute ``end``."""
 
     __slots__ = ("each", "end")
 
@@ -38,16 +37,16 @@ class _Counts:
 
 
 class Rates:
-    """Streams and groups are known by their numbers, which no others get."""
+    """The history of each stream and group, keyed by its unique number."""
 
     __slots__ = ("_counts", "began_ms", "minute", "moved")
 
     def __init__(self, now_ms: int = 0) -> None:
-        self.began_ms = now_ms  # Nothing is known of what was before.
-        self.minute = now_ms // MINUTE_MS  # All minutes before this one are counted.
-        # What changed in the minute that runs, with its counter at the beginning.
+        self.began_ms = now_ms  # Nothing is known before this time.
+        self.minute = now_ms // MINUTE_MS  # All earlier minutes are counted.
+        # Values changed in the current minute, with their counter at its start.
         self.moved: dict[Value, int] = {}
-        # Who counted last stands last.
+        # Ordered by last activity, oldest first.
         self._counts: dict[int, _Counts] = {}
 
     @property
@@ -56,26 +55,26 @@ class Rates:
         return self.minute * MINUTE_MS
 
     def begin_minute(self, now_ms: int) -> dict[Value, int]:
-        """What changed in the minutes before this one, to be counted."""
+        """Start a new minute; return the changed values that remain to be counted."""
         self.minute = now_ms // MINUTE_MS
         moved, self.moved = self.moved, {}
         return moved
 
     def add(self, number: int, count: int) -> None:
-        """So much happened in the minute that ended last."""
+        """Record the count of the minute that just ended."""
         counts = self._counts.pop(number, None)
         if counts is None:
             counts = _Counts()
         self._counts[number] = counts
         each = counts.each
-        rested = min(self.minute - 1 - counts.end, MINUTES) if each else 0
-        each.extend([0] * rested)
+        idle_minutes = min(self.minute - 1 - counts.end, MINUTES) if each else 0
+        each.extend([0] * idle_minutes)
         each.append(count)
         del each[:-MINUTES]
         counts.end = self.minute
 
     def forget_old(self, at_most: int) -> int:
-        """What rested for an hour is not remembered any more; returns how many."""
+        """Drop histories that have been idle for an hour; return how many."""
         old = []
         for number, counts in islice(self._counts.items(), at_most):
             if counts.end > self.minute - MINUTES:
@@ -86,12 +85,12 @@ class Rates:
         return len(old)
 
     def last(self, number: int) -> int:
-        """How much happened in the minute that ended last."""
+        """Return the count of the minute that just ended."""
         counts = self._counts.get(number)
         return counts.each[-1] if counts and counts.end == self.minute else 0
 
     def hour(self, number: int, minutes: int = MINUTES) -> Sequence[int]:
-        """So many minutes up to ``end_ms``, oldest first."""
+        """Return the counts of the ``minutes`` up to ``end_ms``, oldest first."""
         counts = self._counts.get(number)
         if counts is None:
             return [0] * minutes
@@ -102,13 +101,15 @@ class Rates:
         return found
 
     def ended_ms(self, number: int) -> int:
-        """When the last minute ended in which something happened; 0 if that is not
-        known."""
+        """Return the end of the last minute with any activity; 0 if unknown."""
         counts = self._counts.get(number)
         return counts.end * MINUTE_MS if counts else 0
 
     def per_second(self, number: int, since: int, now_ms: int) -> float:
-        """Over the last minute. ``since`` is how much happened since ``end_ms``; of the
-        minute before that, the part counts that is not over for a minute yet."""
+        """Return the rate over a sliding window of 60 seconds.
+
+        ``since`` is the count since ``end_ms``. The previous minute is weighted by the
+        part of it that is still in the window.
+        """
         left_ms = max(MINUTE_MS - (now_ms - self.end_ms), 0)
         return (since + self.last(number) * left_ms / MINUTE_MS) / 60

@@ -1,7 +1,7 @@
-"""The changes of SET: a key came into being, a string has this value now.
+"""The changes that SET makes: a key was created, a string got a new value.
 
-They belong to the table in changes.py, whose rules hold here. A transaction may make a
-hundred thousand of each at once: so they are made as those in message_changes.py are.
+They are rows of the table in changes.py. One transaction may create a hundred thousand
+of each, so they are plain classes, as in message_changes.py.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Created:
-    """A stream or string came into being; a rename may follow at once."""
+    """An empty value was created under a key; a rename may follow at once."""
 
     __slots__ = ("db", "key", "target")
     DURABLE: ClassVar[bool] = True

@@ -1,4 +1,4 @@
-"""What every value has, whatever its type: a stream, a string, and those to come."""
+"""The base class of all value types."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ if TYPE_CHECKING:
 
 
 class Value:
-    """What stands under a key. ``number`` is its own for ever, as keys are not."""
+    """The value of a key. ``number`` identifies it for life, even across renames."""
 
-    TYPE: ClassVar[bytes]  # TYPE and SCAN call it that.
+    TYPE: ClassVar[bytes]  # Its name in TYPE and SCAN.
     EVENT_CLASS: ClassVar[str]  # Its letter in notify-keyspace-events.
     __slots__ = ("db", "epoch", "expire_ms", "key", "ledger", "number", "used_ms")
 
@@ -22,10 +22,10 @@ class Value:
         self.key = key
         self.expire_ms: int | None = None
         self.used_ms = 0
-        self.epoch = -1  # It last changed after so many cuts.
+        self.epoch = -1  # The ledger's epoch at the last change.
 
     def touch(self) -> None:
-        """Called before every change: the value differs from its last cut."""
+        """Mark the value dirty for the next snapshot. Call before every change."""
         if self.epoch != self.ledger.epoch:
             self.ledger.touch(self)
 
@@ -38,5 +38,5 @@ class Value:
         raise NotImplementedError
 
     def snapshot(self) -> Any:
-        """Plain data for a checkpoint, which is written while the value changes."""
+        """Return a copy that a checkpoint can write while the value keeps changing."""
         raise NotImplementedError

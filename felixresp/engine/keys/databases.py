@@ -1,4 +1,4 @@
-"""One database: its keys, and how many of them expire; SWAPDB and FLUSHDB."""
+"""One database with its expiry statistics, and SWAPDB and FLUSHDB."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ if TYPE_CHECKING:
 
 
 class Database(dict[bytes, Value]):
-    """Values by key. The keyspace puts them in and takes them out."""
+    """Values by key. Only the keyspace adds and removes them."""
 
     __slots__ = ("expiring", "expiring_ms", "order")
 
     def __init__(self, order: KeyOrder | None = None) -> None:
         super().__init__()
         self.order = order or KeyOrder()
-        self.expiring = 0  # So many keys have an expiry.
-        self.expiring_ms = 0  # It is the sum of their times.
+        self.expiring = 0  # Number of keys with an expiry.
+        self.expiring_ms = 0  # Sum of their expiry times.
 
 
 def swap(keyspace: Keyspace, first: int, second: int) -> None:
-    """SWAPDB: each of the two databases has the keys of the other one."""
+    """SWAPDB: exchange the keys of two databases."""
     change = Swapped(keyspace, first, second)
     apply_swapped(change)
     keyspace.ledger.changes.append(change)
@@ -51,7 +51,7 @@ def flush(keyspace: Keyspace, db: int) -> None:
 
 
 def apply_flushed(change: Flushed) -> None:
-    """It may be a million values, so Python looks at each only where it has to."""
+    """Empty a database. It may hold a million values, so avoid Python-level loops."""
     keyspace, db, values = change.target, change.db, change.gone.values()
     ledger, order = keyspace.ledger, keyspace.databases[db].order
     order.remove_all(ledger.takes)
@@ -65,7 +65,7 @@ def apply_flushed(change: Flushed) -> None:
 
 
 def forget_stream(stream: Stream) -> None:
-    """It is gone, and what refers to it goes too."""
+    """Release the cached nodes and connection state of a removed stream."""
     for node in stream.nodes:
         stream.ledger.cache.forget(node)
     for group in stream.groups.values():

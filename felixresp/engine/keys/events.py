@@ -1,7 +1,7 @@
-"""Keyspace events: what Redis calls each change, and of which class it is.
+"""Keyspace events: the name and class that Redis gives each change.
 
-They follow from the one list of changes. A change has the name of its event in the
-column ``event``; here stands what only the changes around it can tell.
+Events are derived from the list of changes. Each change carries its event name in
+``event``; this module adds what depends on the neighboring changes.
 """
 
 from __future__ import annotations
@@ -23,43 +23,46 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.value import Value
 
-Named = tuple[str, bytes]  # This is a class and an event.
-_Home = tuple[int, bytes]  # This is a database and a key.
+Named = tuple[str, bytes]  # (class, event name)
+_Location = tuple[int, bytes]  # (db, key)
 
 GENERIC, EXPIRED, NEW, REPLACED, RETYPED = "g", "x", "n", "o", "c"
 
 
 class Event(NamedTuple):
-    """``place`` is that of its change in the list."""
+    """One keyspace event. ``place`` is the index of its change in the list."""
 
     place: int
-    kind: str  # It is the letter of the class in notify-keyspace-events.
+    kind: str  # The class's letter in notify-keyspace-events.
     name: bytes
     db: int
     key: bytes
 
 
 def events(changes: Sequence[Change]) -> Iterator[Event]:
-    """The events of one command or EXEC, in Redis's order."""
+    """Yield the events of one command or EXEC, in Redis's order."""
     before: Change | None = None
-    places = homes(changes)
+    locations = homes(changes)
     for place, change in enumerate(changes):
         if isinstance(change, Renamed):
             yield from _renamed(place, change, before)
             before = change
             continue
         for kind, name in _names(change, before):
-            yield Event(place, kind, name, *places[place])
-        # An expiry that goes with the old value is a part of SET.
+            yield Event(place, kind, name, *locations[place])
+        # Clearing the old value's expiry is part of SET.
         if not (isinstance(change, ExpirySet) and not change.event):
             before = change
 
 
-def homes(changes: Sequence[Change]) -> Sequence[_Home]:
-    """Where the value of each change stood then: it only knows where it is now."""
-    found: list[_Home] = []
-    known: dict[Value, _Home] = {}  # These values are renamed or dropped later on.
-    # A database's number after all changes leads to the one that it had at this point.
+def homes(changes: Sequence[Change]) -> Sequence[_Location]:
+    """Return the (db, key) that each change's value had at the time of the change.
+
+    A value only knows its current key, so this walks the changes backwards.
+    """
+    found: list[_Location] = []
+    known: dict[Value, _Location] = {}  # Values that are renamed or dropped later.
+    # Maps a database's final number to the number it had at this point.
     swapped: dict[int, int] = {}
     for change in reversed(changes):
         if isinstance(change, Swapped):
@@ -76,7 +79,7 @@ def homes(changes: Sequence[Change]) -> Sequence[_Home]:
         target = change.target
         value: Value = target.stream if isinstance(target, Group) else target
         if isinstance(change, Dropped):
-            known[value] = value.db, value.key  # No later swap reached it.
+            known[value] = value.db, value.key  # No later swap affected it.
         here = swapped.get(value.db, value.db), value.key
         found.append(known.get(value, here))
         if isinstance(change, Renamed):
@@ -85,7 +88,7 @@ def homes(changes: Sequence[Change]) -> Sequence[_Home]:
 
 
 def _names(change: Change, before: Change | None) -> Sequence[Named]:
-    """The events at the change's own key."""
+    """Return the events for the change's own key."""
     if (in_context := _IN_CONTEXT.get(type(change))) is not None:
         return in_context(change, before)
     if not change.event:
@@ -106,7 +109,7 @@ def _renamed(place: int, change: Renamed, before: Change | None) -> Iterator[Eve
 
 
 def _replaced(change: Change, before: Change | None) -> Sequence[Named]:
-    """What stood under the key is gone since the change before this one."""
+    """Return the overwrite events, if the previous change dropped the key's value."""
     if not isinstance(before, Dropped) or before.event != OVERWRITTEN:
         return ()
     if type(before.target) is type(change.target):
@@ -130,7 +133,7 @@ def _dropped(change: Dropped, _: Change | None) -> Sequence[Named]:
 
 
 def _string_set(change: of.StringSet, before: Change | None) -> Sequence[Named]:
-    """SET replaces a string; INCR and its like change it."""
+    """SET overwrites a string; INCR and the like modify it."""
     named = ((String.EVENT_CLASS, change.event),) if change.event else ()
     fresh = isinstance(before, of.Created) and before.target is change.target
     if change.event != b"set" or fresh:

@@ -1,9 +1,9 @@
-"""The groups of a stream in a payload.
+"""A stream's consumer groups in a DUMP payload.
 
-A copy has the group's settings, position, consumers, dead letters and what is
-pending, but no claims: in a leasing group they are owed to the copy. In mode redis
+A copy has the group's settings, position, consumers, dead letters and PEL, but no
+claims: in lease mode the claimed entries await redelivery in the copy. In mode redis
 the pending entries keep their owners. No receipt is valid for a copy, and a delay is
-written as what is left of it.
+stored as its remaining time.
 """
 
 from __future__ import annotations
@@ -39,27 +39,27 @@ if TYPE_CHECKING:
     from felixresp.engine.streams.stream import Stream
 
 
-# A group has head, cursor, entries read + 1 (0: unknown), paused, learned visibility
-# ms, how many settings, consumers, IDs finished above the head, pending entries and
-# dead letters follow, and its name.
+# Head, cursor, entries read + 1 (0: unknown), paused, learned visibility ms; the
+# numbers of settings, consumers, IDs finished above the head, pending entries and dead
+# letters that follow; name.
 _GROUP = Layout("16s16sQ?qIIIII", 1)
-_SETTING = Layout("", 2)  # It has the name without group-, and the value.
-_CONSUMER = Layout("qq", 1)  # It has seen ms, active ms and the name.
-# A pending entry has ID, state, ms left of a delay, attempts, deliveries, first handed
-# ms, who holds it or held it last (place among the consumers from 1 on; 0: nobody),
-# handed ms, began ms, how many attempts follow, and the user.
+_SETTING = Layout("", 2)  # Name without "group-", value.
+_CONSUMER = Layout("qq", 1)  # Seen ms, active ms, name.
+# ID, state, remaining delay ms, attempts, deliveries, first delivery ms, current or
+# last owner (1-based index of the consumer; 0: none), delivered ms, began ms, number of
+# attempts that follow, user.
 _PENDING = Layout("16sBqqqqIqqB", 1)
-# A letter has ID, on the list (else redriven), attempts, first handed ms, dead ms,
-# times redriven, how many attempts follow, cause, reason and last consumer.
+# ID, in the DLQ (else redriven), attempts, first delivery ms, dead ms, times redriven,
+# number of attempts that follow, cause, reason, last consumer.
 _LETTER = Layout("16s?qqqqB", 3)
-# An attempt has began ms, ended ms, consumer, how it ended and reason.
+# Began ms, ended ms, consumer, how it ended, reason.
 _ATTEMPT = Layout("qq", 3)
 _NO_ID = bytes(ID_BYTES)
 
 GROUPS_MAX = 65_536  # A group takes far more memory than its record.
-_MS_MAX = 2**62  # Times, and what is counted from now, stay within 64 bits.
+_MS_MAX = 2**62  # Keeps times, and now plus a duration, within 64 bits.
 
-_Letter = tuple[DeadLetter, bool, list[Attempt]]  # The bool tells if it is listed.
+_Letter = tuple[DeadLetter, bool, list[Attempt]]  # The bool: whether it is in the DLQ.
 
 
 def write_groups(stream: Stream, now_ms: int) -> Iterator[bytes]:
@@ -68,7 +68,7 @@ def write_groups(stream: Stream, now_ms: int) -> Iterator[bytes]:
 
 
 def read_groups(stream: Stream, reader: Reader, now_ms: int) -> None:
-    """The stream has its entries. Raises BadPayload."""
+    """Read the groups of a stream whose entries are loaded. Raises BadPayload."""
     while reader:
         group = _read(stream, reader, now_ms)
         if group.name in stream.groups or len(stream.groups) == GROUPS_MAX:
@@ -95,45 +95,47 @@ def _write(group: Group, now_ms: int) -> Iterator[bytes]:
     )
     for setting in group.own_settings.items():
         yield _SETTING.pack(*map(str.encode, setting))
-    places: dict[int, tuple[int, bytes]] = {}
-    for place, consumer in enumerate(group.consumers.values(), 1):
-        places[consumer.number] = place, consumer.name
+    consumer_refs: dict[int, tuple[int, bytes]] = {}
+    for consumer_index, consumer in enumerate(group.consumers.values(), 1):
+        consumer_refs[consumer.number] = consumer_index, consumer.name
         times = _ms(consumer.seen_ms), _ms(consumer.active_ms)
         yield _CONSUMER.pack(*times, consumer.name)
     yield from map(pack_id, sorted(group.ahead))
-    yield from _write_all_pending(group, places, now_ms)
+    yield from _write_all_pending(group, consumer_refs, now_ms)
     for id_ in sorted(letters):
         listed = id_ in group.dead_letters.listed
-        told = group.stories.get(id_, ()) if listed else ()
-        yield from _write_letter(letters[id_], told, listed=listed)
+        history = group.stories.get(id_, ()) if listed else ()
+        yield from _write_letter(letters[id_], history, listed=listed)
 
 
 def _write_all_pending(
-    group: Group, places: Mapping[int, tuple[int, bytes]], now_ms: int
+    group: Group, consumer_refs: Mapping[int, tuple[int, bytes]], now_ms: int
 ) -> Iterator[bytes]:
-    """Most entries of one hand-out differ in their IDs only: the rest of their bytes is
-    made once."""
+    """Serialize the PEL.
+
+    Most entries of one delivery differ only in their IDs, so the rest is packed once.
+    """
     for record, ids in read_pending(group, sorted(group.pending)):
-        left = record
+        copied = record
         if record.state == CLAIMED and group.mode.leases:
-            left = _unclaimed(record, places[record.claim.consumer][1], now_ms)
-        rest = _pack_pending(left, places, now_ms)
+            copied = _unclaimed(record, consumer_refs[record.claim.consumer][1], now_ms)
+        rest = _pack_pending(copied, consumer_refs, now_ms)
         yield rest.join([id_.to_bytes(ID_BYTES, "big") for id_ in ids])
         yield rest
 
 
 def _unclaimed(record: PendingRecord, holder: bytes, now_ms: int) -> PendingRecord:
-    """The claim stays with the original: for the copy that attempt is over."""
+    """End the attempt for the copy; the claim stays with the original."""
     claim, _, until_ms, tally, story = record
-    over = Attempt(holder, claim.began_ms, now_ms, b"copy", b"")
-    story = (*story, over)[-ATTEMPTS_KEPT:]
+    ended = Attempt(holder, claim.began_ms, now_ms, b"copy", b"")
+    story = (*story, ended)[-ATTEMPTS_KEPT:]
     return PendingRecord(claim, OWED, until_ms, tally, story)
 
 
 def _pack_pending(
-    record: PendingRecord, places: Mapping[int, tuple[int, bytes]], now_ms: int
+    record: PendingRecord, consumer_refs: Mapping[int, tuple[int, bytes]], now_ms: int
 ) -> bytes:
-    """All of it but the ID."""
+    """Pack a pending entry without its ID."""
     claim, state, until_ms, tally, story = record
     packed = _PENDING.pack(
         _NO_ID,
@@ -142,7 +144,7 @@ def _pack_pending(
         _count(tally.attempts),
         _count(tally.deliveries),
         _ms(tally.first_ms),
-        places[claim.consumer][0] if claim.consumer else 0,
+        consumer_refs[claim.consumer][0] if claim.consumer else 0,
         _ms(claim.handed_ms),
         _ms(claim.began_ms),
         len(story),
@@ -176,12 +178,12 @@ def _pack_attempt(attempt: Attempt) -> bytes:
 
 
 def _count(count: int) -> int:
-    """A client may set an entry's counts to any integer."""
+    """Clamp a count, which a client may have set to any integer."""
     return min(max(count, 0), COUNT_MAX)
 
 
 def _ms(time_ms: int) -> int:
-    """Times and lengths of time; -1 stands for never."""
+    """Clamp a time or a duration; -1 means never."""
     return min(max(time_ms, -1), _MS_MAX)
 
 
@@ -217,7 +219,7 @@ def _read(stream: Stream, reader: Reader, now_ms: int) -> Group:
 
 
 def _count_passed(stream: Stream) -> None:
-    """What each group has passed, in one walk for however many there are."""
+    """Compute ``passed`` for all groups in one walk over the nodes."""
     nodes, at, below = stream.nodes, 0, 0
     for group in sorted(stream.groups.values(), key=attrgetter("head")):
         while at < len(nodes) and nodes[at].last <= group.head:
@@ -238,7 +240,7 @@ def _read_consumer(reader: Reader, number: int) -> Consumer:
 def _read_all_pending(
     reader: Reader, now_ms: int, count: int
 ) -> dict[EntryID, PendingRecord]:
-    """Those whose bytes are the same but for the ID share a record."""
+    """Read the PEL. Consecutive entries that differ only in ID share a record."""
     records: dict[EntryID, PendingRecord] = {}
     left = count
     while left > 0:
@@ -254,31 +256,31 @@ def _read_all_pending(
 
 def _read_pending(reader: Reader, now_ms: int) -> tuple[EntryID, PendingRecord]:
     id_, state, left_ms, *rest = reader.read(_PENDING)
-    attempts, deliveries, first_ms, place, handed_ms, began_ms, told, user = rest
+    attempts, deliveries, first_ms, owner, handed_ms, began_ms, length, user = rest
     _check_counts(attempts, deliveries)
     _check_times(left_ms, first_ms, handed_ms, began_ms)
-    claim = Claim(place, user, handed_ms, began_ms, 0, 0)
+    claim = Claim(owner, user, handed_ms, began_ms, 0, 0)
     tally = Tally(attempts, deliveries, first_ms)
     until_ms = now_ms + left_ms if state == DELAYED else 0
-    story = tuple(_read_story(reader, told))
+    story = tuple(_read_story(reader, length))
     return unpack_id(id_), PendingRecord(claim, state, until_ms, tally, story)
 
 
 def _read_letter(reader: Reader) -> tuple[EntryID, _Letter]:
     fields = reader.read(_LETTER)
-    id_, listed, attempts, first_ms, dead_ms, redriven, told = fields[:7]
+    id_, listed, attempts, first_ms, dead_ms, redriven, story_length = fields[:7]
     cause, reason, last = fields[7:]
     _check_counts(attempts, redriven)
     _check_times(first_ms, dead_ms)
     letter = DeadLetter(
         unpack_id(id_), attempts, cause, reason, last, first_ms, dead_ms, redriven
     )
-    return letter.id, (letter, listed, _read_story(reader, told))
+    return letter.id, (letter, listed, _read_story(reader, story_length))
 
 
-def _read_story(reader: Reader, told: int) -> list[Attempt]:
+def _read_story(reader: Reader, story_length: int) -> list[Attempt]:
     story = []
-    for _ in range(told):
+    for _ in range(story_length):
         began_ms, ended_ms, consumer, how, reason = reader.read(_ATTEMPT)
         _check_times(began_ms, ended_ms)
         story.append(Attempt(consumer, began_ms, ended_ms, how, reason))
@@ -286,7 +288,7 @@ def _read_story(reader: Reader, told: int) -> list[Attempt]:
 
 
 def _check_order(records: Mapping[EntryID, object], count: int) -> None:
-    """They come in ascending order: any other would take long to put in its place."""
+    """Require ascending IDs: inserting them in any other order would be slow."""
     if len(records) != count or list(records) != sorted(records):
         raise BadPayload
 
@@ -302,12 +304,12 @@ def _check_times(*times: int) -> None:
 
 
 def _check(group: Group, pending: Mapping[EntryID, PendingRecord]) -> None:
-    """What the verbs rely on. Raises BadPayload."""
+    """Check the invariants that the verbs rely on. Raises BadPayload."""
     consumers = len(group.consumers)
     states = OWED, DELAYED if group.mode.leases else CLAIMED
-    # Many are the same.
-    unlike = dict(zip(map(id, pending.values()), pending.values(), strict=True))
-    sound = (
+    # Many entries share a record: check each record once.
+    distinct = dict(zip(map(id, pending.values()), pending.values(), strict=True))
+    valid = (
         0 <= group.cursor <= group.head
         and group.next_consumer == consumers + 1
         and 0 not in pending
@@ -319,8 +321,8 @@ def _check(group: Group, pending: Mapping[EntryID, PendingRecord]) -> None:
             record.state in states
             and record.claim.consumer <= consumers
             and (record.claim.consumer or record.state != CLAIMED)
-            for record in unlike.values()
+            for record in distinct.values()
         )
     )
-    if not sound:
+    if not valid:
         raise BadPayload

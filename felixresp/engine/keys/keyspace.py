@@ -1,8 +1,8 @@
-"""Databases, keys, expiry and WATCH.
+"""The keyspace: databases, keys, expiry and WATCH.
 
-Live, a verb applies its change and writes it into the ledger. In recovery ``apply``
-does what the verb's own application did, change by change. A watched key has a version
-that rises with every change of the key.
+In normal operation a verb applies its change and appends it to the ledger. In recovery
+``apply`` replays the changes through the same code. A watched key has a version that
+increases with every change to the key.
 """
 
 from __future__ import annotations
@@ -69,39 +69,39 @@ from felixresp.engine.value import Value
 if TYPE_CHECKING:
     from mypy_extensions import i64
 
-Place = tuple[int, bytes]  # This is a database and a key.
+Location = tuple[int, bytes]  # (db, key)
 _EXPIRIES_MAX = 1000
-_LOOKS_MAX = 200  # So many groups that are due are looked at together.
-# The ledger counts these as they happen, under the names that INFO has for them.
+_DUE_GROUPS_MAX = 200  # Due groups handled per call.
+# The ledger's counters for keys, by their names in INFO.
 KEY_COUNTS = ("expired_keys", "expired_keys_active", "expired_time_cap_reached_count")
 _PICKS_MAX = 100
 
 
 class Watches:
     def __init__(self) -> None:
-        self.versions: dict[Place, int] = {}
-        self._watchers: dict[Place, int] = {}
+        self.versions: dict[Location, int] = {}
+        self._watchers: dict[Location, int] = {}
 
     def watch(self, db: int, key: bytes) -> int:
-        place = db, key
-        self._watchers[place] = self._watchers.get(place, 0) + 1
-        return self.versions.setdefault(place, 0)
+        location = db, key
+        self._watchers[location] = self._watchers.get(location, 0) + 1
+        return self.versions.setdefault(location, 0)
 
     def unwatch(self, db: int, key: bytes) -> None:
-        place = db, key
-        self._watchers[place] -= 1
-        if not self._watchers[place]:
-            del self._watchers[place], self.versions[place]
+        location = db, key
+        self._watchers[location] -= 1
+        if not self._watchers[location]:
+            del self._watchers[location], self.versions[location]
 
     def version(self, db: int, key: bytes) -> int:
-        """Differs from what watch() gave once the key was touched."""
+        """Return the key's version, which differs from watch()'s after a change."""
         return self.versions.get((db, key), 0)
 
     def touch_all(self, get: Callable[[int, bytes], object]) -> None:
-        """Every key was loaded anew: in Redis that touches those that are there."""
-        for place in self.versions:
-            if get(*place) is not None:
-                self.versions[place] += 1
+        """After a reload, touch every watched key that exists, as Redis does."""
+        for location in self.versions:
+            if get(*location) is not None:
+                self.versions[location] += 1
 
     def note(self, changes: Iterable[Change]) -> None:
         for change in changes:
@@ -115,12 +115,12 @@ class Watches:
                 continue
             target = change.target
             value = target.stream if isinstance(target, Group) else target
-            places = [(value.db, value.key)]
+            locations = [(value.db, value.key)]
             if isinstance(change, Renamed):
-                places.append((change.old_db, change.old_key))
-            for place in places:
-                if place in self.versions:
-                    self.versions[place] += 1
+                locations.append((change.old_db, change.old_key))
+            for location in locations:
+                if location in self.versions:
+                    self.versions[location] += 1
 
     def _note_flushed(self, change: Flushed) -> None:
         for db, key in self.versions:
@@ -128,8 +128,7 @@ class Watches:
                 self.versions[db, key] += 1
 
     def _note_swapped(self, change: Swapped) -> None:
-        """What exists in one of the two databases is touched in both: it goes from one
-        and comes to the other."""
+        """Touch, in both databases, each watched key that exists in either."""
         swapped = change.first, change.second
         databases = [change.target.databases[db] for db in swapped]
         for db, key in self.versions:
@@ -140,14 +139,14 @@ class Watches:
 class Keyspace:
     """All databases of one server.
 
-    ``random64`` gives 64 random bits: receipts and jitter come from it. The
-    default is for tests: anyone could guess it.
+    ``random64`` returns 64 random bits, for receipts and jitter. The default is
+    predictable and only for tests.
     """
 
     def __init__(
         self, settings: Settings, random64: Callable[[], int] | None = None
     ) -> None:
-        # Commands that tell what a key holds found so many, and so many were not there.
+        # keyspace_hits and keyspace_misses of INFO.
         self.hits: i64 = 0
         self.misses: i64 = 0
         self.settings = settings
@@ -160,30 +159,30 @@ class Keyspace:
             self._holds,
         )
         self.expiries = DeadlineQueue[Value](self._is_due)
-        self.now_ms = 0  # Keys that are used now note it as their last use.
-        self.notes_use = True  # It is False for clients with CLIENT NO-TOUCH on.
-        self._late_ms = 0  # Keys due by then may still be here, but count as gone.
-        self.keeps_late = False  # They stay, even if somebody asks: nobody may write.
+        self.now_ms = 0  # Recorded as the access time of the keys in use.
+        self.notes_use = True  # False for clients with CLIENT NO-TOUCH on.
+        self._expired_by_ms = 0  # Keys due by then count as expired, removed or not.
+        self.keeps_late = False  # While writes are barred, expired keys stay.
         self.watches = Watches()
 
     # --- keys
 
     def get(self, db: int, key: bytes) -> Value | None:
         value = self.databases[db].get(key)
-        return self._unless_late(value) if self._late_ms else value
+        return self._unless_expired(value) if self._expired_by_ms else value
 
     def use(self, db: int, key: bytes) -> Value | None:
-        """As get(), and the time since its last use begins anew."""
+        """Like get(), and also update the key's access time."""
         value = self.get(db, key)
         if value is not None and self.notes_use:
             value.used_ms = self.now_ms
         return value
 
     def stream(self, db: int, key: bytes) -> Stream | None:
-        """For use, see use(). Raises WrongType."""
+        """Return the stream and update its access time. Raises WrongType."""
         value = self.databases[db].get(key)
-        if self._late_ms:
-            value = self._unless_late(value)
+        if self._expired_by_ms:
+            value = self._unless_expired(value)
         if type(value) is Stream:
             if self.notes_use:
                 value.used_ms = self.now_ms
@@ -193,10 +192,10 @@ class Keyspace:
         raise WrongType
 
     def string(self, db: int, key: bytes) -> String | None:
-        """For use, see use(). Raises WrongType."""
+        """Return the string and update its access time. Raises WrongType."""
         value = self.databases[db].get(key)
-        if self._late_ms:
-            value = self._unless_late(value)
+        if self._expired_by_ms:
+            value = self._unless_expired(value)
         if type(value) is String:
             if self.notes_use:
                 value.used_ms = self.now_ms
@@ -206,11 +205,11 @@ class Keyspace:
         raise WrongType
 
     def read(self, db: int, key: bytes) -> Value | None:
-        """As get(), for a command that tells what is there."""
+        """Like get(), and count a hit or a miss."""
         return self.count_read(self.get(db, key))
 
     def count_read(self, value: Value | None) -> Value | None:
-        """A command tells of what it found, or did not find: INFO counts both."""
+        """Count a lookup as a hit or a miss for INFO."""
         if value is None:
             self.misses += 1
         else:
@@ -218,8 +217,8 @@ class Keyspace:
         return value
 
     def read_stream(self, db: int, key: bytes) -> Stream | None:
-        """As stream(), and see read()."""
-        self.hits += 1  # As in Redis, a value of another type is one too.
+        """Like stream(), and count a hit or a miss."""
+        self.hits += 1  # As in Redis, a value of the wrong type is a hit.
         stream = self.stream(db, key)
         if stream is None:
             self.hits -= 1
@@ -227,10 +226,10 @@ class Keyspace:
         return stream
 
     def read_string(self, db: int, key: bytes) -> String | None:
-        """As string(), which it does not call: every GET comes here. See read()."""
+        """Like string(), and count a hit or a miss. Inlined, as every GET calls it."""
         value = self.databases[db].get(key)
-        if self._late_ms:
-            value = self._unless_late(value)
+        if self._expired_by_ms:
+            value = self._unless_expired(value)
         if value is None:
             self.misses += 1
             return None
@@ -242,17 +241,17 @@ class Keyspace:
         return value
 
     def keys(self, db: int) -> Iterable[bytes]:
-        if not self._late_ms:
+        if not self._expired_by_ms:
             return self.databases[db].keys()
         values = self.databases[db].values()
-        return [value.key for value in values if not self._is_late(value)]
+        return [value.key for value in values if not self._is_expired(value)]
 
     def scan(self, db: int, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """The next cursor, 0 at the end, and about ``count`` keys."""
+        """Return the next cursor (0 at the end) and about ``count`` keys."""
         cursor, names = self.databases[db].order.scan(cursor, count)
-        if self._late_ms:
+        if self._expired_by_ms:
             values = self.databases[db]
-            names = [name for name in names if not self._is_late(values[name])]
+            names = [name for name in names if not self._is_expired(values[name])]
         return cursor, names
 
     def random_key(self, db: int) -> bytes | None:
@@ -263,7 +262,7 @@ class Keyspace:
                 return key
             picks += 1
             if self.keeps_late and picks >= _PICKS_MAX:
-                # As in Redis it may be one that expired, where there is no other.
+                # As in Redis, return an expired key if there is no other.
                 return next(iter(self.keys(db)), key)
         return None
 
@@ -275,16 +274,19 @@ class Keyspace:
         return self.version(db, key)
 
     def version(self, db: int, key: bytes) -> int:
-        """Differs from what watch() gave once the key was touched, or expired. What is
-        late counts as dropped, so that its drop touches nobody who saw it late."""
+        """Return the key's version, which changes when it is touched or expires.
+
+        An expired key counts as dropped already, so its actual removal does not disturb
+        a client that began to watch after the expiry.
+        """
         version, value = self.watches.version(db, key), self.databases[db].get(key)
-        return version + (value is not None and self._is_late(value))
+        return version + (value is not None and self._is_expired(value))
 
     def expires(self, db: int) -> int:
         return self.databases[db].expiring
 
     def mean_ttl_ms(self, db: int, wall_ms: int) -> int:
-        """Of the keys that expire; 0 where there are none."""
+        """Return the mean TTL of the keys with an expiry; 0 if there are none."""
         database = self.databases[db]
         mean_ms = database.expiring_ms // max(database.expiring, 1)
         return max(mean_ms - wall_ms, 0)
@@ -305,7 +307,7 @@ class Keyspace:
         *,
         keep_ttl: bool = False,
     ) -> String:
-        """A new value in place of whatever was there, and of its expiry."""
+        """Replace the key's value and, unless ``keep_ttl``, clear its expiry."""
         old = self.use(db, key)
         expire_ms = old.expire_ms if old is not None and keep_ttl else None
         if type(old) is String:
@@ -327,15 +329,15 @@ class Keyspace:
     def write_string(
         self, string: String, offset: int, data: bytes, event: bytes
     ) -> None:
-        """Change a part of the value: only this part goes into the journal."""
+        """Overwrite part of a string. Only that part is journaled."""
         self._record(StringWritten(string, offset, data, event))
 
     def drop(self, value: Value, event: bytes = b"del") -> None:
-        """``event`` is what keyspace events call it."""
+        """Remove a value. ``event`` is the name of its keyspace event."""
         self._record(Dropped(value, event))
 
     def rename(self, value: Value, db: int, key: bytes) -> None:
-        """Give the value another key; what was there is dropped."""
+        """Move a value to another key, replacing any value there."""
         old = self.get(db, key)
         if old is value:
             return
@@ -356,7 +358,7 @@ class Keyspace:
     # --- groups
 
     def streams(self) -> list[Stream]:
-        """Those of every database."""
+        """Return the streams of every database."""
         return [
             value
             for database in self.databases
@@ -365,7 +367,7 @@ class Keyspace:
         ]
 
     def follow_settings(self, now_ms: int) -> None:
-        """The server's settings are others, and so are those of every group."""
+        """Apply changed server settings to every group."""
         self.settings.copies.clear()
         for stream in self.streams():
             for group in stream.groups.values():
@@ -391,30 +393,31 @@ class Keyspace:
     # --- time
 
     def expire_due(self, wall_ms: int, at_most: int = _EXPIRIES_MAX) -> None:
-        """Drop keys whose expiry has passed, so many a call; who asks for one of the
-        others does not find it."""
+        """Remove up to ``at_most`` expired keys. Lookups hide the remaining ones."""
         for _ in range(at_most):
             value = self.expiries.pop(wall_ms)
             if value is None:
-                self._late_ms = 0
+                self._expired_by_ms = 0
                 return
             self._expire(value)
             self.ledger.counts["expired_keys_active"] += 1
-        self._late_ms = wall_ms
+        self._expired_by_ms = wall_ms
         self.ledger.counts["expired_time_cap_reached_count"] += at_most > 0
 
     def expire_claims(self, now_ms: int) -> None:
-        """End the claims and delays that are due, of one group a call; when none is
-        left, drop consumers that were not used for long, and producers' IDs. Where
-        very many groups are due, the rest is for the next call."""
-        left = _LOOKS_MAX
+        """End the due claims and delays of one group per call.
+
+        When none are left, drop idle consumers and expired idempotent IDs. If very many
+        groups are due, the rest wait for the next call.
+        """
+        left = _DUE_GROUPS_MAX
         while left and (group := self.ledger.deadlines.first(now_ms)) is not None:
             left -= 1
             before = len(self.ledger.changes)
             expire(group, now_ms)
             group.rearm()
             if len(self.ledger.changes) > before:
-                return  # The server serves this group's waiters first.
+                return  # Let the server wake this group's blocked readers first.
         while left and (swept := self.ledger.sweeps.pop(now_ms)) is not None:
             left -= 1
             if isinstance(swept, Producers):
@@ -427,40 +430,40 @@ class Keyspace:
             drop_unused(swept, now_ms)
 
     def return_claims(self, handouts: Iterable[HandOut], now_ms: int) -> None:
-        """These replies never left: nothing they handed out is charged."""
+        """Undo deliveries whose replies were never sent; no attempt is charged."""
         for handout in handouts:
             if handout.group.exists:
                 undo_delivery(handout, now_ms)
 
     def clear_counts(self) -> None:
-        """Those of keys. Those of groups are kept for as long as the server runs."""
+        """Reset the key statistics. Group statistics last until the server stops."""
         for name in KEY_COUNTS:
             self.ledger.counts[name] = 0
         self.hits = self.misses = 0
 
     def count_on(self, before: Keyspace) -> None:
-        """It takes the other's place, and INFO goes on with what that had counted."""
+        """Take over the INFO counters of the keyspace that this one replaces."""
         self.ledger.counts = before.ledger.counts
         self.hits, self.misses = before.hits, before.misses
 
     # --- connections
 
     def detach(self, client_id: int, now_ms: int) -> None:
-        """The connection is closed, reset, or another user's."""
+        """Detach a connection that closed, was reset, or switched user."""
         for member, group in self.ledger.connections.close(client_id):
             detach(group, member, client_id, now_ms)
 
     # --- changes
 
     def take(self) -> list[Change]:
-        """Hand over the changes since the last call."""
+        """Return and clear the changes since the last call."""
         changes = self.ledger.take()
         if self.watches.versions:
             self.watches.note(changes)
         return changes
 
     def apply(self, change: Change) -> None:
-        """Apply a recovered change; may raise NotResident, then call again."""
+        """Replay a change in recovery. After NotResident, load and call again."""
         self.ledger.takes += 1
         if isinstance(change.target, Group):
             GROUP_CHANGES[type(change)](change.target, change)
@@ -470,13 +473,12 @@ class Keyspace:
     # --- recovery
 
     def restore(self, value: Value) -> None:
-        """Put a stored value in its place."""
-        self._place(value)
+        """Insert a value that was loaded from the store."""
+        self._insert(value)
         self.ledger.know_number(value.number)
 
     def resume(self, now_ms: int, *, crashed: bool) -> None:
-        """After the last change was applied: claims are over, or stand again
-        where they were written down."""
+        """Finish recovery: end the claims, except those that were stored durably."""
         self.ledger.start_counting(now_ms)
         for stream in self.streams():
             for group in stream.groups.values():
@@ -484,7 +486,7 @@ class Keyspace:
             if stream.producers is not None:
                 stream.producers.resume(now_ms)
 
-    # ---
+    # --- helpers
 
     def _record(self, change: Change) -> None:
         _APPLY[type(change)](self, change)
@@ -496,11 +498,11 @@ class Keyspace:
     def _is_due(self, expire_ms: int, value: Value) -> bool:
         return value.expire_ms == expire_ms and self._holds(value)
 
-    def _is_late(self, value: Value) -> bool:
-        return value.expire_ms is not None and value.expire_ms <= self._late_ms
+    def _is_expired(self, value: Value) -> bool:
+        return value.expire_ms is not None and value.expire_ms <= self._expired_by_ms
 
-    def _unless_late(self, value: Value | None) -> Value | None:
-        if value is None or not self._is_late(value):
+    def _unless_expired(self, value: Value | None) -> Value | None:
+        if value is None or not self._is_expired(value):
             return value
         if not self.keeps_late:
             self._expire(value)
@@ -510,7 +512,7 @@ class Keyspace:
         self.drop(value, b"expired")
         self.ledger.counts["expired_keys"] += 1
 
-    def _place(self, value: Value) -> None:
+    def _insert(self, value: Value) -> None:
         value.used_ms = self.now_ms
         database = self.databases[value.db]
         database[value.key] = value
@@ -520,7 +522,7 @@ class Keyspace:
             database.expiring_ms += value.expire_ms
             self.expiries.push(value.expire_ms, value)
 
-    def _displace(self, value: Value) -> None:
+    def _remove(self, value: Value) -> None:
         database = self.databases[value.db]
         del database[value.key]
         database.order.remove(value.key, self.ledger.takes)
@@ -532,23 +534,23 @@ class Keyspace:
 
     def _apply_created(self, change: Created) -> None:
         value = change.target
-        self._place(value)
+        self._insert(value)
         self.ledger.know_number(value.number)
         value.touch()
 
     def _apply_dropped(self, change: Dropped) -> None:
         value = change.target
         self.ledger.drop(value)
-        self._displace(value)
+        self._remove(value)
         if isinstance(value, Stream):
             forget_stream(value)
 
     def _apply_renamed(self, change: Renamed) -> None:
         value = change.target
         value.touch()
-        self._displace(value)
+        self._remove(value)
         value.db, value.key = change.db, change.key
-        self._place(value)
+        self._insert(value)
 
     def _apply_expiry(self, change: ExpirySet) -> None:
         value = change.target

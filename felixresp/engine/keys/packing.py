@@ -1,7 +1,7 @@
-"""Records of fixed fields and texts, read with every length checked first.
+"""Bounds-checked packing of records with fixed fields and byte strings.
 
-For bytes that anyone may have written: what they claim to hold is never allocated,
-copied or counted to before it is seen to be there.
+The input is untrusted: no length or count in it causes an allocation, copy or loop
+until the bytes are known to be there.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ ID_BYTES = 16
 
 
 class Layout:
-    """One record: ``fixed`` as in struct, then the lengths of the texts, then these."""
+    """A record: ``fixed`` in struct's format, the strings' lengths, the strings."""
 
     __slots__ = ("_texts", "struct")
 
@@ -30,7 +30,7 @@ class Layout:
         return b"".join((self.struct.pack(*fields[:split], *map(len, texts)), *texts))
 
     def unpack(self, data: bytes, at: int, end: int) -> tuple[list[Any], int]:
-        """The fields of the record at ``at``, and where it ends. Raises BadPayload."""
+        """Return the fields of the record at ``at``, and its end. Raises BadPayload."""
         start, at = at, at + self.struct.size
         if at > end:
             raise BadPayload
@@ -38,15 +38,15 @@ class Layout:
         first_text = len(fields) - self._texts
         if at + sum(fields[first_text:]) > end:
             raise BadPayload
-        for place in range(first_text, len(fields)):
-            length = fields[place]
-            fields[place] = data[at : at + length]
+        for index in range(first_text, len(fields)):
+            length = fields[index]
+            fields[index] = data[at : at + length]
             at += length
         return fields, at
 
 
 class Reader:
-    """Reads records one after the other; false at the end."""
+    """Reads consecutive records; falsy at the end."""
 
     __slots__ = ("_data", "_end", "at")
 
@@ -59,26 +59,26 @@ class Reader:
         return self.at < self._end
 
     def read(self, layout: Layout) -> list[Any]:
-        """The record's fields. Raises BadPayload."""
+        """Read one record's fields. Raises BadPayload."""
         fields, self.at = layout.unpack(self._data, self.at, self._end)
         return fields
 
     def ids(self, count: int) -> list[EntryID]:
-        """Raises BadPayload."""
+        """Read ``count`` IDs. Raises BadPayload."""
         data, start = self._data, self.at
         self._skip(count * ID_BYTES)
-        places = range(start, self.at, ID_BYTES)
-        return [unpack_id(data[at : at + ID_BYTES]) for at in places]
+        offsets = range(start, self.at, ID_BYTES)
+        return [unpack_id(data[at : at + ID_BYTES]) for at in offsets]
 
     def ids_before(self, rest: bytes, count: int) -> list[EntryID]:
-        """The next IDs, at most so many, as long as just these bytes follow each."""
+        """Read up to ``count`` IDs, for as long as each is followed by ``rest``."""
         step = ID_BYTES + len(rest)
         count = min(count, (self._end - self.at) // step)
         data = memoryview(self._data)[self.at : self.at + count * step]
         found: list[EntryID] = []
         if not data.nbytes or data[ID_BYTES:step] != rest:
             return found
-        unpack = int.from_bytes  # A million may follow each other.
+        unpack = int.from_bytes  # Looked up once: the run may be a million long.
         for id_, following in Struct(f"{ID_BYTES}s{len(rest)}s").iter_unpack(data):
             if following != rest:
                 break
@@ -87,11 +87,11 @@ class Reader:
         return found
 
     def since(self, start: int) -> bytes:
-        """What was read from there on."""
+        """Return the bytes read since offset ``start``."""
         return self._data[start : self.at]
 
     def part(self, length: int) -> Reader:
-        """The next ``length`` bytes by themselves. Raises BadPayload."""
+        """Return a reader of the next ``length`` bytes. Raises BadPayload."""
         start = self.at
         self._skip(length)
         return Reader(self._data, start, self.at)

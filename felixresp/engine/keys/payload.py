@@ -1,13 +1,13 @@
-"""One whole value as bytes: what DUMP gives, RESTORE takes, and COPY hands on.
+"""The serialized form of a whole value, for DUMP, RESTORE and COPY.
 
-A head with the format's version, the value, and the crc32 of all before it. A stream
-is written in sections: to add one, add its tag, its writer and its reader to
-``_SECTIONS``. Anyone may write a payload, with the right checksum too, so all that the
-engine relies on is checked when one is read; ``check_entries`` looks at the entries
-themselves, which only a payload from outside needs.
+A payload is a header with the format's version, the value, and a crc32 of both. Each
+value type has a row in ``PAYLOAD_FORMATS``. A stream is written in sections: to add
+one, add its tag, writer and reader to ``_SECTIONS``. A client can forge a payload with
+a valid checksum, so reading checks every invariant that the engine relies on.
+``check_entries`` also validates the entries, which only RESTORE needs.
 
-COPY and RESTORE make one kind of change. It has the payload, so that recovery reads the
-same bytes again.
+COPY and RESTORE record the same kind of change. It carries the payload, so that
+recovery parses the same bytes.
 """
 
 from __future__ import annotations
@@ -44,24 +44,23 @@ if TYPE_CHECKING:
 VERSION = 2
 _MAGIC = b"felixresp"
 _CHECK_BYTES = 4
-_SOUND = 0x2144DF1C  # It is the crc32 of anything with its own crc32 behind it.
+_CRC_RESIDUE = 0x2144DF1C  # The crc32 of any data followed by its own crc32.
 
-_HEAD = Layout("9sBB")  # It has magic, version and kind.
+_HEAD = Layout("9sBB")  # Magic, version, type tag.
 HEAD_BYTES = _HEAD.struct.size
-_SECTION = Layout("BQ")  # It has the tag, and how many bytes follow.
-_COUNTERS = Layout("16sQ16s")  # It has last ID, entries added, max deleted ID.
-# A node has first and last ID, listpack bytes, a mask of deleted entries, index and raw
-# entries.
+_SECTION = Layout("BQ")  # Tag, length in bytes.
+_COUNTERS = Layout("16sQ16s")  # Last ID, entries added, max deleted ID.
+# First ID, last ID, listpack bytes, mask of deleted entries, index, raw entries.
 _NODE = Layout("16s16sQ", 3)
-# Producers have duration s, most IDs of each, added and duplicates. A tracked ID has
-# the entry's ID, since ms, producer and idempotent ID.
+# _PRODUCERS: duration in seconds, most IDs per producer, added, duplicates. _TRACKED:
+# entry ID, since ms, producer ID, idempotent ID.
 _PRODUCERS = Layout("IIQQ")
 _TRACKED = Layout("16sq", 2)
-_ENTRY_BYTES = 40  # An entry takes hardly less in a payload besides its listpack.
+_ENTRY_BYTES = 40  # Roughly the least that an entry adds to its listpack size.
 
 
 def write_value(value: Value, now_ms: int) -> bytes:
-    """Its nodes and groups are in memory."""
+    """Serialize a value whose nodes and groups are all in memory."""
     row = PAYLOAD_FORMATS[type(value)]
     parts = [_HEAD.pack(_MAGIC, VERSION, row.tag), *row.write(value, now_ms)]
     check = 0
@@ -71,20 +70,20 @@ def write_value(value: Value, now_ms: int) -> bytes:
 
 
 def is_payload(data: bytes) -> bool:
-    """Whether DUMP of this version gave it, and nothing happened to it since."""
+    """Tell whether the data has this version's header and a valid checksum."""
     return (
         len(data) >= HEAD_BYTES + _CHECK_BYTES
         and data.startswith(_MAGIC + bytes((VERSION,)))
-        and crc32(data) == _SOUND
+        and crc32(data) == _CRC_RESIDUE
     )
 
 
 def read_value(
     ledger: Ledger, number: int, db: int, key: bytes, payload: bytes, now_ms: int
 ) -> Value:
-    """The value, not in its place yet. It has ``number``, its groups the next ones.
+    """Build a value from a payload, without inserting it into the keyspace.
 
-    Raises BadPayload.
+    The value gets ``number``, and its groups the following numbers. Raises BadPayload.
     """
     reader = Reader(payload, 0, len(payload) - _CHECK_BYTES)
     _, _, tag = reader.read(_HEAD)
@@ -111,8 +110,8 @@ def _read_string(string: String, reader: Reader, _now_ms: int) -> None:
 
 def _prepare_stream(stream: Stream, bytes_max: int) -> None:
     nodes = stream.nodes
-    least = sum(node.listpack_bytes + _ENTRY_BYTES * node.count for node in nodes)
-    if least > bytes_max or len(stream.groups) > GROUPS_MAX:
+    min_bytes = sum(node.listpack_bytes + _ENTRY_BYTES * node.count for node in nodes)
+    if min_bytes > bytes_max or len(stream.groups) > GROUPS_MAX:
         raise TooLarge
     groups = [group for group in stream.groups.values() if not group.resident]
     missing = [node for node in nodes if not node.resident]
@@ -141,7 +140,7 @@ def _read_stream(stream: Stream, reader: Reader, now_ms: int) -> None:
 
 
 def check_entries(stream: Stream) -> None:
-    """Whether clients can read them: they are sent as they are. Raises BadPayload."""
+    """Validate the raw entries, which are sent to clients as is. Raises BadPayload."""
     try:
         for node in stream.nodes:
             ids, ends = node.decode()
@@ -155,13 +154,13 @@ def check_entries(stream: Stream) -> None:
             ):
                 raise BadPayload
             view, before = View(node), 0
-            for place, entry in enumerate(view.entries(0, node.count)):
-                fields, id_ = decode_fields(entry), ids[place]
+            for position, entry in enumerate(view.entries(0, node.count)):
+                fields, id_ = decode_fields(entry), ids[position]
                 if not fields or len(fields) % 2:
                     raise BadPayload
-                # A deleted one may have another's ID, see Node.lower().
+                # A deleted entry may share another's ID; see Node.lower().
                 written = encode_entry(format_id(id_), fields)
-                if view.is_live(place) and not (id_ > before and written == entry):
+                if view.is_live(position) and not (id_ > before and written == entry):
                     raise BadPayload
                 before = id_
     except ValueError as exc:
@@ -186,8 +185,8 @@ def _write_nodes(stream: Stream, _now_ms: int) -> Iterator[bytes]:
         if node.ids is not None and node.entries is not None:
             index, entries = encode_content(node.ids, node.entries)
         dead = node.dead.to_bytes((node.dead.bit_length() + 7) // 8, "little")
-        place = pack_id(node.first), pack_id(node.last), node.listpack_bytes
-        yield _NODE.pack(*place, dead, index, entries)
+        fixed = pack_id(node.first), pack_id(node.last), node.listpack_bytes
+        yield _NODE.pack(*fixed, dead, index, entries)
 
 
 def _read_nodes(stream: Stream, reader: Reader, _now_ms: int) -> None:
@@ -197,7 +196,7 @@ def _read_nodes(stream: Stream, reader: Reader, _now_ms: int) -> None:
         if node.first <= last:
             raise BadPayload
         last = node.last
-        # An empty node is of use only as the last one, and a payload may have many.
+        # Keep an empty node only if it is the last; a payload may have many.
         if stream.nodes and not stream.nodes[-1].live:
             stream.nodes.pop()
         stream.nodes.append(node)
@@ -210,14 +209,14 @@ def _read_node(reader: Reader) -> Node:
     first, last, size, dead, index, entries = reader.read(_NODE)
     node = Node(unpack_id(first))
     node.last = unpack_id(last)
-    node.count, odd = divmod(len(index), INDEX_BYTES)
+    node.count, remainder = divmod(len(index), INDEX_BYTES)
     node.dead = int.from_bytes(dead, "little")
     node.live = node.count - node.dead.bit_count()
     node.listpack_bytes = size
     node.ids = node.entries = None
     node.index, node.payload = index, entries
     if (
-        odd
+        remainder
         or not node.count
         or node.dead >> node.count
         or node.last < node.first
@@ -255,7 +254,7 @@ def _read_producers(stream: Stream, reader: Reader, _now_ms: int) -> None:
 _Write = Callable[[Stream, int], Iterable[bytes]]
 _Read = Callable[[Stream, Reader, int], None]
 
-# They stand in this order, as a group is read when the entries are there.
+# The order matters: groups can only be read after the entries.
 _SECTIONS: dict[int, tuple[_Write, _Read]] = {
     1: (_write_counters, _read_counters),
     2: (_write_nodes, _read_nodes),
@@ -281,7 +280,7 @@ _READERS = {row.tag: (cls, row.read) for cls, row in PAYLOAD_FORMATS.items()}
 
 
 def dump(value: Value, now_ms: int, bytes_max: int) -> bytes:
-    """The value as a payload. Raises TooLarge, NotResident."""
+    """Serialize a value. Raises TooLarge, NotResident."""
     PAYLOAD_FORMATS[type(value)].prepare(value, bytes_max)
     payload = write_value(value, now_ms)
     if len(payload) > bytes_max:
@@ -292,7 +291,7 @@ def dump(value: Value, now_ms: int, bytes_max: int) -> bytes:
 def copy(
     keyspace: Keyspace, value: Value, db: int, key: bytes, now_ms: int, bytes_max: int
 ) -> None:
-    """Put a copy there, in place of what there is. Raises TooLarge, NotResident."""
+    """Copy a value to a key, replacing any there. Raises TooLarge, NotResident."""
     payload = dump(value, now_ms, bytes_max)
     ledger = keyspace.ledger
     copied = read_value(ledger, ledger.next_number, db, key, payload, now_ms)
@@ -308,10 +307,7 @@ def restore(
     expire_ms: int | None,
     now_ms: int,
 ) -> Value:
-    """The value of a payload from outside, in place of what there is.
-
-    Raises BadPayload.
-    """
+    """Store a client's payload under a key, replacing any value. Raises BadPayload."""
     ledger = keyspace.ledger
     value = read_value(ledger, ledger.next_number, db, key, payload, now_ms)
     if isinstance(value, Stream):

@@ -1,4 +1,4 @@
-"""A string."""
+"""The string value type."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ _EMBSTR_BYTES_MAX = 44
 class String(Value):
     """A string value.
 
-    A change in place costs what it writes, however long the string is: the bytes
-    are copied only when all of them are read after it.
+    An in-place write costs only its own length, however long the string is: the buffer
+    is copied only when the whole string is next read.
     """
 
     TYPE: ClassVar[bytes] = b"string"
@@ -40,7 +40,7 @@ class String(Value):
         return self.size_bytes
 
     def snapshot(self) -> String:
-        """A copy as it is now, for the store."""
+        """Return a copy for a checkpoint."""
         copy = String(self.ledger, self.number, self.db, self.key)
         copy.data, copy.expire_ms = self.data, self.expire_ms
         return copy

@@ -1,11 +1,11 @@
-"""Which nodes are in memory: what leaves first, and what a verb asks to have back.
+"""The cache of sealed nodes: eviction, and which nodes a verb asks to load.
 
-Only a node whose payload is in the store may leave; the oldest goes first.
-Between checkpoints the total may pass the limit by what is not stored yet.
+Only nodes whose payload is in the store can be evicted, oldest first. Between
+checkpoints the total may exceed the limit by what is not stored yet.
 
-A verb that misses a node is run again from its start when the node is back. So
-it names with the first one all it will need, or a request over n cold nodes
-would do its work n times over.
+A verb that misses a node is restarted once the node is loaded. So it requests all the
+nodes it will need at the first miss; otherwise a request over n cold nodes would run n
+times.
 """
 
 from __future__ import annotations
@@ -22,33 +22,33 @@ from felixresp.engine.streams.nodes import Node
 if TYPE_CHECKING:
     from felixresp.engine.streams.stream import Stream
 
-# A verb asks for about so much at once, and for what is beyond when it runs again.
+# About the most that a verb requests at once; it requests the rest when it restarts.
 _READ_BYTES_MAX = 16 * 1024 * 1024
-_READ_AHEAD = 10  # It counts polls; more might leave a small cache unread.
-_NODE_BYTES = 1024  # Reading a node costs this beside its entries.
+_READ_AHEAD = 10  # In polls. More could be evicted from a small cache unread.
+_NODE_BYTES = 1024  # Overhead of reading a node, beyond its entries.
 _ALL = 2**63
 
 
 class NodeCache:
-    """Counts ``bytes`` of sealed nodes in memory and evicts the stored ones."""
+    """Tracks the ``bytes`` of sealed nodes in memory and evicts stored ones."""
 
     def __init__(self) -> None:
         self.bytes = 0
-        # A plain dict finds its first key only by passing all that went before it.
+        # A plain dict would scan all its deleted slots to find the first key.
         self._stored: OrderedDict[Node, None] = OrderedDict()
 
     def sealed(self, node: Node) -> None:
         self.bytes += node.kept_bytes
 
     def stored(self, nodes: Iterable[Node]) -> None:
-        """The nodes' payloads are in the store now: they may be evicted."""
+        """Mark the nodes as stored, which makes them evictable."""
         for node in nodes:
             node.stored = True
             if node.payload is not None:
                 self._stored[node] = None
 
     def load(self, node: Node, payload: bytes, index: bytes) -> None:
-        """Bring an evicted node back; one that left its stream is not counted."""
+        """Reload an evicted node. One that was dropped is not counted."""
         if node.payload is None:
             node.payload, node.index = payload, index
             if node.stored:
@@ -56,7 +56,7 @@ class NodeCache:
                 self._stored[node] = None
 
     def forget(self, node: Node) -> None:
-        """The node left its stream; a pinned one keeps its payload."""
+        """Release a node that its stream dropped. A pinned one keeps its payload."""
         self.bytes -= node.kept_bytes
         node.stored = False
         self._stored.pop(node, None)
@@ -88,20 +88,21 @@ def need(
     bytes_max: int = _ALL,
     passed: int = 0,
 ) -> None:
-    """Raises NotResident where the nodes of ``ids`` are not all in memory.
+    """Raise NotResident unless the nodes of ``ids`` are all in memory.
 
-    Who stops at ``room`` entries or ``bytes_max`` needs the first ones only. Who
-    ``passed`` over some on the way there may pass over as many again: the steps double.
+    A caller that stops at ``room`` entries or ``bytes_max`` needs only the first ones.
+    A caller that has already skipped ``passed`` entries may skip as many again, so the
+    requests double in size.
     """
-    nodes, wanted, named = stream.nodes, dict[Node, None](), 0
+    nodes, wanted, counted = stream.nodes, dict[Node, None](), 0
     for id_ in ids:
-        if named >= passed and (named >= room or bytes_max <= 0):
+        if counted >= passed and (counted >= room or bytes_max <= 0):
             break
         at = bisect_right(nodes, id_, key=_first) - 1
         if at >= 0 and id_ <= nodes[at].last:
             node = nodes[at]
             wanted[node] = None
-            named += 1
+            counted += 1
             bytes_max -= node.listpack_bytes // node.count
     missing = absent(wanted, 2**63, 2**63)
     if missing:
@@ -109,23 +110,24 @@ def need(
 
 
 def coming(nodes: list[Node], node: Node, count: int, bytes_max: int) -> list[Node]:
-    """Those that are not in memory from ``node`` on, for a group that reads on: also
-    what its next polls will want."""
+    """Return the evicted nodes from ``node`` on, with read-ahead for later polls."""
     at, count = bisect_left(nodes, node.first, key=_first), count * _READ_AHEAD
     return absent(nodes[at : at + count], count, bytes_max)
 
 
 def absent(nodes: Iterable[Node], count: int, bytes_max: int) -> list[Node]:
-    """Those of ``nodes`` that are not in memory, where about ``count`` entries or
-    ``bytes_max`` of all of them are wanted; at least the first one."""
+    """Return the evicted nodes that cover about ``count`` entries or ``bytes_max``.
+
+    The first evicted node is always included.
+    """
     missing: list[Node] = []
-    room_bytes = _READ_BYTES_MAX
+    budget_bytes = _READ_BYTES_MAX
     for node in nodes:
-        if missing and (room_bytes <= 0 or count <= 0 or bytes_max <= 0):
+        if missing and (budget_bytes <= 0 or count <= 0 or bytes_max <= 0):
             break
         if not node.resident:
             missing.append(node)
-            room_bytes -= node.listpack_bytes + _NODE_BYTES
+            budget_bytes -= node.listpack_bytes + _NODE_BYTES
         count -= node.live
         bytes_max -= node.listpack_bytes
     return missing

@@ -1,12 +1,11 @@
-"""Entries that are gone: what a group skipped, and Redis's ``entries-read`` and lag.
+"""Deleted entries: what a group skipped, and Redis's ``entries-read`` and lag.
 
-``Group.holes`` counts what was deleted above the head; a hand-out turns it into
-``Group.skips``, per entry. Neither is written down: after a restart the count
-starts anew.
+``Group.holes`` counts deletions above the head; a delivery turns them into per-entry
+``Group.skips``. Neither is persisted, so the counts restart with the server.
 
-``entries-read`` says how many entries a group has been through. A hole after the
-group's position makes it unknown (None); then it is estimated again from the
-stream's counters where they allow it.
+``entries-read`` is the number of entries that a group has read. A deletion after the
+group's position makes it unknown (None); it is then estimated from the stream's
+counters where they allow it.
 """
 
 from __future__ import annotations
@@ -27,13 +26,15 @@ if TYPE_CHECKING:
 
 
 _HOLES_MAX = 1024
-_NODE_BYTES = 4096  # To open a node takes as long as to read so much more.
+_NODE_BYTES = 4096  # The cost of opening a node, in bytes read.
 _ALL = 2**63
 
 
 def may_be_gone(stream: Stream, id_: EntryID) -> bool:
-    """False where the entry is surely there, without reading its node. The highest
-    deleted ID alone does not tell: XSETID may have put it lower."""
+    """Return False if the entry surely exists, without loading its node.
+
+    The max deleted ID alone is not enough: XSETID may have lowered it.
+    """
     nodes = stream.nodes
     if id_ <= stream.max_deleted_id or not nodes or id_ < nodes[0].first:
         return True
@@ -42,35 +43,36 @@ def may_be_gone(stream: Stream, id_: EntryID) -> bool:
 
 
 def gone_among(stream: Stream, ids: Iterable[EntryID]) -> Mapping[EntryID, None]:
-    """Those pending or dead that the stream does not have, ascending. What one node has
-    is one step. Raises NotResident."""
+    """Return the pending or dead-lettered IDs that the stream lacks, ascending.
+
+    The IDs of one node are handled together. Raises NotResident.
+    """
     gone: list[EntryID] = []
     unsure: list[tuple[Node, list[EntryID]]] = []
-    for node, some in _by_node(stream, sorted(ids)):
+    for node, node_ids in _by_node(stream, sorted(ids)):
         if node is None:
-            gone += some
-        elif _must_be_read(stream, node, some[0]):
-            unsure.append((node, some))
+            gone += node_ids
+        elif _must_be_read(stream, node, node_ids[0]):
+            unsure.append((node, node_ids))
     missing = absent([node for node, _ in unsure], _ALL, _ALL)
     if missing:
         raise NotResident(stream, missing)
-    for node, some in unsure:
+    for node, node_ids in unsure:
         view = stream.view(node)
-        there = set(view.ids)
+        live = set(view.ids)
         if node.dead:
-            there = {id_ for at, id_ in enumerate(view.ids) if view.is_live(at)}
-        gone += [id_ for id_ in some if id_ not in there]
+            live = {id_ for at, id_ in enumerate(view.ids) if view.is_live(at)}
+        gone += [id_ for id_ in node_ids if id_ not in live]
     return dict.fromkeys(sorted(gone))
 
 
 def fitting(
     stream: Stream, ids: Sequence[EntryID], bytes_max: int
 ) -> tuple[int, list[Node]]:
-    """How many of the first of ``ids`` one step may look at, so that it reads about
-    ``bytes_max`` of nodes, and which nodes."""
+    """Return how many leading ``ids`` fit a read budget, and the nodes they need."""
     nodes = stream.nodes
     read: list[Node] = []
-    first, last = MAX_ID, MIN_ID  # Those of the node before.
+    first, last = MAX_ID, MIN_ID  # ID range of the previous node.
     for count, id_ in enumerate(ids):
         if first <= id_ <= last or not nodes or id_ < nodes[0].first:
             continue
@@ -84,26 +86,26 @@ def fitting(
 
 
 def fitting_to_ask(stream: Stream, ids: list[EntryID], bytes_max: int) -> int:
-    """The same for a step that only asks gone_among(); these ``ids`` ascend."""
+    """Like fitting(), for a step that only calls gone_among(). ``ids`` ascend."""
     count = 0
-    for node, some in _by_node(stream, ids):
-        if node is not None and _must_be_read(stream, node, some[0]):
+    for node, node_ids in _by_node(stream, ids):
+        if node is not None and _must_be_read(stream, node, node_ids[0]):
             if bytes_max <= 0:
                 break
             bytes_max -= node.listpack_bytes + _NODE_BYTES
-        count += len(some)
+        count += len(node_ids)
     return count
 
 
 def _must_be_read(stream: Stream, node: Node, lowest: EntryID) -> bool:
-    """To know which of its entries from ``lowest`` on are there."""
+    """Tell whether the node may have deleted entries from ``lowest`` on."""
     return node.dead != 0 or lowest <= stream.max_deleted_id
 
 
 def _by_node(
     stream: Stream, ids: list[EntryID]
 ) -> Iterator[tuple[Node | None, list[EntryID]]]:
-    """The ascending IDs with the node that each lies in; None for those in none."""
+    """Group ascending IDs by their node; None for IDs outside every node."""
     nodes, at = stream.nodes, 0
     while at < len(ids):
         id_, start = ids[at], at
@@ -120,11 +122,11 @@ def _by_node(
 
 
 def note_added(stream: Stream, id_: EntryID) -> None:
-    """The new entry may be below a head that XGROUP SETID put beyond the tail.
+    """Count a new entry as passed where XGROUP SETID put a head beyond the tail.
 
-    No head is above both ``heads_max`` and the last ID, so that entries above are
-    not compared with a thousand groups; it is MAX_ID while nobody knows, and MIN_ID
-    where all heads are in the stream, as they nearly always are.
+    No head is above both ``heads_max`` and the last ID, so most appends skip this loop
+    over perhaps a thousand groups. ``heads_max`` is MAX_ID while unknown, and MIN_ID
+    when all heads are within the stream, as they nearly always are.
     """
     heads_max = MIN_ID
     for group in stream.groups.values():
@@ -136,8 +138,10 @@ def note_added(stream: Stream, id_: EntryID) -> None:
 
 
 def note_deleted(group: Group, found: Sequence[tuple[EntryID, int]]) -> None:
-    """Entries above the head are gone: a hole of one at each, ascending. The group
-    skips those that were new to it."""
+    """Record deletions above the head, given as ascending holes of size one.
+
+    Only entries that the group has not seen count as skipped.
+    """
     group.forget_new()
     if group.head < group.out_of_turn:
         taken = group.pending, group.ahead, group.dead_letters.listed
@@ -147,7 +151,7 @@ def note_deleted(group: Group, found: Sequence[tuple[EntryID, int]]) -> None:
 
 
 def note_trimmed(group: Group, first: EntryID, last: EntryID, count: int) -> None:
-    """As note_deleted(), of so many entries from ``first`` to ``last``."""
+    """Like note_deleted(), for ``count`` entries from ``first`` to ``last``."""
     group.forget_new()
     if group.head < group.out_of_turn:
         first = max(first, group.head + 1)
@@ -160,7 +164,7 @@ def note_trimmed(group: Group, first: EntryID, last: EntryID, count: int) -> Non
 
 
 def note_skips(group: Group, ids: Iterable[EntryID]) -> None:
-    """Pending entries are gone: the one directly above each says so."""
+    """Count deleted pending entries as skips of the next live entry."""
     above: EntryID | None = MIN_ID
     for id_ in sorted(ids):
         if above is None or above < id_:
@@ -175,8 +179,10 @@ def note_skips(group: Group, ids: Iterable[EntryID]) -> None:
 
 
 def _note_holes(group: Group, found: Sequence[tuple[EntryID, int]]) -> None:
-    """So many entries at or below an ID, above the head, were skipped. The IDs
-    ascend; there may be many in each of many groups."""
+    """Record ascending (ID, count) pairs: entries skipped at or below the ID.
+
+    All are above the head. There may be many, in each of many groups.
+    """
     holes = group.holes
     if holes and found[0] < holes[-1]:
         for hole in found:
@@ -184,14 +190,13 @@ def _note_holes(group: Group, found: Sequence[tuple[EntryID, int]]) -> None:
     else:
         holes += found
     surplus = len(holes) - _HOLES_MAX
-    if surplus > 0:  # The lowest holes become one.
+    if surplus > 0:  # Merge the lowest holes into one.
         lowest = holes[: surplus + 1]
         holes[: surplus + 1] = [(lowest[-1][0], sum(count for _, count in lowest))]
 
 
 def next_known(stream: Stream, id_: EntryID) -> EntryID | None:
-    """The first live ID above ``id_``; None where there is none, or where its
-    node would have to be read for that."""
+    """Return the first live ID above ``id_``; None if none, or its node is evicted."""
     nodes = stream.nodes
     if not nodes or id_ >= nodes[-1].last:
         return None
@@ -205,35 +210,35 @@ def next_known(stream: Stream, id_: EntryID) -> EntryID | None:
         if not node.resident:
             return None
         view = stream.view(node)
-        for place in range(view.position(id_ + 1), node.count):
-            if view.is_live(place):
-                return view.ids[place]
+        for position in range(view.position(id_ + 1), node.count):
+            if view.is_live(position):
+                return view.ids[position]
     return None
 
 
 def entries_read_after(group: Group, ids: Sequence[EntryID]) -> int | None:
-    """The counter after ``ids`` were read, ascending and not empty.
+    """Return ``entries-read`` after reading ``ids`` (ascending, not empty).
 
-    As if they were read one by one: once the counter is known it counts on.
+    The result is as if they were read one by one: once known, the counter increments.
     """
     stream, read = group.stream, group.entries_read
     hole = stream.max_deleted_id
     head = group.head
-    if read is not None and _counts_on(hole, head) and head >= stream.first_id():
+    if read is not None and _no_hole_from(hole, head) and head >= stream.first_id():
         return read + len(ids)
     read = estimate(stream, ids[0])
-    if read is not None and _counts_on(hole, ids[0]):
+    if read is not None and _no_hole_from(hole, ids[0]):
         return read + len(ids) - 1
     return estimate(stream, ids[-1])
 
 
-def _counts_on(hole: EntryID, position: EntryID) -> bool:
-    """Whether nothing was deleted beyond the position."""
+def _no_hole_from(hole: EntryID, position: EntryID) -> bool:
+    """Tell whether nothing was deleted at or beyond the position."""
     return not hole or hole < position
 
 
 def estimate(stream: Stream, id_: EntryID) -> int | None:
-    """How many entries were ever added up to ``id_``; None when unknown."""
+    """Return how many entries were ever added up to ``id_``; None if unknown."""
     added, last = stream.entries_added, stream.last_id
     if not added:
         return 0
@@ -246,13 +251,13 @@ def estimate(stream: Stream, id_: EntryID) -> int | None:
 
 
 def redis_lag(group: Group) -> int | None:
-    """Redis's lag: entries after the group's position; None when unknown."""
+    """Return Redis's lag, the entries after the group's position; None if unknown."""
     stream, read = group.stream, group.entries_read
     if not stream.length:
         return 0
     first = stream.first_id()
     if group.head < first and stream.max_deleted_id < first:
         return stream.length
-    if read is None or not _counts_on(stream.max_deleted_id, group.head):
+    if read is None or not _no_hole_from(stream.max_deleted_id, group.head):
         read = estimate(stream, group.head)
     return None if read is None else stream.entries_added - read

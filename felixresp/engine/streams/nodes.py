@@ -1,12 +1,11 @@
-"""Nodes: runs of consecutive entries, kept as the raw RESP they are sent as.
+"""Stream nodes: runs of consecutive entries, stored as ready-to-send RESP.
 
-A stream is a list of nodes. The last one is open: lists of ids and entries
-that grow. Soon after the next one opens it is sealed: one immutable ``payload``
-of entries back to back, and an ``index`` of ids and offsets; both may leave
-memory once they are stored, and come back when somebody reads them. A deleted
-entry is a bit in ``dead``; the payload never changes. A trim may leave a node
-without entries, which takes new ones while it has room: as in Redis, where
-clients can see it.
+A stream is a list of nodes. The last one is open: it has growing lists of IDs and
+entries. Soon after the next one opens, it is sealed into one immutable ``payload`` of
+concatenated entries and an ``index`` of IDs and offsets. Both can be evicted once
+stored, and are reloaded on demand. Deleting an entry sets a bit in ``dead``; the
+payload never changes. A trim may leave a node empty, and it still takes new entries
+until it is full, as in Redis, where clients can observe this.
 
 An entry is ``*2 $id *2n $field $value ...`` and is the same in RESP2 and RESP3.
 """
@@ -30,21 +29,21 @@ if TYPE_CHECKING:
     from felixresp.engine.streams.stream import Stream
 
 
-INDEX_BYTES = 20  # Each entry takes so many, see encode_index().
+INDEX_BYTES = 20  # Per entry; see encode_index().
 
-_SLICE_BYTES = 128  # A slice takes this before any list of positions.
-_RAW_BYTES_MAX: Final = 2**30  # The entry that passes it still ends within 32 bits.
+_SLICE_BYTES = 128  # Size of a Slice without its list of positions.
+_RAW_BYTES_MAX: Final = 2**30  # The entry that crosses it still ends within 32 bits.
 _LISTPACK_EMPTY_BYTES = 7
 
-# These lines are ready-made for the lengths that come most often.
+# Precomputed RESP length lines for the most common lengths.
 _ID_LINES: Final = [b"*2\r\n$%d\r\n" % size for size in range(48)]
 _SIZE_LINES: Final = [b"\r\n$%d\r\n" % size for size in range(1024)]
 
 
 def _encode_entry(id_text: bytes, fields: list[bytes]) -> bytes:
-    """The raw RESP of one entry; ``fields`` are field, value, field, value ..."""
+    """Encode one entry as RESP; ``fields`` are field, value, field, value ..."""
     head = _ID_LINES[len(id_text)]
-    if len(fields) == 2:  # This is by far the most common shape.
+    if len(fields) == 2:  # Fast path: by far the most common shape.
         field, value = fields[0], fields[1]
         name_line, value_line = _size_line(len(field)), _size_line(len(value))
         lines = head, id_text, b"\r\n*2", name_line, field, value_line, value, b"\r\n"
@@ -52,7 +51,7 @@ def _encode_entry(id_text: bytes, fields: list[bytes]) -> bytes:
     parts = [head, id_text, b"\r\n*%d" % len(fields)]
     for field in fields:
         size = len(field)
-        if size < 1024:  # There may be a million of them: join() has half as many.
+        if size < 1024:  # Halves the parts to join; there may be a million fields.
             parts.append(_SIZE_LINES[size] + field)
         else:
             parts += (_size_line(size), field)
@@ -70,16 +69,18 @@ def _size_line(size: int) -> bytes:
 
 
 def decode_fields(entry: bytes) -> list[bytes]:
-    """The fields and values of a raw entry, in order. Raises ValueError for bytes
-    that are none, though not for all of them."""
+    """Return a raw entry's fields and values, in order.
+
+    Raises ValueError for some malformed input, but is no full validation.
+    """
     position = entry.index(b"*", 1)
     end = entry.index(b"\r\n", position)
     fields = []
     for _ in range(int(entry[position + 1 : end])):
-        start = end + 3  # This skips \r\n$.
+        start = end + 3  # Skip \r\n$.
         end = entry.index(b"\r\n", start)
         length = int(entry[start:end])
-        if length < 0:  # The walk would go back and never end.
+        if length < 0:  # The loop would move backwards and never end.
             raise ValueError(length)
         fields.append(entry[end + 2 : end + 2 + length])
         end += 2 + length
@@ -113,18 +114,18 @@ class Node:
         self.first_ms = first >> 64
         self.first_seq = first & SEQ_MAX
         self.last = first
-        self.count = 0  # It counts deleted entries too.
+        self.count = 0  # Includes deleted entries.
         self.live = 0
         self.dead = 0  # Bit i is set where entry i is deleted.
         self.listpack_bytes = _LISTPACK_EMPTY_BYTES
-        # These are the first entry's; they are read when they are needed.
+        # The first entry's field names, decoded on demand.
         self.field_names: list[bytes] | None = None
         self.ids: list[EntryID] | None = []
         self.entries: list[bytes] | None = []
-        self.raw_bytes = 0  # It is kept up while the node is open.
+        self.raw_bytes = 0  # Maintained only while the node is open.
         self.payload: bytes | None = None
         self.index: bytes | None = None
-        self.pins = 0  # So many slices on their way out still need the payload.
+        self.pins = 0  # Unsent slices that still need the payload.
         self.stored = False  # Payload and index are in the store.
 
     @property
@@ -133,7 +134,7 @@ class Node:
 
     @property
     def kept_bytes(self) -> int:
-        """Bytes that leave memory when the node is evicted."""
+        """Bytes that evicting the node would free."""
         if self.payload is None or self.index is None:
             return 0
         return len(self.payload) + len(self.index)
@@ -149,8 +150,11 @@ class Node:
         self.raw_bytes += len(entry)
 
     def newest(self, unread: int, count: int) -> tuple[list[EntryID], list[bytes]]:
-        """The first ``count`` of the last ``unread`` entries: what a group reads that
-        keeps up. Nothing where that takes more than to count."""
+        """Return the first ``count`` of the last ``unread`` entries.
+
+        This is the fast path for a group that keeps up. It returns nothing if the node
+        is sealed, has deletions, or lacks some of the unread entries.
+        """
         ids, entries = self.ids, self.entries
         if ids is None or entries is None or self.dead or unread > self.count:
             return [], []
@@ -159,14 +163,14 @@ class Node:
         return ids[start:stop], entries[start:stop]
 
     def lower(self, last: EntryID) -> None:
-        """Deleted entries above ``last`` take its ID, so that IDs still ascend where
-        the next one is below theirs."""
+        """Clamp the IDs of deleted entries to ``last``, so that new IDs still
+        ascend."""
         assert self.ids is not None
         self.ids = [min(id_, last) for id_ in self.ids]
         self.last = last
 
     def seal(self) -> View:
-        """Close the node; the view of it that reading would make again."""
+        """Seal the node; return a view, which saves the next reader from decoding."""
         assert self.ids is not None and self.entries is not None  # noqa: PT018
         view = View(self)
         view.ends = ends_of(self.entries)
@@ -176,7 +180,7 @@ class Node:
         return view
 
     def unseal(self) -> None:
-        """Open the node again: it is the last of its stream now."""
+        """Reopen the node, which is now the last of its stream."""
         ids, ends = self.decode()
         payload = self.payload
         assert payload is not None
@@ -186,7 +190,7 @@ class Node:
         self.payload = self.index = None
 
     def decode(self) -> tuple[list[EntryID], list[int]]:
-        """The ids and end offsets of a resident sealed node."""
+        """Return the IDs and end offsets of a resident sealed node."""
         assert self.index is not None
         return decode_index(self.index, self.count)
 
@@ -208,11 +212,11 @@ class View:
             self.ids, self.ends = node.decode()
 
     def position(self, id_: EntryID) -> int:
-        """Where the first entry at or above ``id_`` stands."""
+        """Return the position of the first entry at or above ``id_``."""
         return bisect_left(self.ids, id_)
 
     def live_until(self, id_: EntryID) -> int:
-        """How many live entries stand at or below ``id_``."""
+        """Count the live entries at or below ``id_``."""
         end = self.position(id_ + 1)
         return end - (self.node.dead & (1 << end) - 1).bit_count()
 
@@ -228,7 +232,7 @@ class View:
         return self.node.payload[start : self.ends[position]]
 
     def entries(self, start: int, stop: int) -> list[bytes]:
-        """The raw entries from ``start`` up to ``stop``, deleted ones too."""
+        """Return the raw entries from ``start`` to ``stop``, deleted ones too."""
         ends = self.ends
         if ends is None:
             assert self.node.entries is not None
@@ -242,7 +246,7 @@ class View:
         return entries
 
     def joined(self, start: int, stop: int) -> list[bytes]:
-        """As entries(), in as few parts as it takes."""
+        """Like entries(), but in as few parts as possible."""
         ends, payload = self.ends, self.node.payload
         if ends is None or payload is None or start >= stop:
             return self.entries(start, stop)
@@ -250,10 +254,10 @@ class View:
 
 
 class Slice:
-    """Live entries of one node, read when the socket has room for them.
+    """Live entries of one node, read lazily when the socket can take them.
 
-    Holds the deletions as they were at dispatch, and pins the node: a pinned
-    node's payload is not deleted from the store before it was read.
+    A slice remembers the deletions as they were when the command ran, and pins the
+    node: a pinned node's payload is not deleted from the store before it is read.
     """
 
     __slots__ = ("_dead", "_positions", "node", "stream")
@@ -267,32 +271,35 @@ class Slice:
 
     @property
     def kept_bytes(self) -> int:
-        """Bytes in memory while it waits; what it reads is not."""
+        """Memory used by the slice itself, without the entries."""
         if isinstance(self._positions, range):
             return _SLICE_BYTES
         return _SLICE_BYTES + 8 * len(self._positions)
 
     def bytes(self) -> bytes:
-        """The raw entries. The node must be resident."""
+        """Return the raw entries. The node must be resident."""
         view = View(self.node)
         live = [i for i in self._positions if not self._dead >> i & 1]
         return b"".join([view.entry(i) for i in live])
 
     def release(self) -> None:
-        """Call once: the slice was sent or dropped."""
+        """Unpin the node. Call once, when the slice is sent or dropped."""
         self.node.pins -= 1
 
 
 def encode_content(
     ids: Sequence[EntryID], entries: Sequence[bytes]
 ) -> tuple[bytes, bytes]:
-    """The index and payload that an open node would have if it were sealed."""
+    """Return the index and payload that an open node would have if sealed."""
     return encode_index(ids, ends_of(entries)), b"".join(entries)
 
 
 def _encode_index(ids: Sequence[EntryID], ends: Sequence[int]) -> bytes:
-    """The index of a sealed node: 16 bytes for each ID, then 4 for each entry's end in
-    the payload. It is written for every entry, and read for few: no ID is split."""
+    """Encode a node's index: 16 bytes per ID, then 4 per end offset in the payload.
+
+    It is written for every entry but rarely read, so IDs are written without splitting
+    them.
+    """
     written = [id_.to_bytes(16, "little") for id_ in ids]
     written.append(struct.pack(f"<{len(ends)}I", *ends))
     return b"".join(written)
@@ -302,7 +309,7 @@ def _decode_index(index: bytes, count: int) -> tuple[list[EntryID], list[int]]:
     size = 2 * count
     numbers = struct.unpack(f"<{size}Q{count}I", index)
     seqs, times, ends = numbers[:size:2], numbers[1:size:2], list(numbers[size:])
-    if times[0] == times[-1]:  # All are of one ms, which goes quicker.
+    if times[0] == times[-1]:  # Fast path: all IDs share one millisecond.
         first = times[0] << 64
         return [first + seq for seq in seqs], ends
     return [ms << 64 | seq for ms, seq in zip(times, seqs, strict=True)], ends
@@ -317,7 +324,7 @@ decode_index: Final[Callable[[bytes, int], tuple[list[EntryID], list[int]]]] = (
 
 
 def ends_of(entries: Sequence[bytes]) -> list[int]:
-    """Where each ends when they stand back to back."""
+    """Return each entry's end offset in their concatenation."""
     ends: list[int] = []
     end = 0
     for entry in entries:
@@ -330,7 +337,7 @@ def ends_of(entries: Sequence[bytes]) -> list[int]:
 
 
 def is_full(node: Node, fields: list[bytes], settings: Settings) -> bool:
-    """Whether the next entry opens a new node."""
+    """Tell whether the next entry must open a new node."""
     entries_max = settings.stream_node_max_entries
     bytes_max = settings.stream_node_max_bytes
     if entries_max and node.count >= entries_max:
@@ -346,32 +353,32 @@ def is_full(node: Node, fields: list[bytes], settings: Settings) -> bool:
 
 
 def opening_size(fields: list[bytes]) -> int:
-    """Bytes as the first entry of a new node.
+    """Return an entry's listpack size as the first of a new node.
 
-    Redis closes a node by the size of its listpack, and approximate trimming
-    removes whole nodes, so the boundaries can be seen by clients.
+    Redis closes a node by the size of its listpack, and approximate trimming removes
+    whole nodes, so clients can observe the boundaries.
     """
     names, values = fields[::2], fields[1::2]
-    # The master entry has count, deleted, number of fields, the names, an end mark.
+    # Master entry: count, deleted, number of fields, the names, terminator.
     master = 4 + _int_bytes(len(names)) + _listpack_bytes(names) + 2
-    # The entry has flags, two zero differences, the values, the number of elements.
+    # Entry: flags, two zero deltas, the values, the number of elements.
     return master + 6 + _listpack_bytes(values) + _int_bytes(len(names) + 3)
 
 
 def following_size(node: Node, ms: int, seq: int, fields: list[bytes]) -> int:
-    """Bytes as one more entry of an open node; ``ms`` and ``seq`` are its ID's."""
-    ms_more = ms - node.first_ms
-    seq_more = seq - node.first_seq
-    # The head has the flags and the differences of ms and seq.
-    head = 4 if 0 <= ms_more < 128 else 2 + _int_bytes(ms_more)
-    head += 2 if 0 <= seq_more < 128 else _int_bytes(seq_more)
+    """Return the listpack size of a later entry, whose ID is ``ms``-``seq``."""
+    ms_delta = ms - node.first_ms
+    seq_delta = seq - node.first_seq
+    # Header: flags, and the deltas of ms and seq.
+    head = 4 if 0 <= ms_delta < 128 else 2 + _int_bytes(ms_delta)
+    head += 2 if 0 <= seq_delta < 128 else _int_bytes(seq_delta)
     if node.field_names is None:
         assert node.entries is not None
         node.field_names = decode_fields(node.entries[0])[::2]
     names = node.field_names
     if len(fields) == 2 and len(names) == 1 and fields[0] == names[0]:
         size = len(fields[1])
-        if 20 < size < 64:  # Most values are so long, and need no call.
+        if 20 < size < 64:  # Fast path for the most common lengths.
             return head + size + 4
         if 20 < size < 4096:
             return head + size + (5 if size <= 125 else 6)
@@ -392,7 +399,7 @@ def _listpack_bytes(texts: list[bytes]) -> int:
 
 def _element_bytes(text: bytes) -> int:
     length = len(text)
-    # Nothing else ends like an integer: most words need no closer look.
+    # Checking the last byte rules out most non-integers cheaply.
     if 0 < length < 21 and 48 <= text[-1] < 58 and _is_integer(text):
         return _int_bytes(int(text))
     if length < 64:
@@ -426,7 +433,7 @@ def _backlen_bytes(body: int) -> int:
 
 
 def first_zero(mask: int) -> int:
-    """The place of the lowest bit that is not set."""
+    """Return the position of the lowest unset bit."""
     return (~mask & (mask + 1)).bit_length() - 1
 
 
@@ -434,12 +441,12 @@ def total_bytes(parts: list[bytes]) -> int:
     if len(parts) == 1:
         return len(parts[0])
     size = 0
-    for part in parts:  # Compiled, it takes a tenth of the time that sum() does.
+    for part in parts:  # Under mypyc, ten times as fast as sum().
         size += len(part)
     return size
 
 
-def places_until(entries: Sequence[bytes], bytes_max: int) -> int:
-    """How many entries are read until they are ``bytes_max`` or more."""
+def count_to_reach(entries: Sequence[bytes], bytes_max: int) -> int:
+    """Return how many entries it takes to reach ``bytes_max``."""
     totals = enumerate(accumulate(map(len, entries)), 1)
-    return next(kept for kept, total in totals if total >= bytes_max)
+    return next(count for count, total in totals if total >= bytes_max)

@@ -1,9 +1,9 @@
-"""Idempotent producing: what a stream remembers of its producers.
+"""Deduplication of idempotent XADD: the IDs that a stream tracks per producer.
 
-A producer that got no answer sends its entry again under the same idempotent ID
-and is told the first entry's ID; nothing is added twice. An ID is given up when
-its time is over, oldest first. That is not written down: after a restart the time
-says so again. All else is in the changes.
+A producer that got no reply resends its entry with the same idempotent ID and gets the
+first entry's ID back; nothing is added twice. Idempotent IDs expire oldest first.
+Expiry is not journaled, as the stored times reproduce it after a restart; everything
+else is recorded as a change.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     from felixresp.engine.streams.stream import Stream
 
 
-# It bounds all IDs of a stream: a client may call itself another producer each time.
+# Limit for all of a stream's IDs: a client may use a new producer ID every time.
 BYTES_MAX = 256 * MiB
-TRACKED_BYTES = 512  # A tracked ID takes this beside its texts.
-# Two looks for IDs whose time is over are at least so far apart, but after one that
-# gave up _SWEPT_MAX of them the next one follows at once.
+TRACKED_BYTES = 512  # Overhead per tracked ID, beyond its strings.
+# Minimum interval between expiry sweeps, unless the last one hit _SWEPT_MAX: then the
+# next follows at once.
 _SWEEP_MS = 1000
 _SWEPT_MAX = 1000
 _IID_BYTES = 16
@@ -36,22 +36,22 @@ _IID_BYTES = 16
 class Tracked(NamedTuple):
     """An idempotent ID, and the entry that was added under it."""
 
-    pid: bytes  # It names the producer.
+    pid: bytes  # Producer ID.
     iid: bytes
     id: EntryID
-    since_ms: int  # The ID's time began then.
+    since_ms: int  # Start of the deduplication window.
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """All that a stream remembers of its producers, as plain data."""
+    """A stream's whole deduplication state, as plain data."""
 
-    # Streams that were made under the default settings have these two.
+    # These two are the defaults of the server's settings.
     duration_s: int = 100
-    iids_max: int = 100  # Each producer has so many at most.
+    iids_max: int = 100  # Per producer.
     added: int = 0
     duplicates: int = 0
-    tracked: Sequence[Tracked] = ()  # The oldest come first.
+    tracked: Sequence[Tracked] = ()  # Oldest first.
 
 
 _NOTHING = History()
@@ -59,7 +59,7 @@ PRODUCER_CHANGES = Remembered, Repeated, ProducersSet
 
 
 class Producers:
-    """One stream's. IDs are numbered as they come: the store has them by number."""
+    """One stream's idempotent IDs, numbered in order; the store keys them by number."""
 
     __slots__ = (
         "_dropped",
@@ -80,26 +80,26 @@ class Producers:
 
     def __init__(self, stream: Stream, history: History | None = None) -> None:
         self.stream = stream
-        # Each producer has its IDs here with their numbers, the oldest first.
+        # Producer ID -> idempotent ID -> number, oldest first.
         self.pids: dict[bytes, OrderedDict[bytes, int]] = {}
         self.bytes = 0
-        self.sweep_ms: int | None = None  # The next look is due then.
-        self.changed = False  # A snapshot sets it back.
+        self.sweep_ms: int | None = None  # When the next sweep is due.
+        self.changed = False  # Cleared by a snapshot.
         self._tracked: dict[int, Tracked] = {}
-        self._first = self._next = 0  # All numbers are from _first on, below _next.
-        # The store does not have the new ones yet, and still has the dropped ones.
+        self._first = self._next = 0  # All numbers are in range(_first, _next).
+        # Additions and deletions that the store does not have yet.
         self._new: dict[int, Tracked] = {}
         self._dropped: list[int] = []
         self.become(history or _NOTHING)
 
     @property
     def iids(self) -> int:
-        """How many IDs it remembers."""
+        """The number of tracked IDs."""
         return len(self._tracked)
 
     def find(self, pid: bytes, iid: bytes) -> EntryID | None:
-        """The entry that this producer added under this ID."""
-        number = self._known(pid, iid)
+        """Return the entry that this producer added under this ID, if any."""
+        number = self._number_of(pid, iid)
         return None if number is None else self._tracked[number].id
 
     def history(self) -> History:
@@ -110,18 +110,21 @@ class Producers:
     # --- time
 
     def arm(self, now_ms: int) -> None:
-        """Look again when the oldest ID's time is over."""
+        """Schedule a sweep for when the oldest ID expires."""
         if self.sweep_ms is None and self._tracked:
             oldest = self._tracked[self._oldest()]
             due_ms = oldest.since_ms + self.duration_s * 1000
             self._sweep_at(max(due_ms, now_ms + _SWEEP_MS))
 
     def resume(self, now_ms: int) -> None:
-        """After a restart, or from a payload. The clock may have been ahead when an ID
-        came: it is not kept until then, for what is new may have the same one."""
-        for number, one in self._tracked.items():
-            if one.since_ms > now_ms:
-                self._tracked[number] = one._replace(since_ms=now_ms)
+        """Restart expiry after recovery or RESTORE.
+
+        Future times are clamped to now: the clock may have been ahead, and an ID kept
+        too long could swallow a new entry that reuses it.
+        """
+        for number, tracked in self._tracked.items():
+            if tracked.since_ms > now_ms:
+                self._tracked[number] = tracked._replace(since_ms=now_ms)
         self.sweep_ms = None
         self.arm(now_ms)
 
@@ -130,17 +133,16 @@ class Producers:
         return self.stream.ledger.holds(self.stream)
 
     def _sweep_at(self, due_ms: int) -> None:
-        """Look for IDs whose time is over at this time."""
         self.sweep_ms = due_ms
         self.stream.ledger.sweeps.push(due_ms, self)
 
     def sweep(self, now_ms: int) -> None:
-        """Give up IDs whose time is over."""
+        """Drop expired IDs."""
         self.sweep_ms = None
-        over_ms = now_ms - self.duration_s * 1000
+        cutoff_ms = now_ms - self.duration_s * 1000
         for _ in range(_SWEPT_MAX):
             oldest = self._oldest() if self._tracked else None
-            if oldest is None or self._tracked[oldest].since_ms > over_ms:
+            if oldest is None or self._tracked[oldest].since_ms > cutoff_ms:
                 self.arm(now_ms)
                 return
             self.touch()
@@ -155,11 +157,11 @@ class Producers:
 
     def add(self, tracked: Tracked) -> None:
         pid, iid, _, _ = tracked
-        known = self._known(pid, iid)
-        if known is not None:  # In recovery, its time was over.
+        known = self._number_of(pid, iid)
+        if known is not None:  # Only in recovery: the earlier use had expired.
             self._forget(known)
         self._new[self._next] = tracked
-        self._place(self._next, tracked)
+        self._insert(self._next, tracked)
         self.added += 1
         iids = self.pids[pid]
         if len(iids) > self.iids_max:
@@ -182,7 +184,7 @@ class Producers:
     # --- checkpoints
 
     def snapshot(self) -> ProducersSnapshot | None:
-        """What changed since the last cut; the caller stores it."""
+        """Return the changes since the last snapshot, for the caller to store."""
         if not self.changed:
             return None
         counts = self.added, self.duplicates
@@ -193,30 +195,30 @@ class Producers:
 
     def take_back(self, unstored: ProducersSnapshot) -> None:
         self.changed = True
-        kept = unstored.tracked.keys() & self._tracked.keys()
-        self._new.update({number: self._tracked[number] for number in kept})
+        still_tracked = unstored.tracked.keys() & self._tracked.keys()
+        self._new.update({number: self._tracked[number] for number in still_tracked})
         self._dropped += unstored.dropped
 
     def load(self, number: int, tracked: Tracked) -> None:
-        """One that the store has; they come in order."""
+        """Add an ID loaded from the store. Call in ascending order."""
         if not self._tracked:
             self._first = number
-        self._place(number, tracked)
+        self._insert(number, tracked)
 
-    # ---
+    # --- helpers
 
-    def _place(self, number: int, tracked: Tracked) -> None:
+    def _insert(self, number: int, tracked: Tracked) -> None:
         self._tracked[number] = tracked
         self.pids.setdefault(tracked.pid, OrderedDict())[tracked.iid] = number
         self.bytes += _size(tracked)
         self._next = number + 1
 
-    def _known(self, pid: bytes, iid: bytes) -> int | None:
+    def _number_of(self, pid: bytes, iid: bytes) -> int | None:
         iids = self.pids.get(pid)
         return None if iids is None else iids.get(iid)
 
     def _oldest(self) -> int:
-        """The number of the oldest ID. There must be one."""
+        """Return the number of the oldest ID. There must be one."""
         while self._first not in self._tracked:
             self._first += 1
         return self._first
@@ -236,13 +238,15 @@ class Producers:
 
 
 def remember(stream: Stream, tracked: Tracked, now_ms: int) -> None:
-    """An entry was added under an ID that was not known."""
+    """Track the idempotent ID of a newly added entry."""
     _record(Remembered(stream, tracked)).arm(now_ms)
 
 
 def first_added(stream: Stream | None, pid: bytes, iid: bytes) -> EntryID | None:
-    """The entry that came under this ID before, if one did; that it comes again is
-    counted. It may have been deleted since."""
+    """Return the entry already added under this ID, if any, and count a duplicate.
+
+    The entry may have been deleted since.
+    """
     if stream is None or stream.producers is None:
         return None
     id_ = stream.producers.find(pid, iid)
@@ -252,7 +256,7 @@ def first_added(stream: Stream | None, pid: bytes, iid: bytes) -> EntryID | None
 
 
 def configure(stream: Stream, duration_s: int, iids_max: int) -> None:
-    """As in Redis, other settings than before void all IDs, the same ones none."""
+    """Set the deduplication limits. As in Redis, changing them clears all IDs."""
     own = stream.producers or _NOTHING
     if (duration_s, iids_max) != (own.duration_s, own.iids_max):
         history = History(duration_s, iids_max, own.added, own.duplicates)
@@ -260,16 +264,16 @@ def configure(stream: Stream, duration_s: int, iids_max: int) -> None:
 
 
 def restore(stream: Stream, history: History, now_ms: int) -> None:
-    """Remember what another stream did, and nothing else."""
+    """Replace the stream's deduplication state with ``history``."""
     _record(ProducersSet(stream, history)).arm(now_ms)
 
 
 def content_iid(fields: Sequence[bytes]) -> bytes:
-    """An ID made of field, value, ...: the same pairs have the same in any order.
+    """Derive an idempotent ID from field-value pairs, regardless of their order.
 
-    The length in front of a field keeps ``ab c`` apart from ``a bc``. Hashes are
-    sorted, not added or xored: a pair that is there twice counts twice, and none
-    can be chosen to make up for others.
+    The length prefix keeps ``ab c`` apart from ``a bc``. The hashes are sorted, not
+    added or xored: a repeated pair counts twice, and no pair can be chosen to cancel
+    others.
     """
     hashes = []
     for name, value in zip(fields[::2], fields[1::2], strict=True):
@@ -290,7 +294,7 @@ def _record(change: Remembered | Repeated | ProducersSet) -> Producers:
 
 
 def change_producers(change: Remembered | Repeated | ProducersSet) -> Producers:
-    """Live and in recovery."""
+    """Apply a producer change, live or in recovery."""
     stream = change.target
     producers = stream.producers = stream.producers or Producers(stream)
     producers.touch()

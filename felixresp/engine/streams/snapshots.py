@@ -1,9 +1,9 @@
-"""A consistent cut: what changed in a stream since the cut before.
+"""Incremental snapshots: what changed in a stream since the last checkpoint.
 
-A snapshot is plain data that later changes do not touch; the store writes it
-in a thread. Puts are whole values, deletions name what may be there. There may be
-ten thousand of them at once, with little in each: so they are made of tuples, of which
-an empty one costs nothing, where lists would keep the garbage collector busy.
+A snapshot is plain data that later changes do not affect; the store writes it in a
+thread. Puts carry whole records, and deletions may name records that are not stored.
+There may be ten thousand small snapshots at once, so they use tuples: an empty one
+costs nothing, while lists would keep the garbage collector busy.
 """
 
 from __future__ import annotations
@@ -27,9 +27,12 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class NodeSnapshot:
-    """One node's records. A sealed one has ``index`` and ``payload``, None where the
-    stored ones are good: it may have left memory since it changed. An open one has
-    ``ids`` and ``entries``."""
+    """One node's records.
+
+    A sealed node has ``index`` and ``payload``, or None if the stored ones are current
+    (the node may have been evicted since it changed). An open node has ``ids`` and
+    ``entries``.
+    """
 
     node: Node
     first: EntryID
@@ -54,8 +57,10 @@ class NodeSnapshot:
         return found
 
     def content(self) -> tuple[bytes, bytes] | None:
-        """Index and payload, where they are to be stored. Those of an open node are
-        made here: it is the thread that writes which asks, not the loop."""
+        """Return the index and payload, or None if they need no storing.
+
+        An open node is encoded here, on the writer thread instead of the event loop.
+        """
         if self.ids is not None and self.entries is not None:
             return encode_content(self.ids, self.entries)
         if self.index is None or self.payload is None:
@@ -67,7 +72,7 @@ CLAIMED, OWED, DELAYED = 0, 1, 2
 
 
 class Claim(NamedTuple):
-    """Who holds an entry, or held it last; ``consumer`` is 0 for nobody."""
+    """An entry's current or last owner; ``consumer`` is 0 for none."""
 
     consumer: int
     user: bytes
@@ -82,7 +87,7 @@ class PendingRecord(NamedTuple):
 
     claim: Claim
     state: int
-    until_ms: int  # A delay ends then.
+    until_ms: int  # When the delay ends.
     tally: Tally
     story: Sequence[Attempt]
 
@@ -102,26 +107,26 @@ class GroupSnapshot:
     own_settings: dict[str, str]
     paused: bool
     learned_visibility_ms: int
-    ahead: Sequence[EntryID]  # These are finished, though above the head.
-    new_from: EntryID  # It was the first above the head; 0 where nobody knows.
-    paused_ms: int  # It is paused since then; 0 where nobody knows.
-    # Each consumer has number, name, seen ms and active ms.
+    ahead: Sequence[EntryID]  # Finished, though above the head.
+    new_from: EntryID  # First ID above the head; 0 if unknown.
+    paused_ms: int  # When it was paused; 0 if unknown.
+    # (number, name, seen ms, active ms)
     consumers: Sequence[tuple[int, bytes, int, int]]
     dropped_consumers: Sequence[int]
     dropped_pending: Sequence[EntryID]  # Some may be pending again.
     pending: dict[EntryID, PendingRecord] = field(default_factory=dict)
-    # The dead ones are on the list, and the stories are theirs. The redriven ones are
-    # off it, and kept until they are finished.
+    # ``dead`` is the DLQ, and ``stories`` has its attempt histories. Redriven letters
+    # have left the DLQ and are kept until they are finished.
     dead: dict[EntryID, DeadLetter] = field(default_factory=dict)
     redriven: dict[EntryID, DeadLetter] = field(default_factory=dict)
     dropped_dead: list[EntryID] = field(default_factory=list)
     stories: dict[EntryID, Sequence[Attempt]] = field(default_factory=dict)
-    rest: SnapshotReader | None = None  # It reads what is missing of the five above.
+    rest: SnapshotReader | None = None  # Fills in the rest of the five fields above.
 
 
 @dataclass(slots=True)
 class ProducersSnapshot:
-    """A stream's settings and counts of producers, and the IDs that changed."""
+    """A stream's deduplication settings and counters, and the IDs that changed."""
 
     history: History  # Its ``tracked`` is empty.
     tracked: dict[int, Tracked]
@@ -130,7 +135,7 @@ class ProducersSnapshot:
 
 @dataclass(slots=True)
 class StreamSnapshot:
-    """A stream's record, its changed nodes and groups, and what went."""
+    """A stream's record, with its changed and its dropped nodes and groups."""
 
     stream: Stream
     number: int

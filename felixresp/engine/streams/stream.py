@@ -1,7 +1,6 @@
-"""A stream: its entries in nodes, its counters, its groups.
+"""The stream value type: entries in nodes, counters, and consumer groups.
 
-Reading raises NotResident where nodes have to be loaded first, always before
-anything changed.
+An operation that needs evicted nodes raises NotResident before it changes anything.
 """
 
 from __future__ import annotations
@@ -29,12 +28,12 @@ from felixresp.engine.streams.nodes import (
     Node,
     Slice,
     View,
+    count_to_reach,
     encode_entry,
     first_zero,
     following_size,
     is_full,
     opening_size,
-    places_until,
     total_bytes,
 )
 from felixresp.engine.streams.snapshots import NodeSnapshot, StreamSnapshot
@@ -45,14 +44,14 @@ if TYPE_CHECKING:
     from felixresp.engine.ledger import Ledger
     from felixresp.engine.streams.producers import Producers
 
-_first, _live = attrgetter("first"), attrgetter("live")  # Both read a node in C.
-_AT_ONCE_BYTES = 256 * 1024  # What is beyond is read while the socket drains.
+_first, _live = attrgetter("first"), attrgetter("live")  # Key functions that run in C.
+_EAGER_BYTES = 256 * 1024  # The rest of a reply is read as the socket drains.
 
 
-def live_places(
+def live_positions(
     stream: Stream, start: EntryID, end: EntryID, *, reverse: bool
 ) -> Iterator[tuple[Node, Sequence[int]]]:
-    """Nodes that overlap [start, end] with the live positions inside it."""
+    """Yield the nodes that overlap [start, end], with their live positions in it."""
     nodes = stream.nodes
     if not nodes or start > end or end < nodes[0].first:
         return
@@ -64,11 +63,11 @@ def live_places(
             continue
         first = 0 if start <= node.first else stream.view(node).position(start)
         stop = node.count if end >= node.last else stream.view(node).position(end + 1)
-        places: Sequence[int] = range(first, stop)
+        positions: Sequence[int] = range(first, stop)
         if node.dead:
-            places = [i for i in places if not node.dead >> i & 1]
-        if places:
-            yield node, places[::-1] if reverse else places
+            positions = [i for i in positions if not node.dead >> i & 1]
+        if positions:
+            yield node, positions[::-1] if reverse else positions
 
 
 class Stream(Value):
@@ -85,21 +84,21 @@ class Stream(Value):
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
         super().__init__(ledger, number, db, key)
         self.last_id: EntryID = 0
-        self._newest = NO_ID  # These are the parts of last_id, unless it was set since.
+        self._newest = NO_ID  # Cached parts of last_id; may be stale.
         self.max_deleted_id: EntryID = 0
         self.entries_added = 0
         self.length = 0
         self.nodes: list[Node] = []
         self.groups: dict[bytes, Group] = {}
-        self.heads_max: EntryID = MAX_ID  # note_added() tells what it is for.
-        self.producers: Producers | None = None  # Only idempotent ones are known.
-        # Groups need every entry below: no XTRIM ACKED has to look there again.
+        self.heads_max: EntryID = MAX_ID  # See note_added().
+        self.producers: Producers | None = None  # State of idempotent XADD.
+        # Groups still need every entry below this, so XTRIM ACKED starts here.
         self.needed_until: EntryID = 0
-        # These show the sealed node that was read last, and the one sealed last.
+        # Cached views of the sealed node read last, and of the node sealed last.
         self._view: View | None = None
         self._sealed: View | None = None
-        self._found = 0  # The last search among many nodes ended at this one.
-        # The next three are gathered from one cut to the next.
+        self._found = 0  # Index at which the last binary search of the nodes ended.
+        # Dirty state since the last snapshot.
         self.changed_nodes: dict[Node, None] = {}
         self.dropped_nodes: list[Node] = []
         self._dropped_groups: list[int] = []
@@ -116,23 +115,25 @@ class Stream(Value):
     # --- verbs
 
     def next_id(self, wall_ms: int) -> EntryID:
-        """The ID that ``*`` means. Raises IDsExhausted."""
+        """Return the ID that ``*`` generates. Raises IDsExhausted."""
         return self._next(wall_ms)[0]
 
     def next_id_at(self, ms: int) -> EntryID:
-        """The ID that ``ms-*`` means. Raises IDTooSmall."""
+        """Return the ID that ``ms-*`` generates. Raises IDTooSmall."""
         return next_at(self.last_id, ms)
 
     def append(self, id_: EntryID, fields: list[bytes]) -> bytes:
-        """Add an entry; ``fields`` are field, value, ... Returns the ID's text. Raises
-        IDTooSmall, and NotResident where the last node is not in memory: after a start,
-        or when those behind it were deleted."""
+        """Add an entry and return its ID as text; ``fields`` are field, value, ...
+
+        Raises IDTooSmall, and NotResident if the last node is evicted, which happens
+        after a restart or when the nodes after it were deleted.
+        """
         if id_ <= self.last_id:
             raise IDTooSmall
         return self._append(parts_of(id_), fields)
 
     def append_next(self, wall_ms: int, fields: list[bytes]) -> bytes:
-        """As append(), with the ID that ``*`` means. Raises IDsExhausted."""
+        """Like append(), with the ID that ``*`` generates. Raises IDsExhausted."""
         return self._append(self._next(wall_ms), fields)
 
     def _next(self, wall_ms: int) -> IDParts:
@@ -159,20 +160,20 @@ class Stream(Value):
         return id_text
 
     def delete(self, ids: Iterable[EntryID]) -> int:
-        """XDEL: how many of ``ids`` were there and are gone now."""
+        """XDEL: delete the entries that exist and return their number."""
         present = tuple(id_ for id_ in dict.fromkeys(ids) if self.contains(id_))
         self.remove(present)
         return len(present)
 
     def remove(self, present: tuple[EntryID, ...]) -> None:
-        """Delete entries that are all there."""
+        """Delete entries that are all known to exist."""
         if present:
             change = Deleted(self, present)
             self.apply_deleted(change)
             self.ledger.changes.append(change)
 
     def trim_below(self, before: EntryID) -> int:
-        """Remove every entry below ``before``; returns how many went."""
+        """Remove every entry below ``before`` and return their number."""
         if not self.nodes:
             return 0
         length, oldest = self.length, self.nodes[0]
@@ -180,11 +181,11 @@ class Stream(Value):
             return 0
         change = Trimmed(self, before)
         self.apply_trimmed(change)
-        gone = length - self.length
-        if not gone:  # Only nodes without entries went.
+        removed = length - self.length
+        if not removed:  # Only empty nodes were removed.
             change.event = b""
         self.ledger.changes.append(change)
-        return gone
+        return removed
 
     def set_id(
         self, last_id: EntryID, entries_added: int, max_deleted_id: EntryID
@@ -197,7 +198,7 @@ class Stream(Value):
     # --- reading
 
     def group(self, name: bytes) -> Group | None:
-        """Raises NotResident."""
+        """Look up a group and mark it as used. Raises NotResident."""
         group = self.groups.get(name)
         if group is not None and not group.resident:
             raise NotResident(self, (), (group,))
@@ -206,9 +207,9 @@ class Stream(Value):
         return group
 
     def first_id(self) -> EntryID:
-        """The first live entry's ID, 0 when there is none."""
+        """Return the first live entry's ID, or 0."""
         nodes = self.nodes
-        if nodes and not nodes[0].dead & 1:  # It is so nearly always.
+        if nodes and not nodes[0].dead & 1:  # Fast path: nearly always true.
             return nodes[0].first
         node = next(filter(_live, nodes), None)
         if node is None:
@@ -218,7 +219,7 @@ class Stream(Value):
         return self.view(node).ids[first_zero(node.dead)]
 
     def top_id(self) -> EntryID:
-        """The last live entry's ID, 0 when there is none."""
+        """Return the last live entry's ID, or 0."""
         node = next(filter(_live, reversed(self.nodes)), None)
         if node is None:
             return 0
@@ -229,12 +230,12 @@ class Stream(Value):
         return self._find(id_) is not None
 
     def entry(self, id_: EntryID) -> bytes | None:
-        """The raw entry, None when it is not there."""
+        """Return the raw entry, or None if it does not exist."""
         found = self._find(id_)
         return None if found is None else found[0].entry(found[1])
 
     def count_until(self, id_: EntryID) -> int:
-        """How many live entries stand at or below ``id_``."""
+        """Count the live entries at or below ``id_``."""
         if id_ >= self.last_id:
             return self.length
         if not self.nodes or id_ < self.nodes[0].first:
@@ -249,18 +250,18 @@ class Stream(Value):
     def read_after(
         self, after: EntryID, count: int, bytes_max: int, *, joined: bool = False
     ) -> tuple[list[EntryID], list[bytes]]:
-        """Ids and raw entries above ``after``, at most ``count``.
+        """Return up to ``count`` IDs and raw entries above ``after``.
 
-        Stops once ``bytes_max`` are passed; the entry that crosses is kept.
-        Where they may be ``joined``, a part is one entry or several.
+        Stops with the entry that reaches ``bytes_max``. With ``joined``, one part may
+        hold several entries.
         """
         ids: list[EntryID] = []
         entries: list[bytes] = []
         nodes = self.nodes
         at = self.node_index(after) if nodes and after >= nodes[0].first else 0
-        room_bytes = bytes_max
-        for place in range(at, len(nodes)):
-            node = nodes[place]
+        budget_bytes = bytes_max
+        for index in range(at, len(nodes)):
+            node = nodes[index]
             if not node.live or node.last <= after:
                 continue
             if not node.resident:
@@ -268,21 +269,21 @@ class Stream(Value):
             view = self.view(node)
             start = bisect_right(view.ids, after)
             if node.dead:
-                places = [i for i in range(start, node.count) if view.is_live(i)]
-                places = places[: count - len(ids)]
-                new_ids = [view.ids[i] for i in places]
-                new = [view.entry(i) for i in places]
+                positions = [i for i in range(start, node.count) if view.is_live(i)]
+                positions = positions[: count - len(ids)]
+                new_ids = [view.ids[i] for i in positions]
+                new = [view.entry(i) for i in positions]
             else:
                 stop = min(node.count, start + count - len(ids))
                 new_ids = view.ids[start:stop]
                 new = view.joined(start, stop) if joined else view.entries(start, stop)
             new_bytes = total_bytes(new)
-            if new_bytes >= room_bytes:
+            if new_bytes >= budget_bytes:
                 if len(new) < len(new_ids):
                     new = view.entries(start, stop)
-                kept = places_until(new, room_bytes)
-                return ids + new_ids[:kept], entries + new[:kept]
-            room_bytes -= new_bytes
+                keep_count = count_to_reach(new, budget_bytes)
+                return ids + new_ids[:keep_count], entries + new[:keep_count]
+            budget_bytes -= new_bytes
             if ids:
                 ids += new_ids
                 entries += new
@@ -295,32 +296,32 @@ class Stream(Value):
     def range(
         self, start: EntryID, end: EntryID, count: int | None, *, reverse: bool
     ) -> tuple[int, list[bytes | Slice]]:
-        """Live entries in [start, end]: how many, and their raw parts in order.
+        """Return the number of live entries in [start, end], and their raw parts.
 
-        A long answer's parts are slices, read when the socket has room.
+        The later parts of a long reply are slices, read when the socket can take them.
         """
-        total, parts, at_once = 0, list[bytes | Slice](), 0
+        total, parts, eager_bytes = 0, list[bytes | Slice](), 0
         left = self.length if count is None else count
         planned: list[tuple[Node, Sequence[int]]] = []
-        for node, places in live_places(self, start, end, reverse=reverse):
+        for node, positions in live_positions(self, start, end, reverse=reverse):
             if left <= 0:
                 break
-            taken = places[:left]
+            taken = positions[:left]
             planned.append((node, taken))
             total += len(taken)
             left -= len(taken)
         # Planning may raise NotResident, so nothing is pinned before all is planned.
         for node, taken in planned:
-            if node.resident and at_once < _AT_ONCE_BYTES:
+            if node.resident and eager_bytes < _EAGER_BYTES:
                 view = self.view(node)
                 parts.extend(raw := [view.entry(i) for i in taken])
-                at_once += sum(map(len, raw))
+                eager_bytes += sum(map(len, raw))
             else:
                 parts.append(Slice(self, node, taken))
         return total, parts
 
     def view(self, node: Node) -> View:
-        """The node opened for reading. Raises NotResident."""
+        """Open a node for reading. Raises NotResident."""
         if node.ids is not None:
             return View(node)
         if node.payload is None:
@@ -334,7 +335,7 @@ class Stream(Value):
         return view
 
     def touch(self) -> None:
-        """As for every value; and what is added from now on counts for this minute."""
+        """Mark the stream dirty, and note its counter for this minute's rate."""
         if self.epoch != self.ledger.epoch:
             self.ledger.touch(self)
             self.ledger.rates.moved.setdefault(self, self.entries_added)
@@ -343,7 +344,7 @@ class Stream(Value):
 
     def apply_appended(self, change: Appended) -> None:
         if not change.opens and self.nodes[-1].ids is None:
-            self.open_tail()  # In recovery, this does what _append() did.
+            self.open_tail()  # Recovery only: live, _append() has done this.
         ledger = self.ledger
         if self.epoch != ledger.epoch:
             self.touch()
@@ -367,16 +368,16 @@ class Stream(Value):
         self.max_deleted_id = max(self.max_deleted_id, *change.ids)
 
     def apply_thinned(self, change: Deleted | Thinned) -> Iterable[Node]:
-        """The nodes that they were in; they are left where they are, as Redis does."""
-        places = []
+        """Mark entries as deleted and return their nodes, which stay, as in Redis."""
+        positions = []
         for id_ in change.ids:
             found = self._find(id_)
             assert found is not None
-            places.append((found[0].node, found[1]))
+            positions.append((found[0].node, found[1]))
         self.touch()
-        for node, position in places:
-            self._bury(node, 1 << position)
-        self.length -= len(places)
+        for node, position in positions:
+            self._mark_deleted(node, 1 << position)
+        self.length -= len(positions)
         ids = sorted(change.ids)
         holes = [(id_, 1) for id_ in ids]
         for group in self.groups.values():
@@ -388,32 +389,32 @@ class Stream(Value):
                 note_deleted(group, holes[gone:])
             if group.vanished is not None:
                 group.vanished.delete(ids)
-        return {node: None for node, _ in places}
+        return {node: None for node, _ in positions}
 
     def apply_trimmed(self, change: Trimmed) -> None:
         before = change.before
         first, whole = self.nodes[0].first, 0
         while whole < len(self.nodes) and self.nodes[whole].last < before:
             whole += 1
-        cut = self.nodes[whole] if whole < len(self.nodes) else None
-        buried = 0
-        if cut is not None and cut.first < before:
-            buried = (1 << self.view(cut).position(before)) - 1 & ~cut.dead
+        partial = self.nodes[whole] if whole < len(self.nodes) else None
+        mask = 0
+        if partial is not None and partial.first < before:
+            mask = (1 << self.view(partial).position(before)) - 1 & ~partial.dead
         self.touch()
-        gone = sum(node.live for node in self.nodes[:whole]) + buried.bit_count()
+        removed = sum(node.live for node in self.nodes[:whole]) + mask.bit_count()
         for node in self.nodes[:whole]:
             self.drop_node(node)
         del self.nodes[:whole]
-        if cut is not None and buried:
-            self._bury(cut, buried)
-        self.length -= gone
+        if partial is not None and mask:
+            self._mark_deleted(partial, mask)
+        self.length -= removed
         for group in self.groups.values():
             if group.passed:
                 group.touch()
-            below = gone if group.head >= before else group.passed
+            below = removed if group.head >= before else group.passed
             group.count_passed(-below)
-            if gone > below:
-                note_trimmed(group, first, before - 1, gone - below)
+            if removed > below:
+                note_trimmed(group, first, before - 1, removed - below)
             if group.vanished is not None:
                 group.vanished.trim(before)
 
@@ -421,14 +422,14 @@ class Stream(Value):
         self.touch()
         self._lower(change.last_id)
         self.last_id = change.last_id
-        # None of the difference was added now.
+        # Keep the counter's jump out of this minute's rate.
         moved = self.ledger.rates.moved
         moved[self] = moved.get(self, 0) + change.entries_added - self.entries_added
         self.entries_added = change.entries_added
         self.max_deleted_id = change.max_deleted_id
         self.needed_until, self.heads_max = 0, MAX_ID  # Lower IDs may be added again.
         for group in self.groups.values():
-            group.order_by_idle(None)  # An ID that is gone may come again.
+            group.order_by_idle(None)  # A deleted ID may be added again.
             group.forget_vanished()
 
     # --- checkpoints
@@ -438,7 +439,7 @@ class Stream(Value):
         self._dropped_groups.append(group.number)
 
     def snapshot(self) -> StreamSnapshot:
-        """What changed since the last cut; the caller stores it."""
+        """Return the changes since the last snapshot, for the caller to store."""
         self.seal()
         nodes = [NodeSnapshot.of(node) for node in self.changed_nodes]
         if self.nodes and self.nodes[-1].ids is not None:
@@ -471,12 +472,15 @@ class Stream(Value):
         return snapshot
 
     def take_back(self, unstored: StreamSnapshot) -> None:
-        """It could not be stored: what it has belongs to the next snapshot too, as it
-        is then, and what went in the meantime to none."""
-        gone = set(self.dropped_nodes)
+        """Mark the contents of a snapshot that could not be stored as dirty again.
+
+        The next snapshot stores their state at that time, and omits what was dropped
+        meanwhile.
+        """
+        dropped = set(self.dropped_nodes)
         for snapshot in unstored.nodes:
             node = snapshot.node
-            if node.ids is None and node not in gone:
+            if node.ids is None and node not in dropped:
                 self.changed_nodes[node] = None
         self.dropped_nodes += unstored.dropped_nodes
         self._dropped_groups += unstored.dropped_groups
@@ -487,15 +491,17 @@ class Stream(Value):
         self.ledger.unsaved[self] = None
 
     def open_tail(self) -> None:
-        """The last node takes entries again: after a restart, or when those behind
-        it are gone. Raises NotResident."""
+        """Reopen the last node for appends. Raises NotResident.
+
+        This is needed after a restart, or when the nodes after it were dropped.
+        """
         if self.nodes and self.nodes[-1].ids is None:
             self.view(self.nodes[-1])
             self._view = self._sealed = None
             self.ledger.cache.unseal(self.nodes[-1])
 
     def seal(self) -> None:
-        """Close the nodes before the last one."""
+        """Seal all nodes before the last one."""
         nodes = self.nodes
         start = len(nodes) - 1
         while start > 0 and nodes[start - 1].ids is not None:
@@ -507,20 +513,20 @@ class Stream(Value):
             self.changed_nodes[node] = None
 
     def _lower(self, last_id: EntryID) -> None:
-        """IDs above may come again: no deleted entry has one any more."""
-        kept = bisect_right(self.nodes, last_id, key=_first)
-        tail = self.nodes[kept - 1] if kept else None
-        is_cut = tail is not None and tail.last > last_id
-        if tail is not None and is_cut:
-            self.view(tail)  # This raises NotResident before anything changed.
-        for node in self.nodes[kept:]:
+        """Remove deleted entries' IDs above ``last_id``, so that they can be reused."""
+        keep_count = bisect_right(self.nodes, last_id, key=_first)
+        tail = self.nodes[keep_count - 1] if keep_count else None
+        straddles = tail is not None and tail.last > last_id
+        if tail is not None and straddles:
+            self.view(tail)  # Raise NotResident before anything changes.
+        for node in self.nodes[keep_count:]:
             self.drop_node(node)
-        del self.nodes[kept:]
-        if tail is not None and is_cut:
+        del self.nodes[keep_count:]
+        if tail is not None and straddles:
             self.open_tail()
             tail.lower(last_id)
 
-    def _bury(self, node: Node, mask: int) -> None:
+    def _mark_deleted(self, node: Node, mask: int) -> None:
         node.dead |= mask
         node.live -= mask.bit_count()
         if node.ids is None:
@@ -536,20 +542,20 @@ class Stream(Value):
             self._sealed = None
 
     def node_index(self, id_: EntryID) -> int:
-        """The index of the last node that starts at or below ``id_``."""
+        """Return the index of the last node that starts at or below ``id_``."""
         nodes = self.nodes
         if id_ >= nodes[-1].first:
             return len(nodes) - 1
-        if len(nodes) > 1 and id_ >= nodes[-2].first:  # Groups read there mostly.
+        if len(nodes) > 1 and id_ >= nodes[-2].first:  # Where groups mostly read.
             return len(nodes) - 2
-        found = self._found  # Who reads on is mostly still there.
+        found = self._found  # Sequential reads mostly hit the same node again.
         if (
             found + 2 < len(nodes)
             and nodes[found].first <= id_ < nodes[found + 1].first
         ):
             return found
         ms, low, high = id_ >> 64, 0, len(nodes) - 2
-        while low < high:  # Compiled, small numbers are compared without a call.
+        while low < high:  # Compare ms first: mypyc compares small ints inline.
             middle = low + high >> 1
             node = nodes[middle]
             if node.first_ms > ms or (node.first_ms == ms and node.first > id_):

@@ -1,8 +1,8 @@
-"""How far a trim reaches, and nodes that go as a whole.
+"""Trimming: how far MAXLEN and MINID reach, and dropping whole nodes.
 
-A trim ends at an ID below which every entry may go. A node goes as a whole where it
-cannot be read, or where a trim passed all of its entries: which IDs it had is not
-known any more. To groups the entries are gone, as deleted ones are.
+A trim ends at an ID below which every entry may be removed. A whole node is dropped if
+it is unreadable, or if a trim removed all its entries; its IDs are then no longer
+known. Groups treat its entries as deleted.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Trim:
-    """``MAXLEN length_max``, or ``MINID min_id`` where that is None.
+    """``MAXLEN length_max``, or ``MINID min_id`` if that is None.
 
-    ``whole``: approximately, as Redis does it. Only nodes go that would go entirely,
-    and no more than ``limit`` entries (0: no limit): clients see what stays.
+    ``whole`` is Redis's approximate trim (``~``): only whole nodes are removed, and at
+    most ``limit`` entries (0: no limit). Clients can observe what stays.
     """
 
     length_max: int | None
@@ -35,8 +35,10 @@ class Trim:
     limit: int
 
     def takes(self, node: Node, length: int, gone: int) -> bool:
-        """Whether all of the node may go, of a stream that has ``length`` entries
-        left after ``gone`` went."""
+        """Tell whether the whole node may be removed.
+
+        The stream has ``length`` entries left, and ``gone`` were already removed.
+        """
         if self.whole and self.limit and gone + node.live > self.limit:
             return False
         if self.length_max is None:
@@ -44,7 +46,7 @@ class Trim:
         return length > self.length_max and length - node.live >= self.length_max
 
     def touches(self, node: Node, length: int, gone: int) -> bool:
-        """Whether any of the node may go."""
+        """Tell whether any entry of the node may be removed."""
         if self.whole:
             return self.takes(node, length, gone)
         if self.length_max is None:
@@ -52,19 +54,19 @@ class Trim:
         return length > self.length_max
 
     def surplus(self, ids: Sequence[EntryID], length: int) -> Sequence[EntryID]:
-        """Those that may go of ascending ``ids``."""
+        """Return those of the ascending ``ids`` that may be removed."""
         if self.length_max is None:
             return ids[: bisect_left(ids, self.min_id)]
         return ids[: length - self.length_max]
 
 
 def trim(stream: Stream, wanted: Trim) -> int:
-    """How many entries went, whoever needed them. Raises NotResident."""
+    """Trim regardless of groups; return the number removed. Raises NotResident."""
     return stream.trim_below(reach(stream, wanted))
 
 
 def reach(stream: Stream, trim: Trim, stop: EntryID = MAX_ID) -> EntryID:
-    """The ID below which every entry may go, ``stop`` at most. Raises NotResident."""
+    """Return the ID, at most ``stop``, below which to trim. Raises NotResident."""
     if trim.length_max is None and not trim.whole:
         return min(trim.min_id, stop)
     before = gone = 0
@@ -81,7 +83,7 @@ def reach(stream: Stream, trim: Trim, stop: EntryID = MAX_ID) -> EntryID:
 
 
 def _nth_live_after(stream: Stream, before: EntryID, n: int) -> EntryID:
-    """Just above the ``n``-th live entry of the node that ``before`` ends at."""
+    """Return the ID just above the ``n``-th live entry of the node at ``before``."""
     at = next(i for i, node in enumerate(stream.nodes) if node.last >= before)
     node = stream.nodes[at]
     view = stream.view(node)
@@ -90,8 +92,8 @@ def _nth_live_after(stream: Stream, before: EntryID, n: int) -> EntryID:
 
 
 def lose(stream: Stream, node: Node) -> bool:
-    """False where the node is not the stream's any more."""
-    at = _place(stream, node.first)
+    """Drop a whole node; return False if the stream no longer has it."""
+    at = _index_of(stream, node.first)
     if at == len(stream.nodes) or stream.nodes[at] is not node:
         return False
     change = Lost(stream, node.first)
@@ -102,7 +104,7 @@ def lose(stream: Stream, node: Node) -> bool:
 
 def apply_lost(change: Lost) -> None:
     stream = change.target
-    at = _place(stream, change.first)
+    at = _index_of(stream, change.first)
     node = stream.nodes[at]
     assert node.first == change.first
     stream.touch()
@@ -127,7 +129,7 @@ def apply_lost(change: Lost) -> None:
             note_trimmed(group, node.first, node.last, above)
 
 
-def _place(stream: Stream, first: EntryID) -> int:
+def _index_of(stream: Stream, first: EntryID) -> int:
     return bisect_left(stream.nodes, first, key=_first)
 
 
