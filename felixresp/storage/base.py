@@ -1,9 +1,9 @@
-"""The storage interface: what the server needs of any store.
+"""The storage interface: what the server needs from any store.
 
-The unit of ownership is a partition; every batch names its partition and the
-epoch under which the writer owns it. Changes inside a batch are absolute and
-replayable. ``submit`` may finish inside the call (journal), later (the tests'
-memory store, deferred), or never (``Failure``).
+The unit of ownership is a partition; every batch names its partition and the epoch
+under which the writer owns it. Changes in a batch are absolute and replayable.
+``submit`` may complete within the call (the journal), later (the tests' memory store,
+deferred), or never (``Failure``).
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ from felixresp.engine.streams.stream import Stream
 
 
 class StoreError(Exception):
-    """The store cannot be opened or used; the text says what to do."""
+    """The store cannot be opened or used; the message gives the next step."""
 
 
 class Corrupt(StoreError):
-    """A record that is not a torn tail is damaged; names file and offset."""
+    """Stored data is damaged, other than by a torn write; names file and offset."""
 
 
 class Unreadable(Corrupt):
-    """A node's payload is damaged, or not there."""
+    """A node's payload is damaged or missing."""
 
     def __init__(self, message: str, node: Node) -> None:
         super().__init__(message)
@@ -39,20 +39,22 @@ class Unreadable(Corrupt):
 
 
 class NoAnswer(StoreError):
-    """The store does not answer for now; nothing is lost."""
+    """The store is temporarily unreachable; nothing is lost."""
 
 
 class Locked(StoreError):
-    """Another process owns the directory; names its pid where known."""
+    """Another process has locked the directory; names its pid if known."""
 
 
 class TakenOver(StoreError):
-    """Another server owns the data of a shared store now."""
+    """Another server has become the primary of a shared store."""
 
 
 class Batch:
-    """Durable changes of one partition, in order, ending on a command boundary. The
-    first ones may be ``encoded`` already; ``changes`` are those behind them."""
+    """Durable changes of one partition, in order, ending on a command boundary.
+
+    ``encoded`` holds leading changes that are already encoded; ``changes`` follow them.
+    """
 
     __slots__ = "changes", "encoded", "epoch", "partition"
 
@@ -71,14 +73,14 @@ class Batch:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """What opening a store found, for the start line."""
+    """The result of recovery, for the startup log line."""
 
     streams: int = 0
     groups: int = 0
     entries: int = 0
     changes_replayed: int = 0
-    clean: bool = True  # The last stop was clean.
-    torn_bytes: int = 0  # They belong to an unfinished write.
+    clean: bool = True  # The last shutdown was clean.
+    torn_bytes: int = 0  # Size of the torn write at the journal's end.
 
 
 @dataclass(slots=True)
@@ -91,28 +93,28 @@ class Failure:
 
 @dataclass(slots=True)
 class Statistics:
-    """What the store counts."""
+    """The store's counters."""
 
     commits: int = 0
     checkpoints: int = 0
     checkpoint_failures: int = 0
-    checkpoint_began_ms: int = -1  # One that nobody waits for runs since then.
-    checkpoint_took_ms: int = -1  # The last of them took so long.
-    segments_late: int = 0  # No segment was ready, so the file grew.
+    checkpoint_began_ms: int = -1  # Start of the running background checkpoint.
+    checkpoint_took_ms: int = -1  # Duration of the last background checkpoint.
+    segments_late: int = 0  # Times that the file grew as no segment was ready.
 
 
 def new_keyspace(settings: Settings) -> Keyspace:
-    """To be opened. Nobody can guess its receipts."""
+    """Return an empty keyspace for ``Store.open``, with unpredictable receipts."""
     return Keyspace(settings, partial(secrets.randbits, 64))
 
 
 class Store(Protocol):
-    """See the module docstring. Every call is made on the server's one thread."""
+    """A durable store. Every call is made on the server's event loop thread."""
 
-    partitions: int  # The keys are spread over this many: 1 on one machine.
+    partitions: int  # Number of partitions; 1 for the local store.
     statistics: Statistics
-    place: str  # Where the data is, for the start line.
-    on_durable: Callable[[int], None]  # Every seq up to its argument is durable.
+    place: str  # Location of the data, for the startup log line.
+    on_durable: Callable[[int], None]  # Called with the highest durable seq.
     on_failure: Callable[[Failure], None]
 
     def open(self, keyspace: Keyspace) -> Recovered:
@@ -123,86 +125,101 @@ class Store(Protocol):
         ...
 
     def acquire(self, partition: int) -> int:
-        """Own the partition; returns the epoch."""
+        """Take ownership of the partition and return the epoch."""
         ...
 
     def begin(self, batches: Sequence[Batch]) -> bool:
-        """Take the batches, and go on with them while the server has other work. They
-        are a number of their own, which the next ``submit`` finishes, with new batches
-        or none. False when they were not taken, for any reason."""
+        """Start writing the batches while the server does other work.
+
+        They get their own sequence number, and the next ``submit``, with or without new
+        batches, completes them. Returns False if they were not accepted, for any
+        reason.
+        """
         ...
 
     def submit(self, batches: Sequence[Batch]) -> int:
-        """Make the batches durable; returns their sequence number (1, 2, ...).
+        """Make the batches durable and return their sequence number (1, 2, ...).
 
-        An I/O error that leaves the journal in doubt raises OSError: the
-        process must end without sending a reply.
+        An I/O error that leaves the journal in doubt raises OSError: the process must
+        then exit without sending a reply.
         """
         ...
 
     def keep_up(self) -> None:
-        """Do what no reply has to wait for; wait a little, where the store must not
-        fall further behind. Where that does not help, it is not ``writable``. It is
-        called after each ``submit``, when the replies that waited for it have left."""
+        """Run deferred work; throttle briefly if checkpoints are falling behind.
+
+        If throttling does not help, the store stops being ``writable``. Called after
+        each ``submit``, once the replies that waited for it are sent.
+        """
         ...
 
     def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
-        """Fill in the payload and index of nodes that are not in memory.
+        """Load the payload and index of evicted nodes.
 
-        Raises Unreadable for the first that is damaged; those before it are in.
+        Raises Unreadable for the first damaged node; those before it are loaded.
         """
         ...
 
     def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
-        """Let groups that nobody uses leave memory, where they can come back."""
+        """Evict idle groups from memory, if they can be reloaded."""
         ...
 
     def read_groups(self, groups: Iterable[Group]) -> None:
-        """Bring back groups that left memory. Raises StoreError."""
+        """Reload evicted groups. Raises StoreError."""
         ...
 
     def writable(self) -> bool:
-        """False when space runs out: commands that need memory answer MISCONF."""
+        """Return False when space is low: commands that add data get MISCONF."""
         ...
 
     def exhausted(self) -> bool:
-        """Not even the room taken ahead is left: every command that writes answers
-        MISCONF. Asked only while it is not writable."""
+        """Tell whether even the preallocated space is gone: every write gets MISCONF.
+
+        Called only while the store is not writable.
+        """
         ...
 
     def trouble(self) -> str:
-        """For the log, why it is not writable; empty when it is."""
+        """Return why the store is not writable, for the log; empty if it is."""
         ...
 
     def tick(self, now_ms: int, *, all_submitted: bool = False) -> int | None:
-        """Do background work (checkpoint slices); ms until the next call is due,
-        0 for as soon as the loop is free, None when there is nothing to do.
+        """Do a step of background work, such as a slice of a checkpoint.
 
-        ``all_submitted`` says that every change of the engine was submitted: only then,
-        or in ``submit``, may a checkpoint start. A batch must hold all of them.
+        Returns the ms until the next call is due: 0 for as soon as the loop is free,
+        None if there is nothing to do.
+
+        ``all_submitted`` means that every change of the engine was submitted. Only
+        then, or in ``submit``, may a checkpoint start, so a batch must hold all
+        outstanding changes.
         """
         ...
 
     @property
     def journal_bytes(self) -> int:
-        """So much was written since the last checkpoint."""
+        """Bytes written to the journal since the last checkpoint."""
         ...
 
     @property
     def saving(self) -> bool:
-        """A checkpoint is not finished."""
+        """Whether a checkpoint is running or requested."""
         ...
 
     def rest(self) -> None:
-        """Let go of memory that is there for work only. Not called while ``saving``."""
+        """Release working memory while idle. Not called while ``saving``."""
         ...
 
     def checkpoint(self, *, wait: bool) -> bool:
-        """Store the state, of which every change was submitted: now, or in the ticks
-        that follow. False when it was not possible; trouble() says why."""
+        """Take a checkpoint, now or over the following ticks.
+
+        Every change must have been submitted. Returns False if it was not possible;
+        trouble() says why.
+        """
         ...
 
     def close(self) -> None:
-        """A clean stop: everything durable, the lock given back. It may be opened
-        again; numbers of batches go on then."""
+        """Shut down cleanly: make everything durable and release the lock.
+
+        The store can be opened again, and sequence numbers then continue.
+        """
         ...

@@ -1,4 +1,4 @@
-"""Recovery: the changes since the last checkpoint, applied to its state."""
+"""Recovery: replay the journaled changes on top of the last checkpoint."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from felixresp.storage.formats.codec import Decoder, Undecodable
 
 
 class Damaged(Exception):
-    """These changes cannot be read, or do not fit what is there."""
+    """The changes cannot be decoded, or do not match the keyspace."""
 
 
 class Replay:
-    """``read`` brings nodes into memory that a change needs."""
+    """Applies commits to a keyspace. ``read`` loads the nodes that a change needs."""
 
     def __init__(
         self, keyspace: Keyspace, read: Callable[[Stream, Iterable[Node]], None]
@@ -28,7 +28,7 @@ class Replay:
         self._decoder = Decoder(keyspace)
 
     def apply(self, data: bytes) -> None:
-        """The changes of one commit. Raises Damaged."""
+        """Apply the changes of one commit. Raises Damaged."""
         try:
             for change in self._decoder.changes(data):
                 self.changes += 1

@@ -1,6 +1,6 @@
-"""What a store has, beside all else, that several servers share.
+"""The extra interface of a store that several servers share, for failover.
 
-One of them owns the data, and the others stand by.
+One server is the primary and owns the data; the others are standbys.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from felixresp.engine.keys.keyspace import Keyspace
 
 
 class Owner(NamedTuple):
-    """Where the server listens that owns the data."""
+    """The address of the primary."""
 
     host: str
     port: int
 
 
 class Peer(NamedTuple):
-    """A server that stands by. A port that it does not have is 0."""
+    """A standby. A port that it does not listen on is 0."""
 
     id: str
     host: str
@@ -29,53 +29,56 @@ class Peer(NamedTuple):
 
 
 class SharedSettings(NamedTuple):
-    """A value that was set at run time. The server had started with the other one."""
+    """A setting's ``value`` set at run time, and the one the server started with."""
 
     started: bytes
     value: bytes
 
 
 class SharedStore(ABC):
-    node: str  # This server's ID among them has 40 hex digits.
+    node: str  # This server's ID: 40 hex digits.
 
     @property
     @abstractmethod
     def secret(self) -> str:
-        """Only servers with this store know it. Empty until the store has answered."""
+        """A secret shared by this store's servers; empty until the store answers."""
 
     @property
     @abstractmethod
     def peers(self) -> Sequence[Peer]:
-        """The other servers that are alive."""
+        """The other live servers."""
 
     @property
     @abstractmethod
     def sure_until_s(self) -> float:
-        """Nobody else owns the data before then, on clock.boot_seconds."""
+        """The end of this primary's lease, on clock.boot_seconds."""
 
     @abstractmethod
     def loaded_ahead(self) -> Keyspace | None:
-        """One that has most of the data already, to be opened next; it is asked for
-        once."""
+        """Hand over, once, the keyspace that a standby preloaded, to be opened next."""
 
     @abstractmethod
     def stand_by(
         self, port: int, follow: Callable[[Owner | None], None], *, rejoin: bool
     ) -> Awaitable[None]:
-        """Until this server owns the data; it listens on ``port``. ``follow`` is told
-        who does meanwhile. With ``rejoin`` this process has used the store before, and
-        waits out what a first start would refuse. Raises StoreError."""
+        """Wait as a standby, listening on ``port``, until this server is the primary.
+
+        Meanwhile ``follow`` is called with the current primary. ``rejoin`` means that
+        this process has used the store before, so it waits out conditions that would
+        fail a first start. Raises StoreError.
+        """
 
     @abstractmethod
     def retire(self) -> Awaitable[None]:
-        """Until another server is ready to take over, or none will be soon."""
+        """Wait until a standby is ready for failover, or none will be soon."""
 
     @abstractmethod
     def kept(self) -> Mapping[bytes, SharedSettings]:
-        """What owners of the data were set to at run time, by name. Raises
-        StoreError."""
+        """Return the settings that primaries changed at run time. Raises StoreError."""
 
     @abstractmethod
     def keep(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
-        """For the next owner: all of it, or nothing where it raises StoreError. None is
-        a value that is not kept any more."""
+        """Store changed settings atomically for the next primary; None removes one.
+
+        Raises StoreError, and then stores nothing.
+        """

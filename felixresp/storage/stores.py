@@ -1,4 +1,4 @@
-"""Which store is used: a directory's, or the one that a URL means."""
+"""Choose the store: the local one for a directory, or another by its URL."""
 
 from __future__ import annotations
 
@@ -33,41 +33,40 @@ class CheckpointedStore(Store, Protocol):
 
 def _postgresql(settings: Settings) -> CheckpointedStore:
     try:
-        # It is an extra, and takes a while to load.
+        # An optional dependency, and slow to import.
         from felixresp.storage.postgresql import connecting, store  # noqa: PLC0415
     except ImportError:
         msg = "a store in PostgreSQL needs asyncpg: pip install asyncpg"
         raise StoreError(msg) from None
     allowed = settings.store_allow.split()
     address = connecting.Address(settings.store, allowed)
-    settings.store = address.shown  # Clients may ask for it, not for its password.
+    settings.store = address.shown  # Clients can read this setting: hide the password.
     return store.PostgresStore(address, settings, asyncio.get_running_loop())
 
 
-# The keys are schemes in lower case.
+# By URL scheme, in lower case.
 _STORES: Mapping[str, Callable[[Settings], CheckpointedStore]] = {
     "postgresql": _postgresql,
     "postgres": _postgresql,
 }
 
 
-def is_url(place: str) -> bool:
-    return _URL.match(place) is not None
+def is_url(location: str) -> bool:
+    return _URL.match(location) is not None
 
 
 def choose_store(settings: Settings) -> CheckpointedStore:
-    """The store that ``store`` names, or else ``dir``; not opened yet. Raises
-    StoreError."""
+    """Return the unopened store for ``store``, or else ``dir``. Raises StoreError."""
     if not settings.store:
-        if is_url(settings.dir):  # It may hold a password.
+        if is_url(settings.dir):  # Do not echo it: it may hold a password.
             msg = "--dir takes a directory; a URL goes to --store"
             raise StoreError(msg)
         return JournalStore(Path(settings.dir), settings)
     url = _URL.match(settings.store)
-    make = _STORES.get(url[1].lower()) if url else None
-    if make is None:
+    factory = _STORES.get(url[1].lower()) if url else None
+    if factory is None:
         msg = "--store takes postgresql://USER@HOST/DATABASE; a directory goes to --dir"
         raise StoreError(msg)
     if has_misplaced_password(settings.store):
         raise StoreError(_MISTYPED)
-    return make(settings)
+    return factory(settings)

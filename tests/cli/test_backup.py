@@ -211,7 +211,7 @@ def test_a_slow_client_is_cut_off(
     """The store cannot use its pages again until then."""
     partition: Any = SimpleNamespace(store=house.store, save_requested=False)
     made = Backups(cast(Partition, partition))
-    monkeypatch.setattr("felixresp.storage.checkpoint.backup_file._PIECE_BYTES", 1)
+    monkeypatch.setattr("felixresp.storage.checkpoint.backup_file._CHUNK_BYTES", 1)
 
     made.begin(7, 1000)
     with pytest.raises(CommandError, match="Another client"):

@@ -100,10 +100,10 @@ def test_the_end_of_many_values_is_noted_some_at_a_time(house: JournalHouse) -> 
     checkpoint = house.store._checkpointer._checkpoint
     assert checkpoint is not None
 
-    left = [len(checkpoint._gone)]
-    while checkpoint._gone:
+    left = [len(checkpoint._dropped_values)]
+    while checkpoint._dropped_values:
         house.tick()
-        left.append(len(checkpoint._gone))
+        left.append(len(checkpoint._dropped_values))
 
     assert max(map(sub, left, left[1:])) <= 4000
 
@@ -175,7 +175,7 @@ def test_where_many_keys_change_a_checkpoint_comes_later(tmp_path: Path) -> None
                 house.append(1, key=b"%d" % (number % keys))
                 number += 1
             house.commit()
-        lengths[keys] = house.store._checkpointer._cut_bytes
+        lengths[keys] = house.store._checkpointer._snapshot_bytes
         end(house)
         house.store.close()
 

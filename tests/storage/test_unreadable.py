@@ -12,7 +12,7 @@ import pytest
 
 from felixresp.storage.base import Corrupt
 from felixresp.storage.local.lmdb_file import database_path
-from felixresp.storage.local.lmdb_truncation import refuse_cut_off
+from felixresp.storage.local.lmdb_truncation import refuse_truncated
 from tests.storage.house import JournalHouse, small
 from tests.storage.test_journal import commit, overwrite, reopened
 
@@ -67,7 +67,7 @@ def test_a_module_named_lmdb_does_not_hide_a_cut(
     monkeypatch.chdir(tmp_path)
 
     with pytest.raises(Corrupt, match="is cut off"):
-        refuse_cut_off(database, whole_bytes, 20)
+        refuse_truncated(database, whole_bytes, 20)
 
 
 def test_a_database_without_its_first_pages_is_refused(

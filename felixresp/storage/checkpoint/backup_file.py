@@ -1,9 +1,9 @@
-"""A backup: the records of one checkpoint in a file, byte for byte.
+"""The backup file format: the records of one checkpoint, byte for byte.
 
-A head, then marks: each begins with a byte that says what follows. The records of a
-part stand together, as they are in the database, with their own checksums. The last
-mark has their number and the crc32 of all that is before it. A file without it is not
-whole.
+A header is followed by items that each begin with a tag byte. The records of a table
+are contiguous, in the database's order, and keep their own checksums. The end item has
+the number of records and the crc32 of everything before it; a file without it is
+incomplete.
 """
 
 from __future__ import annotations
@@ -22,52 +22,52 @@ from felixresp.storage.formats.frames import refuse_unknown
 
 VERSION = 1
 _MAGIC = b"felixbak"
-_HEAD = Struct("<8sB")  # It has magic and version.
-_PART = Struct("<BB")  # The mark, and the length of the part's name, which follows.
-_RECORD = Struct("<BIQ")  # The mark, and the lengths of key and value, which follow.
-_END = Struct("<BQI")  # The mark, the number of records, and the crc32.
-_IS_PART, _IS_RECORD, _IS_END = 1, 2, 3
+_HEAD = Struct("<8sB")  # Magic, version.
+_TABLE = Struct("<BB")  # Tag, length of the table name that follows.
+_RECORD = Struct("<BIQ")  # Tag, lengths of the key and value that follow.
+_END = Struct("<BQI")  # Tag, number of records, crc32.
+_IS_TABLE, _IS_RECORD, _IS_END = 1, 2, 3
 _READ_BYTES = 2**20
 
-# Clients wait while a piece is made: of small records it has few, of large ones one.
-_PIECE_BYTES = 128 * 1024
-_PIECE_RECORDS = 250
+# Building a chunk blocks clients, so it holds a few small records or one large one.
+_CHUNK_BYTES = 128 * 1024
+_CHUNK_RECORDS = 250
 
 
 def write_pieces(reader: Reader) -> Iterator[bytes]:
-    """The file, bit by bit."""
-    piece = bytearray(_HEAD.pack(_MAGIC, VERSION))
-    check = count = here = 0
+    """Yield the backup file in chunks."""
+    chunk = bytearray(_HEAD.pack(_MAGIC, VERSION))
+    check = count = chunk_records = 0
     for name in NAMES:
-        piece += _PART.pack(_IS_PART, len(name)) + name.encode()
+        chunk += _TABLE.pack(_IS_TABLE, len(name)) + name.encode()
         for key, data in reader.rows(name):
-            piece += _RECORD.pack(_IS_RECORD, len(key), len(data) + records.CHECK_BYTES)
-            piece += key
-            piece += records.seal(key, data)
+            chunk += _RECORD.pack(_IS_RECORD, len(key), len(data) + records.CHECK_BYTES)
+            chunk += key
+            chunk += records.seal(key, data)
             count += 1
-            here += 1
-            if len(piece) >= _PIECE_BYTES or here == _PIECE_RECORDS:
-                check = crc32(piece, check)
-                yield bytes(piece)
-                piece.clear()
-                here = 0
-    check = crc32(piece, check)
-    yield bytes(piece) + _END.pack(_IS_END, count, check)
+            chunk_records += 1
+            if len(chunk) >= _CHUNK_BYTES or chunk_records == _CHUNK_RECORDS:
+                check = crc32(chunk, check)
+                yield bytes(chunk)
+                chunk.clear()
+                chunk_records = 0
+    check = crc32(chunk, check)
+    yield bytes(chunk) + _END.pack(_IS_END, count, check)
 
 
 class _Record(NamedTuple):
-    part: str
+    table: str
     key: bytes
     data: bytes
 
 
 class BackupFile:
-    """Raises StoreError where it cannot be read, is none, or is damaged."""
+    """A verified backup. Raises StoreError if unreadable, foreign or damaged."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._parts: dict[str, int] = {}  # Each begins there.
-        self.next_number = 0  # It is the lowest that no record has.
+        self._table_offsets: dict[str, int] = {}  # File offset of each table.
+        self.next_number = 0  # The lowest number that no record uses.
         try:
             with path.open("rb") as file:
                 if not file.seekable():
@@ -79,16 +79,16 @@ class BackupFile:
             raise StoreError(msg) from None
 
     def reader(self) -> Reader:
-        """All records, as a database gives them."""
+        """Return a reader of all records, like a database's."""
         return Reader(self._rows, str(self._path))
 
     def _rows(self, name: str, prefix: bytes) -> Rows:
         with self._path.open("rb") as file:
-            if (start := self._parts.get(name)) is None:
+            if (start := self._table_offsets.get(name)) is None:
                 return
             file.seek(start)
             for record in self._records(file, name):
-                if record.part != name:
+                if record.table != name:
                     return
                 if record.key.startswith(prefix):
                     yield record.key, record.data
@@ -102,38 +102,38 @@ class BackupFile:
         count = 0
         for record in self._records(file, ""):
             count += 1
-            if record.part == "state":
-                place = str(self._path)
-                state = open_record(place, record.key, record.data)
+            if record.table == "state":
+                location = str(self._path)
+                state = open_record(location, record.key, record.data)
                 self.next_number = records.decode_state(state).next_number
         end_at = file.tell() - _END.size
         file.seek(end_at)
         _, counted, check = _END.unpack(file.read(_END.size))
-        if (counted, check) != (count, _check_of(file, end_at)):
+        if (counted, check) != (count, _crc_until(file, end_at)):
             raise self._damaged(end_at)
         if file.read(1):
             raise self._damaged(end_at + _END.size)
 
-    def _records(self, file: BinaryIO, part: str) -> Iterator[_Record]:
-        """From there to the end mark, behind which it stops."""
+    def _records(self, file: BinaryIO, table: str) -> Iterator[_Record]:
+        """Yield the records from the current offset; stop just after the end item."""
         size = os.fstat(file.fileno()).st_size
         while True:
             at = file.tell()
-            mark = file.read(1)
+            tag = file.read(1)
             file.seek(at)
-            if mark == bytes((_IS_PART,)):
-                _, length = self._read(file, _PART, at)
-                part = file.read(length).decode("latin-1")
-                self._parts.setdefault(part, file.tell())
-            elif mark == bytes((_IS_RECORD,)):
+            if tag == bytes((_IS_TABLE,)):
+                _, length = self._read(file, _TABLE, at)
+                table = file.read(length).decode("latin-1")
+                self._table_offsets.setdefault(table, file.tell())
+            elif tag == bytes((_IS_RECORD,)):
                 _, key_bytes, data_bytes = self._read(file, _RECORD, at)
                 if key_bytes + data_bytes > size - file.tell():
                     raise self._damaged(at)
                 key, data = file.read(key_bytes), file.read(data_bytes)
                 if not records.is_sound(key, data):
                     raise self._damaged(at)
-                yield _Record(part, key, data)
-            elif mark == bytes((_IS_END,)):
+                yield _Record(table, key, data)
+            elif tag == bytes((_IS_END,)):
                 self._read(file, _END, at)
                 return
             else:
@@ -146,12 +146,12 @@ class BackupFile:
         return layout.unpack(data)
 
     def _damaged(self, at: int) -> Corrupt:
-        cut = "cut off" if at >= self._path.stat().st_size else "damaged"
-        return Corrupt(f"{self._path} is {cut} at offset {at}: use another backup")
+        problem = "cut off" if at >= self._path.stat().st_size else "damaged"
+        return Corrupt(f"{self._path} is {problem} at offset {at}: use another backup")
 
 
-def _check_of(file: BinaryIO, end: int) -> int:
-    """The crc32 of all before ``end``; the file stands behind the end mark again."""
+def _crc_until(file: BinaryIO, end: int) -> int:
+    """Return the crc32 of the bytes before ``end``, and seek past the end item."""
     file.seek(0)
     check = 0
     while end:

@@ -1,9 +1,9 @@
-"""A checkpoint: a consistent cut, read in slices, then written by a thread.
+"""One checkpoint: a consistent snapshot, read in slices and written by a thread.
 
-The cut is the state at one position of the journal. The loop reads it a slice at a
-time; what a command is about to change, a value or an entry of a large group, the
-engine reads first. Then the thread writes all of it in one transaction with the
-position. What could not be written is given back, and belongs to the next cut.
+The snapshot is the state at one journal position. The event loop reads it a slice at a
+time; before a command changes a value, or an entry of a large group, the engine copies
+it for the snapshot. A thread then writes everything, with the position, in one
+transaction. If that fails, the data is marked dirty again for the next checkpoint.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.image import Reader, WriteFailed
 from felixresp.storage.formats.records import State, ValueSnapshot
 
-_SLICE = 400  # This many records are read at once, in about a millisecond.
-_DROPPED = 4000  # As long takes it to note the end of so many values.
-_SLICES = 10  # So many are read where the checkpoint is late.
+_SLICE = 400  # Records per slice: about a millisecond of work.
+_DROPPED = 4000  # Dropped values handled in the same time.
+_SLICES = 10  # Slices read at once when the checkpoint is behind.
 _PAUSE_S = 0.001
 
 
 class Image(Protocol):
-    """The last checkpoint, in the database that keeps its records."""
+    """The database that holds the last checkpoint's records."""
 
     def read(self, stream: int, nodes: Iterable[Node], cache: NodeCache) -> None:
-        """Bring the nodes' payloads and indexes into memory. Raises Unreadable."""
+        """Load the nodes' payloads and indexes. Raises Unreadable."""
         ...
 
     def write(
@@ -43,28 +43,27 @@ class Image(Protocol):
         dropped: Iterable[tuple[int, bool]],
         pause: Callable[[], None],
     ) -> bool:
-        """The next checkpoint; ``dropped`` are numbers, and whether of a stream.
+        """Write a checkpoint; ``dropped`` has (number, is a stream) pairs.
 
-        True when garbage is left for the one after it. Raises WriteFailed.
+        Returns True if garbage remains for the next one. Raises WriteFailed.
         """
         ...
 
     def reader(self) -> AbstractContextManager[Reader]:
-        """All records, as they are now."""
+        """Open a consistent view of all records."""
         ...
 
     def fill(self, records: Reader) -> None:
-        """Take those of another database, while this one has none. Raises
-        WriteFailed."""
+        """Copy another database's records into this empty one. Raises WriteFailed."""
         ...
 
     def renew(self) -> None:
-        """After a failed write: what has to be opened anew. Raises StoreError."""
+        """Reopen whatever a failed write left unusable. Raises StoreError."""
         ...
 
 
 class Checkpoint:
-    """One cut, from its start until it is written."""
+    """One snapshot, from its start until it is written."""
 
     def __init__(
         self,
@@ -73,22 +72,21 @@ class Checkpoint:
         state: State,
         dropped: Sequence[tuple[int, bool]] = (),
     ) -> None:
-        """``dropped`` is what an earlier one that failed gave back."""
+        """Start the snapshot. ``dropped`` is carried over from a failed checkpoint."""
         self.state = state
-        # It is None once all is written, and no sooner: the thread may end in any way.
+        # Cleared only after a complete write, as the thread could die in any way.
         self.failure: WriteFailed | None = WriteFailed("the checkpoint was cut short")
         self.garbage_left = False
         self._keyspace = keyspace
         self._image = image
         self._values: list[ValueSnapshot] = []
-        self._unread: list[
-            SnapshotReader
-        ] = []  # These groups have more than one slice.
+        # Groups that take more than one slice.
+        self._unread: list[SnapshotReader] = []
         self._complete = False
         self._hurry = Event()
         self._thread: Thread | None = None
-        self._gone = keyspace.ledger.cut()
-        self._dropped = [*dropped]  # Each is its number, and whether a stream's.
+        self._dropped_values = keyspace.ledger.cut()
+        self._dropped = [*dropped]  # (number, is a stream)
 
     @property
     def started(self) -> bool:
@@ -96,12 +94,12 @@ class Checkpoint:
 
     @property
     def running(self) -> bool:
-        """The thread is at work."""
+        """Whether the writer thread is running."""
         return self._thread is not None and self._thread.is_alive()
 
     def read_slice(self) -> bool:
-        """Read a bit of the cut; True when all of it is read."""
-        if self._gone:
+        """Read one slice of the snapshot; return True when all of it is read."""
+        if self._dropped_values:
             self._note_dropped()
             return False
         left = _SLICE
@@ -119,28 +117,30 @@ class Checkpoint:
             left -= 1
             self._values.append(value)
             if isinstance(value, StreamSnapshot):
-                self._rescue(value.stream, value.dropped_nodes)
+                self._load_pinned(value.stream, value.dropped_nodes)
                 left -= len(value.nodes) + len(value.dropped_nodes)
                 left -= sum(len(group.pending) for group in value.groups)
                 self._unread += [g.rest for g in value.groups if g.rest is not None]
         return self._complete
 
     def _note_dropped(self) -> None:
-        """Those of them that nothing else refers to leave memory."""
-        for _ in range(min(_DROPPED, len(self._gone))):
-            value = self._gone.pop()
+        """Record a slice of the dropped values, and release the references to them."""
+        for _ in range(min(_DROPPED, len(self._dropped_values))):
+            value = self._dropped_values.pop()
             self._dropped.append((value.number, isinstance(value, Stream)))
             if isinstance(value, Stream):
-                self._rescue(value, [*value.nodes, *value.dropped_nodes])
+                self._load_pinned(value, [*value.nodes, *value.dropped_nodes])
 
     def start(self) -> None:
-        """Write what was read, on a thread."""
+        """Start the thread that writes the snapshot."""
         self._thread = Thread(target=self._write, name="checkpoint", daemon=True)
         self._thread.start()
 
     def press_on(self, seconds: float) -> None:
-        """The journal has grown long: do more of it at once, and write without pauses,
-        for which the caller waits a little."""
+        """Speed up because the journal is long: read more slices, write without pauses.
+
+        While the thread writes, the caller is blocked for up to ``seconds``.
+        """
         self._hurry.set()
         if self._thread is not None:
             self._thread.join(seconds)
@@ -150,7 +150,7 @@ class Checkpoint:
                 break
 
     def finish(self) -> None:
-        """Do what is left of it now. Look at ``failure`` then."""
+        """Complete the checkpoint synchronously. Check ``failure`` afterwards."""
         self._hurry.set()
         while not self.read_slice():
             pass
@@ -160,45 +160,50 @@ class Checkpoint:
             self._write()
 
     def free_nodes(self) -> None:
-        """It is written: its nodes may leave memory."""
+        """After a successful write, make the stored nodes evictable."""
         stored: list[Node] = []
         for value in self._values:
-            if isinstance(value, StreamSnapshot) and self._stands(value.stream):
-                gone = set(value.stream.dropped_nodes)  # These went since the cut.
+            if isinstance(value, StreamSnapshot) and self._exists(value.stream):
+                dropped = set(value.stream.dropped_nodes)  # Dropped since the snapshot.
                 stored += [
                     snapshot.node
                     for snapshot in value.nodes
-                    # It may have been stored before, open when read, or emptied since.
+                    # Skip nodes that were stored before, open when read, or changed
+                    # since.
                     if snapshot.payload is not None
                     and snapshot.node.payload is snapshot.payload
-                    and snapshot.node not in gone
+                    and snapshot.node not in dropped
                 ]
         self._keyspace.ledger.cache.stored(stored)
 
     def give_back(self) -> Sequence[tuple[int, bool]]:
-        """It was not written. The next one stores these values as they are then: what
-        was deleted in the meantime needs no room. Returns the dropped ones."""
+        """After a failed write, mark the values dirty again; return the dropped ones.
+
+        The next checkpoint stores their state at that time, so data deleted meanwhile
+        takes no disk space.
+        """
         ledger = self._keyspace.ledger
         for value in self._values:
             if isinstance(value, StreamSnapshot):
                 if ledger.holds(value.stream):
                     value.stream.take_back(value)
                 continue
-            # Where it has another key now, it changed, and belongs to the next anyway.
+            # A renamed value has changed, and so is dirty already.
             original = self._keyspace.databases[value.db].get(value.key)
             if original is not None and original.number == value.number:
                 ledger.unsaved[original] = None
         return self._dropped
 
-    def _rescue(self, stream: Stream, nodes: Iterable[Node]) -> None:
-        """A reply on its way still needs these: their records are about to go."""
+    def _load_pinned(self, stream: Stream, nodes: Iterable[Node]) -> None:
+        """Load nodes that unsent replies still need, before their records are
+        deleted."""
         for node in nodes:
             if node.pins and not node.resident:
-                # A node that cannot be read now fails later, when its reply reads it.
+                # An unreadable node fails later, when its reply reads it.
                 with suppress(StoreError):
                     self._image.read(stream.number, [node], self._keyspace.ledger.cache)
 
-    def _stands(self, stream: Stream) -> bool:
+    def _exists(self, stream: Stream) -> bool:
         return self._keyspace.get(stream.db, stream.key) is stream
 
     def _write(self) -> None:
@@ -212,5 +217,5 @@ class Checkpoint:
             self.failure = None
 
     def _pause(self) -> None:
-        """Leave the interpreter and the disk to the loop for a moment."""
+        """Yield the GIL and the disk to the event loop for a moment."""
         self._hurry.wait(_PAUSE_S)

@@ -1,8 +1,8 @@
-"""When a checkpoint is taken, and what follows from one.
+"""Checkpoint scheduling: when to start one, backpressure, and retries.
 
-It starts only when every change of the engine was submitted: the state is that at one
-place of the journal. One that could not be written gives back what it took, and the
-next one has the state of then.
+A checkpoint starts only when every change of the engine was submitted, so that its
+state matches one journal position. A failed checkpoint marks its data dirty again, and
+the next one stores the state at its own time.
 """
 
 from __future__ import annotations
@@ -16,57 +16,59 @@ from felixresp.storage.base import Statistics, StoreError
 from felixresp.storage.checkpoint.checkpoint import Checkpoint, Image
 from felixresp.storage.formats.records import State
 
-LATER_MAX: Final = 4  # A checkpoint may wait for this many times checkpoint-bytes.
-_RETRY_MS: Final = 1000  # What failed is tried again after this time.
-_LOOK_MS: Final = 1000  # A checkpoint that is due is noticed within this time.
-_WRITING_MS: Final = 5  # The end of a checkpoint is noticed within this time.
-_HELD_UP_S: Final = 0.02  # A commit waits so long for a checkpoint that is late.
-# After this time, a journal of so many times its limit takes no new data.
+# A checkpoint can be deferred to this multiple of checkpoint-bytes.
+LATER_MAX: Final = 4
+_RETRY_MS: Final = 1000  # Delay before a failed checkpoint is retried.
+_POLL_MS: Final = 1000  # How often to check whether a checkpoint is due.
+_WRITING_MS: Final = 5  # How often to check whether the writer thread has finished.
+_THROTTLE_S: Final = 0.02  # Throttle: a commit's wait for a late checkpoint.
+# Writes are refused once a checkpoint is late for _PATIENCE_MS and the journal exceeds
+# _FAR_BEHIND times its limit.
 _PATIENCE_MS: Final = 2000
 _FAR_BEHIND: Final = 2
-_MANY_KEYS: Final = 4096  # This many changed keys put a checkpoint off as far again.
+# Each multiple of this many dirty keys defers a checkpoint by checkpoint-bytes.
+_MANY_KEYS: Final = 4096
 _MOST_KEYS: Final = (LATER_MAX - 1) * _MANY_KEYS
 
 
 class Journal(Protocol):
-    """What was written since the last checkpoint, and is forgotten after the next."""
+    """The write-ahead log as the checkpointer sees it; checkpoints truncate it."""
 
     @property
     def written_bytes(self) -> int:
-        """Since it was opened."""
+        """Bytes written since the journal was opened."""
         ...
 
     @property
     def behind(self) -> bool:
-        """It does not have all that was submitted."""
+        """Whether some submitted changes are not written yet."""
         ...
 
     @property
     def urgent(self) -> bool:
-        """Nothing can go on for long without a checkpoint."""
+        """Whether writes will soon stall without a checkpoint."""
         ...
 
     @property
     def short(self) -> bool:
-        """It has no room ahead: a checkpoint gives some back."""
+        """Whether space is low; a checkpoint frees some."""
         ...
 
     def mark(self, *, clean: bool) -> State:
-        """Where it is now; ``clean``: it ends there."""
+        """Return the state at the current position; ``clean`` for a shutdown."""
         ...
 
     def forget(self, state: State) -> None:
-        """A checkpoint has all that was before."""
+        """Discard everything before ``state``, which is now checkpointed."""
         ...
 
     def look(self) -> None:
-        """A checkpoint has ended, well or not: see what room there is."""
+        """Recheck the free space after a checkpoint succeeded or failed."""
         ...
 
 
 class Limits(Protocol):
-    """After how much time and journal a checkpoint is due, and after how much nothing
-    goes on without it."""
+    """The time and journal size that trigger a checkpoint, and the journal's limit."""
 
     @property
     def checkpoint_seconds(self) -> int: ...
@@ -79,7 +81,7 @@ class Limits(Protocol):
 
 
 class Checkpointer:
-    """The checkpoints of a store, one at a time."""
+    """Runs a store's checkpoints, one at a time."""
 
     def __init__(
         self,
@@ -89,26 +91,27 @@ class Checkpointer:
         limits: Limits,
         statistics: Statistics,
     ) -> None:
-        self.failing = ""  # It says why the last checkpoint failed.
+        self.failing = ""  # Why the last checkpoint failed; empty if it did not.
         self._keyspace = keyspace
         self._image = image
         self._journal = journal
         self._limits = limits
         self._statistics = statistics
         self._checkpoint: Checkpoint | None = None
-        self._stored_bytes = 0  # A checkpoint holds this much of the journal.
-        self._cut_bytes = 0  # The running checkpoint began after this much.
+        self._stored_bytes = 0  # Journal bytes covered by the last checkpoint.
+        self._snapshot_bytes = 0  # Journal bytes when the running one began.
         self._now_ms = 0
-        self._least_bytes = 0  # With less journal no checkpoint is due.
+        self._floor_bytes = 0  # Cheap lower bound of _limit_bytes.
         self._due_ms: int | None = None
         self._retry_ms: int | None = None
-        self._late_ms: int | None = None  # The running checkpoint is late since then.
-        self._asked = False  # Another checkpoint follows the running one.
-        self._dropped: Sequence[tuple[int, bool]] = ()  # A failed one gave these back.
+        self._late_ms: int | None = None  # When the running checkpoint became late.
+        self._requested = False  # Another checkpoint is to follow the running one.
+        # Carried over from a failed one.
+        self._dropped: Sequence[tuple[int, bool]] = ()
         self._garbage_left = False
 
     def start(self, state: State) -> None:
-        """The first checkpoint, of what was recovered. Raises WriteFailed."""
+        """Write the first checkpoint, of the recovered state. Raises WriteFailed."""
         checkpoint = Checkpoint(self._keyspace, self._image, state)
         checkpoint.finish()
         if checkpoint.failure is not None:
@@ -122,12 +125,12 @@ class Checkpointer:
 
     @property
     def pending(self) -> bool:
-        """Who asked for a checkpoint is still waiting."""
-        return self._checkpoint is not None or self._asked
+        """Whether a checkpoint is running or requested."""
+        return self._checkpoint is not None or self._requested
 
     @property
     def tail_bytes(self) -> int:
-        """Bytes of the journal that no checkpoint holds."""
+        """Journal bytes that no checkpoint covers."""
         return self._journal.written_bytes - self._stored_bytes
 
     @property
@@ -136,28 +139,30 @@ class Checkpointer:
             return False
         if self._retry_ms is not None:
             return self._retry_ms <= self._now_ms
-        if self._asked or self._journal.urgent:
+        if self._requested or self._journal.urgent:
             return True
-        tail_bytes = self.tail_bytes  # It is rarely near the limit.
-        if tail_bytes >= self._least_bytes and tail_bytes >= self._limit_bytes:
+        tail_bytes = self.tail_bytes  # Rarely near the limit: try the cheap test first.
+        if tail_bytes >= self._floor_bytes and tail_bytes >= self._limit_bytes:
             return True
         return self._due_ms is not None and self._due_ms <= self._now_ms
 
     @property
     def _limit_bytes(self) -> int:
-        """Of the journal, until a checkpoint is due. It writes something for each key
-        that changed: where these are many it comes later, or it would take more time
-        than the commands since the last one."""
+        """The journal size at which a checkpoint is due.
+
+        A checkpoint writes a record for each dirty key. With many dirty keys it is
+        deferred, or it would cost more than the commands since the last one.
+        """
         limits = self._limits
         changed = min(len(self._keyspace.ledger.unsaved), _MOST_KEYS)
         limit_bytes = limits.checkpoint_bytes * (_MANY_KEYS + changed) // _MANY_KEYS
         return min(limit_bytes, limits.journal_max_bytes // 2)
 
     def advance(self, now_ms: int, *, all_submitted: bool) -> int | None:
-        """Do a bit of it; ms until there is more to do, or None."""
+        """Do one step; return the ms until the next, or None if there is no work."""
         self._now_ms = now_ms
         limits = self._limits
-        self._least_bytes = min(limits.checkpoint_bytes, limits.journal_max_bytes // 2)
+        self._floor_bytes = min(limits.checkpoint_bytes, limits.journal_max_bytes // 2)
         checkpoint = self._checkpoint
         if checkpoint is None:
             return self._wait(now_ms, all_submitted=all_submitted)
@@ -176,9 +181,9 @@ class Checkpointer:
         return _WRITING_MS
 
     def _wait(self, now_ms: int, *, all_submitted: bool) -> int | None:
-        """No checkpoint is running: start one when it is due."""
+        """While no checkpoint is running, start one if it is due."""
         short = self._journal.short
-        if not (self.tail_bytes or self._garbage_left or self._asked):
+        if not (self.tail_bytes or self._garbage_left or self._requested):
             return _RETRY_MS if short or self._journal.behind else None
         if self._due_ms is None:
             wait_ms = 0 if self._garbage_left else self._limits.checkpoint_seconds
@@ -190,10 +195,10 @@ class Checkpointer:
             return 0
         if self._retry_ms is not None:
             return max(self._retry_ms - now_ms, 1)
-        return _LOOK_MS
+        return _POLL_MS
 
     def press_on(self) -> None:
-        """Who writes waits a little where the journal is longer than it may be."""
+        """Throttle writers briefly while the journal exceeds journal-max-bytes."""
         checkpoint = self._checkpoint
         if (
             checkpoint is not None
@@ -202,12 +207,12 @@ class Checkpointer:
         ):
             if self._late_ms is None:
                 self._late_ms = self._now_ms
-            checkpoint.press_on(_HELD_UP_S)
+            checkpoint.press_on(_THROTTLE_S)
             self.advance(self._now_ms, all_submitted=True)
 
     @property
     def far_behind(self) -> bool:
-        """That did not help the checkpoint enough."""
+        """Whether throttling has failed to let the checkpoint catch up."""
         return (
             self._late_ms is not None
             and self._now_ms - self._late_ms > _PATIENCE_MS
@@ -215,28 +220,28 @@ class Checkpointer:
         )
 
     def ask(self) -> None:
-        """One that begins now, or when the running one has ended."""
+        """Request a checkpoint: now, or after the running one."""
         if self._checkpoint is None:
             self.cut()
         else:
-            self._asked = True
+            self._requested = True
 
     def save(self, *, clean: bool = False) -> bool:
-        """Store the state of now, and wait for it; whether that was possible."""
+        """Checkpoint the current state synchronously; return whether it succeeded."""
         self.finish()  # The running one has an older state.
         self.cut(clean=clean)
         self.finish()
         return not self.failing
 
     def cut(self, *, clean: bool = False) -> None:
-        """Start a checkpoint: the engine is where the journal ends."""
+        """Start a checkpoint. The engine's state must match the journal's end."""
         state = self._journal.mark(clean=clean)
         self._checkpoint = Checkpoint(self._keyspace, self._image, state, self._dropped)
-        self._cut_bytes = self._journal.written_bytes
-        self._asked, self._retry_ms, self._dropped = False, None, ()
+        self._snapshot_bytes = self._journal.written_bytes
+        self._requested, self._retry_ms, self._dropped = False, None, ()
 
     def finish(self) -> None:
-        """Wait for the running one."""
+        """Wait for the running checkpoint."""
         if self._checkpoint is not None:
             self._checkpoint.finish()
             self._end()
@@ -253,17 +258,17 @@ class Checkpointer:
         self._late_ms = None
         self._statistics.checkpoints += 1
         self._garbage_left = checkpoint.garbage_left
-        self._stored_bytes = self._cut_bytes
+        self._stored_bytes = self._snapshot_bytes
         checkpoint.free_nodes()
         self._journal.forget(checkpoint.state)
         self._journal.look()
 
     def _fail(self, checkpoint: Checkpoint) -> None:
-        """Another one is made soon, of the state of then."""
+        """Record a failed checkpoint and schedule a retry."""
         self._statistics.checkpoint_failures += 1
         self.failing = str(checkpoint.failure)
         self._dropped = checkpoint.give_back()
-        self._asked, self._retry_ms = True, self._now_ms + _RETRY_MS
-        with suppress(StoreError):  # Else the next one fails too, and says why.
+        self._requested, self._retry_ms = True, self._now_ms + _RETRY_MS
+        with suppress(StoreError):  # If so, the retry fails too and reports why.
             self._image.renew()
             self._journal.look()

@@ -1,7 +1,7 @@
-"""The records of a checkpoint as a whole: a keyspace out of them, and into them.
+"""Load a keyspace from checkpoint records, and write snapshots as records.
 
-It knows which records there are and in which order they are read and written, not
-where they are kept: in LMDB, or in another database.
+This module knows the tables and the order of reading and writing, but not the database
+(LMDB or another) that holds them.
 """
 
 from __future__ import annotations
@@ -28,47 +28,50 @@ from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.formats.records import ValueSnapshot
 
-_OF_GROUP = ("consumers", "pending", "dead")
-_OF_STREAM = ("nodes", "payloads", "producers", "iids", "groups", *_OF_GROUP)
-# The tables of every database that keeps records.
-NAMES = ("state", "values", *_OF_STREAM, "garbage")
+_GROUP_TABLES = ("consumers", "pending", "dead")
+_STREAM_TABLES = ("nodes", "payloads", "producers", "iids", "groups", *_GROUP_TABLES)
+# The tables that every checkpoint database has.
+NAMES = ("state", "values", *_STREAM_TABLES, "garbage")
 
 Rows = Iterator[tuple[bytes, bytes]]
 
 
 def names_under(prefix: bytes) -> Sequence[str]:
-    """The tables that have records of this stream or group."""
-    return _OF_STREAM if len(prefix) == 8 else _OF_GROUP
+    """Return the tables that have records under a stream's or group's prefix."""
+    return _STREAM_TABLES if len(prefix) == 8 else _GROUP_TABLES
 
 
 class WriteFailed(Exception):
-    """The transaction was not committed, or PostgreSQL's answer did not come. So the
-    next checkpoint deletes what this one may have written and is gone by then."""
+    """The transaction was not committed, or PostgreSQL did not confirm it.
+
+    So the next checkpoint also deletes what this one may have written, if it has been
+    removed by then.
+    """
 
     next_step = "free some space and start again"
 
 
 class Writer(Protocol):
-    """What takes the records of a checkpoint."""
+    """The write transaction of a checkpoint."""
 
     def put(self, name: str, key: bytes, data: bytes, *, grows: bool = False) -> None:
-        """``grows``: it is likely to be replaced by the next checkpoint."""
+        """Store a record. ``grows``: the next checkpoint will likely replace it."""
         ...
 
     def delete(self, name: str, key: bytes) -> None: ...
 
     def mark_garbage(self, prefix: bytes) -> None:
-        """Everything under this stream or group is to be deleted by and by."""
+        """Queue all records of this stream or group for incremental deletion."""
         ...
 
 
 class Reader:
-    """``fetch`` gives the rows of a table whose keys have a prefix, in order."""
+    """Reads verified records. ``fetch(table, prefix)`` yields raw rows in order."""
 
     def __init__(self, fetch: Callable[[str, bytes], Rows], place: str) -> None:
         self._fetch = fetch
         self.place = place
-        self.key = b""  # It says which record was read, should it not make sense.
+        self.key = b""  # The last key read, to report a damaged record.
 
     def rows(self, name: str, prefix: bytes = b"") -> Rows:
         for key, data in self._fetch(name, prefix):
@@ -76,14 +79,16 @@ class Reader:
             yield key, open_record(self.place, key, data)
 
     def prefetch(self, names: Iterable[str], prefix: bytes) -> Reader:
-        """A reader of these rows that cannot fail halfway for lack of an answer."""
+        """Fetch the rows now, so that reading them cannot time out halfway."""
         rows = {name: list(self._fetch(name, prefix)) for name in names}
         return Reader(lambda name, _: iter(rows[name]), self.place)
 
 
 def open_record(place: str, key: bytes, data: bytes) -> bytes:
-    """A record without its checksum. Raises Corrupt, or StoreError for an unknown
-    version."""
+    """Verify a record and strip its checksum.
+
+    Raises Corrupt, or StoreError for an unknown version.
+    """
     if data and not records.is_known(data[0]):
         where = f"{place}, key {key.hex()}"
         refuse_unknown(data[0], records.RECORD_VERSION, where)
@@ -96,8 +101,10 @@ def open_record(place: str, key: bytes, data: bytes) -> bytes:
 
 
 def load(reader: Reader, keyspace: Keyspace) -> None:
-    """All that is always in memory. Raises Corrupt, or StoreError for an unknown
-    version."""
+    """Load everything but node payloads into the keyspace.
+
+    Raises Corrupt, or StoreError for an unknown version.
+    """
     try:
         streams: dict[bytes, Stream] = {}
         for key, data in reader.rows("values"):
@@ -113,10 +120,10 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
 
 
 def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
-    """Fill groups that left memory. Raises Corrupt."""
+    """Reload evicted groups. Raises Corrupt."""
     for group in groups:
         key = records.group_key(group.stream.number, group.number)
-        rows = reader.prefetch(_OF_GROUP, key)
+        rows = reader.prefetch(_GROUP_TABLES, key)
         try:
             _fill_groups(rows, {key: group}, key)
             group.mark_resident()
@@ -131,7 +138,7 @@ def load_node(
     node: Node,
     cache: NodeCache,
 ) -> None:
-    """A node's payload and index, into memory. Raises Unreadable."""
+    """Load a node's payload and index from its record. Raises Unreadable."""
     try:
         if data is None or not records.is_sound(key, data):
             raise ValueError
@@ -178,7 +185,7 @@ def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Gr
 
 
 def _fill_groups(reader: Reader, groups: dict[bytes, Group], prefix: bytes) -> None:
-    """Consumers, dead letters and pending entries, of keys with this prefix."""
+    """Load the consumers, dead letters and pending entries under a key prefix."""
     for key, data in reader.rows("consumers", prefix):
         if (group := groups.get(key[:16])) is not None:
             group.restore_consumer(records.decode_consumer(key[16:], data))
@@ -203,7 +210,7 @@ def write(
     values: Iterable[ValueSnapshot],
     dropped: Iterable[tuple[int, bool]],
 ) -> None:
-    """``dropped`` are numbers, and whether of a stream."""
+    """Write snapshots and deletions; ``dropped`` has (number, is a stream) pairs."""
     for number, is_stream in dropped:
         writer.delete("values", records.stream_key(number))
         if is_stream:
@@ -217,7 +224,7 @@ def write(
 
 
 def copy(reader: Reader, writer: Writer) -> None:
-    """All records but the state, which says where a journal is."""
+    """Copy all records except the state, which refers to the source's journal."""
     for name in NAMES:
         if name != "state":
             for key, data in reader.rows(name):
@@ -228,8 +235,8 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
     number = stream.number
     own_key = records.stream_key(number)
     writer.put("values", own_key, records.encode_value(stream))
-    # Dropped nodes go first: a new one may start at the same ID. The keys are those
-    # that node_key() makes, in less time.
+    # Delete dropped nodes first: a new one may start at the same ID. The keys equal
+    # node_key()'s, but are built faster.
     for dropped in stream.dropped_nodes:
         key = own_key + pack_id(dropped.first)
         writer.delete("nodes", key)
@@ -243,8 +250,8 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
             writer.put("payloads", key, data, grows=node.ids is not None)
     if stream.producers is not None:
         _write_producers(writer, number, stream.producers)
-    for gone in stream.dropped_groups:
-        key = records.group_key(number, gone)
+    for dropped_number in stream.dropped_groups:
+        key = records.group_key(number, dropped_number)
         writer.delete("groups", key)
         writer.mark_garbage(key)
     for group in stream.groups:
@@ -254,8 +261,8 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
 def _write_producers(writer: Writer, stream: int, producers: ProducersSnapshot) -> None:
     data = records.encode_producers(producers.history)
     writer.put("producers", records.stream_key(stream), data)
-    for gone in producers.dropped:
-        writer.delete("iids", records.tracked_key(stream, gone))
+    for dropped_number in producers.dropped:
+        writer.delete("iids", records.tracked_key(stream, dropped_number))
     for number, tracked in producers.tracked.items():
         key = records.tracked_key(stream, number)
         writer.put("iids", key, records.encode_iid(tracked))
@@ -264,8 +271,8 @@ def _write_producers(writer: Writer, stream: int, producers: ProducersSnapshot) 
 def _write_group(writer: Writer, stream: int, group: GroupSnapshot) -> None:
     number = group.number
     writer.put("groups", records.group_key(stream, number), records.encode_group(group))
-    for gone in group.dropped_consumers:
-        writer.delete("consumers", records.consumer_key(stream, number, gone))
+    for dropped_number in group.dropped_consumers:
+        writer.delete("consumers", records.consumer_key(stream, number, dropped_number))
     for consumer, name, seen_ms, active_ms in group.consumers:
         key = records.consumer_key(stream, number, consumer)
         writer.put("consumers", key, records.encode_consumer(name, seen_ms, active_ms))

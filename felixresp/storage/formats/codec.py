@@ -1,7 +1,7 @@
-"""Changes to bytes and back: what a journal frame holds.
+"""Encode and decode changes: the contents of a journal frame.
 
-The form of each kind stands in key_codec.py, stream_codec.py or group_codec.py, and
-what many of them share in fields.py.
+The format of each kind is in key_codec.py, stream_codec.py or group_codec.py; shared
+helpers are in fields.py.
 """
 
 from __future__ import annotations
@@ -32,20 +32,19 @@ from felixresp.storage.formats.key_codec import (
 from felixresp.storage.formats.stream_codec import STREAM_FORMS, write_appended
 
 FORMS: Final[Forms] = {**KEY_FORMS, **STREAM_FORMS, **GROUP_FORMS}
-_WRITE: Final[dict[type[Change], Write]] = {of: FORMS[of][0] for of in FORMS}
-_READ: Final[dict[int, Read]] = {of.KIND: FORMS[of][1] for of in FORMS}
+_WRITE: Final[dict[type[Change], Write]] = {cls: FORMS[cls][0] for cls in FORMS}
+_READ: Final[dict[int, Read]] = {cls.KIND: FORMS[cls][1] for cls in FORMS}
 
 
 class Undecodable(Exception):
-    """These bytes are no change, or speak of something that is not there."""
+    """The bytes are not a valid change, or refer to an object that does not exist."""
 
 
 def encode_changes(changes: Iterable[Change], before: Sequence[bytes] = ()) -> bytes:
-    """The changes back to back, behind those that were encoded ``before``; those that
-    are not durable are left out."""
+    """Encode the durable changes and append them to those encoded ``before``."""
     parts = list(before)
     for change in changes:
-        if type(change) is Appended:  # It is by far the most common.
+        if type(change) is Appended:  # By far the most common.
             parts.append(write_appended(change))
         elif type(change) is StringSet:  # A transaction may have thousands.
             parts.append(write_string_set(change))
@@ -61,17 +60,17 @@ def encode_changes(changes: Iterable[Change], before: Sequence[bytes] = ()) -> b
 
 
 class Decoder:
-    """Turns bytes into changes of one keyspace's live objects.
+    """Decodes changes that refer to the live objects of one keyspace.
 
-    Numbers become the objects of the keyspace that is being recovered: decode a
-    change only after the one before it was applied.
+    Numbers resolve to objects of the keyspace being recovered, so apply each change
+    before decoding the next.
     """
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._targets = Targets(keyspace)
 
     def changes(self, data: bytes) -> Iterator[Change]:
-        """Raises Undecodable."""
+        """Yield the changes of a batch. Raises Undecodable."""
         at, end = 0, len(data)
         while at < end:
             try:

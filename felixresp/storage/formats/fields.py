@@ -1,10 +1,9 @@
-"""What changes of many kinds have in their bytes: a target, ids, texts, times.
+"""Fields that many encoded changes share: target, IDs, byte strings, times.
 
-A change is its kind (one byte) and fixed fields, then what varies in length.
-Streams, strings, groups and consumers are written as numbers. Integers are
-little-endian, ids 16 bytes big-endian, texts last and in the order of their
-lengths. Any difference in what is written needs a new ``FRAME_VERSION`` (in
-frames.py).
+A change is its kind (one byte), fixed fields, then variable-length fields. Streams,
+strings, groups and consumers are written as numbers. Integers are little-endian, IDs
+are 16 bytes big-endian, and byte strings come last, in the order of their lengths. Any
+change to the format needs a new ``FRAME_VERSION`` (in frames.py).
 """
 
 from __future__ import annotations
@@ -38,9 +37,9 @@ if COMPILED:
     from felixresp import native
 
 
-# These are Final, because a compiled function finds such a name without a look-up.
-TARGET: Final = Struct("<BQ")  # The fields are the kind and the target's number.
-IDS: Final = Struct("<BQI")  # The third field is the number of ids.
+# Final lets mypyc access these names without a dict lookup.
+TARGET: Final = Struct("<BQ")  # Fields: kind and the target's number.
+IDS: Final = Struct("<BQI")  # Fields: kind, target's number, number of IDs.
 
 _COUNT_MAX: Final = 2**64 - 1
 _TIME_MIN: Final = -(2**63)
@@ -48,7 +47,7 @@ _TIME_MAX: Final = 2**63 - 1
 
 
 class Targets:
-    """The live objects of one keyspace, by the numbers that stand for them."""
+    """The live objects of one keyspace, by number."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.keyspace = keyspace
@@ -83,26 +82,26 @@ class Targets:
         return self.consumers[group, consumer].member(user)
 
 
-# Write makes bytes of a change; Read finds one at a place in a batch, and its end.
+# Write encodes a change. Read decodes one at an offset and also returns its end.
 Write = Callable[[Any], bytes]
 Read = Callable[[Targets, bytes, int], tuple[Change, int]]
 Forms = Mapping[type[Change], tuple[Write, Read]]
 
 
 def write_target(c: Dropped | GroupDestroyed | Repeated) -> bytes:
-    """All of a change that says no more than to what it happened."""
+    """Encode a change that has only a target."""
     return TARGET.pack(c.KIND, c.target.number)
 
 
 def write_ids(
     c: Deleted | Thinned | Forced | Redriven | Discarded,
 ) -> bytes:
-    """All of a change that happened to these entries."""
+    """Encode a change that has only a target and entry IDs."""
     return pack_listed(c.KIND, c.target.number, c.ids)
 
 
 def read_ids(data: bytes, at: int) -> tuple[int, list[EntryID], int]:
-    """The target's number, the ids, and where they end."""
+    """Return the target's number, the IDs, and the end offset."""
     _, number, count = IDS.unpack_from(data, at)
     ids, end = unpack_ids(data, at + IDS.size, count)
     return number, ids, end
@@ -132,7 +131,7 @@ def unpack_ids(data: bytes, at: int, count: int) -> tuple[list[EntryID], int]:
 def read_texts(
     data: bytes, at: int, lengths: Iterable[int]
 ) -> tuple[Sequence[bytes], int]:
-    """Texts of these lengths from ``at`` on, and where the last one ends."""
+    """Return byte strings of these lengths from ``at`` on, and the end offset."""
     texts = []
     for length in lengths:
         texts.append(data[at : at + length])
@@ -141,10 +140,10 @@ def read_texts(
 
 
 def within(count: int) -> int:
-    """A client may set an entry's counts to any integer."""
+    """Clamp a count to 64 bits; a client may set it to any integer."""
     return min(max(count, 0), _COUNT_MAX)
 
 
 def within_time(unix_ms: int) -> int:
-    """A client may set an idle time or a delay to any integer."""
+    """Clamp a time to 64 bits; a client may set any idle time or delay."""
     return min(max(unix_ms, _TIME_MIN), _TIME_MAX)

@@ -1,8 +1,8 @@
-"""Segments and frames: the journal's bytes.
+"""The on-disk format of the journal (write-ahead log): segments and frames.
 
-A segment starts with a block that names its version, number and random salt.
-Frames follow, each on a block boundary. A frame's checksum covers the salt, so
-what an earlier life of the file left behind is never taken for a frame.
+A segment starts with a block that holds its version, number and a random salt. Frames
+follow, each on a block boundary. A frame's checksum covers the salt, so stale data in a
+recycled file is never mistaken for a frame.
 """
 
 from __future__ import annotations
@@ -18,29 +18,29 @@ from zlib import crc32
 from felixresp.storage.base import Corrupt, StoreError
 
 SEGMENT_VERSION = 1
-FRAME_VERSION = 3  # It covers the form of the changes too, see codec.py.
+FRAME_VERSION = 3  # Also covers the encoding of changes; see codec.py.
 BLOCK_BYTES: Final = 512
 
 _NAME = re.compile(r"journal-(\d{16})")
 _SEGMENT_MAGIC: Final = b"felixjnl"
-# The fields are the magic, version, number, salt and the checksum of these.
+# Fields: magic, version, number, salt and the checksum of these.
 _SEGMENT: Final = Struct("<8sIQ16sI")
 _MAGIC: Final = b"\xf5fxJ"
-# The fields are the magic, version, flags, checksum, seq and payload length.
+# Fields: magic, version, flags, checksum, seq and payload length.
 _FRAME: Final = Struct("<4sBBIQQ")
-# Beside salt and payload, the checksum covers version, flags, seq and length.
+# Besides salt and payload, the checksum covers version, flags, seq and length.
 _SEALED: Final = Struct("<BBQQ")
-# This flag marks a frame written without a sync: those before it may be missing.
+# Flag of a frame written without fsync: earlier frames may be missing.
 _UNSYNCED: Final = 1
 FRAME_BYTES: Final = _FRAME.size
-# Compiled code looks up other names in a dict each time.
+# Bound once: mypyc would look these up on every call.
 _pack_frame: Final = _FRAME.pack
 _pack_sealed: Final = _SEALED.pack
 _crc32: Final = crc32
 
 
 class Position(NamedTuple):
-    """Where the frame ``seq`` stands, or will."""
+    """The location of frame ``seq``, written or still to come."""
 
     seq: int
     segment: int
@@ -50,7 +50,7 @@ class Position(NamedTuple):
 class Frame(NamedTuple):
     seq: int
     payload: bytes
-    end: int  # The next frame starts there.
+    end: int  # Offset of the next frame.
     synced: bool
 
 
@@ -59,33 +59,36 @@ def segment_path(directory: Path, number: int) -> Path:
 
 
 def segment_numbers(directory: Path) -> list[int]:
-    """The segments in a directory, ascending."""
+    """Return the numbers of the segments in a directory, ascending."""
     found = map(_NAME.fullmatch, os.listdir(directory))
     return sorted(int(match[1]) for match in found if match)
 
 
 def encode_segment(number: int, salt: bytes) -> bytes:
-    """The first block."""
+    """Encode a segment's header block."""
     fixed = _SEGMENT.pack(_SEGMENT_MAGIC, SEGMENT_VERSION, number, salt, 0)[:-4]
     return (fixed + crc32(fixed).to_bytes(4, "little")).ljust(BLOCK_BYTES, b"\0")
 
 
 def read_salt(data: mmap, path: Path, number: int) -> bytes:
-    """Raises Corrupt, or StoreError for an unknown version."""
+    """Verify a segment's header and return its salt.
+
+    Raises Corrupt, or StoreError for an unknown version.
+    """
     if len(data) >= BLOCK_BYTES:
-        magic, version, named, salt, check = _SEGMENT.unpack_from(data)
+        magic, version, stored_number, salt, check = _SEGMENT.unpack_from(data)
         if crc32(data[: _SEGMENT.size - 4]) == check and magic == _SEGMENT_MAGIC:
             refuse_unknown(version, SEGMENT_VERSION, str(path))
-            if named == number:
+            if stored_number == number:
                 return bytes(salt)
     msg = f"{path}: the segment's header at offset 0 is damaged: restore a backup"
     raise Corrupt(msg)
 
 
-def refuse_unknown(version: int, known: int, place: str) -> None:
+def refuse_unknown(version: int, known: int, location: str) -> None:
     if version != known:
         msg = (
-            f"{place}: format version {version} is unknown to this felixresp,"
+            f"{location}: format version {version} is unknown to this felixresp,"
             f" which reads version {known}; use the release that wrote it"
         )
         raise StoreError(msg)
@@ -94,7 +97,7 @@ def refuse_unknown(version: int, known: int, place: str) -> None:
 def encode_frame(
     seq: int, head: bytes, data: bytes, salt: bytes, *, synced: bool
 ) -> bytes:
-    """``head`` and ``data`` are the payload. That may be large: it is copied once."""
+    """Encode a frame whose payload, ``head + data``, is copied only once."""
     flags = 0 if synced else _UNSYNCED
     length = len(head) + len(data)
     sealed = _pack_sealed(FRAME_VERSION, flags, seq, length)
@@ -104,7 +107,7 @@ def encode_frame(
 
 
 def read_frame(data: mmap, offset: int, salt: bytes, seq_min: int) -> Frame | None:
-    """The frame at ``offset``, None where no valid one with that seq or more is.
+    """Return the frame at ``offset`` if it is valid and its seq >= ``seq_min``.
 
     Raises StoreError for an unknown version.
     """
@@ -125,9 +128,9 @@ def read_frame(data: mmap, offset: int, salt: bytes, seq_min: int) -> Frame | No
 def find_frame(
     data: mmap, offset: int, salt: bytes, seq_min: int
 ) -> tuple[int, Frame] | None:
-    """The first valid frame at or after ``offset``, and its place."""
-    # Until 3.11.4 Python looks at the byte behind what it searches, where the process
-    # ends if nothing is mapped there. No frame begins in the last bytes.
+    """Return the offset and frame of the first valid one at or after ``offset``."""
+    # Before 3.11.4, find() reads one byte past its range, and crashes if that is
+    # unmapped. No frame can begin in the last bytes anyway.
     end = len(data) - len(_MAGIC)
     at = data.find(_MAGIC, offset, end)
     while at >= 0:
@@ -140,9 +143,9 @@ def find_frame(
 
 
 def torn_length(data: mmap, offset: int, seq: int) -> int:
-    """Bytes of a write of frame ``seq`` at ``offset`` that did not finish.
+    """Return the size of a torn write of frame ``seq`` at ``offset``, or 0.
 
-    Anything else there is zeros, or was left by an earlier life of the file.
+    Anything else there is zeros, or stale data in a recycled file.
     """
     if offset + FRAME_BYTES > len(data):
         return 0

@@ -1,4 +1,4 @@
-"""Changes of groups as bytes: consumers, claims, dead letters, settings."""
+"""Journal encoding of group changes: consumers, claims, dead letters, settings."""
 
 from __future__ import annotations
 
@@ -53,24 +53,24 @@ if COMPILED:
     from felixresp import native
 
 
-def _known(count: int | None) -> int:
-    """How ``entries_read`` is written: 0 where it is not known."""
+def _encode_read(count: int | None) -> int:
+    """Encode ``entries_read``: the count plus one, or 0 if unknown."""
     return 0 if count is None else count + 1
 
 
-def _unknown(count: int) -> int | None:
+def _decode_read(count: int) -> int | None:
     return count - 1 if count else None
 
 
 # --- the group and its head
 
-# The fields are the kind, group, stream, head, entries read, passed and name length.
+# Fields: kind, group, stream, head, entries read, passed and name length.
 _CREATED: Final = Struct("<BQQ16sQQQ")
 
 
 def _write_group_created(c: GroupCreated) -> bytes:
     group = c.target
-    counts = _known(c.entries_read), c.passed, len(group.name)
+    counts = _encode_read(c.entries_read), c.passed, len(group.name)
     numbers = group.number, group.stream.number
     return _CREATED.pack(c.KIND, *numbers, pack_id(c.head), *counts) + group.name
 
@@ -81,7 +81,7 @@ def _read_group_created(targets: Targets, data: bytes, at: int) -> tuple[Change,
     at += _CREATED.size
     group = Group(targets.stream(stream), number, data[at : at + length])
     targets.groups[number] = group
-    change = GroupCreated(group, unpack_id(head), _unknown(read), passed)
+    change = GroupCreated(group, unpack_id(head), _decode_read(read), passed)
     return change, at + length
 
 
@@ -90,64 +90,64 @@ def _read_group_destroyed(targets: Targets, data: bytes, at: int) -> tuple[Chang
     return GroupDestroyed(targets.groups.pop(number)), at + TARGET.size
 
 
-# The fields are the kind, group, head, entries read and passed.
+# Fields: kind, group, head, entries read and passed.
 _MOVED: Final = Struct("<BQ16sQQ")
 
 
 def _write_moved(c: GroupMoved | Passed) -> bytes:
-    read = _known(c.entries_read)
+    read = _encode_read(c.entries_read)
     return _MOVED.pack(c.KIND, c.target.number, pack_id(c.head), read, c.passed)
 
 
 def _read_group_moved(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     _, number, head, read, passed = _MOVED.unpack_from(data, at)
-    counts = unpack_id(head), _unknown(read), passed
+    counts = unpack_id(head), _decode_read(read), passed
     return GroupMoved(targets.groups[number], *counts), at + _MOVED.size
 
 
 def _read_passed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     _, number, head, read, passed = _MOVED.unpack_from(data, at)
-    counts = unpack_id(head), _unknown(read), passed
+    counts = unpack_id(head), _decode_read(read), passed
     return Passed(targets.groups[number], *counts), at + _MOVED.size
 
 
-# The fields are the kind, group, head, entries read, passed and now.
+# Fields: kind, group, head, entries read, passed and now.
 _SOUGHT: Final = Struct("<BQ16sQQq")
 
 
 def _write_sought(c: Sought) -> bytes:
-    counts = _known(c.entries_read), c.passed
+    counts = _encode_read(c.entries_read), c.passed
     return _SOUGHT.pack(c.KIND, c.target.number, pack_id(c.head), *counts, c.now_ms)
 
 
 def _read_sought(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     _, number, head, read, passed, now_ms = _SOUGHT.unpack_from(data, at)
-    counts = unpack_id(head), _unknown(read), passed
+    counts = unpack_id(head), _decode_read(read), passed
     return Sought(targets.groups[number], *counts, now_ms), at + _SOUGHT.size
 
 
 # --- its settings; records.py writes them too
 
-# The fields are the kind, group, paused, learned ms, deadline and number of settings.
+# Fields: kind, group, paused, learned ms, deadline and number of settings.
 _CONFIGURED: Final = Struct("<BQ?qqI")
-_SETTING: Final = Struct("<II")  # The fields are the lengths of name and value.
+_SETTING: Final = Struct("<II")  # Fields: lengths of name and value.
 
 
 def encode_settings(settings: Mapping[str, str]) -> bytes:
     parts: list[bytes] = []
-    for words in settings.items():
-        name, value = [word.encode(errors="surrogateescape") for word in words]
+    for texts in settings.items():
+        name, value = [text.encode(errors="surrogateescape") for text in texts]
         parts += (_SETTING.pack(len(name), len(value)), name, value)
     return b"".join(parts)
 
 
 def decode_settings(data: bytes, at: int, count: int) -> tuple[dict[str, str], int]:
-    """The settings that start at ``at``, and where they end."""
+    """Return the settings that start at ``at``, and the end offset."""
     settings = {}
     for _ in range(count):
         lengths = _SETTING.unpack_from(data, at)
-        words, at = read_texts(data, at + _SETTING.size, lengths)
-        name, value = [word.decode(errors="surrogateescape") for word in words]
+        texts, at = read_texts(data, at + _SETTING.size, lengths)
+        name, value = [text.decode(errors="surrogateescape") for text in texts]
         settings[name] = value
     return settings, at
 
@@ -166,7 +166,7 @@ def _read_configured(targets: Targets, data: bytes, at: int) -> tuple[Change, in
 
 # --- consumers
 
-# The fields are the kind, group, consumer, seen ms, active ms and name length.
+# Fields: kind, group, consumer, seen ms, active ms and name length.
 _CONSUMER: Final = Struct("<BQQqqQ")
 
 
@@ -188,27 +188,27 @@ def _read_consumer_created(
     return ConsumerCreated(targets.groups[group], consumer), at + length
 
 
-_CONSUMER_GONE: Final = Struct("<BQQ")  # The fields are the kind, group and consumer.
+_CONSUMER_DELETED: Final = Struct("<BQQ")  # Fields: kind, group and consumer.
 
 
 def _write_consumer_deleted(c: ConsumerDeleted) -> bytes:
-    return _CONSUMER_GONE.pack(c.KIND, c.target.number, c.consumer.number)
+    return _CONSUMER_DELETED.pack(c.KIND, c.target.number, c.consumer.number)
 
 
 def _read_consumer_deleted(
     targets: Targets, data: bytes, at: int
 ) -> tuple[Change, int]:
-    _, group, number = _CONSUMER_GONE.unpack_from(data, at)
+    _, group, number = _CONSUMER_DELETED.unpack_from(data, at)
     consumer = targets.consumers.pop((group, number))
-    return ConsumerDeleted(targets.groups[group], consumer), at + _CONSUMER_GONE.size
+    return ConsumerDeleted(targets.groups[group], consumer), at + _CONSUMER_DELETED.size
 
 
 # --- claims
 
-# The fields are the kind, group, consumer, head, entries read, passed, now, deadline,
-# nonce, user length and number of ids.
+# Fields: kind, group, consumer, head, entries read, passed, now, deadline, nonce, user
+# length and number of ids.
 _DELIVERED: Final = Struct("<BQQ16sQQqqQII")
-_DELIVERED_KIND: Final = Delivered.KIND  # To look it up in the class takes its time.
+_DELIVERED_KIND: Final = Delivered.KIND  # Avoids a slow class attribute lookup.
 
 
 def _pack_delivered(  # noqa: PLR0913, PLR0917 - the fields
@@ -241,7 +241,7 @@ def write_delivered(c: Delivered) -> bytes:
         c.target.number,
         member.consumer.number,
         c.head,
-        _known(c.entries_read),
+        _encode_read(c.entries_read),
         c.passed,
         c.now_ms,
         c.deadline_ms,
@@ -256,12 +256,12 @@ def _read_delivered(targets: Targets, data: bytes, at: int) -> tuple[Change, int
     _, number, consumer, head, read, passed, *claim, user, count = fields
     ids, at = unpack_ids(data, at + _DELIVERED.size, count)
     member = targets.member(number, consumer, data[at : at + user])
-    counts = unpack_id(head), _unknown(read), passed
+    counts = unpack_id(head), _decode_read(read), passed
     change = Delivered(targets.groups[number], member, ids, *counts, *claim)
     return change, at + user
 
 
-# The fields are the id, attempts, deliveries and first ms.
+# Fields: id, attempts, deliveries and first ms.
 _TALLY: Final = Struct("<16sQQq")
 
 
@@ -283,8 +283,8 @@ def _read_tallies(data: bytes, at: int, count: int) -> tuple[dict[EntryID, Tally
     return {unpack_id(id_): Tally(*tally) for id_, *tally in found}, end
 
 
-# The fields are the kind, group, consumer, handed, began, deadline, nonce, lengths of
-# user and how, and number of tallies.
+# Fields: kind, group, consumer, handed, began, deadline, nonce, lengths of user and
+# how, and number of tallies.
 _CLAIMED: Final = Struct("<BQQqqqQIII")
 
 
@@ -310,13 +310,13 @@ def _read_claimed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     _, number, consumer, handed_ms, began_ms, deadline_ms, nonce, *lengths = fields
     user, how, count = lengths
     tallies, at = _read_tallies(data, at + _CLAIMED.size, count)
-    (named, ended), at = read_texts(data, at, (user, how))
-    group, member = targets.groups[number], targets.member(number, consumer, named)
+    (user_name, ended), at = read_texts(data, at, (user, how))
+    group, member = targets.groups[number], targets.member(number, consumer, user_name)
     times = handed_ms, began_ms, deadline_ms
     return Claimed(group, member, tallies, *times, nonce, ended), at
 
 
-# The fields are the kind, group, handed, deadline and number of ids.
+# Fields: kind, group, handed, deadline and number of ids.
 _EXTENDED: Final = Struct("<BQqqI")
 
 
@@ -332,7 +332,7 @@ def _read_extended(targets: Targets, data: bytes, at: int) -> tuple[Change, int]
     return Extended(targets.groups[number], tuple(ids), *times), end
 
 
-# The fields are the kind, group, now, length of how and number of ids.
+# Fields: kind, group, now, length of how and number of ids.
 _LAPSED: Final = Struct("<BQqII")
 
 
@@ -348,10 +348,10 @@ def _read_lapsed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Lapsed(targets.groups[number], tuple(ids), now_ms, how), at + length
 
 
-# The fields are the kind, group, now, lengths of how and reason, and numbers of untils
-# and tallies.
+# Fields: kind, group, now, lengths of how and reason, and numbers of untils and
+# tallies.
 _HANDED_BACK: Final = Struct("<BQqIIII")
-_UNTIL: Final = Struct("<16sq")  # The fields are the id and unix ms.
+_UNTIL: Final = Struct("<16sq")  # Fields: id and unix ms.
 
 
 def _write_handed_back(c: HandedBack) -> bytes:
@@ -365,12 +365,12 @@ def _write_handed_back(c: HandedBack) -> bytes:
 
 def _read_handed_back(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     fields = _HANDED_BACK.unpack_from(data, at)
-    _, number, now_ms, how, reason, count, counted = fields
+    _, number, now_ms, how, reason, count, tally_count = fields
     at += _HANDED_BACK.size
     end = at + count * _UNTIL.size
     found = _UNTIL.iter_unpack(data[at:end])
     untils = {unpack_id(id_): until_ms for id_, until_ms in found}
-    tallies, at = _read_tallies(data, end, counted)
+    tallies, at = _read_tallies(data, end, tally_count)
     texts, at = read_texts(data, at, (how, reason))
     group = targets.groups[number]
     return HandedBack(group, untils, tallies, now_ms, *texts), at
@@ -383,7 +383,7 @@ _FINISHED_KIND: Final = Finished.KIND
 
 
 def write_finished(c: Finished) -> bytes:
-    """As write_ids(), which would look up each name of a compiled class."""
+    """Like write_ids(), but without its generic attribute lookups under mypyc."""
     return pack_listed(_FINISHED_KIND, c.target.number, c.ids)
 
 
@@ -407,10 +407,10 @@ def _read_discarded(targets: Targets, data: bytes, at: int) -> tuple[Change, int
     return Discarded(targets.groups[number], tuple(ids)), end
 
 
-# The fields are the kind, group, length of how and number of letters.
+# Fields: kind, group, length of how and number of letters.
 _DIED: Final = Struct("<BQII")
-# The fields are the id, attempts, first, dead, redriven, and the lengths of cause,
-# reason and consumer; records.py writes letters too.
+# Fields: id, attempts, first, dead, redriven, and the lengths of cause, reason and
+# consumer; records.py writes letters too.
 _LETTER: Final = Struct("<16sQqqQQQQ")
 
 
@@ -428,7 +428,7 @@ def encode_letter(letter: DeadLetter) -> bytes:
 
 
 def decode_letter(data: bytes, at: int) -> tuple[DeadLetter, int]:
-    """The letter that starts at ``at``, and where it ends."""
+    """Return the dead letter that starts at ``at``, and the end offset."""
     fields = _LETTER.unpack_from(data, at)
     id_, attempts, first_ms, dead_ms, redriven, *lengths = fields
     (cause, reason, consumer), end = read_texts(data, at + _LETTER.size, lengths)

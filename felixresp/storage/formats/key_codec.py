@@ -1,4 +1,4 @@
-"""Changes of keys as bytes: made, dropped, renamed, expiry, strings."""
+"""Journal encoding of key changes: create, drop, rename, expiry, strings."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ _STRING_TAG: Final = 0
 JOURNAL_TAGS: Final[dict[type[Value], int]] = {String: _STRING_TAG, Stream: 1}
 _TYPES_BY_TAG: Final = {tag: cls for cls, tag in JOURNAL_TAGS.items()}
 
-_CREATED: Final = Struct("<BQBIQ")  # Kind, number, type tag, db, key length.
-# Compiled code looks up other names in a dict each time.
+_CREATED: Final = Struct("<BQBIQ")  # Fields: kind, number, type tag, db, key length.
+# Bound once: mypyc would look this up on every call.
 _pack_created: Final = _CREATED.pack
 
 
@@ -68,20 +68,19 @@ def _read_dropped(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
 
 
 def _write_flushed(c: Flushed) -> bytes:
-    """As write_target() for each value, but written column by column: it may be a
-    million of them."""
+    """Encode one Dropped per value, column by column, as there may be a million."""
     numbers = array("Q", [value.number for value in c.gone.values()])
     if sys.byteorder == "big":
         numbers.byteswap()
     columns = numbers.tobytes()
     written = bytearray(len(numbers) * TARGET.size)
     written[:: TARGET.size] = bytes((c.KIND,)) * len(numbers)
-    for place in range(numbers.itemsize):
-        written[place + 1 :: TARGET.size] = columns[place :: numbers.itemsize]
+    for column in range(numbers.itemsize):
+        written[column + 1 :: TARGET.size] = columns[column :: numbers.itemsize]
     return bytes(written)
 
 
-# The fields are the kind, number, old db, old key length, db and key length.
+# Fields: kind, number, old db, old key length, db and key length.
 _RENAMED: Final = Struct("<BQIQIQ")
 
 
@@ -96,31 +95,31 @@ def _read_renamed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Renamed(targets.values[number], old_db, old_key, db, key), end
 
 
-# The fields are the kind, number, db, whether it expires, when, now, and the lengths of
-# key and payload.
+# Fields: kind, number, db, whether it expires, when, now, and the lengths of key and
+# payload.
 _RESTORED: Final = Struct("<BQI?qqQQ")
 
 
 def _write_restored(c: Restored) -> bytes:
-    has, expire_ms = c.expire_ms is not None, within_time(c.expire_ms or 0)
+    expires, expire_ms = c.expire_ms is not None, within_time(c.expire_ms or 0)
     lengths = len(c.key), len(c.payload)
     head = _RESTORED.pack(
-        c.KIND, c.target.number, c.db, has, expire_ms, c.now_ms, *lengths
+        c.KIND, c.target.number, c.db, expires, expire_ms, c.now_ms, *lengths
     )
     return b"".join((head, c.key, c.payload))
 
 
 def _read_restored(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     fields = _RESTORED.unpack_from(data, at)
-    _, number, db, has, expire_ms, now_ms, *lengths = fields
+    _, number, db, expires, expire_ms, now_ms, *lengths = fields
     (key, payload), end = read_texts(data, at + _RESTORED.size, lengths)
     value = read_value(targets.keyspace.ledger, number, db, key, payload, now_ms)
-    value.expire_ms = expire_ms if has else None
+    value.expire_ms = expire_ms if expires else None
     targets.learn(value)
     return Restored(value, db, key, value.expire_ms, payload, now_ms), end
 
 
-_SWAPPED: Final = Struct("<BII")  # The fields are the kind and the two databases.
+_SWAPPED: Final = Struct("<BII")  # Fields: kind and the two databases.
 
 
 def _write_swapped(c: Swapped) -> bytes:
@@ -132,22 +131,22 @@ def _read_swapped(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Swapped(targets.keyspace, first, second), at + _SWAPPED.size
 
 
-# The fields are the kind, number, whether it expires, and when.
+# Fields: kind, number, whether it expires, and when.
 _EXPIRY: Final = Struct("<BQ?q")
 
 
 def _write_expiry_set(c: ExpirySet) -> bytes:
-    has = c.expire_ms is not None
-    return _EXPIRY.pack(c.KIND, c.target.number, has, within_time(c.expire_ms or 0))
+    expires = c.expire_ms is not None
+    return _EXPIRY.pack(c.KIND, c.target.number, expires, within_time(c.expire_ms or 0))
 
 
 def _read_expiry_set(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, has, expire_ms = _EXPIRY.unpack_from(data, at)
+    _, number, expires, expire_ms = _EXPIRY.unpack_from(data, at)
     value = targets.values[number]
-    return ExpirySet(value, expire_ms if has else None), at + _EXPIRY.size
+    return ExpirySet(value, expire_ms if expires else None), at + _EXPIRY.size
 
 
-_STRING: Final = Struct("<BQQ")  # The fields are the kind, number and length.
+_STRING: Final = Struct("<BQQ")  # Fields: kind, number and length.
 _pack_string: Final = _STRING.pack
 
 
@@ -162,7 +161,7 @@ def _read_string_set(targets: Targets, data: bytes, at: int) -> tuple[Change, in
     return StringSet(targets.string(number), data[at : at + length]), at + length
 
 
-_WRITTEN: Final = Struct("<BQQQ")  # The fields are the kind, number, offset and length.
+_WRITTEN: Final = Struct("<BQQQ")  # Fields: kind, number, offset and length.
 
 
 def _write_string_written(c: StringWritten) -> bytes:

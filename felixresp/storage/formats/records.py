@@ -1,7 +1,7 @@
-"""The records of a checkpoint: what stands under each key, byte for byte.
+"""The byte format of checkpoint records and their keys.
 
-Keys sort by number: a stream's records stand together, a group's within them.
-Every value starts with the version of its format; docs/storage.md has the table.
+Keys sort by number, so a stream's records are contiguous, and a group's within them.
+Every record starts with its format version; docs/storage.md has the table.
 """
 
 from __future__ import annotations
@@ -52,52 +52,52 @@ from felixresp.storage.formats.stream_codec import (
 )
 
 RECORD_VERSION = 6
-OLDEST_VERSION = 5  # Its records are the same, but LMDB held each payload whole.
+OLDEST_VERSION = 5  # Same records, but LMDB held each payload in one piece.
 _VERSION = bytes((RECORD_VERSION,))
 CHECK_BYTES = 4
-_SOUND = 0x2144DF1C  # Anything with its own crc32 behind it has this crc32.
+_CRC_RESIDUE = 0x2144DF1C  # The crc32 of any data followed by its own crc32.
 
 _NUMBER = Struct(">Q")
-_STREAM_PLACE = Struct(">QQQ")  # The fields are the stream and id.
-# The fields are the stream, and the group or an idempotent ID's number.
-_GROUP = Struct(">QQ")
-_GROUP_PLACE = Struct(">QQQQ")  # The fields are the stream, group and id.
-_CONSUMER_PLACE = Struct(">QQQ")  # The fields are the stream, group and consumer.
+_NODE_KEY = Struct(">QQQ")  # Fields: stream and id.
+# Fields: stream, and the group or an idempotent ID's number.
+_GROUP_KEY = Struct(">QQ")
+_ENTRY_KEY = Struct(">QQQQ")  # Fields: stream, group and id.
+_CONSUMER_KEY = Struct(">QQQ")  # Fields: stream, group and consumer.
 
-# The fields are the version, frame, segment, offset, next number, epoch and clean.
+# Fields: version, frame, segment, offset, next number, epoch and clean.
 _STATE = Struct("<BQQQQQ?")
-# The fields are the version, kind, db, whether it expires, when, and key length.
+# Fields: version, kind, db, whether it expires, when, and key length.
 _VALUE = Struct("<BBI?qI")
-# The fields are the last id, entries added and max deleted id.
+# Fields: last id, entries added and max deleted id.
 _STREAM = Struct("<16sQ16s")
-# The fields are version, last id, entries and listpack bytes; the dead mask follows.
+# Fields: version, last id, entries and listpack bytes; the dead mask follows.
 _NODE = Struct("<B16sIQ")
-# The fields are the version, head, cursor, read, passed, next consumer, paused, learned
-# ms, and the lengths of the name, the ids ahead and the settings, which follow.
+# Fields: version, head, cursor, read, passed, next consumer, paused, learned ms, and
+# the lengths of the name, the ids ahead and the settings, which follow.
 _GROUP_RECORD = Struct("<B16s16sQQQ?qIII")
-# These may follow: the first ID above the head, and since when it is paused.
+# Optional trailer: the first ID above the head, and when the group was paused.
 _GROUP_END = Struct("<16sq")
-# The fields are the version, seen ms and active ms; the name follows.
+# Fields: version, seen ms and active ms; the name follows.
 _CONSUMER = Struct("<Bqq")
-# The fields are the version, state, until, attempts, deliveries, first ms, consumer,
-# handed, began, deadline, nonce and user length; the user and the story follow.
+# Fields: version, state, until, attempts, deliveries, first ms, consumer, handed,
+# began, deadline, nonce and user length; the user and the story follow.
 _PENDING = Struct("<BBqQQqQqqqQI")
-_STORY = Struct("<B")  # The field is the number of attempts.
-# The fields are began, ended, and the lengths of consumer, how and reason.
+_STORY = Struct("<B")  # Number of attempts.
+# Fields: began, ended, and the lengths of consumer, how and reason.
 _ATTEMPT = Struct("<qqIII")
-_STORY_BYTES_MAX = 1024 * 1024  # Consumer names can be long, LMDB's values cannot.
+_STORY_BYTES_MAX = 1024 * 1024  # Consumer names can be long; LMDB's values cannot.
 _LISTED, _REDRIVEN = 1, 2
 
 ValueSnapshot = StreamSnapshot | String  # What Value.snapshot() returns.
 
 
 class State(NamedTuple):
-    """What the store is as a whole."""
+    """The store's own record."""
 
-    position: Position  # The checkpoint has all frames before this one.
+    position: Position  # The checkpoint covers all frames before this one.
     next_number: int
     epoch: int
-    clean: bool  # The store was closed after it, with nothing more in the journal.
+    clean: bool  # Clean shutdown: the journal has nothing after it.
 
 
 def is_known(version: int) -> bool:
@@ -105,12 +105,12 @@ def is_known(version: int) -> bool:
 
 
 def seal(key: bytes, data: bytes) -> bytes:
-    """A record ends with the checksum of its key and of what is before it."""
+    """Append the checksum of key and data to a record."""
     return data + crc32(data, crc32(key)).to_bytes(CHECK_BYTES, "little")
 
 
 def is_sound(key: bytes, data: bytes | memoryview) -> bool:
-    return crc32(data, crc32(key)) == _SOUND
+    return crc32(data, crc32(key)) == _CRC_RESIDUE
 
 
 def stream_key(stream: int) -> bytes:
@@ -118,19 +118,19 @@ def stream_key(stream: int) -> bytes:
 
 
 def node_key(stream: int, first: EntryID) -> bytes:
-    return _STREAM_PLACE.pack(stream, first >> 64, first & SEQ_MAX)
+    return _NODE_KEY.pack(stream, first >> 64, first & SEQ_MAX)
 
 
 def group_key(stream: int, group: int) -> bytes:
-    return _GROUP.pack(stream, group)
+    return _GROUP_KEY.pack(stream, group)
 
 
 def consumer_key(stream: int, group: int, consumer: int) -> bytes:
-    return _CONSUMER_PLACE.pack(stream, group, consumer)
+    return _CONSUMER_KEY.pack(stream, group, consumer)
 
 
 def entry_key(stream: int, group: int, id_: EntryID) -> bytes:
-    return _GROUP_PLACE.pack(stream, group, id_ >> 64, id_ & SEQ_MAX)
+    return _ENTRY_KEY.pack(stream, group, id_ >> 64, id_ & SEQ_MAX)
 
 
 # --- the store
@@ -183,21 +183,21 @@ _READERS = {row.tag: (cls, row.read) for cls, row in RECORD_FORMATS.items()}
 def encode_value(value: ValueSnapshot) -> bytes:
     tag, write = _WRITERS[type(value)]
     expire_ms = value.expire_ms
-    has = expire_ms is not None
+    expires = expire_ms is not None
     key = value.key
-    head = _VALUE.pack(RECORD_VERSION, tag, value.db, has, expire_ms or 0, len(key))
+    head = _VALUE.pack(RECORD_VERSION, tag, value.db, expires, expire_ms or 0, len(key))
     return head + key + write(value)
 
 
 def decode_value(ledger: Ledger, key: bytes, data: bytes) -> Value:
-    _, tag, db, has, expire_ms, length = _VALUE.unpack_from(data)
+    _, tag, db, expires, expire_ms, length = _VALUE.unpack_from(data)
     if tag not in _READERS:
         raise ValueError(tag)
     cls, read = _READERS[tag]
     key_end = _VALUE.size + length
     value = cls(ledger, _NUMBER.unpack(key)[0], db, data[_VALUE.size : key_end])
     read(value, data[key_end:])
-    value.expire_ms = expire_ms if has else None
+    value.expire_ms = expire_ms if expires else None
     return value
 
 
@@ -213,7 +213,7 @@ def decode_producers(stream: Stream, data: bytes) -> Producers:
 
 
 def tracked_key(stream: int, number: int) -> bytes:
-    return _GROUP.pack(stream, number)
+    return _GROUP_KEY.pack(stream, number)
 
 
 def encode_iid(tracked: Tracked) -> bytes:
@@ -255,7 +255,7 @@ def encode_payload(index: bytes, payload: bytes) -> bytes:
 
 
 def decode_payload(node: Node, data: bytes | memoryview) -> tuple[bytes, bytes]:
-    """(payload, index) of a sound record."""
+    """Return (payload, index) of a verified record."""
     split = 1 + node.count * INDEX_BYTES
     if len(data) < split + CHECK_BYTES or not is_known(data[0]):
         raise ValueError(len(data))
@@ -354,21 +354,21 @@ def encode_dead(letter: DeadLetter, story: Sequence[Attempt], *, listed: bool) -
 
 
 def decode_dead(data: bytes) -> tuple[DeadLetter, Sequence[Attempt], bool]:
-    """The letter, its story, and whether it is on the list."""
+    """Return the dead letter, its attempt history, and whether it is in the DLQ."""
     letter, at = decode_letter(data, 2)
     return letter, _decode_story(data, at), data[1] == _LISTED
 
 
 def _encode_story(story: Sequence[Attempt]) -> bytes:
-    """The newest attempts, as many as a record has room for."""
+    """Encode as many of the newest attempts as fit in a record."""
     if not story:
         return _STORY.pack(0)
     parts: list[bytes] = []
-    room = _STORY_BYTES_MAX
+    budget_bytes = _STORY_BYTES_MAX
     for attempt in reversed(story):
         texts = attempt.consumer, attempt.how, attempt.reason
-        room -= sum(map(len, texts))
-        if room < 0:
+        budget_bytes -= sum(map(len, texts))
+        if budget_bytes < 0:
             break
         times = within_time(attempt.began_ms), within_time(attempt.ended_ms)
         parts.append(b"".join((_ATTEMPT.pack(*times, *map(len, texts)), *texts)))
@@ -388,9 +388,9 @@ def _decode_story(data: bytes, at: int) -> Sequence[Attempt]:
     return story
 
 
-def damaged(place: str, key: bytes) -> Corrupt:
-    return Corrupt(f"{describe_damage(place, key)}: restore a backup")
+def damaged(location: str, key: bytes) -> Corrupt:
+    return Corrupt(f"{describe_damage(location, key)}: restore a backup")
 
 
-def describe_damage(place: str, key: bytes) -> str:
-    return f"{place}: the record under key {key.hex()} is damaged"
+def describe_damage(location: str, key: bytes) -> str:
+    return f"{location}: the record under key {key.hex()} is damaged"

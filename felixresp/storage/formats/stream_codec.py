@@ -1,4 +1,4 @@
-"""Changes of streams as bytes, and of what they know of idempotent producers."""
+"""Journal encoding of stream changes and of idempotent producers' state."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ from felixresp.storage.formats.fields import (
 if COMPILED:
     from felixresp import native
 
-_KIND: Final = Appended.KIND  # To look it up in the class takes as long as to pack it.
-# The fields are the kind, stream, id, listpack bytes, opens and entry length.
+_KIND: Final = Appended.KIND  # A class lookup would cost as much as the packing.
+# Fields: kind, stream, id, listpack bytes, opens and entry length.
 _APPENDED: Final = Struct("<BQ16sQ?Q")
 
 
@@ -75,28 +75,28 @@ def _read_thinned(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Thinned(targets.stream(number), tuple(ids)), end
 
 
-_PLACE: Final = Struct("<BQ16s")  # The fields are the kind, stream and one id.
+_ONE_ID: Final = Struct("<BQ16s")  # Fields: kind, stream and one id.
 
 
 def _write_trimmed(c: Trimmed) -> bytes:
-    return _PLACE.pack(c.KIND, c.target.number, pack_id(c.before))
+    return _ONE_ID.pack(c.KIND, c.target.number, pack_id(c.before))
 
 
 def _read_trimmed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, before = _PLACE.unpack_from(data, at)
-    return Trimmed(targets.stream(number), unpack_id(before)), at + _PLACE.size
+    _, number, before = _ONE_ID.unpack_from(data, at)
+    return Trimmed(targets.stream(number), unpack_id(before)), at + _ONE_ID.size
 
 
 def _write_lost(c: Lost) -> bytes:
-    return _PLACE.pack(c.KIND, c.target.number, pack_id(c.first))
+    return _ONE_ID.pack(c.KIND, c.target.number, pack_id(c.first))
 
 
 def _read_lost(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, first = _PLACE.unpack_from(data, at)
-    return Lost(targets.stream(number), unpack_id(first)), at + _PLACE.size
+    _, number, first = _ONE_ID.unpack_from(data, at)
+    return Lost(targets.stream(number), unpack_id(first)), at + _ONE_ID.size
 
 
-# The fields are the kind, stream, last id, entries added and max deleted id.
+# Fields: kind, stream, last id, entries added and max deleted id.
 _STREAM_SET: Final = Struct("<BQ16sQ16s")
 
 
@@ -114,9 +114,9 @@ def _read_stream_set(targets: Targets, data: bytes, at: int) -> tuple[Change, in
 
 # --- idempotent producers; records.py writes these parts too
 
-# The fields are the id, since ms, and the lengths of producer and ID.
+# Fields: id, since ms, and the lengths of producer and ID.
 _TRACKED: Final = Struct("<16sqQQ")
-# The fields are seconds, IDs per producer, added, duplicates and how many IDs follow.
+# Fields: seconds, IDs per producer, added, duplicates and how many IDs follow.
 _HISTORY: Final = Struct("<IIQQI")
 
 
@@ -127,26 +127,26 @@ def encode_tracked(tracked: Tracked) -> bytes:
 
 
 def decode_tracked(data: bytes, at: int) -> tuple[Tracked, int]:
-    """The idempotent ID that starts at ``at``, and where it ends."""
+    """Return the idempotent ID that starts at ``at``, and the end offset."""
     id_, since_ms, *lengths = _TRACKED.unpack_from(data, at)
     (pid, iid), end = read_texts(data, at + _TRACKED.size, lengths)
     return Tracked(pid, iid, unpack_id(id_), since_ms), end
 
 
 def encode_history(history: History) -> bytes:
-    own = history.duration_s, history.iids_max, history.added, history.duplicates
-    head = _HISTORY.pack(*own, len(history.tracked))
+    counters = history.duration_s, history.iids_max, history.added, history.duplicates
+    head = _HISTORY.pack(*counters, len(history.tracked))
     return b"".join((head, *map(encode_tracked, history.tracked)))
 
 
 def decode_history(data: bytes, at: int) -> tuple[History, int]:
-    """The history that starts at ``at``, and where it ends."""
+    """Return the history that starts at ``at``, and the end offset."""
     duration_s, iids_max, added, duplicates, count = _HISTORY.unpack_from(data, at)
     at += _HISTORY.size
     tracked = []
     for _ in range(count):
-        one, at = decode_tracked(data, at)
-        tracked.append(one)
+        item, at = decode_tracked(data, at)
+        tracked.append(item)
     return History(duration_s, iids_max, added, duplicates, tracked), at
 
 

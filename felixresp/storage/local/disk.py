@@ -1,6 +1,6 @@
-"""The system calls of the journal and its lock, in one place.
+"""The system calls of the journal, and the lock on the data directory.
 
-Faults are injected here: a test hands the store a disk of its own.
+Tests inject faults by giving the store their own Disk.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from pathlib import Path
 from felixresp.storage.base import Locked, StoreError
 
 _LOCK = "lock"
-# There is no room: the disk is full, or what this user or process may have of it.
-_NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+# Out of space: a full disk, the user's quota, or the process's file size limit.
+_NO_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class Disk:
-    """Each call returns when the kernel has done it, or raises OSError.
+    """Blocking file operations, which raise OSError.
 
-    What every commit needs are the system's calls themselves: clients wait for it, and
-    a function of Python's around each would take as long as to encode a frame.
+    Those on the commit path are the system calls themselves: clients wait for them, and
+    a Python wrapper would cost as much as encoding a frame.
     """
 
-    # It may write only a part, and returns how many bytes.
+    # May write only a part; returns the number of bytes written.
     pwrite: Callable[[int, bytes, int], int] = staticmethod(os.pwrite)
-    # With DONTNEED the kernel begins to write these bytes to the disk: the sync that
-    # follows finds that done, or under way.
+    # DONTNEED makes the kernel start writeback, so that the fsync that follows finds it
+    # done or under way.
     fadvise: Callable[[int, int, int, int], None] = staticmethod(os.posix_fadvise)
     sync: Callable[[int], None] = staticmethod(os.fdatasync)
 
@@ -43,7 +43,7 @@ class Disk:
         os.ftruncate(file, size_bytes)
 
     def free_bytes(self, directory: Path) -> int:
-        """What this user may still write there: nothing, where it is gone."""
+        """Return the disk space available to this user; 0 if the directory is gone."""
         try:
             found = os.statvfs(directory)
         except OSError:
@@ -65,12 +65,12 @@ class Disk:
 
 
 def is_full(error: OSError) -> bool:
-    """Nothing is wrong with the disk, and there may be room later."""
-    return error.errno in _NO_ROOM
+    """Tell whether the error means "out of space", which may pass, and no I/O fault."""
+    return error.errno in _NO_SPACE
 
 
 class Lock:
-    """Holds the directory for this process. Raises Locked or StoreError."""
+    """An exclusive lock on the data directory. Raises Locked or StoreError."""
 
     def __init__(self, directory: Path, disk: Disk) -> None:
         self._file = -1
@@ -100,7 +100,7 @@ class Lock:
 
 
 def _make_directory(directory: Path, disk: Disk) -> None:
-    """With its parents; after a power cut all of them are still there."""
+    """Create the directory and its parents so that they survive a power loss."""
     path = directory.absolute()
     new = [folder for folder in (path, *path.parents) if not folder.exists()]
     directory.mkdir(parents=True, exist_ok=True)

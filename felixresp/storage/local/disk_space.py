@@ -1,8 +1,8 @@
-"""How much the disk still takes, and how much of that the journal may have.
+"""Track free disk space, and budget the journal's share of it.
 
-A checkpoint writes a second time what the journal has. So the journal gets a part of
-the room, and new data is refused while the next checkpoint still fits: that old data
-was deleted has to be stored too, before its room can be used again.
+A checkpoint writes the journal's data a second time. So the journal gets only a
+fraction of the space, and new data is refused while the next checkpoint still fits:
+deletions must be checkpointed too before their space can be reused.
 """
 
 from __future__ import annotations
@@ -13,45 +13,48 @@ from typing import Final
 from felixresp.config import MiB, Settings
 from felixresp.storage.local.disk import Disk
 
-_SEGMENT_PART: Final = 32  # A segment takes this part of the room at most.
-_DUE_PART: Final = 8  # A checkpoint is due when the journal has this part.
-_MOST_PART: Final = 4  # The journal waits for the checkpoint when it has this part.
-_KEPT_BYTES: Final = 4 * MiB  # Deletions have to be stored when all else is full.
-_COPIES: Final = 2  # What the journal has takes so much in the database, at the worst.
-LOOK_BYTES: Final = MiB  # The journal grows by so much between two looks, or by more.
+_SEGMENT_PART: Final = 32  # A segment takes at most 1/32 of the free space.
+_DUE_PART: Final = 8  # A checkpoint is due when the journal reaches 1/8 of it.
+_MAX_PART: Final = 4  # Writes are throttled when the journal reaches 1/4 of it.
+_RESERVED_BYTES: Final = 4 * MiB  # Reserved, so that deletions can always be stored.
+_COPIES: Final = 2  # Worst-case size in the database, relative to the journal.
+CHECK_INTERVAL_BYTES: Final = MiB  # Minimum journal growth between two checks.
 
 
 class DiskSpace:
-    """Call ``look`` now and then. ``database_bytes`` are free in the database."""
+    """Free space, as of the last ``check``."""
 
     def __init__(self, directory: Path, disk: Disk, settings: Settings) -> None:
-        self.short = False  # No new data may come.
-        self.database_bytes = 0
-        self._burst_bytes = 0  # By so much more the journal may grow at once.
+        self.short = False  # Space is low: new data is refused.
+        self.database_bytes = 0  # Free pages inside the database file.
+        self._burst_bytes = 0  # Recent excess growth between checks; it decays.
         self._directory = directory
         self._disk = disk
         self._settings = settings
         self.bytes = disk.free_bytes(directory)
-        # Whole MiB, because it is zeroed in such steps.
+        # Whole MiB, because segments are zeroed a MiB at a time.
         part = max(self.bytes // _SEGMENT_PART // MiB, 1) * MiB
         self.segment_bytes = min(settings.journal_segment_bytes, part)
 
-    def look(self, tail_bytes: int, grown_bytes: int) -> None:
-        """The journal has so much that is in no checkpoint, and grew by so much since
-        the last look. Large values make it grow by more than is usual: as much may come
-        again before the next one."""
+    def check(self, tail_bytes: int, grown_bytes: int) -> None:
+        """Measure the free space and update ``short``.
+
+        ``tail_bytes`` of the journal are not checkpointed, and it grew by
+        ``grown_bytes`` since the last check. Large values cause bursts of growth; allow
+        for another before the next check.
+        """
         burst_bytes = self._burst_bytes * 15 // 16
-        self._burst_bytes = max(grown_bytes - LOOK_BYTES, burst_bytes)
+        self._burst_bytes = max(grown_bytes - CHECK_INTERVAL_BYTES, burst_bytes)
         self.bytes = self._disk.free_bytes(self._directory) + self.database_bytes
-        needed = _COPIES * (tail_bytes + self._burst_bytes) + _KEPT_BYTES
-        needed += self._burst_bytes  # The journal takes it first.
-        if self.short:  # At the edge it would be said again and again.
-            needed += _KEPT_BYTES
+        needed = _COPIES * (tail_bytes + self._burst_bytes) + _RESERVED_BYTES
+        needed += self._burst_bytes  # The burst goes to the journal first.
+        if self.short:  # Hysteresis, or the log would repeat at the threshold.
+            needed += _RESERVED_BYTES
         self.short = self.bytes < needed
 
     def has(self, size_bytes: int) -> bool:
-        """Whether the journal may take so much of the disk ahead."""
-        return self._disk.free_bytes(self._directory) >= size_bytes + _KEPT_BYTES
+        """Tell whether the journal may preallocate ``size_bytes``."""
+        return self._disk.free_bytes(self._directory) >= size_bytes + _RESERVED_BYTES
 
     @property
     def checkpoint_seconds(self) -> int:
@@ -59,12 +62,12 @@ class DiskSpace:
 
     @property
     def checkpoint_bytes(self) -> int:
-        """After so much journal a checkpoint is due."""
+        """The journal size at which a checkpoint is due."""
         return min(self._settings.checkpoint_bytes, self.bytes // _DUE_PART)
 
     @property
     def journal_max_bytes(self) -> int:
-        return min(self._settings.journal_max_bytes, self.bytes // _MOST_PART)
+        return min(self._settings.journal_max_bytes, self.bytes // _MAX_PART)
 
     def describe(self) -> str:
         return (

@@ -1,4 +1,4 @@
-"""What the file system under the data directory does not promise."""
+"""Warnings about file systems that weaken durability or full-disk handling."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ import re
 from pathlib import Path
 
 _MOUNTS = Path("/proc/self/mountinfo")
-_ESCAPED = re.compile(rb"\\(\d{3})")  # A space in a name is written as \040.
-_NEW_PLACE = (
+_ESCAPED = re.compile(rb"\\(\d{3})")  # mountinfo escapes a space as \040.
+_COPY_ON_WRITE = (
     "a full disk may refuse even to overwrite a file, because {kind} writes what"
     " changes to a new place: keep some of it free"
 )
-# Keys are the types as Linux names them.
+# By Linux's name of the file system type.
 _RISKS = {
-    **dict.fromkeys(("btrfs", "zfs", "bcachefs"), _NEW_PLACE),
+    **dict.fromkeys(("btrfs", "zfs", "bcachefs"), _COPY_ON_WRITE),
     "xfs": (
         "a full disk may refuse to overwrite a file that was copied by reference"
         " (cp --reflink), because {kind} then writes to a new place: keep some of it"
@@ -29,29 +29,29 @@ _RISKS = {
 
 
 def describe_risk(kind: str) -> str:
-    """Words for the operator; none where the file system does what is asked of it."""
+    """Return the warning for a file system type; empty if it has no known risk."""
     return _RISKS.get(kind, "").format(kind=kind)
 
 
 def describe_file_system(directory: Path) -> str:
-    """A line about the one that has the directory; empty where there is no risk."""
+    """Return a log line about the directory's file system; empty if it is safe."""
     try:
         mounts = _MOUNTS.read_bytes()
-    except OSError:  # Without /proc nobody knows.
+    except OSError:  # No /proc: the type is unknown.
         return ""
     risk = describe_risk(find_kind(mounts, directory.resolve()))
     return f"{directory}: {risk}" if risk else ""
 
 
 def find_kind(mounts: bytes, directory: Path) -> str:
-    """The type of the file system that has a directory, by the lines of mountinfo."""
+    """Return the type of the directory's file system, given mountinfo's contents."""
     found, deepest = "", 0
     for line in mounts.splitlines():
-        place, _, rest = line.partition(b" - ")
-        name = _ESCAPED.sub(lambda code: bytes((int(code[1], 8),)), place.split()[4])
+        fields, _, rest = line.partition(b" - ")
+        name = _ESCAPED.sub(lambda code: bytes((int(code[1], 8),)), fields.split()[4])
         mount = Path(os.fsdecode(name))
         depth = len(mount.parts)
-        # A later mount on the same place hides the earlier one.
+        # A later mount on the same mount point hides the earlier one.
         if depth >= deepest and directory.is_relative_to(mount):
             found, deepest = rest.split()[0].decode(), depth
     return found

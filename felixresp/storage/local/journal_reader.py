@@ -1,10 +1,9 @@
-"""The journal's frames after a position, read in recovery.
+"""Read the journal in recovery, and tell a torn write from corruption.
 
-A frame that is not valid is the torn end of the last write, unless a valid one
-with a higher number follows in this or any later segment: then what stands
-between was durable and is damaged, or its segment is gone, and the server must
-not start. Frames written without syncs are the exception: what a power cut left
-of them ends at the first that is missing.
+An invalid frame is a torn last write, unless a valid frame with a higher number follows
+in this or a later segment. Then the data between them was durable and is damaged, or
+its segment is missing, and the server must not start. Frames written without fsync are
+the exception: after a power loss they end at the first missing one.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from felixresp.storage.local.sync_marker import OR_THE_DATABASE, first_missing
 
 
 class Found(NamedTuple):
-    """A frame's payload and where it stands, for messages."""
+    """A frame's payload, with its location for error messages."""
 
     payload: bytes
     path: Path
@@ -38,9 +37,10 @@ class Found(NamedTuple):
 
 
 class JournalReader:
-    """Iterate once; then ``end`` and ``torn_bytes`` are known.
+    """Yields the frames from ``start``, once; then sets ``end`` and ``torn_bytes``.
 
-    ``clean`` says that nothing was written after ``start``: its segment may be gone.
+    ``clean`` means that nothing was written after ``start``, so its segment may be
+    missing.
     """
 
     def __init__(self, directory: Path, start: Position, *, clean: bool) -> None:
@@ -57,18 +57,18 @@ class JournalReader:
             if self._clean and self._find_later(numbers, BLOCK_BYTES) is None:
                 return
             raise _missing(segment_path(self._directory, first), OR_THE_DATABASE)
-        here = 0
+        current = 0
         while True:
             scan = _Scan(self._directory, self.end)
             yield from scan.frames()
             self.end = scan.end
-            later = self._find_later(numbers[here:], scan.end.offset)
+            later = self._find_later(numbers[current:], scan.end.offset)
             if later is None:
                 self.torn_bytes = scan.torn_bytes
                 return
             at, offset, frame = later
             if at == 0 or offset != BLOCK_BYTES or frame.seq != self.end.seq:
-                between = range(numbers[here], numbers[here + at])
+                between = range(numbers[current], numbers[current + at])
                 if (path := first_missing(self._directory, between)) is not None:
                     raise _missing(path)
                 if not frame.synced:
@@ -78,19 +78,20 @@ class JournalReader:
                 in_next = at > 1 or (at == 1 and offset != BLOCK_BYTES)
                 if in_next and not scan.torn_bytes:
                     # No frame began here, so the next segment's first one is damaged.
-                    damaged = Position(self.end.seq, numbers[here + 1], BLOCK_BYTES)
-                raise self._damaged(damaged, frame.seq, numbers[here + at])
-            here += at
-            self.end = Position(frame.seq, numbers[here], BLOCK_BYTES)
+                    damaged = Position(self.end.seq, numbers[current + 1], BLOCK_BYTES)
+                raise self._damaged(damaged, frame.seq, numbers[current + at])
+            current += at
+            self.end = Position(frame.seq, numbers[current], BLOCK_BYTES)
 
-    def _damaged(self, place: Position, later: int, segment: int) -> Corrupt:
-        """Frame ``later``, in ``segment``, is sound; it may be another journal's."""
+    def _damaged(self, bad: Position, later: int, segment: int) -> Corrupt:
+        """Report a damaged frame before the valid ``later``, maybe another
+        journal's."""
         where = ""
-        if segment != place.segment:
+        if segment != bad.segment:
             where = f", in {segment_path(self._directory, segment)},"
         msg = (
-            f"{segment_path(self._directory, place.segment)}: frame {place.seq} at"
-            f" offset {place.offset} is damaged, and frame {later} after it{where} is"
+            f"{segment_path(self._directory, bad.segment)}: frame {bad.seq} at"
+            f" offset {bad.offset} is damaged, and frame {later} after it{where} is"
             " not: restore a backup"
         )
         return Corrupt(msg)
@@ -98,14 +99,14 @@ class JournalReader:
     def _find_later(
         self, numbers: list[int], offset: int
     ) -> tuple[int, int, Frame] | None:
-        """The next valid frame: how many segments on, its offset, the frame."""
-        for on, number in enumerate(numbers):
+        """Find the next valid frame; return (index in ``numbers``, offset, frame)."""
+        for index, number in enumerate(numbers):
             path = segment_path(self._directory, number)
             with path.open("rb") as file, _map(file.fileno(), path) as data:
                 salt = read_salt(data, path, number)
                 found = find_frame(data, offset, salt, self.end.seq)
                 if found is not None:
-                    return on, *found
+                    return index, *found
             offset = BLOCK_BYTES
         return None
 

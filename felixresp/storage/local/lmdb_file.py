@@ -1,8 +1,8 @@
-"""The checkpoint on disk: its records in one LMDB environment.
+"""The local checkpoint database: all records in one LMDB environment.
 
-Nothing else imports lmdb. A checkpoint is one write transaction, made on a
-thread of its own; it sees only what no command changes any more. Reading uses
-short transactions, so pages of old versions are free again soon.
+No other module imports lmdb. A checkpoint is one write transaction on its own thread,
+and sees only immutable snapshots. Reads use short transactions, so that the pages of
+old versions are soon reusable.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.disk import is_full
-from felixresp.storage.local.lmdb_truncation import fill_up, refuse_cut_off
+from felixresp.storage.local.lmdb_truncation import pad_file, refuse_truncated
 
 _FOLDER = "lmdb"
-_MAP_BYTES = 2**40  # This is the most: the file grows with what is written.
+_MAP_BYTES = 2**40  # An upper limit; the file grows as needed.
 _MAP_BYTES_MIN = 64 * MiB
-_LOCK_BYTES = 8192  # It is so large with LMDB's usual number of readers.
-_NO_START = "free some space, or pass another --dir"
-_BATCH = 64  # A pause follows this many records.
-_GARBAGE_MAX = 20_000  # One checkpoint sweeps away this many records at most.
+_LOCK_BYTES = 8192  # The lock file's size with LMDB's default number of readers.
+_NEXT_STEP = "free some space, or pass another --dir"
+_BATCH = 64  # Records written between pauses.
+_GARBAGE_MAX = 20_000  # Garbage records deleted per checkpoint.
 _STATE = b"state"
-_PAYLOADS, _SLICES = "payloads", "slices"  # A payload may go on in slices.
+_PAYLOADS, _SLICES = "payloads", "slices"  # A payload may continue in slices.
 _NAMES = (*image.NAMES, _SLICES)
 
-# What LMDB says of a file that is not its own, is damaged, or holds other records.
+# LMDB's errors for a file that is foreign, damaged, or holds other records.
 _NOT_OURS = (
     lmdb.InvalidError,
     lmdb.VersionMismatchError,
@@ -50,7 +50,7 @@ _NOT_OURS = (
     lmdb.IncompatibleError,
 )
 
-# What it says when it meets a page that cannot be right.
+# LMDB's errors for a corrupt page.
 _DAMAGED = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.BadTxnError)
 
 Pause = Callable[[], None]
@@ -60,22 +60,25 @@ def database_path(directory: Path) -> Path:
     return directory / _FOLDER / "data.mdb"
 
 
-def _take_room_for_lock(folder: Path) -> None:
-    """LMDB maps this file, and the system ends a process that writes to a mapped page
-    for which the disk has no room. Raises OSError."""
+def _preallocate_lock(folder: Path) -> None:
+    """Preallocate LMDB's lock file. Raises OSError.
+
+    LMDB maps it, and writing to a mapped page on a full disk kills the process
+    (SIGBUS).
+    """
     folder.mkdir(exist_ok=True)
     file = os.open(folder / "lock.mdb", os.O_RDWR | os.O_CREAT, 0o644)
     try:
         os.posix_fallocate(file, 0, _LOCK_BYTES)
     except OSError as error:
-        if is_full(error):  # Some file systems cannot take room ahead.
+        if is_full(error):  # Ignore file systems that cannot preallocate.
             raise
     finally:
         os.close(file)
 
 
 def _open_environment(folder: Path) -> lmdb.Environment:
-    """With as much address space as can be had, of which half is left for the rest."""
+    """Open LMDB with the largest map, or with half of a limited address space."""
     map_bytes = _MAP_BYTES
     while True:
         try:
@@ -94,26 +97,27 @@ def _open_environment(folder: Path) -> lmdb.Environment:
 
 
 class CheckpointFile:
-    """Raises StoreError when it cannot be opened."""
+    """The LMDB database. Raises StoreError if it cannot be opened."""
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / _FOLDER
         self._file = database_path(directory)
         self._writing = Lock()
-        self.is_tight = False  # The next checkpoint needs what this one frees.
-        # So many read all records, as a backup does: that takes long.
+        # Space is low: the next checkpoint needs the pages that this one frees.
+        self.is_tight = False
+        # Open long-running readers, such as backups.
         self._readers = 0
         self._open_file()
 
     def _open_file(self) -> None:
         self._is_open = False
         try:
-            _take_room_for_lock(self._path)
+            _preallocate_lock(self._path)
             self._env = _open_environment(self._path)
         except _NOT_OURS as exc:
             raise self._not_ours(str(exc)) from None
         except (lmdb.Error, OSError) as exc:
-            msg = f"cannot open {self._path}: {exc}; {_NO_START}"
+            msg = f"cannot open {self._path}: {exc}; {_NEXT_STEP}"
             raise StoreError(msg) from None
         try:
             self._dbs = self._open_databases()
@@ -122,7 +126,7 @@ class CheckpointFile:
             raise self._not_ours(str(exc)) from None
         except (lmdb.Error, OSError) as exc:
             self.close()
-            msg = f"cannot open {self._path}: {exc}; {_NO_START}"
+            msg = f"cannot open {self._path}: {exc}; {_NEXT_STEP}"
             raise StoreError(msg) from None
         except StoreError:
             self.close()
@@ -130,35 +134,40 @@ class CheckpointFile:
         self._is_open = True
 
     def renew(self) -> None:
-        """After a failed write: LMDB may want to be opened anew, and the room that the
-        file took for nothing is given back. Not while anything is read."""
-        with self._writing:  # The thread that failed may still tidy up.
+        """Reopen LMDB after a failed write, and truncate the space that it took.
+
+        Must not be called during a read.
+        """
+        with self._writing:  # The failed thread may still be cleaning up.
             self._env.close()
             self._open_file()
             with suppress(lmdb.Error, OSError):
-                self._env.sync(True)  # LMDB undid the write, but did not sync that.
-                os.truncate(self._file, self._whole_bytes)
-                self._hand_on()
+                self._env.sync(True)  # LMDB rolled back, but without an fsync.
+                os.truncate(self._file, self._full_bytes)
+                self._release_freed_pages()
 
     def reopen(self) -> None:
-        """LMDB keeps the memory of all pages that it wrote or read until it is closed.
-        Whoever reads all records goes on, and nothing is done. Raises StoreError."""
+        """Reopen LMDB to release the memory of all pages that it wrote or read.
+
+        Does nothing while a long-running reader is open. Raises StoreError.
+        """
         if self._readers:
             return
         with self._writing:
             self._env.close()
             self._open_file()
 
-    def _hand_on(self) -> None:
-        """What a transaction freed can be used from the next but one on: this is the
-        next one, and changes nothing."""
+    def _release_freed_pages(self) -> None:
+        """Commit a no-op: LMDB reuses freed pages only two transactions later."""
         with self._env.begin(write=True, db=self._dbs["state"]) as txn:
             if (state := txn.get(_STATE)) is not None:
                 txn.put(_STATE, state)
 
     def _begin(self, *, buffers: bool = False) -> lmdb.Transaction[Any]:
-        """To read, also after a write failed and before renew() was called, or where
-        reopen() failed. Raises StoreError."""
+        """Begin a read transaction. Raises StoreError.
+
+        This also works between a failed write and renew(), and after a failed reopen().
+        """
         if not self._is_open:
             self._open_file()
         begin: Callable[..., lmdb.Transaction[Any]] = self._env.begin
@@ -170,14 +179,14 @@ class CheckpointFile:
 
     def _open_databases(self) -> dict[str, lmdb._Database]:
         self._env.reader_check()
-        refuse_cut_off(self._file, self._whole_bytes, len(_NAMES))
+        refuse_truncated(self._file, self._full_bytes, len(_NAMES))
         with self._env.begin() as txn, txn.cursor() as cursor:
-            # The first database that is made here is the one of the state.
-            strange = cursor.first() and not cursor.set_key(_STATE)
-        if strange:
+            # "state" is the first database that felixresp creates.
+            is_foreign = cursor.first() and not cursor.set_key(_STATE)
+        if is_foreign:
             why = "it has no records of felixresp"
             raise self._not_ours(why)
-        fill_up(self._file, self._whole_bytes)
+        pad_file(self._file, self._full_bytes)
         return {name: self._env.open_db(name.encode()) for name in _NAMES}
 
     def _not_ours(self, why: str) -> Corrupt:
@@ -188,7 +197,7 @@ class CheckpointFile:
         return Corrupt(msg)
 
     def describe_limit(self) -> str:
-        """A line for the operator, where the file cannot grow as usual."""
+        """Return a log line if the address space limits the file's size."""
         map_bytes = self._env.info()["map_size"]
         if map_bytes >= _MAP_BYTES:
             return ""
@@ -198,8 +207,9 @@ class CheckpointFile:
         )
 
     @property
-    def _whole_bytes(self) -> int:
-        """The file's size, with free pages at its end that LMDB did not write."""
+    def _full_bytes(self) -> int:
+        """The file's full size, including free pages at its end that LMDB never
+        wrote."""
         size_bytes: int = (self._env.info()["last_pgno"] + 1) * self._env.stat()[
             "psize"
         ]
@@ -207,11 +217,11 @@ class CheckpointFile:
 
     @property
     def size_bytes(self) -> int:
-        return self._whole_bytes
+        return self._full_bytes
 
     @property
     def free_bytes(self) -> int:
-        """What the file has on the disk and does not use; 0 where nobody can tell."""
+        """Disk space that the file occupies but does not use; 0 if unknown."""
         try:
             taken_bytes = self._file.stat().st_blocks * 512
             with self._begin() as txn:
@@ -228,7 +238,7 @@ class CheckpointFile:
         self._env.close()
 
     def read_state(self) -> State | None:
-        """None in a new database. Raises StoreError for an unknown version."""
+        """Return the state, None if new. Raises StoreError for an unknown version."""
         with self._begin() as txn:
             data = txn.get(_STATE, db=self._dbs["state"])
         if data is None:
@@ -236,10 +246,10 @@ class CheckpointFile:
         return records.decode_state(open_record(str(self._path), _STATE, data))
 
     def read(self, stream: int, nodes: Iterable[Node], cache: NodeCache) -> None:
-        """Bring the nodes' payloads and indexes into memory. Raises Unreadable."""
+        """Load the nodes' payloads and indexes. Raises Unreadable."""
         try:
             with self._begin(buffers=True) as txn:
-                db = self._dbs[_PAYLOADS]  # It is another one once LMDB was reopened.
+                db = self._dbs[_PAYLOADS]  # After _begin(), which may reopen LMDB.
                 fetch = self._slice_reader(txn)
                 for node in nodes:
                     key = records.node_key(stream, node.first)
@@ -252,15 +262,15 @@ class CheckpointFile:
             raise StoreError(msg) from exc
 
     def _slice_reader(self, txn: lmdb.Transaction[Any]) -> Callable[[bytes], Any]:
-        """It gives a slice; b"" where there is none."""
+        """Return a function that fetches a slice, or b"" if it is missing."""
         db = self._dbs[_SLICES]
         return lambda key: txn.get(key, b"", db)
 
-    # --- loading all that is always in memory
+    # --- reading records
 
     @contextmanager
     def reader(self) -> Iterator[Reader]:
-        """All records, as they are now."""
+        """Open a consistent view of all records."""
         txn = self._begin()
         self._readers += 1
         try:
@@ -270,7 +280,7 @@ class CheckpointFile:
             txn.abort()  # In lmdb 1.4, `with` raises if the file was closed meanwhile.
 
     def load(self, keyspace: Keyspace) -> None:
-        """Raises Corrupt, or StoreError for an unknown version."""
+        """Load the keyspace. Raises Corrupt, or StoreError for an unknown version."""
         try:
             with self._begin() as txn:
                 image.load(self._reader(txn), keyspace)
@@ -279,7 +289,7 @@ class CheckpointFile:
             raise StoreError(msg) from exc
 
     def read_groups(self, groups: Iterable[Group]) -> None:
-        """Fill groups that left memory. Raises Corrupt, StoreError."""
+        """Reload evicted groups. Raises Corrupt, StoreError."""
         try:
             with self._begin() as txn:
                 image.read_groups(self._reader(txn), groups)
@@ -309,9 +319,9 @@ class CheckpointFile:
         dropped: Iterable[tuple[int, bool]],
         pause: Pause,
     ) -> bool:
-        """One checkpoint; ``dropped`` are numbers, and whether of a stream.
+        """Write a checkpoint; ``dropped`` has (number, is a stream) pairs.
 
-        True when garbage is left for the next one. Raises WriteFailed.
+        Returns True if garbage remains for the next one. Raises WriteFailed.
         """
         with self._writer(pause) as rows:
             image.write(rows, values, dropped)
@@ -320,19 +330,18 @@ class CheckpointFile:
         return left
 
     def fill(self, reader: Reader) -> None:
-        """Take the records of another database, while this one has none. Raises
-        WriteFailed."""
+        """Copy another database's records into this empty one. Raises WriteFailed."""
         with self._writer(lambda: None) as rows:
             image.copy(reader, rows)
 
     @contextmanager
     def _writer(self, pause: Pause) -> Iterator[_Rows]:
-        """Of one transaction. Raises WriteFailed."""
+        """Open a write transaction. Raises WriteFailed."""
         try:
             with self._writing, self._env.begin(write=True) as txn:
                 rows = _Rows(txn, self._dbs, self._env.stat()["psize"], pause)
                 yield rows
-        except Exception as exc:  # Memory may be short too.
+        except Exception as exc:  # Includes MemoryError.
             msg = f"cannot write {self._file}: {str(exc) or repr(exc)}"
             failure = WriteFailed(msg)
             if isinstance(exc, _DAMAGED):
@@ -341,12 +350,12 @@ class CheckpointFile:
         with suppress(lmdb.Error, OSError):
             if self.is_tight:
                 with self._writing:
-                    self._hand_on()
-            fill_up(self._file, self._whole_bytes)
+                    self._release_freed_pages()
+            pad_file(self._file, self._full_bytes)
 
 
 class _Rows:
-    """Puts and deletes of one transaction, with pauses between."""
+    """The puts and deletes of one transaction, with regular pauses."""
 
     def __init__(
         self,
@@ -379,7 +388,7 @@ class _Rows:
             if rest:
                 self._slices.putmulti(rest, append=True)
         cursor = self._cursors[_PAYLOADS]
-        if not cursor.put(key, data, overwrite=False):  # What stands there may go on.
+        if not cursor.put(key, data, overwrite=False):  # The old one may have slices.
             self._delete_slices(key, cursor.get(key, b""))
             cursor.put(key, data)
 
@@ -395,11 +404,11 @@ class _Rows:
         self._count()
 
     def mark_garbage(self, prefix: bytes) -> None:
-        """Everything under this stream or group is to be deleted by and by."""
+        """Queue all records of this stream or group for incremental deletion."""
         self.put("garbage", prefix, bytes((records.RECORD_VERSION,)))
 
     def sweep(self) -> bool:
-        """Delete a slice of the garbage; True when there is more."""
+        """Delete a batch of garbage; return True if more remains."""
         left = _GARBAGE_MAX
         with self._txn.cursor(self._dbs["garbage"]) as garbage:
             while garbage.first():
@@ -411,19 +420,19 @@ class _Rows:
                 garbage.delete()
         return False
 
-    def _sweep_one(self, name: str, prefix: bytes, most: int) -> int:
-        gone = 0
+    def _sweep_one(self, name: str, prefix: bytes, limit: int) -> int:
+        deleted = 0
         with self._txn.cursor(self._dbs[name]) as cursor:
             found = cursor.set_range(prefix)
-            while found and gone < most and bytes(cursor.key()).startswith(prefix):
+            while found and deleted < limit and bytes(cursor.key()).startswith(prefix):
                 if name == _PAYLOADS:
                     self._delete_slices(*cursor.item())
                 cursor.delete()
-                gone += 1
+                deleted += 1
                 self._count()
-                # The delete moved the cursor on; at the end its key is empty.
+                # delete() advanced the cursor; its key is empty at the end.
                 found = bool(cursor.key())
-        return gone
+        return deleted
 
     def _count(self) -> None:
         self._changes += 1

@@ -1,15 +1,15 @@
-"""Files in the data directory that felixresp did not write."""
+"""Warn about Redis's data files in the data directory, which are not read."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-_OF_REDIS = ("dump.rdb", "appendonlydir", "appendonly.aof")
+_REDIS_FILES = ("dump.rdb", "appendonlydir", "appendonly.aof")
 
 
 def describe_redis_files(directory: Path) -> str:
-    """A line for the operator, who may miss what they hold; empty without any."""
-    found = [name for name in _OF_REDIS if (directory / name).exists()]
+    """Return a log line naming Redis's files in the directory; empty if none."""
+    found = [name for name in _REDIS_FILES if (directory / name).exists()]
     if not found:
         return ""
     return (

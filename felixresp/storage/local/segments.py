@@ -1,15 +1,16 @@
-"""The journal's end: one write and one sync per frame, into segments made ahead.
+"""The journal writer: one write and one fsync per frame, in preallocated segments.
 
-Never are two frames on their way to the disk, which could keep the second only.
+Only one frame is ever in flight, because the disk could persist a second without the
+first.
 
-A frame goes to the current segment; when it does not fit, to the next one that
-is ready. Where none is, the file grows and ``segments_late`` says so. A frame
-larger than a segment starts one of its own, which grows by it.
+A frame goes to the current segment or, if it does not fit, to the next ready one. If
+none is ready, the file grows and ``segments_late`` counts that. A frame larger than a
+segment starts a new one, which grows to hold it.
 
-A thread takes space before it is needed: a segment is zeroed for real, synced and
-renamed into place before a frame goes into it; a recycled one gets a new header, and
-so a new salt. What fails there (a full disk) is remembered, never raised: the server
-stops taking new data.
+A thread preallocates: a segment is filled with real zeros, synced and renamed into
+place before its first frame. A recycled segment gets a new header, and so a new salt. A
+failure in that thread (a full disk) is recorded, never raised: the server stops
+accepting new data.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ class Segment:
 
 @dataclass(frozen=True, slots=True)
 class _Make:
-    """Make a segment, of a used file where one is given."""
+    """A job to prepare a segment, by recycling ``used`` if it is given."""
 
     used: Path | None
 
@@ -70,27 +71,27 @@ class _Remove:
     used: Path
 
 
-def make_short(directory: Path, number: int, disk: Disk) -> Segment:
-    """A segment that has only its header, and grows as it is written."""
+def make_empty_segment(directory: Path, number: int, disk: Disk) -> Segment:
+    """Create a segment with only its header, which grows as it is written."""
     return _make(directory, number, BLOCK_BYTES, disk, lambda _: None)
 
 
 class Preallocator:
-    """Keeps segments ready. All but ``_work`` runs on the caller's thread."""
+    """Keeps segments ready. Only ``_work`` and its callees run on its thread."""
 
     def __init__(
-        self, directory: Path, room: DiskSpace, next_number: int, disk: Disk
+        self, directory: Path, space: DiskSpace, next_number: int, disk: Disk
     ) -> None:
         self.failure: Exception | None = None
         self._directory = directory
-        self._room = room
-        self._segment_bytes = room.segment_bytes
+        self._space = space
+        self._segment_bytes = space.segment_bytes
         self._next_number = next_number
         self._disk = disk
         self._ready: deque[Segment] = deque()
-        self._coming = 0  # This many are asked for, and have not come yet.
-        self._returning = 0  # Of those, so many are made of used ones.
-        self._stopped = False  # A frame needs the room now.
+        self._in_progress = 0  # Segments requested but not ready yet.
+        self._recycling = 0  # Those of them that are being recycled.
+        self._aborted = False  # Abort preallocation: a frame needs the space now.
         self._retry_ms: int | None = None
         self._jobs: SimpleQueue[_Make | _Remove | None] = SimpleQueue()
         self._results: SimpleQueue[tuple[_Make, Segment | Exception]] = SimpleQueue()
@@ -104,64 +105,68 @@ class Preallocator:
 
     @property
     def lacking(self) -> bool:
-        """There is no room for new ones, and too few are ready or come back."""
+        """Whether preallocation fails and too few segments are ready or recycling."""
         if self.failure is None:
             return False
         self._collect()
-        return len(self._ready) + self._returning < READY_MIN
+        return len(self._ready) + self._recycling < READY_MIN
 
     def take(self) -> Segment | None:
-        """The next segment, None when it is not ready."""
+        """Return the next segment, or None if none is ready."""
         self._collect()
         segment = self._ready.popleft() if self._ready else None
         if self.failure is None:
-            self._ask()
+            self._request()
         return segment
 
-    def give_room(self) -> bool:
-        """A frame needs the room of the segments that are being made, or of one that is
-        ready. False when there is none."""
-        if self._coming:
-            self._stopped = True
-            while self._coming:
+    def release_space(self) -> bool:
+        """Free disk space for a frame: abort preallocation, or delete a ready segment.
+
+        Returns False if there is nothing to free.
+        """
+        if self._in_progress:
+            self._aborted = True
+            while self._in_progress:
                 self._take(*self._results.get())
-            self._stopped = False
+            self._aborted = False
             return True
         if not self._ready:
             return False
         segment = self._ready.pop()
         os.close(segment.file)
         self._disk.remove(segment_path(self._directory, segment.number))
-        self._next_number = segment.number  # The numbers have no gap.
+        self._next_number = segment.number  # Keep the numbers contiguous.
         return True
 
     def recycle(self, used: Sequence[Path], wanted: int = 0) -> None:
-        """No frame of these segments is needed any more. Some stay for the time until
-        the next checkpoint, ``wanted`` if that is not too many; the rest is removed."""
+        """Recycle or delete segments whose frames are all checkpointed.
+
+        Enough are kept to last until the next checkpoint: ``wanted``, within limits.
+        """
         self._collect()
-        checkpoint_bytes = self._room.checkpoint_bytes
+        checkpoint_bytes = self._space.checkpoint_bytes
         usual = checkpoint_bytes // self._segment_bytes
         most = LATER_MAX * checkpoint_bytes // self._segment_bytes
         ready_max = READY_MIN + min(max(wanted, usual), most) + 1
         for path in used:
             is_whole = path.stat().st_size == self._segment_bytes
-            if is_whole and len(self._ready) + self._coming < ready_max:
-                self._coming += 1
-                self._returning += 1
+            if is_whole and len(self._ready) + self._in_progress < ready_max:
+                self._in_progress += 1
+                self._recycling += 1
                 self._jobs.put(_Make(path))
             else:
                 self._jobs.put(_Remove(path))
 
     def tick(self, now_ms: int) -> None:
-        """Ask again a while after a failure."""
+        """Request missing segments, with a delay after a failure."""
         self._collect()
         if self.failure is None:
-            self._ask()
+            self._request()
         elif self._retry_ms is None:
             self._retry_ms = now_ms + _RETRY_MS
         elif self._retry_ms <= now_ms:
             self._retry_ms = None
-            self._ask()
+            self._request()
 
     def close(self) -> None:
         self._jobs.put(None)
@@ -171,9 +176,9 @@ class Preallocator:
             os.close(segment.file)
         self._ready.clear()
 
-    def _ask(self) -> None:
-        while len(self._ready) + self._coming < READY_MIN:
-            self._coming += 1
+    def _request(self) -> None:
+        while len(self._ready) + self._in_progress < READY_MIN:
+            self._in_progress += 1
             self._jobs.put(_Make(None))
 
     def _collect(self) -> None:
@@ -181,8 +186,8 @@ class Preallocator:
             self._take(*self._results.get())
 
     def _take(self, job: _Make, result: Segment | Exception) -> None:
-        self._coming -= 1
-        self._returning -= job.used is not None
+        self._in_progress -= 1
+        self._recycling -= job.used is not None
         if isinstance(result, Exception):
             self.failure = result
         else:
@@ -196,7 +201,7 @@ class Preallocator:
                     self._disk.remove(job.used)
                     continue
                 segment = self._fill(job.used)
-            except Exception as exc:  # The thread goes on, or nothing is made again.
+            except Exception as exc:  # The thread must survive, or preallocation ends.
                 if isinstance(job, _Make):
                     self._results.put((job, exc))
             else:
@@ -205,13 +210,13 @@ class Preallocator:
     def _fill(self, used: Path | None) -> Segment:
         number = self._next_number
         segment = self._fill_as(number, used)
-        # What failed is tried again under its number: one that is not there was lost.
+        # A retry reuses the number, so a gap always means a lost segment.
         self._next_number += 1
         return segment
 
     def _check(self, size_bytes: int) -> None:
-        """Raises OSError: checkpoints and frames come before a segment made ahead."""
-        if self._stopped or not self._room.has(size_bytes):
+        """Raise OSError if checkpoints or frames need the space instead."""
+        if self._aborted or not self._space.has(size_bytes):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     def _fill_as(self, number: int, used: Path | None) -> Segment:
@@ -238,7 +243,7 @@ def _make(
     disk: Disk,
     check: Callable[[int], None],
 ) -> Segment:
-    """``check`` is told how many bytes are still to come, and may raise OSError."""
+    """Create a segment. ``check`` gets the bytes left to write; may raise OSError."""
     salt = os.urandom(_SALT_BYTES)
     path = directory / f"filling-{number:016}"
     file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o644)
@@ -248,11 +253,11 @@ def _make(
         for start in range(BLOCK_BYTES, size_bytes, MiB):
             left = size_bytes - start
             check(left)
-            if len(zeros) != min(MiB, left):  # Clients wait while memory is zeroed.
+            if len(zeros) != min(MiB, left):  # Reuse: allocating zeros blocks clients.
                 zeros = bytes(min(MiB, left))
             disk.write(file, zeros, start)
-            disk.sync(file)  # It syncs in steps: a commit never waits behind much.
-            disk.fadvise(file, 0, 0, _DONTNEED)  # Nobody reads the zeros.
+            disk.sync(file)  # In steps, so that no commit waits behind a big fsync.
+            disk.fadvise(file, 0, 0, _DONTNEED)  # Drop the zeros from the page cache.
         disk.sync(file)
         disk.rename(path, segment_path(directory, number))
         disk.sync_directory(directory)
@@ -264,9 +269,9 @@ def _make(
 
 
 class JournalWriter:
-    """A frame is durable after ``append`` and ``sync``."""
+    """Appends frames. A frame is durable after ``append`` and ``sync``."""
 
-    def __init__(  # noqa: PLR0913 - what it writes with
+    def __init__(  # noqa: PLR0913 - its collaborators
         self,
         directory: Path,
         preallocator: Preallocator,
@@ -275,7 +280,7 @@ class JournalWriter:
         *,
         position: Position,
         segment: Segment,
-        reached: SyncMarker,
+        sync_marker: SyncMarker,
         synced: bool,
     ) -> None:
         self.written_bytes = 0
@@ -284,32 +289,35 @@ class JournalWriter:
         self._disk = disk
         self._statistics = statistics
         self._segment = segment
-        self._reached = reached
+        self._sync_marker = sync_marker
         self._seq = position.seq
         self._offset = position.offset
         self._synced = synced
-        self._under_way = False  # A frame was written, and is not synced yet.
-        self._synced_to: Position | None = None  # This is not noted yet.
+        self._needs_sync = False  # A frame is written but not synced yet.
+        self._synced_to: Position | None = None  # Not in the sync marker yet.
         self._late = False
-        self._used: list[int] = []  # These earlier segments are not recycled yet.
+        self._used: list[int] = []  # Earlier segments that are not recycled yet.
 
     @property
     def position(self) -> Position:
-        """Where the next frame goes."""
+        """The position of the next frame."""
         return Position(self._seq, self._segment.number, self._offset)
 
     @property
     def has_used(self) -> bool:
-        """A checkpoint gives back segments."""
+        """Whether a checkpoint would free any segments."""
         return bool(self._used)
 
     @property
-    def room_bytes(self) -> int:
-        """What the current segment still takes without growing."""
+    def remaining_bytes(self) -> int:
+        """Bytes that the current segment can take without growing."""
         return self._segment.size_bytes - self._offset
 
     def append(self, head: bytes, data: bytes) -> None:
-        """After an OSError nothing may follow but this frame, where is_full() is so."""
+        """Write a frame.
+
+        After an OSError, only retry this frame, and only if is_full().
+        """
         self.sync()
         segment, offset = self._segment, self._offset
         frame = encode_frame(self._seq, head, data, segment.salt, synced=self._synced)
@@ -317,21 +325,21 @@ class JournalWriter:
         if end > segment.size_bytes and offset > BLOCK_BYTES and self._switch():
             self.append(head, data)
             return
-        # To write a part of a page, the kernel would first read it from the disk.
-        # That takes less time than another copy of a large frame.
+        # Pad to a page boundary, or the kernel reads the page from disk first. For a
+        # large frame that read is cheaper than the copy that padding takes.
         if len(frame) < MiB and end < segment.size_bytes:
             frame += _ZEROS[: min(-end % _PAGE_BYTES, segment.size_bytes - end)]
         try:
             if self._disk.pwrite(segment.file, frame, offset) < len(frame):
                 self._disk.write(segment.file, frame, offset)
         except OSError:
-            with suppress(OSError):  # Others may need the room that it took in vain.
+            with suppress(OSError):  # Release the space of the failed write.
                 self._disk.cut(segment.file, max(segment.size_bytes, offset))
             raise
         if self._synced:
-            # The kernel may forget the pages then: only recovery reads them.
+            # Start writeback and drop the pages: only recovery reads them.
             self._disk.fadvise(segment.file, offset, end - offset, _DONTNEED)
-            self._under_way = True
+            self._needs_sync = True
         taken = align(end) - offset
         self._offset += taken
         self.written_bytes += taken
@@ -339,29 +347,29 @@ class JournalWriter:
         self._seq += 1
 
     def sync(self) -> None:
-        """What was appended is durable, or OSError is raised, as by ``append``."""
-        if self._under_way:
-            self._under_way = False
+        """Make the appended frame durable. Raises OSError, as ``append`` does."""
+        if self._needs_sync:
+            self._needs_sync = False
             self._disk.sync(self._segment.file)
             self._synced_to = self.position
 
-    def note(self) -> None:
-        """Say how far the syncs came, once nobody waits."""
+    def update_marker(self) -> None:
+        """Update the sync marker. Call when no client is waiting."""
         if self._synced_to is not None:
-            self._reached.note(self._synced_to)
+            self._sync_marker.note(self._synced_to)
             self._synced_to = None
 
     def recycle(self, stored: Position) -> None:
-        """A checkpoint holds what stands before ``stored``."""
+        """Recycle the segments before ``stored``, which a checkpoint covers."""
         done = [number for number in self._used if number < stored.segment]
         self._used = [number for number in self._used if number >= stored.segment]
         paths = [segment_path(self._directory, number) for number in done]
         self._preallocator.recycle(paths, wanted=len(paths))
 
     def close(self) -> None:
-        self.note()
+        self.update_marker()
         os.close(self._segment.file)
-        self._reached.close()
+        self._sync_marker.close()
 
     def _switch(self) -> bool:
         segment = self._preallocator.take()

@@ -1,8 +1,8 @@
-"""The store of one machine: a journal, checkpointed into LMDB.
+"""The local store: a journal (write-ahead log), checkpointed into LMDB.
 
-Invariant: the database holds the state at a position of the journal, and the
-journal every frame from there on. A frame is durable before ``submit`` returns.
-A checkpoint starts only when every change of the engine was submitted.
+Invariant: the database holds the state at one journal position, and the journal holds
+every frame from there on. A frame is durable before ``submit`` returns. A checkpoint
+starts only when every change of the engine was submitted.
 """
 
 from __future__ import annotations
@@ -39,12 +39,16 @@ from felixresp.storage.formats.frames import (
 )
 from felixresp.storage.formats.records import State
 from felixresp.storage.local.disk import Disk, Lock, is_full
-from felixresp.storage.local.disk_space import LOOK_BYTES, DiskSpace
+from felixresp.storage.local.disk_space import CHECK_INTERVAL_BYTES, DiskSpace
 from felixresp.storage.local.file_systems import describe_file_system
 from felixresp.storage.local.journal_reader import Found, JournalReader
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
 from felixresp.storage.local.redis_files import describe_redis_files
-from felixresp.storage.local.segments import JournalWriter, Preallocator, make_short
+from felixresp.storage.local.segments import (
+    JournalWriter,
+    Preallocator,
+    make_empty_segment,
+)
 from felixresp.storage.local.sync_marker import (
     SyncMarker,
     refuse_lost_database,
@@ -53,12 +57,13 @@ from felixresp.storage.local.sync_marker import (
 from felixresp.storage.replay import Damaged, Replay
 from felixresp.system.gc_tuning import gc_paused
 
-# The fields are the partition, epoch and length of the changes.
+# Fields: partition, epoch and length of the changes.
 _BATCH: Final = Struct("<IQQ")
 _pack_batch: Final = _BATCH.pack
-_RETRY_MS: Final = 1000  # What has no room is tried again after this time.
-_HELD_BYTES_MAX: Final = MiB  # Changes that wait for room are no larger.
-_RESERVE: Final = 0.25  # The last segment keeps this part for lapses and the like.
+_RETRY_MS: Final = 1000  # Delay before retrying a write on a full disk.
+_HELD_BYTES_MAX: Final = MiB  # Largest batch that may wait for disk space.
+# Share of the last segment reserved for claim expiries and the like.
+_RESERVE: Final = 0.25
 
 
 class JournalStore:
@@ -79,15 +84,15 @@ class JournalStore:
         self._epoch = 0
         self._acquired = False
         self._seq = 0
-        self._held_ms = 0
-        self._notices: list[str] = []  # The operator is told these after the opening.
-        # What was deleted may make room, once it is stored: wait for that.
+        self._retry_ms = 0
+        self._notices: list[str] = []  # Log lines for the next open().
+        # Space just ran low: wait for a checkpoint, as storing deletions may free some.
         self._hurry = False
         self._broken = False
         self._opened = False
-        # These batches have a number, and no room on the disk yet: heads and changes.
+        # (header, changes) of batches that have a seq and wait for disk space.
         self._held: deque[tuple[bytes, bytes]] = deque()
-        self._looked_bytes = 0  # So much was written when the room was looked at.
+        self._checked_bytes = 0  # Bytes written at the last check of the disk space.
 
     # --- opening
 
@@ -102,15 +107,15 @@ class JournalStore:
             with gc_paused():
                 return self._recover(keyspace)
         except OSError as exc:
-            self._give_up(database)
+            self._abort_open(database)
             what = "; free some space and start again" if is_full(exc) else ""
             msg = f"cannot use {self._directory}: {exc}{what}"
             raise StoreError(msg) from exc
         except StoreError:
-            self._give_up(database)
+            self._abort_open(database)
             raise
 
-    def _give_up(self, database: CheckpointFile | None) -> None:
+    def _abort_open(self, database: CheckpointFile | None) -> None:
         if database is not None:
             database.close()
         self._lock.release()
@@ -126,49 +131,49 @@ class JournalStore:
         self._notices.clear()
         state = self._database.read_state()
         numbers = segment_numbers(self._directory)
-        tail: JournalReader | None = None
+        reader: JournalReader | None = None
         if state is not None:
             self._database.load(keyspace)
             keyspace.ledger.know_number(state.next_number - 1)
         replay = Replay(keyspace, self.read)
         if state is not None:
-            tail = JournalReader(self._directory, state.position, clean=state.clean)
-            self._replay(tail, replay)
-            refuse_lost_end(self._directory, tail.end)
+            reader = JournalReader(self._directory, state.position, clean=state.clean)
+            self._replay(reader, replay)
+            refuse_lost_end(self._directory, reader.end)
         else:
             path = database_path(self._directory)
             refuse_lost_database(self._directory, path)
-            # LMDB made the file and its folder; the folder's own place is synced with
-            # the first segment.
+            # LMDB created the file and its folder. The folder's own directory entry is
+            # synced with the first segment.
             self._disk.sync_directory(path.parent)
-        next_seq = tail.end.seq if tail is not None else 1
+        next_seq = reader.end.seq if reader is not None else 1
         old = state or State(Position(1, 0, 0), 1, 0, clean=True)
-        torn_bytes = tail.torn_bytes if tail is not None else 0
+        torn_bytes = reader.torn_bytes if reader is not None else 0
         clean = old.clean and next_seq == old.position.seq and not torn_bytes
         self._epoch = old.epoch + 1
         self._start(next_seq, max([old.position.segment, *numbers]) + 1, numbers)
         return replay.recovered(clean=clean, torn_bytes=torn_bytes)
 
     def _start(self, next_seq: int, number: int, old: list[int]) -> None:
-        """A new segment and a checkpoint that starts in it; the rest is free."""
+        """Start a new segment, checkpoint at its start, and recycle the old ones."""
         for path in self._directory.glob("filling-*"):
             self._disk.remove(path)
-        segment = make_short(self._directory, number, self._disk)
+        segment = make_empty_segment(self._directory, number, self._disk)
         position = Position(next_seq, number, BLOCK_BYTES)
-        self._room = DiskSpace(self._directory, self._disk, self._settings)
+        self._space = DiskSpace(self._directory, self._disk, self._settings)
         self._checkpointer = Checkpointer(
-            self._keyspace, self._database, self, self._room, self.statistics
+            self._keyspace, self._database, self, self._space, self.statistics
         )
         try:
             self._checkpointer.start(self._state(position))
         except WriteFailed as failure:
             msg = f"{failure}; {failure.next_step}"
             raise StoreError(msg) from None
-        # From now on a database without a checkpoint is noticed.
-        reached = SyncMarker(self._directory, self._disk, position)
+        # From now on, the marker reveals a database that lost its checkpoint.
+        sync_marker = SyncMarker(self._directory, self._disk, position)
         self._acquired = False
         self._preallocator = Preallocator(
-            self._directory, self._room, number + 1, self._disk
+            self._directory, self._space, number + 1, self._disk
         )
         self._preallocator.recycle(
             [segment_path(self._directory, used) for used in old]
@@ -180,16 +185,16 @@ class JournalStore:
             self.statistics,
             position=position,
             segment=segment,
-            reached=reached,
+            sync_marker=sync_marker,
             synced=self._settings.durability != "none",
         )
-        self._looked_bytes = 0
+        self._checked_bytes = 0
         self._check_disk_space()
         self._keyspace.ledger.cache.shrink(self._settings.cache_max_bytes)
         self._opened = True
 
-    def _replay(self, tail: JournalReader, replay: Replay) -> None:
-        for found in tail:
+    def _replay(self, reader: JournalReader, replay: Replay) -> None:
+        for found in reader:
             at, payload = 0, found.payload
             while at < len(payload):
                 try:
@@ -221,7 +226,7 @@ class JournalStore:
                 self.on_failure(Failure([0], unknown=False))
                 return self._seq
             if not self._append(batches[0]):
-                self._undo()
+                self._roll_back()
                 return self._seq
         try:
             self._writer.sync()
@@ -229,7 +234,7 @@ class JournalStore:
             self._broken = True
             raise
         self.on_durable(self._seq - len(self._held))
-        if self._writer.written_bytes - self._looked_bytes >= LOOK_BYTES:
+        if self._writer.written_bytes - self._checked_bytes >= CHECK_INTERVAL_BYTES:
             self._check_disk_space()
         # Every change was submitted: a checkpoint may start.
         if batches and self._checkpointer.due and not self._checkpointer.running:
@@ -237,7 +242,7 @@ class JournalStore:
         return self._seq
 
     def keep_up(self) -> None:
-        self._writer.note()
+        self._writer.update_marker()
         if (
             self.urgent
             and self._checkpointer.running
@@ -249,8 +254,11 @@ class JournalStore:
             self._checkpointer.press_on()
 
     def _append(self, batch: Batch) -> bool:
-        """There is one partition, so one batch is all there is. False where it is large
-        and has no room: a small one is held until there is some."""
+        """Journal a batch; with a single partition, a commit has only one.
+
+        On a full disk a small batch is held until there is space, and a large one
+        returns False.
+        """
         data = encode_changes(batch.changes, batch.encoded)
         head = _pack_batch(batch.partition, batch.epoch, len(data))
         if self._held or not self._write(head, data):
@@ -261,7 +269,7 @@ class JournalStore:
         return True
 
     def _write(self, head: bytes, data: bytes) -> bool:
-        """False when it has to wait until there is room."""
+        """Append a frame; return False if the disk is full."""
         while True:
             try:
                 self._writer.append(head, data)
@@ -271,21 +279,23 @@ class JournalStore:
                     raise
             else:
                 return True
-            if not self._make_room():
+            if not self._free_space():
                 return False
 
-    def _make_room(self) -> bool:
-        """For a frame that does not fit. False when nothing can be given up for it."""
-        if self._preallocator.give_room():
+    def _free_space(self) -> bool:
+        """Free disk space for a frame; return False if nothing can be freed."""
+        if self._preallocator.release_space():
             return True
         if not self._checkpointer.running:
             return False
-        self._checkpointer.finish()  # It gives back segments.
+        self._checkpointer.finish()  # It frees segments.
         return not self._checkpointer.failing
 
-    def _undo(self) -> None:
-        """The server goes on from what is stored, without the changes that have no
-        room. Who waits for them is not answered."""
+    def _roll_back(self) -> None:
+        """Roll back changes that do not fit on the disk: the server reloads the store.
+
+        Clients that wait for those changes get no reply.
+        """
         line = f"{self._directory} has no room for a change that large: it is undone"
         self._notices.append(line)
         self._checkpointer.finish()
@@ -296,23 +306,23 @@ class JournalStore:
         while self._held and self._write(*self._held[0]):
             self._held.popleft()
         self.submit([])
-        self._writer.note()
+        self._writer.update_marker()
 
     def _check_disk_space(self) -> None:
-        was_short = self._room.short
+        was_short = self._space.short
         written_bytes = self._writer.written_bytes
-        self._room.look(
-            self._checkpointer.tail_bytes, written_bytes - self._looked_bytes
+        self._space.check(
+            self._checkpointer.tail_bytes, written_bytes - self._checked_bytes
         )
-        self._looked_bytes = written_bytes
-        if self._room.short and not was_short:
+        self._checked_bytes = written_bytes
+        if self._space.short and not was_short:
             self._hurry = True
 
     def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
         self._database.read(stream.number, nodes, self._keyspace.ledger.cache)
 
     def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
-        # With no checkpoint running, what did not change since the last is stored.
+        # With no checkpoint running, a group that is not dirty is stored.
         if not self._checkpointer.running:
             for stream in streams:
                 evict_idle_groups(stream, now_ms)
@@ -323,33 +333,33 @@ class JournalStore:
     def writable(self) -> bool:
         if self._checkpointer.far_behind or self._preallocator.lacking:
             return False
-        return not (self._checkpointer.failing or self._room.short or self._held)
+        return not (self._checkpointer.failing or self._space.short or self._held)
 
     def exhausted(self) -> bool:
         if self._held:
             return True
         if self._preallocator.failure is None or self._preallocator.ready:
             return False
-        return self._writer.room_bytes < _RESERVE * self._room.segment_bytes
+        return self._writer.remaining_bytes < _RESERVE * self._space.segment_bytes
 
     def trouble(self) -> str:
         if self._checkpointer.failing or self.writable():
             return self._checkpointer.failing
         if self._checkpointer.far_behind:
             return "the journal is far beyond journal-max-bytes, as the disk is slow"
-        self._check_disk_space()  # A segment that failed may have told first.
-        if self._room.short:
-            return self._room.describe()
+        self._check_disk_space()  # Preallocation may have failed before the last check.
+        if self._space.short:
+            return self._space.describe()
         failure = self._preallocator.failure
         return f"no segment: {str(failure) or repr(failure)}"
 
     def tick(self, now_ms: int, *, all_submitted: bool = False) -> int | None:
-        if self._writer.written_bytes:  # An empty store takes next to nothing.
+        if self._writer.written_bytes:  # An unused store preallocates nothing.
             self._preallocator.tick(now_ms)
-        if self._held and now_ms >= self._held_ms:
-            self._held_ms = now_ms + _RETRY_MS
+        if self._held and now_ms >= self._retry_ms:
+            self._retry_ms = now_ms + _RETRY_MS
             self._write_held()
-        if self._room.short:
+        if self._space.short:
             self._check_disk_space()
         delay_ms = self._checkpointer.advance(now_ms, all_submitted=all_submitted)
         self._keyspace.ledger.cache.shrink(self._settings.cache_max_bytes)
@@ -364,7 +374,7 @@ class JournalStore:
         return self._checkpointer.pending
 
     def rest(self) -> None:
-        with suppress(StoreError):  # The next checkpoint tries again, or says why not.
+        with suppress(StoreError):  # The next checkpoint retries, or reports why not.
             self._database.reopen()
 
     def checkpoint(self, *, wait: bool) -> bool:
@@ -405,7 +415,7 @@ class JournalStore:
 
     @property
     def urgent(self) -> bool:
-        """The next segments, or room, have to be those that a checkpoint gives back."""
+        """Whether only a checkpoint can free the segments or disk space needed next."""
         if self._hurry:
             return True
         preallocator = self._preallocator
@@ -417,17 +427,17 @@ class JournalStore:
 
     @property
     def short(self) -> bool:
-        return self._preallocator.failure is not None or self._room.short
+        return self._preallocator.failure is not None or self._space.short
 
     def mark(self, *, clean: bool) -> State:
-        self._database.is_tight = self._room.short
+        self._database.is_tight = self._space.short
         return self._state(self._writer.position, clean=clean)
 
     def forget(self, state: State) -> None:
         self._writer.recycle(state.position)
 
     def look(self) -> None:
-        self._room.database_bytes = self._database.free_bytes
+        self._space.database_bytes = self._database.free_bytes
         self._check_disk_space()
 
     def _state(self, position: Position, *, clean: bool = False) -> State:

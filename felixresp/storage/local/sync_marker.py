@@ -1,13 +1,12 @@
-"""How far the journal reached the disk, noted beside it.
+"""The sync marker: a file that records how far the journal was fsynced.
 
-After a crash a journal may end in a write that did not finish, and an end that was
-cut off looks the same. The note tells them apart: it is written when a sync has
-returned, so every frame before it was durable, and a journal that ends sooner has lost
-some.
+After a crash the journal may end in a torn write, and a truncated journal looks the
+same. The marker tells them apart. It is written after an fsync returns, so every frame
+before it was durable, and a journal that ends earlier has lost data.
 
-No reply waits for the note, and it is not synced. After a kill it may lack the last
-commit, after a power cut it may be an older one, or none. Then less is noticed; it
-never says more than what was durable.
+No reply waits for the marker, and it is not synced itself. After a kill it may lack the
+last commit; after a power loss it may be older, or missing. It then detects less, but
+never claims more than was durable.
 """
 
 from __future__ import annotations
@@ -28,19 +27,19 @@ from felixresp.storage.formats.frames import (
 from felixresp.storage.local.disk import Disk
 
 _NAME: Final = "reached"
-# The file that the database goes on with may be missing because of the database.
+# The segment that the database points to may be missing because the database is wrong.
 OR_THE_DATABASE: Final = " (or lmdb/data.mdb is an older one, or another's)"
 _MAGIC: Final = b"felixend"
-# The fields are the magic, frame, segment and offset; the crc32 of these follows.
-_NOTE: Final = Struct("<8sQQQ")
+# Fields: magic, frame, segment and offset; the crc32 of these follows.
+_MARKER: Final = Struct("<8sQQQ")
 _CHECK_BYTES: Final = 4
-# Compiled code looks up other names in a dict each time.
-_pack_note: Final = _NOTE.pack
+# Bound once: mypyc would look these up on every call.
+_pack_marker: Final = _MARKER.pack
 _crc32: Final = crc32
 
 
 class SyncMarker:
-    """The note of a running store. Raises OSError when it cannot be made."""
+    """The marker of a running store. Raises OSError if it cannot be created."""
 
     def __init__(self, directory: Path, disk: Disk, position: Position) -> None:
         self._disk = disk
@@ -54,8 +53,8 @@ class SyncMarker:
             raise
 
     def note(self, position: Position) -> None:
-        """Every frame before ``position`` is durable, with this note or without."""
-        try:  # noqa: SIM105 - it is done for every commit, and suppress() takes long
+        """Record that all frames before ``position`` are durable. Best effort."""
+        try:  # noqa: SIM105 - runs for every commit, and suppress() is slow
             self._disk.pwrite(self._file, _encode(position), 0)
         except OSError:
             pass
@@ -65,24 +64,24 @@ class SyncMarker:
 
 
 def read_sync_marker(directory: Path) -> Position | None:
-    """None where there is no note, as releases without it leave, or half of one."""
+    """Return the marker; None if it is torn or missing, as with older releases."""
     try:
         data = (directory / _NAME).read_bytes()
     except FileNotFoundError:
         return None
-    if len(data) != _NOTE.size + _CHECK_BYTES:
+    if len(data) != _MARKER.size + _CHECK_BYTES:
         return None
-    magic, *numbers = _NOTE.unpack_from(data)
+    magic, *numbers = _MARKER.unpack_from(data)
     position = Position(*numbers)
     return position if magic == _MAGIC and data == _encode(position) else None
 
 
 def refuse_lost_end(directory: Path, end: Position) -> None:
-    """Raises Corrupt when the journal, which ends at ``end``, once went on."""
-    reached = read_sync_marker(directory)
-    if reached is None or reached.seq <= end.seq:
+    """Raise Corrupt if the marker shows that the journal once went past ``end``."""
+    marker = read_sync_marker(directory)
+    if marker is None or marker.seq <= end.seq:
         return
-    numbers = range(end.segment, reached.segment + 1)
+    numbers = range(end.segment, marker.segment + 1)
     missing = first_missing(directory, numbers)
     if missing is not None:
         what = f"{missing} is missing{OR_THE_DATABASE}"
@@ -90,7 +89,7 @@ def refuse_lost_end(directory: Path, end: Position) -> None:
         path = segment_path(directory, end.segment)
         what = f"{path} is cut off or damaged at offset {end.offset}"
     msg = (
-        f"{what}, and with it the last changes, frames {end.seq} to {reached.seq - 1}:"
+        f"{what}, and with it the last changes, frames {end.seq} to {marker.seq - 1}:"
         " put the file back or restore a backup; to start without these changes,"
         f" remove {directory / _NAME}"
     )
@@ -98,9 +97,9 @@ def refuse_lost_end(directory: Path, end: Position) -> None:
 
 
 def refuse_lost_database(directory: Path, database: Path) -> None:
-    """Raises Corrupt when there was a checkpoint; ``database`` has none.
+    """Raise Corrupt if the directory was in use, given an empty ``database``.
 
-    A very first start that was cut short leaves no note, and of segments only headers.
+    An interrupted first start leaves no marker, and only segment headers.
     """
     paths = [segment_path(directory, number) for number in segment_numbers(directory)]
     if read_sync_marker(directory) is None and all(
@@ -115,15 +114,15 @@ def refuse_lost_database(directory: Path, database: Path) -> None:
 
 
 def first_missing(directory: Path, numbers: range) -> Path | None:
-    """The first of these segments that is not there."""
-    there = set(segment_numbers(directory))
+    """Return the path of the first of these segments that is missing."""
+    present = set(segment_numbers(directory))
     for number in numbers:
-        if number not in there:
+        if number not in present:
             return segment_path(directory, number)
     return None
 
 
 def _encode(position: Position) -> bytes:
     seq, segment, offset = position
-    note = _pack_note(_MAGIC, seq, segment, offset)
-    return note + _crc32(note).to_bytes(_CHECK_BYTES, "little")
+    fields = _pack_marker(_MAGIC, seq, segment, offset)
+    return fields + _crc32(fields).to_bytes(_CHECK_BYTES, "little")
