@@ -108,7 +108,7 @@ class MemoryStore:
             self.finish(len(batches))
         return self._seq
 
-    def keep_up(self) -> None:
+    def after_commit(self) -> None:
         pass
 
     def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
@@ -144,7 +144,7 @@ class MemoryStore:
     def saving(self) -> bool:
         return False
 
-    def rest(self) -> None:
+    def release_memory(self) -> None:
         pass
 
     def checkpoint(self, *, wait: bool) -> bool:

@@ -123,11 +123,11 @@ def _run_slow_path(
 ) -> Answer | Unfinished:
     """Run a command for a client with CLIENT TRACKING or NO-TOUCH."""
     client = ctx.client
-    ctx.keyspace.notes_use = not client.no_touch
+    ctx.keyspace.tracks_access = not client.no_touch
     try:
         answer = command.run(ctx, request)
     finally:
-        ctx.keyspace.notes_use = True
+        ctx.keyspace.tracks_access = True
     if client.tracking is not None:
         client.tracking.end_command(command.name, waits=isinstance(answer, Block))
     return answer

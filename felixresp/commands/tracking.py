@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from felixresp.commands.channels import Message
 from felixresp.engine.changes import Change, Flushed, Renamed, Swapped
-from felixresp.engine.keys.events import homes
+from felixresp.engine.keys.events import key_locations
 from felixresp.protocol.reply import Push, Reply
 
 if TYPE_CHECKING:
@@ -237,7 +237,7 @@ class Tracker:
 
 def _changed(changes: Sequence[Change]) -> Iterable[bytes]:
     keys: dict[bytes, None] = {}
-    for change, (_, key) in zip(changes, homes(changes), strict=True):
+    for change, (_, key) in zip(changes, key_locations(changes), strict=True):
         if isinstance(change, Flushed | Swapped):
             continue  # These invalidate everything.
         if isinstance(change, Renamed):

@@ -46,7 +46,7 @@ class Ledger:
         self.connections = connections
         self.holds = holds
         self.changes: list[Change] = []
-        self.takes = 0  # Commands done; recovery counts each replayed change as one.
+        self.commands_done = 0  # Recovery counts each replayed change as one.
         # Deliveries of the last command that were charged an attempt.
         self.handed: list[HandOut] = []
         self.notices: list[str] = []  # Lines for the log.
@@ -77,7 +77,7 @@ class Ledger:
         """Return and clear the changes since the last call."""
         changes = self.changes
         self.changes = []
-        self.takes += 1
+        self.commands_done += 1
         return changes
 
     def seal(self) -> None:
@@ -162,7 +162,7 @@ class Ledger:
             self.rates.moved = {v: count for v, count in moved.items() if v.db != db}
         self.dropped += values
 
-    def cut(self) -> list[Value]:
+    def begin_snapshot(self) -> list[Value]:
         """Start a snapshot of the current state.
 
         Returns the values dropped since the last one; next_snapshot() yields the

@@ -20,7 +20,7 @@ from felixresp.commands.error_texts import (
     save_failed,
 )
 from felixresp.config import MiB
-from felixresp.storage.checkpoint.backup_file import write_pieces
+from felixresp.storage.checkpoint.backup_file import write_chunks
 from felixresp.storage.local.lmdb_file import CheckpointFile
 from felixresp.storage.local.store import JournalStore
 
@@ -98,7 +98,7 @@ class Backups:
         image = self._image
         assert image is not None
         self._size_bytes = image.size_bytes
-        return write_pieces(self._resources.enter_context(image.reader()))
+        return write_chunks(self._resources.enter_context(image.reader()))
 
     def _abort(self, reason: str) -> None:
         self.end(self._client_id)

@@ -221,7 +221,7 @@ class Committer:
             if self._has_interval and scheduled:
                 self._loop.call_at(self._due_s, self._end_interval, self.open_seq - 1)
         self._release()
-        self._store.keep_up()
+        self._store.after_commit()
 
     def _end_interval(self, seq: int) -> None:
         """Hold replies if the batch is not durable by the end of its interval, as

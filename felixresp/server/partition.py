@@ -120,7 +120,7 @@ class Partition:
         except (StoreError, OSError) as failure:
             self._fatal(f"the store cannot be opened again: {failure}")
             raise
-        self.keyspace.count_on(before)
+        self.keyspace.inherit_counts(before)
         self.on_due()
 
     def _on_failure(self, failure: Failure) -> None:
@@ -188,7 +188,7 @@ class Partition:
     ) -> None:
         """Treat keys due by ``wall_ms`` as expired. With ``active``, delete some or all
         of them now. With ``paused``, delete none, not even on access."""
-        self.keyspace.keeps_late = paused
+        self.keyspace.keeps_expired = paused
         if active and not paused:
             self.keyspace.expire_due(wall_ms)
         else:

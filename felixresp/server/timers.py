@@ -49,7 +49,7 @@ class Timers:
         self._heap = HeapTrimmer(
             started_ms,
             lambda: partition.keyspace.ledger.cache.bytes,
-            partition.store.rest,
+            partition.store.release_memory,
         )
         now_ms = server.clock.now_ms
         self.timer = Timer(loop, turn, now_ms, self.soonest_ms, self._on_timer)

@@ -145,7 +145,7 @@ class Store(Protocol):
         """
         ...
 
-    def keep_up(self) -> None:
+    def after_commit(self) -> None:
         """Run deferred work; throttle briefly if checkpoints are falling behind.
 
         If throttling does not help, the store stops being ``writable``. Called after
@@ -205,7 +205,7 @@ class Store(Protocol):
         """Whether a checkpoint is running or requested."""
         ...
 
-    def rest(self) -> None:
+    def release_memory(self) -> None:
         """Release working memory while idle. Not called while ``saving``."""
         ...
 

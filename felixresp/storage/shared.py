@@ -50,7 +50,7 @@ class SharedStore(ABC):
 
     @property
     @abstractmethod
-    def sure_until_s(self) -> float:
+    def lease_until_s(self) -> float:
         """The end of this primary's lease, on clock.boot_seconds."""
 
     @abstractmethod

@@ -23,7 +23,7 @@ from felixresp.server import backups
 from felixresp.server.backups import Backups
 from felixresp.server.partition import Partition
 from felixresp.storage.base import StoreError
-from felixresp.storage.checkpoint.backup_file import BackupFile, write_pieces
+from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
 from tests.needs import needs
 from tests.postgresql import ALONE, Postgres, new_database, store_flags
 from tests.server_process import HOST, ServerProcess
@@ -102,7 +102,7 @@ def house(tmp_path: Path) -> Iterator[JournalHouse]:
 
 def write(house: JournalHouse, path: Path) -> bytes:
     with house.store.image.reader() as reader:
-        path.write_bytes(b"".join(write_pieces(reader)))
+        path.write_bytes(b"".join(write_chunks(reader)))
     return path.read_bytes()
 
 

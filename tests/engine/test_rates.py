@@ -56,11 +56,11 @@ def streams(count: int) -> tuple[Keyspace, list[Stream]]:
 def test_only_streams_that_changed_are_looked_at() -> None:
     keyspace, made = streams(1000)
     rates = keyspace.ledger.rates
-    keyspace.ledger.cut()  # A checkpoint in between changes nothing.
+    keyspace.ledger.begin_snapshot()  # A checkpoint in between changes nothing.
     made[7].append_next(1, [b"f", b"v"])
     while keyspace.ledger.next_snapshot() is not None:
         pass
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
     made[7].append_next(1, [b"f", b"v"])
 
     assert rates.moved == {made[7]: 1}

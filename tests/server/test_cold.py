@@ -80,7 +80,7 @@ def test_a_store_that_rested_reads_and_saves_as_before(
         chilled(running, client)
         running.until(lambda server: not server.partition.store.saving)
 
-        running.look(lambda server: server.partition.store.rest())
+        running.look(lambda server: server.partition.store.release_memory())
         running.look(evict)
 
         assert len(client.call("XRANGE", "s", "-", "+")) == ENTRIES
@@ -88,7 +88,7 @@ def test_a_store_that_rested_reads_and_saves_as_before(
 
         with monkeypatch.context() as patch:
             patch.setattr(lmdb, "open", refuse)
-            running.look(lambda server: server.partition.store.rest())
+            running.look(lambda server: server.partition.store.release_memory())
         with suppress(Refused):  # This one finds the database closed, and opens it.
             client.call("SAVE")
         assert client.call("SAVE") == b"OK"

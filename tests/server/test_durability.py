@@ -458,7 +458,7 @@ def test_replies_have_left_when_the_store_may_wait() -> None:
     answered: list[bool] = []
 
     class Behind(MemoryStore):
-        def keep_up(self) -> None:
+        def after_commit(self) -> None:
             answered.append(client.has_reply())
 
     with RunningServer(Behind(Settings())) as running:

@@ -25,7 +25,7 @@ class Doubt:
         self._looks = 0
 
     @property
-    def sure_until_s(self) -> float:
+    def lease_until_s(self) -> float:
         self._looks += 1
         if self._looks == LOOKS:
             self.enough.set()

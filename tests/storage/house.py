@@ -111,7 +111,7 @@ class House:
 
     def commit(self) -> int:
         seq = self.store.submit([Batch(0, self.epoch, self.keyspace.take())])
-        self.store.keep_up()
+        self.store.after_commit()
         self.keyspace.ledger.handed.clear()
         self.committed_ms = self.now_ms
         return seq

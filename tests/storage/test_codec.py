@@ -23,7 +23,12 @@ from felixresp.engine.keys.payload import write_value
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.producers import History, Tracked
 from felixresp.engine.streams.stream import Stream
-from felixresp.storage.formats.codec import FORMS, Decoder, Undecodable, encode_changes
+from felixresp.storage.formats.codec import (
+    FORMATS,
+    Decoder,
+    Undecodable,
+    encode_changes,
+)
 
 EVERY = typing.get_args(Change)
 # A Flushed is written as what it stands for.
@@ -225,7 +230,7 @@ def test_a_change_that_is_cut_short_is_refused(
 def test_every_durable_change_has_a_form_and_a_number_of_its_own() -> None:
     numbers = {kind.KIND for kind in DURABLE}
 
-    assert set(FIELDS) == set(DURABLE) == set(FORMS) - {changes.Flushed}
+    assert set(FIELDS) == set(DURABLE) == set(FORMATS) - {changes.Flushed}
     assert len(numbers) == len(DURABLE)
     assert {kind.KIND for kind in EVERY} - numbers == {0}
 

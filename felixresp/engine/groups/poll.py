@@ -199,7 +199,7 @@ def _plan_redelivery(
             need(
                 stream,
                 chain((id_,), ids),
-                room=limit - len(plan.ids),
+                count_max=limit - len(plan.ids),
                 bytes_max=bytes_max,
                 passed=len(plan.gone) + len(plan.spent),
             )

@@ -221,7 +221,7 @@ def history(  # noqa: PLR0913 - the arguments of XREADGROUP id
             need(
                 group.stream,
                 chain((id_,), held),
-                room=count - len(read),
+                count_max=count - len(read),
                 bytes_max=bytes_max,
                 passed=len(spent),
             )

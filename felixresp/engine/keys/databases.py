@@ -54,7 +54,7 @@ def apply_flushed(change: Flushed) -> None:
     """Empty a database. It may hold a million values, so avoid Python-level loops."""
     keyspace, db, values = change.target, change.db, change.gone.values()
     ledger, order = keyspace.ledger, keyspace.databases[db].order
-    order.remove_all(ledger.takes)
+    order.remove_all(ledger.commands_done)
     keyspace.databases[db] = Database(order)
     if Stream in set(map(type, values)):
         for value in values:

@@ -42,7 +42,7 @@ class Event(NamedTuple):
 def events(changes: Sequence[Change]) -> Iterator[Event]:
     """Yield the events of one command or EXEC, in Redis's order."""
     before: Change | None = None
-    locations = homes(changes)
+    locations = key_locations(changes)
     for place, change in enumerate(changes):
         if isinstance(change, Renamed):
             yield from _renamed(place, change, before)
@@ -55,7 +55,7 @@ def events(changes: Sequence[Change]) -> Iterator[Event]:
             before = change
 
 
-def homes(changes: Sequence[Change]) -> Sequence[_Location]:
+def key_locations(changes: Sequence[Change]) -> Sequence[_Location]:
     """Return the (db, key) that each change's value had at the time of the change.
 
     A value only knows its current key, so this walks the changes backwards.

@@ -23,7 +23,7 @@ _VISITS_PER_KEY: Final = 10  # Positions that a scan may visit per key requested
 
 
 class KeyOrder:
-    __slots__ = ("_dead", "_emptied", "_keys", "_next", "_positions", "_takes")
+    __slots__ = ("_command", "_dead", "_emptied", "_keys", "_next", "_positions")
 
     def __init__(self) -> None:
         self._keys: list[bytes] = []  # No duplicates.
@@ -31,11 +31,11 @@ class KeyOrder:
         self._next = 1
         self._dead: set[bytes] = set()  # Tombstones: deleted members of _keys.
         self._emptied = False  # All of _keys are deleted, whatever _dead holds.
-        self._takes = 0
+        self._command = 0
 
-    def add(self, key: bytes, takes: int) -> None:
-        """Add a key. A new value of ``takes`` means that the last command has ended."""
-        self._compact(takes)
+    def add(self, key: bytes, command: int) -> None:
+        """Add a key. ``command`` is the ledger's count of finished commands."""
+        self._compact(command)
         if self._emptied:  # Flushed earlier in this command.
             self._dead, self._emptied = set(self._keys), False
         if key in self._dead:
@@ -45,14 +45,14 @@ class KeyOrder:
         self._positions.append(self._next)
         self._next += 1
 
-    def remove(self, key: bytes, takes: int) -> None:
-        """Remove a key; for ``takes`` see add()."""
-        self._compact(takes)
+    def remove(self, key: bytes, command: int) -> None:
+        """Remove a key; for ``command`` see add()."""
+        self._compact(command)
         self._dead.add(key)
 
-    def remove_all(self, takes: int) -> None:
-        """Remove every key; for ``takes`` see add()."""
-        self._compact(takes)
+    def remove_all(self, command: int) -> None:
+        """Remove every key; for ``command`` see add()."""
+        self._compact(command)
         self._emptied = True
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
@@ -73,11 +73,11 @@ class KeyOrder:
         key = self._keys[number % len(self._keys)]
         return None if key in self._dead else key
 
-    def _compact(self, takes: int) -> None:
+    def _compact(self, command: int) -> None:
         """Drop the tombstones if there are many, before a command's first change."""
-        if takes == self._takes:
+        if command == self._command:
             return
-        self._takes = takes
+        self._command = command
         if self._emptied:
             self._keys, self._positions, self._dead = [], array("Q"), set()
             self._emptied = False

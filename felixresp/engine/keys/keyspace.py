@@ -160,9 +160,9 @@ class Keyspace:
         )
         self.expiries = DeadlineQueue[Value](self._is_due)
         self.now_ms = 0  # Recorded as the access time of the keys in use.
-        self.notes_use = True  # False for clients with CLIENT NO-TOUCH on.
+        self.tracks_access = True  # False for clients with CLIENT NO-TOUCH on.
         self._expired_by_ms = 0  # Keys due by then count as expired, removed or not.
-        self.keeps_late = False  # While writes are barred, expired keys stay.
+        self.keeps_expired = False  # While writes are barred, expired keys stay.
         self.watches = Watches()
 
     # --- keys
@@ -174,7 +174,7 @@ class Keyspace:
     def use(self, db: int, key: bytes) -> Value | None:
         """Like get(), and also update the key's access time."""
         value = self.get(db, key)
-        if value is not None and self.notes_use:
+        if value is not None and self.tracks_access:
             value.used_ms = self.now_ms
         return value
 
@@ -184,7 +184,7 @@ class Keyspace:
         if self._expired_by_ms:
             value = self._unless_expired(value)
         if type(value) is Stream:
-            if self.notes_use:
+            if self.tracks_access:
                 value.used_ms = self.now_ms
             return value
         if value is None:
@@ -197,7 +197,7 @@ class Keyspace:
         if self._expired_by_ms:
             value = self._unless_expired(value)
         if type(value) is String:
-            if self.notes_use:
+            if self.tracks_access:
                 value.used_ms = self.now_ms
             return value
         if value is None:
@@ -236,7 +236,7 @@ class Keyspace:
         self.hits += 1
         if type(value) is not String:
             raise WrongType
-        if self.notes_use:
+        if self.tracks_access:
             value.used_ms = self.now_ms
         return value
 
@@ -261,7 +261,7 @@ class Keyspace:
             if key is not None and self.get(db, key) is not None:
                 return key
             picks += 1
-            if self.keeps_late and picks >= _PICKS_MAX:
+            if self.keeps_expired and picks >= _PICKS_MAX:
                 # As in Redis, return an expired key if there is no other.
                 return next(iter(self.keys(db)), key)
         return None
@@ -441,7 +441,7 @@ class Keyspace:
             self.ledger.counts[name] = 0
         self.hits = self.misses = 0
 
-    def count_on(self, before: Keyspace) -> None:
+    def inherit_counts(self, before: Keyspace) -> None:
         """Take over the INFO counters of the keyspace that this one replaces."""
         self.ledger.counts = before.ledger.counts
         self.hits, self.misses = before.hits, before.misses
@@ -464,7 +464,7 @@ class Keyspace:
 
     def apply(self, change: Change) -> None:
         """Replay a change in recovery. After NotResident, load and call again."""
-        self.ledger.takes += 1
+        self.ledger.commands_done += 1
         if isinstance(change.target, Group):
             GROUP_CHANGES[type(change)](change.target, change)
         else:
@@ -504,7 +504,7 @@ class Keyspace:
     def _unless_expired(self, value: Value | None) -> Value | None:
         if value is None or not self._is_expired(value):
             return value
-        if not self.keeps_late:
+        if not self.keeps_expired:
             self._expire(value)
         return None
 
@@ -516,7 +516,7 @@ class Keyspace:
         value.used_ms = self.now_ms
         database = self.databases[value.db]
         database[value.key] = value
-        database.order.add(value.key, self.ledger.takes)
+        database.order.add(value.key, self.ledger.commands_done)
         if value.expire_ms is not None:
             database.expiring += 1
             database.expiring_ms += value.expire_ms
@@ -525,7 +525,7 @@ class Keyspace:
     def _remove(self, value: Value) -> None:
         database = self.databases[value.db]
         del database[value.key]
-        database.order.remove(value.key, self.ledger.takes)
+        database.order.remove(value.key, self.ledger.commands_done)
         if value.expire_ms is not None:
             database.expiring -= 1
             database.expiring_ms -= value.expire_ms

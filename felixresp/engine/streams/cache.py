@@ -84,19 +84,19 @@ def need(
     stream: Stream,
     ids: Iterable[EntryID],
     *,
-    room: int = _ALL,
+    count_max: int = _ALL,
     bytes_max: int = _ALL,
     passed: int = 0,
 ) -> None:
     """Raise NotResident unless the nodes of ``ids`` are all in memory.
 
-    A caller that stops at ``room`` entries or ``bytes_max`` needs only the first ones.
-    A caller that has already skipped ``passed`` entries may skip as many again, so the
-    requests double in size.
+    A caller that stops at ``count_max`` entries or ``bytes_max`` needs only the first
+    ones. A caller that has already skipped ``passed`` entries may skip as many again,
+    so the requests double in size.
     """
     nodes, wanted, counted = stream.nodes, dict[Node, None](), 0
     for id_ in ids:
-        if counted >= passed and (counted >= room or bytes_max <= 0):
+        if counted >= passed and (counted >= count_max or bytes_max <= 0):
             break
         at = bisect_right(nodes, id_, key=_first) - 1
         if at >= 0 and id_ <= nodes[at].last:
@@ -104,18 +104,18 @@ def need(
             wanted[node] = None
             counted += 1
             bytes_max -= node.listpack_bytes // node.count
-    missing = absent(wanted, 2**63, 2**63)
+    missing = evicted_nodes(wanted, 2**63, 2**63)
     if missing:
         raise NotResident(stream, missing)
 
 
-def coming(nodes: list[Node], node: Node, count: int, bytes_max: int) -> list[Node]:
+def read_ahead(nodes: list[Node], node: Node, count: int, bytes_max: int) -> list[Node]:
     """Return the evicted nodes from ``node`` on, with read-ahead for later polls."""
     at, count = bisect_left(nodes, node.first, key=_first), count * _READ_AHEAD
-    return absent(nodes[at : at + count], count, bytes_max)
+    return evicted_nodes(nodes[at : at + count], count, bytes_max)
 
 
-def absent(nodes: Iterable[Node], count: int, bytes_max: int) -> list[Node]:
+def evicted_nodes(nodes: Iterable[Node], count: int, bytes_max: int) -> list[Node]:
     """Return the evicted nodes that cover about ``count`` entries or ``bytes_max``.
 
     The first evicted node is always included.

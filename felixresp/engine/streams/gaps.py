@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
-from felixresp.engine.streams.cache import absent
+from felixresp.engine.streams.cache import evicted_nodes
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
@@ -54,7 +54,7 @@ def gone_among(stream: Stream, ids: Iterable[EntryID]) -> Mapping[EntryID, None]
             gone += node_ids
         elif _must_be_read(stream, node, node_ids[0]):
             unsure.append((node, node_ids))
-    missing = absent([node for node, _ in unsure], _ALL, _ALL)
+    missing = evicted_nodes([node for node, _ in unsure], _ALL, _ALL)
     if missing:
         raise NotResident(stream, missing)
     for node, node_ids in unsure:

@@ -22,7 +22,7 @@ from felixresp.engine.ids import (
     next_parts,
     parts_of,
 )
-from felixresp.engine.streams.cache import coming
+from felixresp.engine.streams.cache import read_ahead
 from felixresp.engine.streams.gaps import note_added, note_deleted, note_trimmed
 from felixresp.engine.streams.nodes import (
     Node,
@@ -265,7 +265,7 @@ class Stream(Value):
             if not node.live or node.last <= after:
                 continue
             if not node.resident:
-                raise NotResident(self, coming(nodes, node, count, bytes_max))
+                raise NotResident(self, read_ahead(nodes, node, count, bytes_max))
             view = self.view(node)
             start = bisect_right(view.ids, after)
             if node.dead:

@@ -40,7 +40,7 @@ class OwnerLease:
 
     def in_doubt(self) -> bool:
         """Whether the lease may have expired. If so, pause all clients."""
-        if boot_seconds() <= self._store.sure_until_s:
+        if boot_seconds() <= self._store.lease_until_s:
             self.recheck_ms = 0
             return False
         server = self._server

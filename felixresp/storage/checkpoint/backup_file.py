@@ -34,7 +34,7 @@ _CHUNK_BYTES = 128 * 1024
 _CHUNK_RECORDS = 250
 
 
-def write_pieces(reader: Reader) -> Iterator[bytes]:
+def write_chunks(reader: Reader) -> Iterator[bytes]:
     """Yield the backup file in chunks."""
     chunk = bytearray(_HEAD.pack(_MAGIC, VERSION))
     check = count = chunk_records = 0
@@ -130,7 +130,7 @@ class BackupFile:
                 if key_bytes + data_bytes > size - file.tell():
                     raise self._damaged(at)
                 key, data = file.read(key_bytes), file.read(data_bytes)
-                if not records.is_sound(key, data):
+                if not records.checksum_ok(key, data):
                     raise self._damaged(at)
                 yield _Record(table, key, data)
             elif tag == bytes((_IS_END,)):

@@ -85,7 +85,7 @@ class Checkpoint:
         self._complete = False
         self._hurry = Event()
         self._thread: Thread | None = None
-        self._dropped_values = keyspace.ledger.cut()
+        self._dropped_values = keyspace.ledger.begin_snapshot()
         self._dropped = [*dropped]  # (number, is a stream)
 
     @property
@@ -136,7 +136,7 @@ class Checkpoint:
         self._thread = Thread(target=self._write, name="checkpoint", daemon=True)
         self._thread.start()
 
-    def press_on(self, seconds: float) -> None:
+    def throttle(self, seconds: float) -> None:
         """Speed up because the journal is long: read more slices, write without pauses.
 
         While the thread writes, the caller is blocked for up to ``seconds``.

@@ -62,7 +62,7 @@ class Journal(Protocol):
         """Discard everything before ``state``, which is now checkpointed."""
         ...
 
-    def look(self) -> None:
+    def recheck_space(self) -> None:
         """Recheck the free space after a checkpoint succeeded or failed."""
         ...
 
@@ -191,13 +191,13 @@ class Checkpointer:
         if short and self.tail_bytes:
             self._due_ms = now_ms
         if all_submitted and self.due:
-            self.cut()
+            self.begin()
             return 0
         if self._retry_ms is not None:
             return max(self._retry_ms - now_ms, 1)
         return _POLL_MS
 
-    def press_on(self) -> None:
+    def throttle(self) -> None:
         """Throttle writers briefly while the journal exceeds journal-max-bytes."""
         checkpoint = self._checkpoint
         if (
@@ -207,7 +207,7 @@ class Checkpointer:
         ):
             if self._late_ms is None:
                 self._late_ms = self._now_ms
-            checkpoint.press_on(_THROTTLE_S)
+            checkpoint.throttle(_THROTTLE_S)
             self.advance(self._now_ms, all_submitted=True)
 
     @property
@@ -222,18 +222,18 @@ class Checkpointer:
     def ask(self) -> None:
         """Request a checkpoint: now, or after the running one."""
         if self._checkpoint is None:
-            self.cut()
+            self.begin()
         else:
             self._requested = True
 
     def save(self, *, clean: bool = False) -> bool:
         """Checkpoint the current state synchronously; return whether it succeeded."""
         self.finish()  # The running one has an older state.
-        self.cut(clean=clean)
+        self.begin(clean=clean)
         self.finish()
         return not self.failing
 
-    def cut(self, *, clean: bool = False) -> None:
+    def begin(self, *, clean: bool = False) -> None:
         """Start a checkpoint. The engine's state must match the journal's end."""
         state = self._journal.mark(clean=clean)
         self._checkpoint = Checkpoint(self._keyspace, self._image, state, self._dropped)
@@ -261,7 +261,7 @@ class Checkpointer:
         self._stored_bytes = self._snapshot_bytes
         checkpoint.free_nodes()
         self._journal.forget(checkpoint.state)
-        self._journal.look()
+        self._journal.recheck_space()
 
     def _fail(self, checkpoint: Checkpoint) -> None:
         """Record a failed checkpoint and schedule a retry."""
@@ -271,4 +271,4 @@ class Checkpointer:
         self._requested, self._retry_ms = True, self._now_ms + _RETRY_MS
         with suppress(StoreError):  # If so, the retry fails too and reports why.
             self._image.renew()
-            self._journal.look()
+            self._journal.recheck_space()

@@ -92,7 +92,7 @@ def open_record(place: str, key: bytes, data: bytes) -> bytes:
     if data and not records.is_known(data[0]):
         where = f"{place}, key {key.hex()}"
         refuse_unknown(data[0], records.RECORD_VERSION, where)
-    if not records.is_sound(key, data):
+    if not records.checksum_ok(key, data):
         raise records.damaged(place, key)
     return data[: -records.CHECK_BYTES]
 
@@ -140,7 +140,7 @@ def load_node(
 ) -> None:
     """Load a node's payload and index from its record. Raises Unreadable."""
     try:
-        if data is None or not records.is_sound(key, data):
+        if data is None or not records.checksum_ok(key, data):
             raise ValueError
         payload, index = records.decode_payload(node, data)
     except ValueError:

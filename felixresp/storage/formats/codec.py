@@ -18,22 +18,22 @@ from felixresp.engine.changes import (
     StringSet,
 )
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.storage.formats.fields import Forms, Read, Targets, Write
+from felixresp.storage.formats.fields import Formats, Read, Targets, Write
 from felixresp.storage.formats.group_codec import (
-    GROUP_FORMS,
+    GROUP_FORMATS,
     write_delivered,
     write_finished,
 )
 from felixresp.storage.formats.key_codec import (
-    KEY_FORMS,
+    KEY_FORMATS,
     write_created,
     write_string_set,
 )
-from felixresp.storage.formats.stream_codec import STREAM_FORMS, write_appended
+from felixresp.storage.formats.stream_codec import STREAM_FORMATS, write_appended
 
-FORMS: Final[Forms] = {**KEY_FORMS, **STREAM_FORMS, **GROUP_FORMS}
-_WRITE: Final[dict[type[Change], Write]] = {cls: FORMS[cls][0] for cls in FORMS}
-_READ: Final[dict[int, Read]] = {cls.KIND: FORMS[cls][1] for cls in FORMS}
+FORMATS: Final[Formats] = {**KEY_FORMATS, **STREAM_FORMATS, **GROUP_FORMATS}
+_WRITE: Final[dict[type[Change], Write]] = {cls: FORMATS[cls][0] for cls in FORMATS}
+_READ: Final[dict[int, Read]] = {cls.KIND: FORMATS[cls][1] for cls in FORMATS}
 
 
 class Undecodable(Exception):

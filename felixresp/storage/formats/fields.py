@@ -85,7 +85,7 @@ class Targets:
 # Write encodes a change. Read decodes one at an offset and also returns its end.
 Write = Callable[[Any], bytes]
 Read = Callable[[Targets, bytes, int], tuple[Change, int]]
-Forms = Mapping[type[Change], tuple[Write, Read]]
+Formats = Mapping[type[Change], tuple[Write, Read]]
 
 
 def write_target(c: Dropped | GroupDestroyed | Repeated) -> bytes:
@@ -139,11 +139,11 @@ def read_texts(
     return texts, at
 
 
-def within(count: int) -> int:
+def clamp_count(count: int) -> int:
     """Clamp a count to 64 bits; a client may set it to any integer."""
     return min(max(count, 0), _COUNT_MAX)
 
 
-def within_time(unix_ms: int) -> int:
+def clamp_time(unix_ms: int) -> int:
     """Clamp a time to 64 bits; a client may set any idle time or delay."""
     return min(max(unix_ms, _TIME_MIN), _TIME_MAX)

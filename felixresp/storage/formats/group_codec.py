@@ -36,15 +36,15 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.packing import pack_id, unpack_id
 from felixresp.storage.formats.fields import (
     TARGET,
-    Forms,
+    Formats,
     Targets,
+    clamp_count,
+    clamp_time,
     pack_ids,
     pack_listed,
     read_ids,
     read_texts,
     unpack_ids,
-    within,
-    within_time,
     write_ids,
     write_target,
 )
@@ -153,7 +153,7 @@ def decode_settings(data: bytes, at: int, count: int) -> tuple[dict[str, str], i
 
 
 def _write_configured(c: Configured) -> bytes:
-    times = within_time(c.learned_visibility_ms), within_time(c.deadline_ms)
+    times = clamp_time(c.learned_visibility_ms), clamp_time(c.deadline_ms)
     head = _CONFIGURED.pack(c.KIND, c.target.number, c.paused, *times, len(c.own))
     return head + encode_settings(c.own)
 
@@ -265,14 +265,14 @@ def _read_delivered(targets: Targets, data: bytes, at: int) -> tuple[Change, int
 _TALLY: Final = Struct("<16sQQq")
 
 
-def within_tally(tally: Tally) -> tuple[int, int, int]:
+def clamp_tally(tally: Tally) -> tuple[int, int, int]:
     attempts, deliveries, first_ms = tally
-    return within(attempts), within(deliveries), within_time(first_ms)
+    return clamp_count(attempts), clamp_count(deliveries), clamp_time(first_ms)
 
 
 def _pack_tallies(tallies: Mapping[EntryID, Tally]) -> list[bytes]:
     return [
-        _TALLY.pack(id_.to_bytes(16, "big"), *within_tally(tally))
+        _TALLY.pack(id_.to_bytes(16, "big"), *clamp_tally(tally))
         for id_, tally in tallies.items()
     ]
 
@@ -294,9 +294,9 @@ def _write_claimed(c: Claimed) -> bytes:
         c.KIND,
         c.target.number,
         c.member.consumer.number,
-        within_time(c.handed_ms),
-        within_time(c.began_ms),
-        within_time(c.deadline_ms),
+        clamp_time(c.handed_ms),
+        clamp_time(c.began_ms),
+        clamp_time(c.deadline_ms),
         c.nonce,
         len(user),
         len(c.how),
@@ -321,7 +321,7 @@ _EXTENDED: Final = Struct("<BQqqI")
 
 
 def _write_extended(c: Extended) -> bytes:
-    times = within_time(c.handed_ms), within_time(c.deadline_ms)
+    times = clamp_time(c.handed_ms), clamp_time(c.deadline_ms)
     head = _EXTENDED.pack(c.KIND, c.target.number, *times, len(c.ids))
     return head + pack_ids(c.ids)
 
@@ -357,9 +357,7 @@ _UNTIL: Final = Struct("<16sq")  # Fields: id and unix ms.
 def _write_handed_back(c: HandedBack) -> bytes:
     lengths = len(c.how), len(c.reason), len(c.untils), len(c.tallies)
     head = _HANDED_BACK.pack(c.KIND, c.target.number, c.now_ms, *lengths)
-    untils = [
-        _UNTIL.pack(pack_id(id_), within_time(at)) for id_, at in c.untils.items()
-    ]
+    untils = [_UNTIL.pack(pack_id(id_), clamp_time(at)) for id_, at in c.untils.items()]
     return b"".join((head, *untils, *_pack_tallies(c.tallies), c.how, c.reason))
 
 
@@ -418,9 +416,9 @@ def encode_letter(letter: DeadLetter) -> bytes:
     texts = letter.cause, letter.reason, letter.consumer
     fixed = _LETTER.pack(
         pack_id(letter.id),
-        within(letter.attempts),
-        within_time(letter.first_delivered_ms),
-        within_time(letter.dead_ms),
+        clamp_count(letter.attempts),
+        clamp_time(letter.first_delivered_ms),
+        clamp_time(letter.dead_ms),
         letter.redriven,
         *map(len, texts),
     )
@@ -455,7 +453,7 @@ def _read_died(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     return Died(targets.groups[number], tuple(letters), how), at + length
 
 
-GROUP_FORMS: Forms = {
+GROUP_FORMATS: Formats = {
     GroupCreated: (_write_group_created, _read_group_created),
     GroupDestroyed: (write_target, _read_group_destroyed),
     GroupMoved: (_write_moved, _read_group_moved),

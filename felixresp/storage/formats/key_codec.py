@@ -25,10 +25,10 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.engine.value import Value
 from felixresp.storage.formats.fields import (
     TARGET,
-    Forms,
+    Formats,
     Targets,
+    clamp_time,
     read_texts,
-    within_time,
     write_target,
 )
 
@@ -101,7 +101,7 @@ _RESTORED: Final = Struct("<BQI?qqQQ")
 
 
 def _write_restored(c: Restored) -> bytes:
-    expires, expire_ms = c.expire_ms is not None, within_time(c.expire_ms or 0)
+    expires, expire_ms = c.expire_ms is not None, clamp_time(c.expire_ms or 0)
     lengths = len(c.key), len(c.payload)
     head = _RESTORED.pack(
         c.KIND, c.target.number, c.db, expires, expire_ms, c.now_ms, *lengths
@@ -137,7 +137,7 @@ _EXPIRY: Final = Struct("<BQ?q")
 
 def _write_expiry_set(c: ExpirySet) -> bytes:
     expires = c.expire_ms is not None
-    return _EXPIRY.pack(c.KIND, c.target.number, expires, within_time(c.expire_ms or 0))
+    return _EXPIRY.pack(c.KIND, c.target.number, expires, clamp_time(c.expire_ms or 0))
 
 
 def _read_expiry_set(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
@@ -175,7 +175,7 @@ def _read_string_written(targets: Targets, data: bytes, at: int) -> tuple[Change
     return StringWritten(targets.string(number), offset, part), at + length
 
 
-KEY_FORMS: Forms = {
+KEY_FORMATS: Formats = {
     Created: (write_created, _read_created),
     Dropped: (write_target, _read_dropped),
     Renamed: (_write_renamed, _read_renamed),

@@ -35,14 +35,14 @@ from felixresp.engine.streams.snapshots import (
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.value import Value
 from felixresp.storage.base import Corrupt
-from felixresp.storage.formats.fields import read_texts, within_time
+from felixresp.storage.formats.fields import clamp_time, read_texts
 from felixresp.storage.formats.frames import Position
 from felixresp.storage.formats.group_codec import (
+    clamp_tally,
     decode_letter,
     decode_settings,
     encode_letter,
     encode_settings,
-    within_tally,
 )
 from felixresp.storage.formats.stream_codec import (
     decode_history,
@@ -109,7 +109,7 @@ def seal(key: bytes, data: bytes) -> bytes:
     return data + crc32(data, crc32(key)).to_bytes(CHECK_BYTES, "little")
 
 
-def is_sound(key: bytes, data: bytes | memoryview) -> bool:
+def checksum_ok(key: bytes, data: bytes | memoryview) -> bool:
     return crc32(data, crc32(key)) == _CRC_RESIDUE
 
 
@@ -275,7 +275,7 @@ def encode_group(group: GroupSnapshot) -> bytes:
         group.passed,
         group.next_consumer,
         group.paused,
-        within_time(group.learned_visibility_ms),
+        clamp_time(group.learned_visibility_ms),
         len(group.name),
         len(group.ahead),
         len(group.own_settings),
@@ -283,7 +283,7 @@ def encode_group(group: GroupSnapshot) -> bytes:
     settings = encode_settings(group.own_settings)
     end = b""
     if group.new_from or group.paused_ms:
-        end = _GROUP_END.pack(pack_id(group.new_from), within_time(group.paused_ms))
+        end = _GROUP_END.pack(pack_id(group.new_from), clamp_time(group.paused_ms))
     return b"".join((fixed, group.name, *map(pack_id, group.ahead), settings, end))
 
 
@@ -331,8 +331,8 @@ def encode_pending(record: PendingRecord) -> bytes:
         head = RECORD_VERSION, state, until_ms, *tally
         fixed = _PENDING.pack(*head, consumer, *times, nonce, len(user))
     except struct.error:  # A client set something beyond 64 bits.
-        head = RECORD_VERSION, state, within_time(until_ms), *within_tally(tally)
-        times = list(map(within_time, times))
+        head = RECORD_VERSION, state, clamp_time(until_ms), *clamp_tally(tally)
+        times = list(map(clamp_time, times))
         fixed = _PENDING.pack(*head, consumer, *times, nonce, len(user))
     return fixed + user + _encode_story(story)
 
@@ -370,7 +370,7 @@ def _encode_story(story: Sequence[Attempt]) -> bytes:
         budget_bytes -= sum(map(len, texts))
         if budget_bytes < 0:
             break
-        times = within_time(attempt.began_ms), within_time(attempt.ended_ms)
+        times = clamp_time(attempt.began_ms), clamp_time(attempt.ended_ms)
         parts.append(b"".join((_ATTEMPT.pack(*times, *map(len, texts)), *texts)))
     return _STORY.pack(len(parts)) + b"".join(reversed(parts))
 

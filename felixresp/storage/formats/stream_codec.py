@@ -24,11 +24,11 @@ from felixresp.engine.keys.packing import pack_id, unpack_id
 from felixresp.engine.streams.producers import History, Tracked
 from felixresp.storage.formats.fields import (
     TARGET,
-    Forms,
+    Formats,
     Targets,
+    clamp_time,
     read_ids,
     read_texts,
-    within_time,
     write_ids,
     write_target,
 )
@@ -122,7 +122,7 @@ _HISTORY: Final = Struct("<IIQQI")
 
 def encode_tracked(tracked: Tracked) -> bytes:
     pid, iid, id_, since_ms = tracked
-    fixed = _TRACKED.pack(pack_id(id_), within_time(since_ms), len(pid), len(iid))
+    fixed = _TRACKED.pack(pack_id(id_), clamp_time(since_ms), len(pid), len(iid))
     return b"".join((fixed, pid, iid))
 
 
@@ -175,7 +175,7 @@ def _read_producers_set(targets: Targets, data: bytes, at: int) -> tuple[Change,
     return ProducersSet(targets.stream(number), history), end
 
 
-STREAM_FORMS: Forms = {
+STREAM_FORMATS: Formats = {
     Appended: (write_appended, _read_appended),
     Deleted: (write_ids, _read_deleted),
     Thinned: (write_ids, _read_thinned),

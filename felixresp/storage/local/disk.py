@@ -39,7 +39,7 @@ class Disk:
             offset += written
             written = self.pwrite(file, data, offset)
 
-    def cut(self, file: int, size_bytes: int) -> None:
+    def truncate(self, file: int, size_bytes: int) -> None:
         os.ftruncate(file, size_bytes)
 
     def free_bytes(self, directory: Path) -> int:

@@ -15,7 +15,7 @@ from itertools import count
 from struct import Struct
 from typing import Final, TypeVar
 
-from felixresp.storage.formats.records import CHECK_BYTES, is_sound, seal
+from felixresp.storage.formats.records import CHECK_BYTES, checksum_ok, seal
 
 Slice = tuple[bytes, bytes]  # (key, value)
 _Data = TypeVar("_Data", bytes, memoryview)
@@ -94,7 +94,7 @@ def keys_of(key: bytes, data: bytes) -> Sequence[bytes]:
 
     A damaged header gives none, as it might point to another payload's slices.
     """
-    if not data or data[0] != _MARK or not is_sound(key, data[:_HEAD_BYTES]):
+    if not data or data[0] != _MARK or not checksum_ok(key, data[:_HEAD_BYTES]):
         return ()
     return _keys(data)
 

@@ -334,7 +334,7 @@ class JournalWriter:
                 self._disk.write(segment.file, frame, offset)
         except OSError:
             with suppress(OSError):  # Release the space of the failed write.
-                self._disk.cut(segment.file, max(segment.size_bytes, offset))
+                self._disk.truncate(segment.file, max(segment.size_bytes, offset))
             raise
         if self._synced:
             # Start writeback and drop the pages: only recovery reads them.

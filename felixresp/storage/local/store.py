@@ -238,10 +238,10 @@ class JournalStore:
             self._check_disk_space()
         # Every change was submitted: a checkpoint may start.
         if batches and self._checkpointer.due and not self._checkpointer.running:
-            self._checkpointer.cut()
+            self._checkpointer.begin()
         return self._seq
 
-    def keep_up(self) -> None:
+    def after_commit(self) -> None:
         self._writer.update_marker()
         if (
             self.urgent
@@ -251,7 +251,7 @@ class JournalStore:
             self._hurry = False
             self._checkpointer.finish()
         else:
-            self._checkpointer.press_on()
+            self._checkpointer.throttle()
 
     def _append(self, batch: Batch) -> bool:
         """Journal a batch; with a single partition, a commit has only one.
@@ -373,7 +373,7 @@ class JournalStore:
     def saving(self) -> bool:
         return self._checkpointer.pending
 
-    def rest(self) -> None:
+    def release_memory(self) -> None:
         with suppress(StoreError):  # The next checkpoint retries, or reports why not.
             self._database.reopen()
 
@@ -436,7 +436,7 @@ class JournalStore:
     def forget(self, state: State) -> None:
         self._writer.recycle(state.position)
 
-    def look(self) -> None:
+    def recheck_space(self) -> None:
         self._space.database_bytes = self._database.free_bytes
         self._check_disk_space()
 

@@ -122,7 +122,7 @@ class Ownership:
         on_doubt: Callable[[], object],
     ) -> None:
         self.secret = ""
-        self.sure_until_s = 0.0
+        self.lease_until_s = 0.0
         self.peers: Sequence[Peer] = ()
         self._links = links
         self._node = links.node
@@ -206,7 +206,7 @@ class Ownership:
                 owner_id, _, _ = await read_owner(link)
             owner = nodes.get(owner_id or "")
             seen = owner_id, owner.beat if owner else None
-            has_lease = boot_seconds() <= self.sure_until_s
+            has_lease = boot_seconds() <= self.lease_until_s
             if seen != last or now_s() - polled_s > _GAP_S or not has_lease:
                 since_s = now_s()
             follow(self._address_of(owner, moved=last not in (None, seen)))
@@ -232,7 +232,7 @@ class Ownership:
         self._inherited = {(node.id, node.beat) for node in nodes.values()}
         sent_s = boot_seconds()
         (row,) = await link.fetch(_JOIN, self._node, *self._endpoint)
-        self._here, self.sure_until_s = Owner(*row), sent_s + _LEASE_S
+        self._here, self.lease_until_s = Owner(*row), sent_s + _LEASE_S
         self._heartbeat = asyncio.create_task(self._keep_beating())
 
     def _address_of(self, owner: _Node | None, *, moved: bool) -> Owner | None:
@@ -269,7 +269,7 @@ class Ownership:
         ]
 
     def _stop_heartbeat(self) -> None:
-        self.sure_until_s = 0.0
+        self.lease_until_s = 0.0
         if self._heartbeat is not None:
             self._heartbeat.cancel()
             self._heartbeat = None
@@ -295,5 +295,5 @@ class Ownership:
         ((beat,),) = rows
         if owning and (reconnected or beat <= self._beat):
             self._on_doubt()
-        self._beat, self.sure_until_s = beat, sent_s + _LEASE_S
+        self._beat, self.lease_until_s = beat, sent_s + _LEASE_S
         await self._read_nodes(link)

@@ -74,7 +74,9 @@ class Recovery:
             if last is None and not found:
                 return
             for number, data in found or [(0, b"")]:
-                if number != self._seq or not records.is_sound(frame_key(number), data):
+                if number != self._seq or not records.checksum_ok(
+                    frame_key(number), data
+                ):
                     why = "is damaged" if number == self._seq else "is missing"
                     raise self._unusable(why)
                 yield data[: -records.CHECK_BYTES]

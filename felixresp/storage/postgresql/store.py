@@ -184,8 +184,8 @@ class PostgresStore(SharedStore):
         return self._ownership.secret
 
     @property
-    def sure_until_s(self) -> float:
-        return self._ownership.sure_until_s
+    def lease_until_s(self) -> float:
+        return self._ownership.lease_until_s
 
     @property
     def peers(self) -> Sequence[Peer]:
@@ -356,7 +356,7 @@ class PostgresStore(SharedStore):
             self._seq += 1
             self._commits.add(encode_changes(batch.changes, batch.encoded), self._seq)
         if batches and self._checkpointer.due and not self._checkpointer.running:
-            self._checkpointer.cut()
+            self._checkpointer.begin()
         return self._seq
 
     def _on_written(self, number: int) -> None:
@@ -370,8 +370,8 @@ class PostgresStore(SharedStore):
                 _LOG.error("%s", failure)
             self.on_failure(Failure([0], unknown=not self._fenced))
 
-    def keep_up(self) -> None:
-        self._checkpointer.press_on()
+    def after_commit(self) -> None:
+        self._checkpointer.throttle()
 
     def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
         self._records.read(stream.number, nodes, self._keyspace.ledger.cache)
@@ -417,7 +417,7 @@ class PostgresStore(SharedStore):
     def saving(self) -> bool:
         return self._checkpointer.pending
 
-    def rest(self) -> None:
+    def release_memory(self) -> None:
         """There are no buffers to free."""
 
     def checkpoint(self, *, wait: bool) -> bool:
@@ -466,5 +466,5 @@ class PostgresStore(SharedStore):
         """The checkpoint has deleted its frames itself."""
         self.urgent = False
 
-    def look(self) -> None:
+    def recheck_space(self) -> None:
         """Free space cannot be measured; see reserve.py."""

@@ -125,7 +125,7 @@ def test_keys_that_are_kept_though_they_expired_are_not_found() -> None:
     for name in (b"a", b"b"):
         keyspace.set_expiry(keyspace.set_string(0, name, b""), 100)
     keyspace.take()
-    keyspace.keeps_late = True
+    keyspace.keeps_expired = True
 
     keyspace.expire_due(100, at_most=0)
 
@@ -173,7 +173,7 @@ def test_a_cut_has_the_databases_as_they_were_before_a_swap() -> None:
     keyspace = new_keyspace()
     keyspace.set_string(0, b"a", b"")
     keyspace.set_string(3, b"b", b"")
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
 
     swap(keyspace, 0, 3)
 
@@ -310,18 +310,18 @@ def test_a_cut_holds_what_changed_since_the_one_before() -> None:
     keyspace = new_keyspace()
     stream = keyspace.create_stream(0, b"s")
     string = keyspace.set_string(0, b"t", b"x")
-    assert keyspace.ledger.cut() == []
+    assert keyspace.ledger.begin_snapshot() == []
     assert {found.number for found in snapshots(keyspace)} == {
         stream.number,
         string.number,
     }
 
     stream.append(1, [b"f", b"v"])
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
     (found,) = snapshots(keyspace)
 
     assert found.number == stream.number
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
     assert snapshots(keyspace) == []
 
 
@@ -330,7 +330,7 @@ def test_a_value_changed_during_a_cut_is_stored_as_it_was_at_the_cut() -> None:
     stream = keyspace.create_stream(0, b"s")
     string = keyspace.set_string(0, b"t", b"before")
     stream.append(1, [b"f", b"v"])
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
 
     stream.append(2, [b"f", b"v"])
     keyspace.set_string(0, b"t", b"after")
@@ -342,7 +342,7 @@ def test_a_value_changed_during_a_cut_is_stored_as_it_was_at_the_cut() -> None:
     text = found[string.number]
     assert isinstance(text, String)
     assert text.data == b"before"
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
     assert len(snapshots(keyspace)) == 2
 
 
@@ -352,7 +352,7 @@ def test_a_stream_set_back_during_a_cut_is_stored_as_it_was_at_the_cut() -> None
     for id_ in (1, 2, 3):
         stream.append(id_, [b"f", b"v"])
     stream.delete([2, 3])
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
 
     stream.set_id(1, 3, 0)
 
@@ -365,7 +365,7 @@ def test_a_string_written_to_during_a_cut_is_stored_as_it_was_at_the_cut() -> No
     keyspace = new_keyspace()
     string = keyspace.set_string(0, b"t", b"before")
     keyspace.write_string(string, 6, b"!", b"append")
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
 
     keyspace.write_string(string, 0, b"B", b"setrange")
     (found,) = snapshots(keyspace)
@@ -391,12 +391,12 @@ def test_a_part_of_a_string_is_written_anywhere() -> None:
 def test_a_value_dropped_during_a_cut_is_in_it_and_gone_from_the_next() -> None:
     keyspace = new_keyspace()
     stream = keyspace.create_stream(0, b"s")
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
 
     keyspace.drop(stream)
 
     assert [found.number for found in snapshots(keyspace)] == [stream.number]
-    assert keyspace.ledger.cut() == [stream]
+    assert keyspace.ledger.begin_snapshot() == [stream]
     assert snapshots(keyspace) == []
 
 
@@ -405,7 +405,7 @@ def test_a_cut_holds_only_the_nodes_that_changed() -> None:
     stream = keyspace.create_stream(0, b"s")
     for number in range(1, 8):
         stream.append(number, [b"f", b"v"])
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
     (found,) = snapshots(keyspace)
     assert isinstance(found, StreamSnapshot)
     assert [node.first for node in found.nodes] == [1, 3, 5, 7]
@@ -413,7 +413,7 @@ def test_a_cut_holds_only_the_nodes_that_changed() -> None:
     keyspace.ledger.cache.stored(sealed)
 
     stream.delete([1, 3, 4])
-    keyspace.ledger.cut()
+    keyspace.ledger.begin_snapshot()
     (found,) = snapshots(keyspace)
 
     assert isinstance(found, StreamSnapshot)

@@ -48,7 +48,7 @@ class Server:
 
     @property
     def has_lease(self) -> bool:
-        return boot_seconds() <= self.ownership.sure_until_s
+        return boot_seconds() <= self.ownership.lease_until_s
 
 
 async def until(holds: Callable[[], object]) -> None:
@@ -117,7 +117,7 @@ def test_without_its_standby_postgresql_gives_no_lease_and_no_failover(
         await until(lambda: owner.ownership.peers)
         with setting(postgres, "synchronous_standby_names", "nobody", ""):
             await until(lambda: not owner.has_lease)
-            await until(lambda: boot_seconds() > owner.ownership.sure_until_s + 1)
+            await until(lambda: boot_seconds() > owner.ownership.lease_until_s + 1)
         await until(lambda: owner.has_lease and standby.has_lease)
 
         assert not standby.owns.done()
