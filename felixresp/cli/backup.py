@@ -1,4 +1,4 @@
-"""``felixresp backup``: all data of a running server, of one moment, in one file."""
+"""``felixresp backup``: write a snapshot of a running server to a file."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from typing import BinaryIO
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.gradual_delete import freed_in_steps
 from felixresp.cli.output.progress import Report
+from felixresp.cli.server_argument import add_server_argument
 from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock
@@ -23,51 +24,57 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile
 
 _DESCRIPTION = (
-    "Writes all data of a running felixresp into a file, as it is at one moment, and"
-    " checks that. `felixresp restore` makes a server's data of it."
+    "Write a point-in-time snapshot of a running felixresp server to a file, and verify"
+    " the file. Load it with `felixresp restore`."
 )
 _PASSWORD = "FELIXRESP_PASSWORD"
-# A server that writes to the same disk never waits for more of the file than that.
+# Sync this often, so that a server's fsync on the same disk never waits for more data.
 _SYNC_BYTES = 2 * 2**20
 _STDOUT = 1
 _UNFINISHED = ".unfinished"
-_LOOK_S = 0.02  # While the server makes its checkpoint, it is asked this often.
+_POLL_S = 0.02  # The polling interval while the server writes its checkpoint.
 
 
 def parser() -> argparse.ArgumentParser:
-    made = Parser(
+    result = Parser(
         prog="felixresp backup",
         description=_DESCRIPTION,
-        epilog=f"A password may stand in {_PASSWORD}; else it is asked for.",
+        epilog=f"The password can be given in {_PASSWORD}; otherwise you are prompted.",
     )
-    made.add_argument("server", help="redis://, rediss:// or unix://")
-    made.add_argument("file", help="it is replaced; a pipe, or - for standard output")
-    return made
+    add_server_argument(result, "the server to back up")
+    result.add_argument(
+        "file",
+        help="where to write the backup: a file (replaced if it exists), a pipe, or -"
+        " for standard output",
+    )
+    return result
 
 
-def run(words: Sequence[str]) -> int:
-    """The exit status."""
-    given = parser().parse_args(words)
+def run(argv: Sequence[str]) -> int:
+    args = parser().parse_args(argv)
+    url = args.url or args.server
+    if url is None:
+        parser().error("name both the server and the file to write")
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        with closing(Endpoint(given.server, _PASSWORD)) as server:
-            size, is_streamed = _back_up(server, given.file)
+        with closing(Endpoint(url, _PASSWORD)) as server:
+            size, is_streamed = _back_up(server, args.file)
     except (FatalError, ReplyError, StoreError) as error:
         return fail(error)
     except OSError as error:
-        return fail(f"cannot write {given.file}: {error.strerror}")
+        return fail(f"cannot write {args.file}: {error.strerror}")
     except KeyboardInterrupt:
-        return fail("stopped; there is no backup")
+        return fail("interrupted; the backup was not completed")
     output = sys.stderr if is_streamed else sys.stdout
-    print(f"{given.file} has all data of that moment, {size} bytes", file=output)
+    print(f"wrote a backup of {size} bytes to {args.file}", file=output)
     return 0
 
 
 def _back_up(server: Endpoint, name: str) -> tuple[int, bool]:
-    """Its size, and whether it went into a stream."""
+    """Write the backup; return its size and whether it went to a pipe or device."""
     if not server.is_felixresp:
-        msg = f"{server.name} is no felixresp: its own tools make its backups"
+        msg = f"{server.name} is not a felixresp server: use its own backup tools"
         raise FatalError(msg)
     stream = _open_stream(name)
     if stream is None:
@@ -79,18 +86,18 @@ def _back_up(server: Endpoint, name: str) -> tuple[int, bool]:
 
 
 def _open_stream(name: str) -> BinaryIO | None:
-    """Standard output, a pipe or a device; None for a file that is to be replaced."""
+    """Open standard output, a pipe or a device. Return None for a regular file."""
     try:
-        found = os.fstat(_STDOUT) if name == "-" else Path(name).stat()
+        status = os.fstat(_STDOUT) if name == "-" else Path(name).stat()
     except FileNotFoundError:
         return None
-    if name == "-" and os.path.samestat(found, Path(os.devnull).stat()):
+    if name == "-" and os.path.samestat(status, Path(os.devnull).stat()):
         msg = "standard output is closed or discarded: name a file, or use a pipe"
         raise FatalError(msg)
-    if os.path.samestat(found, os.fstat(_STDOUT)):
+    if os.path.samestat(status, os.fstat(_STDOUT)):
         return open(_STDOUT, "wb", closefd=False)
-    # Without a link it is a deleted file, named as /dev/fd/N.
-    is_file = stat.S_ISREG(found.st_mode) and found.st_nlink
+    # A file without links was deleted and is named as /dev/fd/N: write into it.
+    is_file = stat.S_ISREG(status.st_mode) and status.st_nlink
     return None if is_file else Path(name).open("wb")
 
 
@@ -99,7 +106,7 @@ def _send(server: Endpoint, stream: BinaryIO) -> int:
         msg = "a backup is not written to a terminal: name a file, or use a pipe"
         raise FatalError(msg)
     server.ask("BACKUP", "START")
-    size = sum(map(stream.write, _pieces(server)))
+    size = sum(map(stream.write, _chunks(server)))
     stream.flush()
     mode = os.fstat(stream.fileno()).st_mode
     if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
@@ -108,33 +115,33 @@ def _send(server: Endpoint, stream: BinaryIO) -> int:
 
 
 def _replace(server: Endpoint, path: Path) -> int:
-    # This comes first: a second run is refused before it touches the first one's file.
+    # Start first, so that a concurrent run is refused before it touches our file.
     server.ask("BACKUP", "START")
     stale = Path(os.path.realpath(path) + _UNFINISHED)
     with freed_in_steps(stale):
         stale.unlink(missing_ok=True)
-    # A hard link is how people keep an earlier backup, so it keeps its content.
+    # Other hard links keep the old content: people use them to retain backups.
     with (
         freed_in_steps(path),
         replacing(path, _UNFINISHED, 0o666, follow_hard_links=False) as file,
     ):
         synced = 0
-        for piece in _pieces(server):
-            file.write(piece)
+        for chunk in _chunks(server):
+            file.write(chunk)
             if file.tell() - synced > _SYNC_BYTES:
                 file.flush()
                 os.fdatasync(file.fileno())
                 synced = file.tell()
         file.flush()
-        BackupFile(Path(file.name))  # It raises StoreError if anything is wrong.
+        BackupFile(Path(file.name))  # Verifies the file; raises StoreError.
         return file.tell()
 
 
-def _pieces(server: Endpoint) -> Iterator[bytes]:
+def _chunks(server: Endpoint) -> Iterator[bytes]:
     clock, report = SystemClock(), Report()
-    while (piece := server.ask("BACKUP", "READ")) != b"":
-        if piece is None:
-            clock.sleep(_LOOK_S)
+    while (chunk := server.ask("BACKUP", "READ")) != b"":
+        if chunk is None:
+            clock.sleep(_POLL_S)
         else:
-            report.count("bytes", len(piece))
-            yield piece
+            report.count("bytes", len(chunk))
+            yield chunk

@@ -1,6 +1,6 @@
-"""``felixresp completion``: a script by which a shell completes all commands and flags.
+"""``felixresp completion``: print a shell completion script.
 
-The library shtab writes it, from the same parsers that read the command line.
+The shtab library generates the script from the commands' own argument parsers.
 """
 
 from __future__ import annotations
@@ -14,44 +14,41 @@ from felixresp.cli.flags import settings_parser
 from felixresp.cli.subcommands import SUBCOMMANDS
 
 _SHELLS = ("bash", "zsh", "fish")
-_DESCRIPTION = (
-    "Prints a script that makes a shell complete felixresp's commands and flags."
-)
-_PLACES = """
-Put it where your shell looks for such scripts, and open a new one:
+_DESCRIPTION = "Print a tab completion script for felixresp's commands and flags."
+_EPILOG = """
+Save the script where your shell looks for completions, then open a new shell:
   felixresp completion bash > ~/.local/share/bash-completion/completions/felixresp
-  felixresp completion zsh > ~/.zfunc/_felixresp       a directory of your fpath
+  felixresp completion zsh > ~/.zfunc/_felixresp       any directory in your fpath
   felixresp completion fish > ~/.config/fish/completions/felixresp.fish
 """
 _NO_LIBRARY = "felixresp: this needs shtab: pip install 'felixresp[tools]'"
 
 
 def parser() -> ArgumentParser:
-    made = Parser(
+    result = Parser(
         prog="felixresp completion",
         description=_DESCRIPTION,
-        epilog=_PLACES,
+        epilog=_EPILOG,
         formatter_class=RawDescriptionHelpFormatter,
     )
-    made.add_argument("shell", choices=_SHELLS)
-    return made
+    result.add_argument("shell", choices=_SHELLS, help="the shell to complete for")
+    return result
 
 
-def run(words: Sequence[str]) -> int:
-    """The exit status."""
-    given = parser().parse_args(words)
+def run(argv: Sequence[str]) -> int:
+    args = parser().parse_args(argv)
     try:
-        import shtab  # noqa: PLC0415  # Only this needs it.
+        import shtab  # noqa: PLC0415  # An optional dependency.
     except ImportError:
         print(_NO_LIBRARY, file=sys.stderr)
         return 1
-    print(shtab.complete(whole_parser(), given.shell))
+    print(shtab.complete(whole_parser(), args.shell))
     return 0
 
 
 def whole_parser() -> ArgumentParser:
-    """Of the whole command line. Each call has another one, which only knows its own
-    command, so that it loads little."""
+    """Build one parser for the server and all commands. Only completion needs it: a
+    normal run imports just the one command's parser."""
     whole = settings_parser(shows_all=True)
     commands = whole.add_subparsers()
     for name, command in SUBCOMMANDS.items():

@@ -1,5 +1,7 @@
-"""Every setting is a flag, a variable of the environment and a line of a settings file.
-The flag wins over the variable, and that over the file."""
+"""Read the server's settings from flags, environment variables and settings files.
+
+A flag overrides a variable, and a variable overrides the file.
+"""
 
 from __future__ import annotations
 
@@ -30,29 +32,40 @@ from felixresp.server.config_files.settings_file import (
 
 _BAD_USAGE = 2
 _DESCRIPTION = """\
-Durable Redis Streams with leases, retries and dead letters.
+A Redis-protocol server for job queues: durable streams with visibility timeouts,
+retries and dead-letter queues. Without a command, felixresp starts the server.
 
-commands, each of which has its own --help:
+commands (see felixresp help COMMAND):
 """ + "\n".join(f"  {name:10}  {row.help}" for name, row in SUBCOMMANDS.items())
 _EPILOG = """\
-FILE has a setting in each line (name value), as in redis.conf; - is standard input.
-Every setting is also an environment variable (FELIX_NAME), which wins over the file,
-and a flag (--name value), which wins over both. The others, which docs/settings.md
-explains in felixresp's sources:
+FILE is a settings file with one "name value" per line, as in redis.conf; - reads
+standard input. Every setting can also be given as an environment variable
+(FELIX_NAME), which overrides the file, or as a flag (--name value), which overrides
+both. The other settings, described in docs/settings.md of felixresp's source:
 
 """
-_SHOWN = {
-    "bind": "address to listen on",
-    "port": "0 picks a free one",
-    "dir": "where the data is kept",
-    "store": "keeps the data there instead: postgresql://USER@HOST/DATABASE",
-    "requirepass": "password that clients must give",
-    "aclfile": "users and their rights; in --dir, or a whole path",
-    "durability": "always, interval MS or none",
+# The settings that --help describes: name -> placeholder, description.
+_COMMON_SETTINGS = {
+    "bind": ("ADDRESS", "network addresses to listen on"),
+    "port": ("PORT", "TCP port to listen on; 0 picks a free port"),
+    "dir": ("DIR", "directory in which the data is stored"),
+    "store": (
+        "URL",
+        "store the data in PostgreSQL instead of --dir: postgresql://USER@HOST/DATABASE",
+    ),
+    "requirepass": ("PASSWORD", "password that clients must authenticate with"),
+    "aclfile": (
+        "PATH",
+        "file of users and their permissions; a relative path is inside --dir",
+    ),
+    "durability": (
+        "MODE",
+        "when writes are fsynced: always (before the reply), interval MS, or none",
+    ),
 }
-_BUILD_VARIABLE = "FELIX_CORE"  # It is for setup.py.
-# Kubernetes and Docker set these for a service whose name begins with felix.
-_OF_A_SERVICE = re.compile(
+_BUILD_VARIABLE = "FELIX_CORE"  # Read by setup.py; not a setting.
+# Kubernetes and Docker set these variables for a service whose name begins with felix.
+_SERVICE_VARIABLE = re.compile(
     r"FELIX_(\w+_)?(SERVICE_(HOST|PORT(_\w+)?)"
     r"|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|PORT_START|PORT_END|ADDR))?|ENV_\w+)"
 )
@@ -60,25 +73,26 @@ _ADDRESS = re.compile(r"(tcp|udp|sctp)://[\w.\[\]:-]+:[0-9]{1,5}")
 
 
 def read(argv: Sequence[str] | None, environment: Mapping[str, str]) -> Settings | None:
-    """The settings, or None for a call of the demo. A wrong call ends the process."""
-    given = CommandLine(sys.argv[1:] if argv is None else argv)
-    is_demo = bool(given.actions) and settings_parser().parse_args(given.actions).demo
-    if given.mistakes:
-        _refuse([f"{given.mistakes[0]}; see felixresp --help"])
+    """Return the settings, or None for ``--demo``. Exits on a usage error."""
+    command_line = CommandLine(sys.argv[1:] if argv is None else argv)
+    is_demo = (
+        bool(command_line.actions)
+        and settings_parser().parse_args(command_line.actions).demo
+    )
+    if command_line.files and not is_demo:
+        _refuse_unknown_command(command_line.files[0])
+    if command_line.mistakes:
+        _refuse([f"{command_line.mistakes[0]}; see felixresp --help"])
     if is_demo:
         return None
     settings, mistakes = Settings(), list[str]()
     file, overrides = SettingsFile(settings), _Overrides(settings)
     try:
-        _read_files(file, given)
-        overrides.apply(given.flags, environment)
+        _read_files(file, command_line)
+        overrides.apply(command_line.flags, environment)
         open_log(settings)
     except BadFile as error:
         mistakes = error.mistakes
-        first = given.files[0] if given.files else ""
-        if first.isalpha() and not os.path.exists(first):
-            command = nearest(first, SUBCOMMANDS)
-            mistakes = [f"{mistakes[0]}; the nearest command is {command}"]
     except InvalidSetting as error:
         mistakes = [f"{error}; see felixresp --help"]
     except OSError as error:
@@ -96,11 +110,23 @@ def read(argv: Sequence[str] | None, environment: Mapping[str, str]) -> Settings
     return settings
 
 
-def _read_files(file: SettingsFile, given: CommandLine) -> None:
-    """Raises BadFile."""
-    for path in given.files:
+def _refuse_unknown_command(first: str) -> None:
+    """Exit if the first argument is a bare word that names no file."""
+    if is_plain_name(first) and not os.path.lexists(first):
+        _refuse(
+            [
+                f"{first} is neither a command nor a settings file; the nearest command"
+                f" is {nearest(first, SUBCOMMANDS)}, and the commands are:"
+                f" {', '.join(SUBCOMMANDS)}"
+            ]
+        )
+
+
+def _read_files(file: SettingsFile, command_line: CommandLine) -> None:
+    """Read the settings files and those of ``--include``. Raises BadFile."""
+    for path in command_line.files:
         file.read(path)
-    for flag in given.flags:
+    for flag in command_line.flags:
         if flag.name == "include":
             file.include(flag.values[0])
 
@@ -112,26 +138,27 @@ def _refuse(mistakes: Sequence[str]) -> NoReturn:
 
 
 def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
-    """A line for each variable that looks like a setting and is none."""
+    """Yield a warning for each FELIX_ variable that is not a setting."""
     for name, value in environment.items():
         if (
             name.upper().startswith("FELIX_")
             and name not in VARIABLES
             and name != _BUILD_VARIABLE
-            and not _OF_A_SERVICE.fullmatch(name)
+            and not _SERVICE_VARIABLE.fullmatch(name)
             and not _ADDRESS.fullmatch(value)
         ):
-            likely = nearest(name.upper(), VARIABLES)
+            suggestion = nearest(name.upper(), VARIABLES)
             shown = name if is_plain_name(name) else "a variable FELIX_..."
-            yield f"{shown} is no setting and has no effect; the nearest is {likely}"
+            yield f"{shown} is no setting and has no effect; the nearest is {suggestion}"
 
 
 def settings_parser(*, shows_all: bool = False) -> argparse.ArgumentParser:
-    """For --help and completion: its help has what most servers need, or all."""
+    """Build the parser for --help and completion. Its help describes only the common
+    settings, unless ``shows_all`` is set."""
     parser = argparse.ArgumentParser(
         prog="felixresp",
         description=_DESCRIPTION,
-        epilog=_EPILOG + _names_of_others(),
+        epilog=_EPILOG + _other_setting_names(),
         formatter_class=argparse.RawDescriptionHelpFormatter,
         usage="felixresp [FILE] [--port PORT] [--dir DIR] [--SETTING VALUE ...]\n"
         "       felixresp COMMAND ...",
@@ -140,35 +167,38 @@ def settings_parser(*, shows_all: bool = False) -> argparse.ArgumentParser:
     version = f"felixresp {__version__}, {build_info.NAME}"
     parser.add_argument("-v", "--version", action="version", version=version)
     parser.add_argument(
-        "--demo", action="store_true", help="show the main job in this terminal"
+        "--demo",
+        action="store_true",
+        help="run a short demo of redelivery, retries and dead letters",
     )
     for name, row in SETTINGS.items():
-        shown = "" if shows_all else argparse.SUPPRESS
-        if name in _SHOWN:
-            shown = f"{_SHOWN[name]} (default {row.default!r})"
+        placeholder, text = "VALUE", "" if shows_all else argparse.SUPPRESS
+        if name in _COMMON_SETTINGS:
+            placeholder, text = _COMMON_SETTINGS[name]
+            text += f" (default: {row.default or 'not set'})"
         parser.add_argument(
             f"--{name}",
             dest=name,
             nargs="+" if row.words else 1,
-            metavar="VALUE",
-            help=shown,
+            metavar=placeholder,
+            help=text,
         )
     return parser
 
 
-def _names_of_others() -> str:
-    names = ", ".join(name for name in SETTINGS if name not in _SHOWN)
+def _other_setting_names() -> str:
+    names = ", ".join(name for name in SETTINGS if name not in _COMMON_SETTINGS)
     return fill(names, break_on_hyphens=False)
 
 
 class _Overrides:
-    """Applies the variables and the flags to what the settings file has set."""
+    """Applies environment variables and flags on top of the settings file."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._password_source = ""
         self.warnings: list[str] = []
-        self.without_effect: dict[str, None] = {}  # It keeps their order.
+        self.without_effect: dict[str, None] = {}  # An ordered set.
 
     def apply(self, flags: Sequence[Flag], environment: Mapping[str, str]) -> None:
         """Raises InvalidSetting, naming the flag or the variable."""
@@ -182,7 +212,7 @@ class _Overrides:
                 except (InvalidSetting, BadLine) as error:
                     msg = f"{variable}: {_variable_problem(name, text, error)}"
                     raise InvalidSetting(msg) from None
-        # Of two settings for one thing, the later row of the table wins.
+        # If two settings control the same thing, the later one in SETTINGS wins.
         order = {name: row for row, name in enumerate(SETTINGS)}
         for flag in sorted(flags, key=lambda flag: order.get(flag.name, -1)):
             try:
@@ -194,8 +224,8 @@ class _Overrides:
 
     def _apply_flag(self, flag: Flag) -> None:
         if flag.name == "user":
-            words = " ".join(flag.values).split(" ")
-            self._settings.users[words[0]] = user_line(self._settings, words)
+            args = " ".join(flag.values).split(" ")
+            self._settings.users[args[0]] = user_line(self._settings, args)
         elif flag.name != "include":
             name, value = translated(flag.name, " ".join(flag.values), "flag")
             if name in SETTINGS:
@@ -213,8 +243,8 @@ class _Overrides:
         self._settings.set(name, value)
 
     def _override_default_user(self) -> None:
-        """CONFIG REWRITE leaves a line for the default user, which would otherwise win
-        over a password that is given later."""
+        """Let a requirepass flag or variable override the ``user default`` line that
+        CONFIG REWRITE leaves in the settings file."""
         users, password = self._settings.users, self._settings.requirepass
         if self._password_source and password and "default" in users:
             rule = b" #" + digest(os.fsencode(password))

@@ -1,7 +1,7 @@
-"""``felixresp ping``: whether a server takes clients, for programs that watch it.
+"""``felixresp ping``: a readiness probe for health checks.
 
-It needs no password: who is asked for one has reached a server that answers. It loads
-little, because it may run every few seconds.
+No password is needed, because a NOAUTH reply also proves that the server is ready. The
+module imports little, because it may run every few seconds.
 """
 
 from __future__ import annotations
@@ -12,27 +12,35 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from felixresp.cli.failures import Parser
+from felixresp.cli.server_argument import add_server_argument
 from felixresp.client.connection import connect
-from felixresp.client.url import FORMS, BadUrl, ServerUrl, own_url
+from felixresp.client.url import BadUrl, ServerUrl, own_url
 from felixresp.protocol.probe import PROBE
 
-_ALIVE = (b"$", b"+", b"-NOAUTH", b"-NOPERM")
+_READY_PREFIXES = (b"$", b"+", b"-NOAUTH", b"-NOPERM")
 _TIMEOUT_MAX_S = 86_400
-_ANSWER_BYTES = 1024
+_REPLY_BYTES = 1024
 _DESCRIPTION = (
-    "Ends with 0 if the server takes clients, and with 1 if not, and says why."
+    "Check whether a server is ready for clients. Exits with status 0 if it is;"
+    " otherwise prints the reason and exits with status 1. No password is needed."
 )
 
 
 class NotReady(Exception):
-    """The text says why, or what is wrong with the URL."""
+    """The message says why the server is not ready, or what is wrong with the URL."""
 
 
 def parser() -> argparse.ArgumentParser:
-    made = Parser(prog="felixresp ping", description=_DESCRIPTION)
-    made.add_argument("url", nargs="?", help=f"{FORMS}; without it, this machine's")
-    made.add_argument("--timeout", type=float, default=3.0, metavar="SECONDS")
-    return made
+    result = Parser(prog="felixresp ping", description=_DESCRIPTION)
+    add_server_argument(result, "the server to check (default: the local server)")
+    result.add_argument(
+        "--timeout",
+        type=float,
+        default=3.0,
+        metavar="SECONDS",
+        help="how long to wait for the connection and for the reply (default: 3)",
+    )
+    return result
 
 
 def run(argv: Sequence[str]) -> int:
@@ -47,22 +55,22 @@ def run(argv: Sequence[str]) -> int:
 
 def check_ready(argv: Sequence[str], environment: Mapping[str, str]) -> None:
     """Probe the server that the arguments name. Raises NotReady."""
-    given = parser().parse_args(argv)
-    timeout_s = min(max(0.001, given.timeout), _TIMEOUT_MAX_S)
+    args = parser().parse_args(argv)
+    timeout_s = min(max(0.001, args.timeout), _TIMEOUT_MAX_S)
     try:
-        url = ServerUrl.parse(given.url or own_url(environment))
+        url = ServerUrl.parse(args.url or args.server or own_url(environment))
         with connect(url, timeout_s) as connection:
             connection.sendall(PROBE)
-            answer = connection.recv(_ANSWER_BYTES)
+            reply = connection.recv(_REPLY_BYTES)
     except BadUrl as error:
         raise NotReady(str(error)) from None
     except TimeoutError:
-        msg = f"no answer within {given.timeout:g} s"
+        msg = f"no reply within {args.timeout:g} s"
         raise NotReady(msg) from None
     except OSError as error:
-        msg = f"cannot reach it: {error.strerror or error}"
+        msg = f"cannot reach the server: {error.strerror or error}"
         raise NotReady(msg) from None
-    if not answer.startswith(_ALIVE):
-        line = answer.split(b"\r\n")[0].decode(errors="replace")
-        msg = f"it answers {line!r}" if line else "it closes the connection"
+    if not reply.startswith(_READY_PREFIXES):
+        line = reply.split(b"\r\n")[0].decode(errors="replace")
+        msg = f"the server replied {line!r}" if line else "the server disconnected"
         raise NotReady(msg)

@@ -37,4 +37,5 @@ SUBCOMMANDS = {
     "restore": Subcommand("restore", "restore a backup into an empty store"),
     "move": Subcommand("move", "copy a stopped server's data to another store"),
     "completion": Subcommand("completion", "print a shell completion script"),
+    "help": Subcommand("help", "show this help, or the help of a command"),
 }

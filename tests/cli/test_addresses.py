@@ -94,7 +94,7 @@ def test_the_url_of_an_application_works_in_every_tool(
     assert [row["key"] for row in call.json("queues")["rows"]] == ["jobs"]
     assert call.json("explain", "jobs")["key"] == "jobs"
     assert call.lines("dead", "list", "jobs")
-    assert call.lines("backup", url, str(tmp_path / "backup"))
+    assert call.lines("backup", "--url", url, str(tmp_path / "backup"))
     assert asyncio.run(ask_as_the_pages_do()) == [b"jobs"]
     notes = str(tmp_path / "notes")
     assert call.lines("copy", url, url.replace("db=2", "db=3"), "--notes", notes)

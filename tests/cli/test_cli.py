@@ -17,6 +17,7 @@ import pytest
 import felixresp
 from felixresp.cli import main
 from felixresp.cli.flags import read, unknown_variables
+from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.config import SETTINGS
 from tests.needs import PID_NAMESPACE, needs
 from tests.server_process import ADDRESS, ServerProcess
@@ -226,6 +227,35 @@ def test_a_command_with_a_typing_error_is_no_file(
 ) -> None:
     assert "the nearest command is queues" in refusal(capfd, "quues")
     assert "command" not in refusal(capfd, "quues.conf")
+
+
+@pytest.mark.parametrize("line", ["worker", "worker app:main", "dead-letters --json"])
+def test_an_unknown_command_is_told_the_commands(
+    capfd: pytest.CaptureFixture[str], line: str
+) -> None:
+    said = refusal(capfd, *line.split())
+
+    assert (
+        f"{line.split(maxsplit=1)[0]} is neither a command nor a settings file" in said
+    )
+    assert ", ".join(SUBCOMMANDS) in said
+
+
+@pytest.mark.usefixtures("_signals")
+@pytest.mark.parametrize("command", ["", "ping", "restore", "dead list", "help"])
+def test_the_help_command_prints_the_same_as_the_flag(
+    capsys: pytest.CaptureFixture[str], command: str
+) -> None:
+    def output(*argv: str) -> str:
+        with pytest.raises(SystemExit) as ended:
+            sys.exit(main(argv))
+        assert ended.value.code == 0
+        return capsys.readouterr().out
+
+    text = output("help", *command.split())
+
+    assert text.startswith(f"usage: felixresp {command}")
+    assert text == output(*command.split(), "--help")
 
 
 def test_a_mistyped_flag_is_told_the_nearest_one_and_no_value(

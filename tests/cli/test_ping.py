@@ -56,6 +56,7 @@ def test_a_server_is_ready_for_whoever_has_no_password(
     with ServerProcess.start(tmp_path, *flags) as server:
         for url in (server.url, f"REDIS://user:wrong@localhost:{server.port}/3?a=b"):
             assert main(["ping", url]) == 0
+        check_ready(["--url", server.url], {"FELIX_PORT": str(free_port())})
         check_ready([], {"FELIX_PORT": str(server.port), "FELIX_BIND": "0.0.0.0"})
         server.terminate()
 
@@ -63,7 +64,7 @@ def test_a_server_is_ready_for_whoever_has_no_password(
 
     said = capsys.readouterr()
     assert said.out == "ready\n" * 2
-    assert said.err == "not ready: cannot reach it: Connection refused\n"
+    assert said.err == "not ready: cannot reach the server: Connection refused\n"
 
 
 @pytest.mark.parametrize(
@@ -72,7 +73,7 @@ def test_a_server_is_ready_for_whoever_has_no_password(
         (STANDING_BY, "stands by for another one"),
         (b"-LOADING Redis is loading the dataset in memory\r\n", "-LOADING"),
         (b"-ERR max number of clients reached\r\n", "max number of clients"),
-        (b"", "it closes the connection"),
+        (b"", "the server disconnected"),
     ],
 )
 def test_what_a_server_answers_may_say_that_it_is_not_ready(
@@ -86,7 +87,7 @@ def test_a_server_that_does_not_answer_is_not_ready() -> None:
     with create_server(("127.0.0.1", 0)) as listener:
         url = f"redis://127.0.0.1:{listener.getsockname()[1]}"
 
-        assert why_not(url, "--timeout", "0.05") == "no answer within 0.05 s"
+        assert why_not(url, "--timeout", "0.05") == "no reply within 0.05 s"
 
 
 def test_a_socket_in_a_file_has_a_url_too(tmp_path: Path) -> None:

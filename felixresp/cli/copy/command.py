@@ -28,14 +28,15 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.commands.glob import matches
 
 _DESCRIPTION = (
-    "Copies keys from one running server to another, each of which may be felixresp,"
-    " Redis or Valkey. Run again, it takes what changed since. See docs/from-redis.md."
+    "Copy keys from one running server to another; each can be felixresp, Redis or"
+    " Valkey. Running it again copies only the changes. See docs/from-redis.md."
 )
-_ADDRESS = "redis://, rediss:// or unix://, as in redis://USER@HOST:PORT/DATABASE"
 _PASSWORDS = "FELIXRESP_SOURCE_PASSWORD", "FELIXRESP_TARGET_PASSWORD"
-_EPILOG = "Passwords may stand in {} and {}; else they are asked for.".format(
-    *_PASSWORDS
-)
+_EPILOG = (
+    "A URL is redis://USER@HOST:PORT/DATABASE, rediss://... or unix://PATH. Passwords"
+    " can be given in {} and {}; otherwise you are prompted. Exits with status 1 if"
+    " any key was skipped."
+).format(*_PASSWORDS)
 _SCAN = 1000  # A step of SCAN holds up nobody.
 _DUMP_BYTES = 64 * 2**20  # To read more at once would hold up the source.
 _TYPES_HERE = b"string", b"stream"
@@ -61,29 +62,31 @@ def run(words: Sequence[str]) -> int:
 
 def parser() -> argparse.ArgumentParser:
     made = Parser(prog="felixresp copy", description=_DESCRIPTION, epilog=_EPILOG)
-    made.add_argument("source", help=_ADDRESS)
-    made.add_argument("target", help="the same")
+    made.add_argument("source", help="URL of the server to copy from")
+    made.add_argument("target", help="URL of the server to copy to")
     made.add_argument(
         "--match",
         default="*",
         metavar="PATTERN",
-        help="only keys like this, as 'jobs*'",
+        help="copy only keys that match this glob pattern, e.g. 'jobs*' (default: all)",
     )
     made.add_argument(
         "--replace",
         action="store_true",
-        help="also write over keys of the target that no earlier run wrote",
+        help="also overwrite target keys that an earlier run did not write, or that"
+        " have changed since",
     )
     made.add_argument(
         "--node-only",
         action="store_true",
-        help="the source is a node of a Redis Cluster: copy the keys that it has",
+        help="accept a Redis Cluster node as the source, and copy that node's keys",
     )
     made.add_argument(
         "--notes",
         type=Path,
         metavar="FILE",
-        help="what was copied, for the next run; one in this directory if not given",
+        help="state file that records what was copied, for the next run (default: a"
+        " file in the current directory, named after the two servers)",
     )
     return made
 
