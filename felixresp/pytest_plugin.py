@@ -1,7 +1,7 @@
-"""Fixtures for tests of users: a real server, which is empty when a test begins.
+"""pytest fixtures for users' tests: a real server that is empty at the start of a test.
 
-pytest finds them by the entry point in setup.cfg, and loads this file in every run. So
-what takes time to import waits until a test asks for a fixture.
+pytest loads this module in every run, through the entry point in setup.cfg, so slow
+imports are deferred until a test requests a fixture.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import pytest
 if TYPE_CHECKING:
     import redis
 
-# Nothing has to survive, and all of it is to take little room.
+# Test data need not be durable, and should use little disk space.
 _FLAGS = (
     "--durability=none",
     "--journal-segment-bytes=1mb",
@@ -28,7 +28,7 @@ _NO_LIBRARY = "felixresp_client needs redis-py: pip install 'felixresp[tools]'"
 
 @pytest.fixture(scope="session")
 def felixresp_server() -> Iterator[str]:
-    """The URL of a server for the whole run, which nobody empties."""
+    """The URL of a server for the whole session. This fixture never flushes it."""
     from felixresp.cli.temporary_server import temporary_server  # noqa: PLC0415
 
     with temporary_server(*_FLAGS) as port:
@@ -39,8 +39,8 @@ def felixresp_server() -> Iterator[str]:
 def felixresp_url(felixresp_server: str) -> str:
     """The URL of a server that is empty when the test begins."""
     address = urlsplit(felixresp_server)
-    place = address.hostname, address.port
-    with socket.create_connection(place, _TIMEOUT_S) as connection:
+    host_port = address.hostname, address.port
+    with socket.create_connection(host_port, _TIMEOUT_S) as connection:
         connection.sendall(b"FLUSHALL\r\n")
         reply = connection.recv(1024)
     if reply != b"+OK\r\n":
@@ -50,8 +50,8 @@ def felixresp_url(felixresp_server: str) -> str:
 
 @pytest.fixture
 def felixresp_client(felixresp_url: str) -> Iterator[redis.Redis]:
-    """redis-py's client of a server that is empty when the test begins. Replies are
-    text."""
+    """A redis-py client, with decode_responses=True, for a server that is empty when
+    the test begins."""
     from felixresp.system.interpreter import standard_library_first  # noqa: PLC0415
 
     try:

@@ -1,4 +1,7 @@
-"""How the program begins and ends: signals first, then what takes time to load."""
+"""The program's entry point: run a subcommand, the demo or the server.
+
+Imports are deferred, so that signal handlers are installed before anything slow loads.
+"""
 
 from __future__ import annotations
 
@@ -8,39 +11,39 @@ import sys
 from collections.abc import Sequence
 from types import FrameType
 
-_NO_SYSTEM = (
-    "it runs on Linux; this system has not the calls that keep data safe:"
+_UNSUPPORTED_SYSTEM = (
+    "it runs on Linux; this system lacks the system calls that make data durable:"
     " start it in a Linux container or virtual machine"
 )
-# A terminal that closes and programs that rotate logs send these.
-_WITHOUT_EFFECT = ("SIGHUP", "SIGUSR1", "SIGUSR2")
+# Sent by a closing terminal and by log rotation tools.
+_IGNORED_SIGNALS = ("SIGHUP", "SIGUSR1", "SIGUSR2")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """The exit status: 0, 1 for a start that failed, 2 for a wrong call."""
+    """Return the exit status: 0, 1 for a failure, or 2 for a usage error."""
     _set_signals()
-    _fill_standard_files()
+    _reopen_closed_stdio()
     if not hasattr(os, "posix_fadvise"):
-        print(f"felixresp: {_NO_SYSTEM}", file=sys.stderr)
+        print(f"felixresp: {_UNSUPPORTED_SYSTEM}", file=sys.stderr)
         return 1
     from felixresp.cli.subcommands import SUBCOMMANDS  # noqa: PLC0415
     from felixresp.system.proctitle import hide_passwords  # noqa: PLC0415
 
     hide_passwords()
-    words = sys.argv[1:] if argv is None else argv
-    if words and words[0] in SUBCOMMANDS:
+    args = sys.argv[1:] if argv is None else argv
+    if args and args[0] in SUBCOMMANDS:
         from felixresp.cli.failures import guarded  # noqa: PLC0415
 
-        return guarded(lambda: SUBCOMMANDS[words[0]].load().run(words[1:]))
-    from felixresp.cli import flags  # noqa: PLC0415  # Ctrl-C may come while it is loaded.
+        return guarded(lambda: SUBCOMMANDS[args[0]].load().run(args[1:]))
+    from felixresp.cli import flags  # noqa: PLC0415
     from felixresp.log import announce, log_line, put  # noqa: PLC0415
 
-    settings = flags.read(words, os.environ)
+    settings = flags.read(args, os.environ)
     if settings is None:
         from felixresp.cli import demo  # noqa: PLC0415
 
         signal.signal(signal.SIGHUP, signal.SIG_DFL)
-        signal.signal(signal.SIGINT, signal.default_int_handler)  # It tidies up.
+        signal.signal(signal.SIGINT, signal.default_int_handler)  # For its cleanup.
         return demo.run()
     from felixresp import app  # noqa: PLC0415  # --help and --version need no server.
 
@@ -48,35 +51,35 @@ def main(argv: Sequence[str] | None = None) -> int:
         app.run(settings, announce)
     except app.StartError as error:
         log_line(str(error), "error")
-        if settings.logfile:  # Whoever started it looks here first.
+        if settings.logfile:  # The operator looks at the terminal first.
             put(sys.stderr, f"felixresp: {error}")
         return 1
     return 0
 
 
 def _set_signals() -> None:
-    """Until the server takes them, Ctrl-C and SIGTERM end the process at once and in
-    silence."""
+    """Make Ctrl-C and SIGTERM exit immediately and without a traceback, until the
+    server installs its own handlers."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    if os.getpid() == 1:  # In a container: such a process only gets what it handles.
-        signal.signal(signal.SIGINT, _end_at_once)
-        signal.signal(signal.SIGTERM, _end_at_once)
-    for name in _WITHOUT_EFFECT:
+    if os.getpid() == 1:  # A container's PID 1 receives only signals that it handles.
+        signal.signal(signal.SIGINT, _exit_immediately)
+        signal.signal(signal.SIGTERM, _exit_immediately)
+    for name in _IGNORED_SIGNALS:
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
 
 
-def _end_at_once(number: int, _: FrameType | None) -> None:
+def _exit_immediately(number: int, _: FrameType | None) -> None:
     os._exit(128 + number)
 
 
-def _fill_standard_files() -> None:
-    """One that was closed leaves its number to the next file that is opened, and what a
-    library writes to standard error would go into the journal."""
+def _reopen_closed_stdio() -> None:
+    """Point closed standard streams at /dev/null. Otherwise the next file opened would
+    reuse the descriptor, and a write to stderr could land in the journal."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         try:
             os.fstat(number)
         except OSError:
-            os.open(os.devnull, os.O_RDWR)  # It gets the lowest free number.
+            os.open(os.devnull, os.O_RDWR)  # Takes the lowest free descriptor.
             file = open(number, "w" if number else "r", closefd=False)  # noqa: SIM115
-            setattr(sys, name, file)  # Python has left it None.
+            setattr(sys, name, file)  # Python set it to None at startup.

@@ -1,8 +1,8 @@
-"""Splits the server's command line into settings files and flags, in Redis's manner.
+"""Split the server's command line into settings files and flags, as Redis does.
 
-argparse cannot: a value may begin with a dash, a flag may share one argument with its
-value, and Redis has hundreds of flags that take any number of values. No error quotes a
-value, which may be a password.
+argparse cannot do this: a value may begin with a dash, a flag may share one argument
+with its value, and Redis has hundreds of flags that take any number of values. No error
+quotes a value, because it may be a password.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _DIRECTIVES = ("include", "user")
 _FLAG = re.compile(r"\s*--([^\s=]*)(=|\s|$)(.*)", re.DOTALL)
 # Word processors turn two hyphens into a dash.
 _WRONG_DASH = re.compile(r"\s*[-\u2010-\u2015\u2212]+([\w-]+)")
-_SHORT_FLAG = re.compile(r"-[a-zA-Z][^:.]*")  # An optional address is not one: -::1.
+_SHORT_FLAG = re.compile(r"-[a-zA-Z][^:.]*")  # Excludes an optional address: -::1.
 _TYPO_SIMILARITY = 0.8
 _STRAY = (
     "is neither a flag nor its value; a flag begins with two plain hyphens, a value"
@@ -43,24 +43,24 @@ class Flag:
     position: int  # The first argument is 1.
     values: list[str] = field(default_factory=list)
 
-    def takes(self, word: str) -> bool:
-        """Whether the word is its next value."""
-        flag = _FLAG.fullmatch(word)
+    def takes(self, arg: str) -> bool:
+        """Whether the argument is this flag's next value."""
+        flag = _FLAG.fullmatch(arg)
         if self.name in SECRET_SETTINGS and not self.values:
             # An empty shell variable must not make the next flag the password.
-            return not (flag and (_is_setting(flag[1].lower()) or word in _ACTIONS))
-        dashed = _WRONG_DASH.match(word)
+            return not (flag and (_is_setting(flag[1].lower()) or arg in _ACTIONS))
+        dashed = _WRONG_DASH.match(arg)
         if flag or (dashed and dashed[1] in SETTINGS):
             return False
-        return not self.values or self._takes_another(word)
+        return not self.values or self._takes_another(arg)
 
-    def _takes_another(self, word: str) -> bool:
-        if word in _ACTIONS or word == STANDARD_INPUT:
+    def _takes_another(self, arg: str) -> bool:
+        if arg in _ACTIONS or arg == STANDARD_INPUT:
             return False
         if self.name in SETTINGS:
-            return SETTINGS[self.name].words and not _SHORT_FLAG.fullmatch(word)
+            return SETTINGS[self.name].words and not _SHORT_FLAG.fullmatch(arg)
         if self.name == "save":
-            return word.isdigit()
+            return arg.isdigit()
         return self.name in ("user", *SEVERAL_WORDS) or not _is_setting(self.name)
 
 
@@ -68,21 +68,21 @@ class CommandLine:
     def __init__(self, arguments: Sequence[str]) -> None:
         self.files: list[str] = []
         self.flags: list[Flag] = []
-        self.actions: list[str] = []  # These are not settings: --help, for example.
+        self.actions: list[str] = []  # Flags that are not settings, such as --help.
         self.mistakes: list[str] = []
-        self._words = deque(enumerate(arguments, 1))
+        self._args = deque(enumerate(arguments, 1))
         if arguments and not arguments[0].lstrip().startswith("-"):
-            self.files.append(self._words.popleft()[1])
-        while self._words:
-            self._read(*self._words.popleft())
+            self.files.append(self._args.popleft()[1])
+        while self._args:
+            self._read(*self._args.popleft())
 
-    def _read(self, position: int, word: str) -> None:
-        if word in _ACTIONS:
-            self.actions.append(word)
-        elif word == STANDARD_INPUT:
-            self.files.append(word)
-        elif found := _FLAG.fullmatch(word):
-            self._read_flag(Flag(found[1].lower(), position), found[2], found[3])
+    def _read(self, position: int, arg: str) -> None:
+        if arg in _ACTIONS:
+            self.actions.append(arg)
+        elif arg == STANDARD_INPUT:
+            self.files.append(arg)
+        elif match := _FLAG.fullmatch(arg):
+            self._read_flag(Flag(match[1].lower(), position), match[2], match[3])
         else:
             self.mistakes.append(f"argument {position} {_STRAY}")
 
@@ -90,13 +90,13 @@ class CommandLine:
         if separator == "=":
             flag.values.append(rest)
         elif rest:  # A compose file has "--name value" as one argument.
-            words = split_inline(os.fsencode(rest))
-            if words is None:
+            args = split_inline(os.fsencode(rest))
+            if args is None:
                 self.mistakes.append(f"argument {flag.position} has unmatched quotes")
                 return
-            self._words.extendleft((flag.position, os.fsdecode(w)) for w in words[::-1])
-        while self._words and flag.takes(self._words[0][1]):
-            flag.values.append(self._words.popleft()[1])
+            self._args.extendleft((flag.position, os.fsdecode(a)) for a in args[::-1])
+        while self._args and flag.takes(self._args[0][1]):
+            flag.values.append(self._args.popleft()[1])
         if not _is_setting(flag.name) or not (flag.values or _is_listed(flag.name)):
             self.mistakes.append(self._unknown(flag))
         elif not flag.values and flag.name != "save":
@@ -107,7 +107,7 @@ class CommandLine:
         self.flags.append(flag)
 
     def _unknown(self, flag: Flag) -> str:
-        # After a password it may be the rest of one that has a space.
+        # After a password, this may be the rest of an unquoted password with a space.
         follows_password = any(
             last.name in (*SECRET_SETTINGS, "store", "user") for last in self.flags[-1:]
         )
@@ -115,8 +115,8 @@ class CommandLine:
         shown = f"--{flag.name}"
         if follows_password or has_password or not is_plain_name(flag.name):
             shown = f"number {flag.position}"
-        likely = nearest(flag.name, SETTINGS)
-        return f"unrecognized arguments: {shown}; the nearest is --{likely}"
+        suggestion = nearest(flag.name, SETTINGS)
+        return f"unrecognized arguments: {shown}; the nearest is --{suggestion}"
 
 
 def _is_listed(name: str) -> bool:
@@ -124,8 +124,8 @@ def _is_listed(name: str) -> bool:
 
 
 def _is_setting(name: str) -> bool:
-    """Most of Redis's are known only by their first word, which a typo of ours may have
-    too, as --max-clients."""
+    """Whether the name is a setting of ours or of Redis. Most Redis settings are known
+    only by their prefix, so typos of ours, such as --max-clients, are excluded."""
     return _is_listed(name) or (
         is_known(name)
         and is_plain_name(name)

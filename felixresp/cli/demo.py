@@ -1,8 +1,8 @@
-"""``felixresp --demo``: the main job, shown with real processes in a terminal.
+"""``felixresp --demo``: show redelivery, retries and the dead-letter queue.
 
-Every line printed is something that happened: the server, the workers and the
-producer do what they do in production, only the visibility timeout is short. The
-exit status is 0 only when each step came out as told.
+Every printed line reports a real event. The server and the workers are real processes
+that behave as in production, except for a short visibility timeout. The exit status is
+0 only if every step had the expected result.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from felixresp.system.interpreter import module_command
 VISIBILITY_MS = 1200
 ATTEMPTS_MAX = 3
 ORDERS = 6
-STEP_MAX_S = 15.0  # It is far more than any step takes: a demo must not hang.
+STEP_MAX_S = 15.0  # Far longer than any step takes; keeps the demo from hanging.
 STREAM, GROUP = "orders", "billing"
 _FLAGS = (
     f"--group-visibility-timeout-ms={VISIBILITY_MS}",
@@ -38,135 +38,135 @@ Call = Callable[..., Reply]
 
 
 class StepFailed(Exception):
-    """What should have happened and did not."""
+    """A step of the demo did not have the expected result."""
 
 
-class Stage:
-    """Tells the story, and hears what the worker processes say they did."""
+class Timeline:
+    """Prints the timeline, and collects the events that the workers report."""
 
     def __init__(self) -> None:
         self._clock = SystemClock()
         self._start_ms = self._clock.now_ms()
-        self._heard = threading.Condition()
-        self._deeds: list[tuple[str, str, str]] = []
+        self._new_event = threading.Condition()
+        self._events: list[tuple[str, str, str]] = []
         self._checked: Counter[tuple[str, str]] = Counter()
 
-    def tell(self, text: str) -> None:
+    def log(self, text: str) -> None:
         seconds = (self._clock.now_ms() - self._start_ms) / 1000
         print(f"{seconds:6.2f} s  {text}", flush=True)
 
-    def check(self, name: str, verb: str, wanted: list[str]) -> None:
-        """Wait until the worker did ``verb`` to just these entries, in this order."""
+    def check(self, name: str, verb: str, expected: list[str]) -> None:
+        """Wait for the worker to report ``verb`` for just these entries, in order."""
         first = self._checked[name, verb]
-        self._checked[name, verb] += len(wanted)
+        self._checked[name, verb] += len(expected)
 
         def seen() -> list[str]:
-            deeds = [deed[2] for deed in self._deeds if deed[:2] == (name, verb)]
-            return deeds[first:]
+            entries = [event[2] for event in self._events if event[:2] == (name, verb)]
+            return entries[first:]
 
-        with self._heard:
-            self._heard.wait_for(lambda: len(seen()) >= len(wanted), STEP_MAX_S)
-            expect(f"the entries that {name} {verb}", seen(), wanted)
+        with self._new_event:
+            self._new_event.wait_for(lambda: len(seen()) >= len(expected), STEP_MAX_S)
+            expect(f"the entries that {name} {verb}", seen(), expected)
 
     @contextmanager
     def worker(self, port: int, name: str, kind: str) -> Iterator[int]:
-        """A worker process, by its pid; it has asked for entries on entering."""
+        """Start a worker process, and yield its pid once it has sent its first poll."""
         process = subprocess.Popen(
             module_command("felixresp.cli.demo", str(port), name, kind),
             stdout=subprocess.PIPE,
-            start_new_session=True,  # Ctrl-C is for the show, which ends them.
+            start_new_session=True,  # On Ctrl-C the demo stops the workers itself.
             text=True,
         )
         assert process.stdout is not None
-        reader = threading.Thread(target=self._listen, args=(name, process.stdout))
+        reader = threading.Thread(target=self._read_events, args=(name, process.stdout))
         reader.start()
         try:
-            self.check(name, "waits", [""])
+            self.check(name, "polling", [""])
             yield process.pid
         finally:
             process.kill()
             process.wait()
             reader.join()
 
-    def _listen(self, name: str, output: IO[str]) -> None:
+    def _read_events(self, name: str, output: IO[str]) -> None:
         with output:
             for line in output:
-                self.tell(f"    {name} {line.rstrip()}")
+                self.log(f"    {name} {line.rstrip()}")
                 verb, entry, *_ = [*line.split(), ""]
-                with self._heard:
-                    self._deeds.append((name, verb, entry))
-                    self._heard.notify_all()
+                with self._new_event:
+                    self._events.append((name, verb, entry))
+                    self._new_event.notify_all()
 
 
 def run() -> int:
-    """The whole show; 0 when everything happened as told, else 1."""
-    stage = Stage()
+    """Run the demo and return the exit status."""
+    timeline = Timeline()
     try:
         with temporary_server(*_FLAGS) as port, closing(_connect(port)) as client:
-            stage.tell(f"The server listens on 127.0.0.1:{port}")
+            timeline.log(f"The server is listening on 127.0.0.1:{port}")
             call = client.ask
             call("XGROUP", "CREATE", STREAM, GROUP, "$", "MKSTREAM")
             with (
-                stage.worker(port, "alice", "slow") as alice,
-                stage.worker(port, "bob", "quick"),
+                timeline.worker(port, "alice", "stuck") as alice,
+                timeline.worker(port, "bob", "buggy"),
             ):
-                _lose_a_worker(stage, call, alice)
-                poison = _give_up(stage, call)
-            with stage.worker(port, "carol", "mended"):
-                _redrive(stage, call, poison)
+                _kill_a_worker(timeline, call, alice)
+                poison = _dead_letter_a_job(timeline, call)
+            with timeline.worker(port, "carol", "fixed"):
+                _redrive(timeline, call, poison)
     except (DidNotStart, StepFailed, FatalError, ReplyError, OSError) as error:
-        stage.tell(f"FAILED: {error}")
+        timeline.log(f"FAILED: {error}")
         return 1
     except KeyboardInterrupt:
         return 130
-    stage.tell("Nothing was lost and nothing is left over")
+    timeline.log("Nothing was lost and nothing is left over")
     return 0
 
 
-def _lose_a_worker(stage: Stage, call: Call, alice: int) -> None:
-    stage.tell("alice and bob, two processes, wait in XREADGROUP ... BLOCK 0 ... >")
-    stage.tell(f"A claim lapses after {VISIBILITY_MS} ms; nobody calls XAUTOCLAIM")
-    stage.tell(f"The producer adds {ORDERS} orders in one MULTI/EXEC")
+def _kill_a_worker(timeline: Timeline, call: Call, alice: int) -> None:
+    timeline.log("Two workers, alice and bob, block in XREADGROUP ... BLOCK 0 ... >")
+    timeline.log(f"Visibility timeout: {VISIBILITY_MS} ms; no XAUTOCLAIM is needed")
+    timeline.log(f"The producer enqueues {ORDERS} orders in one MULTI/EXEC")
     call("MULTI")
     for number in range(ORDERS):
         call("XADD", STREAM, "*", "order", number)
     ids = [text(entry) for entry in items(call("EXEC"))]
     held, others = ids[: ORDERS // 2], ids[ORDERS // 2 :]
-    stage.check("alice", "took", held)
-    stage.check("bob", "finished", others)
-    stage.tell(f"SIGKILL to alice, process {alice}, who holds {len(held)} orders")
+    timeline.check("alice", "received", held)
+    timeline.check("bob", "acknowledged", others)
+    timeline.log(f"SIGKILL to alice (pid {alice}) with {len(held)} orders in progress")
     os.kill(alice, signal.SIGKILL)
-    stage.check("bob", "finished", held)
-    stage.tell("Her orders came to bob by themselves, in the poll he was waiting in")
+    timeline.check("bob", "acknowledged", held)
+    timeline.log("Her claims expired, and the server redelivered the orders to bob")
     expect("pending entries", items(call("XPENDING", STREAM, GROUP))[0], 0)
 
 
-def _give_up(stage: Stage, call: Call) -> str:
-    stage.tell(f"The producer adds poison; an entry is tried {ATTEMPTS_MAX} times")
+def _dead_letter_a_job(timeline: Timeline, call: Call) -> str:
+    timeline.log(f"The producer enqueues a poison job; max-attempts is {ATTEMPTS_MAX}")
     poison = text(call("XADD", STREAM, "*", "order", "poison"))
-    stage.check("bob", "failed", [poison] * ATTEMPTS_MAX)
+    timeline.check("bob", "failed", [poison] * ATTEMPTS_MAX)
     pause = threading.Event()
     tries = int(STEP_MAX_S / 0.05)
     while call("XDLQ", "LEN", STREAM, GROUP) != 1 and (tries := tries - 1):
         pause.wait(0.05)
-    stage.tell(f"The group gave up on it and goes on. XDLQ LIST {STREAM} {GROUP}:")
+    timeline.log(f"It is in the dead-letter queue. XDLQ LIST {STREAM} {GROUP}:")
     letters = [mapping(letter) for letter in items(call("XDLQ", "LIST", STREAM, GROUP))]
     for name, content in letters[0].items() if letters else ():
-        stage.tell(f"    {name}: {content}")
+        timeline.log(f"    {name}: {content}")
     expect("dead letters", [letter.get("id") for letter in letters], [poison])
     expect("the cause", letters[0].get("cause"), "attempts")
     expect("the attempts", letters[0].get("attempts"), str(ATTEMPTS_MAX))
     after = text(call("XADD", STREAM, "*", "order", "the next one"))
-    stage.check("bob", "finished", [after])
+    timeline.check("bob", "acknowledged", [after])
     return poison
 
 
-def _redrive(stage: Stage, call: Call, poison: str) -> None:
-    stage.tell("carol, a worker that can process it, has replaced bob")
-    stage.tell(f"XDLQ REDRIVE {STREAM} {GROUP} {poison}")
+def _redrive(timeline: Timeline, call: Call, poison: str) -> None:
+    timeline.log("carol, a worker with the bug fixed, has replaced bob")
+    timeline.log(f"XDLQ REDRIVE {STREAM} {GROUP} {poison}")
     redriven = call("XDLQ", "REDRIVE", STREAM, GROUP, poison)
     expect("redriven entries", redriven, 1)
-    stage.check("carol", "finished", [poison])
+    timeline.check("carol", "acknowledged", [poison])
     expect("dead letters", call("XDLQ", "LEN", STREAM, GROUP), 0)
     expect("pending entries", items(call("XPENDING", STREAM, GROUP))[0], 0)
     (group,) = items(call("XINFO", "GROUPS", STREAM))
@@ -174,30 +174,30 @@ def _redrive(stage: Stage, call: Call, poison: str) -> None:
 
 
 def work(port: int, name: str, kind: str) -> None:
-    """The whole of a worker: no XAUTOCLAIM, no timer, no second queue.
+    """Run a worker. It needs no XAUTOCLAIM, no timer and no retry queue.
 
-    A ``slow`` one never finishes, a ``quick`` one fails on poison.
+    A ``stuck`` worker never acknowledges, and a ``buggy`` one fails on the poison job.
     """
     client = _connect(port)
     poll = ("XREADGROUP", "GROUP", GROUP, name, "COUNT", ORDERS // 2, "BLOCK", 0)
     request = packed((*poll, "STREAMS", STREAM, ">"))
     attempts: Counter[str] = Counter()
     client.send(request)
-    print("waits", flush=True)
+    print("polling", flush=True)
     while True:
         (reply,) = checked(client.receive(1))
         ((_, entries),) = reply
-        for entry in items(entries):
-            entry_id, order = text(items(entry)[0]), text(items(items(entry)[1])[1])
+        for raw_id, (_, raw_order) in entries:
+            entry_id, order = text(raw_id), text(raw_order)
             attempts[entry_id] += 1
-            if kind == "slow":
-                print(f"took {entry_id}", flush=True)
-            elif order == "poison" and kind == "quick":
+            if kind == "stuck":
+                print(f"received {entry_id}", flush=True)
+            elif order == "poison" and kind == "buggy":
                 print(f"failed {entry_id} attempt {attempts[entry_id]}", flush=True)
             else:
                 expect("acked", client.ask("XACK", STREAM, GROUP, entry_id), 1)
-                print(f"finished {entry_id} ({order})", flush=True)
-        if kind == "slow":
+                print(f"acknowledged {entry_id} ({order})", flush=True)
+        if kind == "stuck":
             signal.pause()
         client.send(request)
 
@@ -206,9 +206,9 @@ def _connect(port: int) -> Client:
     return Client(f"redis://127.0.0.1:{port}")
 
 
-def expect(what: str, got: object, wanted: object) -> None:
-    if got != wanted:
-        msg = f"{what}: {got!r}, should be {wanted!r}"
+def expect(what: str, actual: object, expected: object) -> None:
+    if actual != expected:
+        msg = f"{what}: {actual!r}, should be {expected!r}"
         raise StepFailed(msg)
 
 
@@ -221,8 +221,8 @@ def text(reply: Reply) -> str:
 
 
 def mapping(reply: Reply) -> dict[str, str]:
-    words = [text(word) for word in items(reply)]
-    return dict(zip(words[::2], words[1::2], strict=True))
+    flat = [text(item) for item in items(reply)]
+    return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""How a subcommand fails: with one line that has no password, and no traceback."""
+"""Error reporting for subcommands: one line, with no password and no traceback."""
 
 from __future__ import annotations
 
@@ -18,40 +18,40 @@ _SECRET = re.compile(
     r"(?<=:/)(?!/USER:PASSWORD@)/*[^\s/:]*:\S*(?=@)|(?<=password=)[^\s&]+",
     re.IGNORECASE,
 )
-# In a wrong call the URL may be mistyped too, so all from its start on is left out.
+# In a usage error the URL may be mistyped too, so hide everything from its start on.
 _URL_AND_REST = re.compile(r"""(['"].*|\S*)(:/|@|password=).*""", re.DOTALL)
 _FLAG = re.compile(r"--[a-z][a-z-]*(?==|$)|-[a-zA-Z]")
 
 
 class Parser(ArgumentParser):
-    """Quotes no argument that may be a password."""
+    """An ArgumentParser whose errors never echo an argument that may be a password."""
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> Any:
-        return self._complete(*self.parse_known_args(args, namespace))
+        return self._reject_extra(*self.parse_known_args(args, namespace))
 
     def parse_intermixed_args(self, args: Any = None, namespace: Any = None) -> Any:
-        return self._complete(*self.parse_known_intermixed_args(args, namespace))
+        return self._reject_extra(*self.parse_known_intermixed_args(args, namespace))
 
     def error(self, message: str) -> NoReturn:
         super().error(_URL_AND_REST.sub("***", message))
 
-    def _complete(self, given: Namespace, extra: Sequence[str]) -> Namespace:
+    def _reject_extra(self, parsed: Namespace, extra: Sequence[str]) -> Namespace:
         if extra:
-            flags = (found[0] if (found := _FLAG.match(w)) else "***" for w in extra)
+            flags = (match[0] if (match := _FLAG.match(a)) else "***" for a in extra)
             self.error(f"unrecognized arguments: {' '.join(flags)}")
-        return given
+        return parsed
 
 
 def fail(reason: object) -> int:
-    """Print the reason, and return the exit status. A URL may have been typed in the
-    place of a file or a key."""
+    """Print the reason and return exit status 1. Passwords are masked, because a URL
+    may have been typed in place of a file or a key."""
     with suppress(OSError):
         print(f"felixresp: {_SECRET.sub('***', str(reason))}", file=sys.stderr)
     return 1
 
 
 def guarded(run: Callable[[], int]) -> int:
-    """The exit status of ``run``, or of what it did not handle."""
+    """Call ``run`` and return its exit status, or turn its exception into one."""
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
@@ -66,18 +66,18 @@ def guarded(run: Callable[[], int]) -> int:
         return 128 + signal.SIGPIPE
     except OSError as error:
         _discard_output()
-        place = error.filename or "input or output failed"
-        return fail(f"{place}: {error.strerror or error}")
+        what = error.filename or "input or output failed"
+        return fail(f"{what}: {error.strerror or error}")
     except Exception as error:
-        place = extract_tb(error.__traceback__)[-1]
+        frame = extract_tb(error.__traceback__)[-1]
         return fail(
-            f"unexpected {type(error).__name__} at {Path(place.filename).name}:"
-            f"{place.lineno}: {error}; check that the server is of the right kind, and"
+            f"unexpected {type(error).__name__} at {Path(frame.filename).name}:"
+            f"{frame.lineno}: {error}; check that the server is of the right kind, and"
             " if it is, report this as a bug"
         )
 
 
 def _discard_output() -> None:
-    """Python would try to write what is buffered again when it exits."""
+    """Redirect stdout to /dev/null, or Python would retry the failed flush at exit."""
     with suppress(OSError):
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

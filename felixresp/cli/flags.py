@@ -147,9 +147,9 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
             and not _SERVICE_VARIABLE.fullmatch(name)
             and not _ADDRESS.fullmatch(value)
         ):
-            suggestion = nearest(name.upper(), VARIABLES)
+            likely = nearest(name.upper(), VARIABLES)
             shown = name if is_plain_name(name) else "a variable FELIX_..."
-            yield f"{shown} is no setting and has no effect; the nearest is {suggestion}"
+            yield f"{shown} is no setting and has no effect; the nearest is {likely}"
 
 
 def settings_parser(*, shows_all: bool = False) -> argparse.ArgumentParser:

@@ -1,7 +1,7 @@
-"""Gives the room of a large file back to the disk little by little.
+"""Free a large file's disk space in small steps.
 
-To free it at once takes a file system like ext4 a tenth of a second, and a server that
-syncs to the same disk waits for that.
+Freeing it all at once takes a file system like ext4 a tenth of a second, and stalls the
+fsync of a server on the same disk for that long.
 """
 
 from __future__ import annotations
@@ -17,39 +17,40 @@ _STEP_BYTES = 4 * 2**20
 
 @contextmanager
 def freed_in_steps(path: Path) -> Iterator[None]:
-    """For a block that removes or replaces this file."""
-    file = _opened(path)
+    """Wrap a block that deletes or replaces ``path``, then shrink the old file."""
+    fd = _try_open(path)
     try:
         yield
-        if file is not None and _is_only_ours(file):
+        if fd is not None and _is_unreferenced(fd):
             with suppress(OSError):
-                _shrink(file)
+                _shrink(fd)
     finally:
-        if file is not None:
-            os.close(file)
+        if fd is not None:
+            os.close(fd)
 
 
-def _opened(path: Path) -> int | None:
-    """Nothing if it is not there, or not ours: then it goes as it will."""
+def _try_open(path: Path) -> int | None:
+    """Open the file for writing. None if that fails: it is then freed all at once."""
     try:
-        # Without O_NONBLOCK, a pipe would wait for somebody who reads it.
+        # Without O_NONBLOCK, opening a FIFO would block until it has a reader.
         return os.open(path, os.O_WRONLY | os.O_NONBLOCK)
     except OSError:
         return None
 
 
-def _is_only_ours(file: int) -> bool:
-    """It has no name any more, and nobody else has it open, to copy it elsewhere."""
-    if os.fstat(file).st_nlink:
+def _is_unreferenced(fd: int) -> bool:
+    """Whether the file is unlinked and no other process, such as a cp, has it open.
+    The kernel grants a write lease only in that case."""
+    if os.fstat(fd).st_nlink:
         return False
     try:
-        fcntl(file, F_SETLEASE, F_WRLCK)
+        fcntl(fd, F_SETLEASE, F_WRLCK)
     except OSError:
         return False
     return True
 
 
-def _shrink(file: int) -> None:
-    for size in range(os.fstat(file).st_size, 0, -_STEP_BYTES):
-        os.ftruncate(file, max(size - _STEP_BYTES, 0))
-        os.fdatasync(file)  # Else the next sync of a server has all of it to do.
+def _shrink(fd: int) -> None:
+    for size in range(os.fstat(fd).st_size, 0, -_STEP_BYTES):
+        os.ftruncate(fd, max(size - _STEP_BYTES, 0))
+        os.fdatasync(fd)  # Or the server's next fsync would do all the work.

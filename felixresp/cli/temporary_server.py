@@ -1,7 +1,7 @@
-"""A server for one program, as the demonstration or a run of tests. It ends when that
-program does, even if it is killed, and its data is gone then.
+"""A throwaway server for the demo and the pytest fixtures.
 
-It is a process of its own, which runs this file.
+The server is a child process that runs this file. It exits and deletes its data when
+the parent exits, even if the parent is killed.
 """
 
 from __future__ import annotations
@@ -20,46 +20,47 @@ from felixresp.system.interpreter import module_command
 
 
 class DidNotStart(Exception):
-    """Holds what the server said."""
+    """The message contains the server's output."""
 
 
 @contextmanager
 def temporary_server(*flags: str) -> Iterator[int]:
-    """Its port on 127.0.0.1, until the block is left. Raises DidNotStart."""
+    """Run a server on 127.0.0.1 and yield its port. Raises DidNotStart."""
     with subprocess.Popen(
         module_command("felixresp.cli.temporary_server", "--port", "0", *flags),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         env={k: v for k, v in os.environ.items() if not k.startswith("FELIX_")},
-        start_new_session=True,  # Ctrl-C is for the program, which still needs it.
+        start_new_session=True,  # The parent may still need the server after Ctrl-C.
         text=True,
     ) as process:
         try:
-            yield _port(process)
+            yield _read_port(process)
         finally:
             process.terminate()
 
 
-def _port(process: subprocess.Popen[str]) -> int:
-    """Nothing reads what comes later: the log leaves out lines that nobody takes."""
+def _read_port(process: subprocess.Popen[str]) -> int:
+    """Wait for the ready line and return the port. Later output is never read, which
+    is safe: the log drops lines rather than block."""
     assert process.stdout is not None
-    said = ""
+    output = ""
     for line in process.stdout:
-        if found := re.search(r" ready on 127\.0\.0\.1:(\d+)", line):
-            return int(found[1])
-        said += line
-    msg = f"felixresp did not start: {said.strip()}"
+        if match := re.search(r" ready on 127\.0\.0\.1:(\d+)", line):
+            return int(match[1])
+        output += line
+    msg = f"felixresp did not start: {output.strip()}"
     raise DidNotStart(msg)
 
 
 def _serve(flags: Sequence[str]) -> None:
-    """Until SIGTERM, or until the program that holds our input is gone."""
-    from felixresp import app  # noqa: PLC0415  # Only the server needs them.
+    """Serve until SIGTERM, or until the parent exits and so closes our stdin."""
+    from felixresp import app  # noqa: PLC0415  # Only the child needs these.
     from felixresp.cli.flags import read  # noqa: PLC0415
     from felixresp.log import announce  # noqa: PLC0415
 
-    Thread(target=_follow, args=(os.getpid(),), daemon=True).start()
+    Thread(target=_stop_with_parent, args=(os.getpid(),), daemon=True).start()
     with TemporaryDirectory(prefix="felixresp-") as directory:
         settings = read(["--dir", directory, *flags], {})
         assert settings is not None
@@ -69,9 +70,9 @@ def _serve(flags: Sequence[str]) -> None:
             sys.exit(str(error))
 
 
-def _follow(server: int) -> None:
+def _stop_with_parent(pid: int) -> None:
     os.read(sys.stdin.fileno(), 1)
-    os.kill(server, signal.SIGTERM)
+    os.kill(pid, signal.SIGTERM)
 
 
 if __name__ == "__main__":

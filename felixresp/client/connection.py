@@ -1,8 +1,8 @@
-"""A connection to a server, for every tool of the command line.
+"""A small blocking RESP2 client for the command-line tools.
 
-It needs no library: the tools run where nothing was installed for them, and start in a
-fifth of the time that redis-py takes to load. Replies stay as they come, because
-redis-py's forms lose fields that repeat in an entry.
+It has no dependencies, so the tools run without extras and start in a fifth of the time
+that importing redis-py takes. Replies are returned raw, because redis-py's dicts lose
+fields that repeat within an entry.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ from felixresp.client.url import BadUrl, ServerUrl
 Word = bytes | str | int
 Request = Sequence[Word]
 
-_CONNECT_S = 10
-_ANSWER_S = 120
-# No server sends longer lines, longer or more parts, or parts nested deeper.
-_LINE_BYTES = 64 * 1024
-_BULK_BYTES = 2**32
-_PARTS = 2**31
-_DEPTH = 32
+_CONNECT_TIMEOUT_S = 10
+_REPLY_TIMEOUT_S = 120
+# Limits on replies; no Redis-protocol server exceeds them.
+_LINE_MAX_BYTES = 64 * 1024
+_BULK_MAX_BYTES = 2**32
+_ARRAY_MAX = 2**31
+_DEPTH_MAX = 32
 _CLOSED = "it closed the connection"
-_OTHER = "it speaks another protocol"
-_NO_PASSWORD = "NOAUTH", "WRONGPASS"
+_NOT_RESP = "it speaks another protocol"
+_AUTH_ERRORS = "NOAUTH", "WRONGPASS"
 
 
 class Client:
-    """Raises Stopped when the server cannot be reached. The next request connects
-    again."""
+    """A connection to one server. Methods raise FatalError if the server is
+    unreachable; the next request reconnects."""
 
     def __init__(self, url: str, variable: str = "") -> None:
         """``variable`` names the environment variable that may hold the password."""
@@ -49,20 +49,20 @@ class Client:
         self._connection: socket.socket | None = None
         self.ask_all([])
 
-    def ask(self, *words: Word) -> Any:
-        """The reply. Raises Refused."""
-        return checked(self.ask_all([words]))[0]
+    def ask(self, *args: Word) -> Any:
+        """Send one command and return its reply. Raises ReplyError."""
+        return checked(self.ask_all([args]))[0]
 
     def ask_all(self, requests: Iterable[Request]) -> list[Any]:
-        """The replies, each of which may be a Refused."""
-        each = [packed(words) for words in requests]
-        self.send(b"".join(each))
-        return self.receive(len(each))
+        """Pipeline the commands. An error reply is returned as a ReplyError."""
+        encoded = [packed(args) for args in requests]
+        self.send(b"".join(encoded))
+        return self.receive(len(encoded))
 
     def send(self, data: bytes) -> None:
-        with self._answering():
+        with self._translating_errors():
             while self._connection is None:
-                self._sign_in()
+                self._connect()
             try:
                 self._connection.sendall(data)
             except ConnectionError:
@@ -70,7 +70,7 @@ class Client:
                 raise
 
     def receive(self, count: int) -> list[Any]:
-        with self._answering():
+        with self._translating_errors():
             return [self._read() for _ in range(count)]
 
     def close(self) -> None:
@@ -80,7 +80,7 @@ class Client:
             self._connection = None
 
     @contextmanager
-    def _answering(self) -> Iterator[None]:
+    def _translating_errors(self) -> Iterator[None]:
         try:
             yield
         except BadUrl as error:
@@ -92,7 +92,8 @@ class Client:
             raise FatalError(msg) from None
 
     def _raise_last_error(self) -> None:
-        """A server says why it hangs up, for instance on a value that is too large."""
+        """Raise the error that the server sent before it disconnected, if any, for
+        example about a value that is too large."""
         reply = None
         with suppress(OSError):
             while True:
@@ -104,29 +105,31 @@ class Client:
                 msg += "; raise its proto-max-bulk-len"
             raise FatalError(msg)
 
-    def _sign_in(self) -> None:
-        """A password that is missing is asked for where somebody can type it."""
-        self._connection = connect(self.url, _CONNECT_S)
+    def _connect(self) -> None:
+        """Connect and authenticate. If a password is needed and stdin is a terminal,
+        prompt for it and return disconnected, so that the caller tries again."""
+        self._connection = connect(self.url, _CONNECT_TIMEOUT_S)
         self._replies = self._connection.makefile("rb")
         if self.url.scheme != "unix":
             self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._connection.settimeout(_ANSWER_S)
-        requests: list[Request] = [("PING",)]  # Not everybody may, but it is heard.
+        self._connection.settimeout(_REPLY_TIMEOUT_S)
+        # PING reveals whether a password is needed. A NOPERM reply to it is harmless.
+        requests: list[Request] = [("PING",)]
         if self.url.database:
             requests.insert(0, ("SELECT", self.url.database))
         if self._password is not None:
             user = [self.url.user] if self.url.user else []
             requests.insert(0, ("AUTH", *map(os.fsencode, (*user, self._password))))
-        *must_do, heard = self.ask_all(requests)
-        if str(heard).startswith(("NOAUTH", "DENIED")):
-            must_do.append(heard)
-        refused = next((one for one in must_do if isinstance(one, ReplyError)), None)
-        if refused is None:
+        *replies, pong = self.ask_all(requests)
+        if str(pong).startswith(("NOAUTH", "DENIED")):
+            replies.append(pong)
+        error = next((r for r in replies if isinstance(r, ReplyError)), None)
+        if error is None:
             return
         self.close()
-        # A server that does not know AUTH quotes its arguments.
-        msg = f"{self.name}: {str(refused).partition(', with args')[0]}"
-        if not str(refused).startswith(_NO_PASSWORD):
+        # A server that does not know AUTH echoes the password: cut that off.
+        msg = f"{self.name}: {str(error).partition(', with args')[0]}"
+        if not str(error).startswith(_AUTH_ERRORS):
             raise FatalError(msg)
         if self._password is None and sys.stdin.isatty():
             with suppress(EOFError):
@@ -136,24 +139,24 @@ class Client:
         raise FatalError(msg)
 
     def _read(self, depth: int = 0) -> Any:
-        """One reply of RESP2. Raises OSError for what is none."""
-        line = self._replies.readline(_LINE_BYTES)
+        """Read one RESP2 reply. Raises OSError for malformed input."""
+        line = self._replies.readline(_LINE_MAX_BYTES)
         kind, rest = line[:1], line[1:-2]
         if not line.endswith(b"\r\n"):
-            raise OSError(_OTHER if line else _CLOSED)
+            raise OSError(_NOT_RESP if line else _CLOSED)
         if kind == b"$":
-            size = _number(rest, -1, _BULK_BYTES)
+            size = _number(rest, -1, _BULK_MAX_BYTES)
             return None if size < 0 else self._read_bulk(size)
         if kind == b":":
             return _number(rest, -(2**63), 2**63 - 1)
-        if kind == b"*" and depth < _DEPTH:
-            count = _number(rest, -1, _PARTS)
+        if kind == b"*" and depth < _DEPTH_MAX:
+            count = _number(rest, -1, _ARRAY_MAX)
             return None if count < 0 else [self._read(depth + 1) for _ in range(count)]
         if kind == b"-":
             return ReplyError(rest.decode("utf-8", "replace").removeprefix("ERR "))
         if kind == b"+":
             return rest
-        raise OSError(_OTHER)
+        raise OSError(_NOT_RESP)
 
     def _read_bulk(self, size: int) -> bytes:
         data = self._replies.read(size + 2)
@@ -163,37 +166,37 @@ class Client:
 
 
 def checked(replies: list[Any]) -> list[Any]:
-    """Raises the first of them that is a Refused."""
+    """Return the replies, or raise the first ReplyError among them."""
     for reply in replies:
         if isinstance(reply, ReplyError):
             raise reply
     return replies
 
 
-def packed(words: Request) -> bytes:
-    """As the protocol has it."""
-    parts = [b"*%d\r\n" % len(words)]
-    for word in words:
-        data = word if isinstance(word, bytes) else str(word).encode()
+def packed(args: Request) -> bytes:
+    """Encode a command as a RESP array of bulk strings."""
+    parts = [b"*%d\r\n" % len(args)]
+    for arg in args:
+        data = arg if isinstance(arg, bytes) else str(arg).encode()
         parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
     return b"".join(parts)
 
 
-def _number(digits: bytes, least: int, most: int) -> int:
-    """Raises OSError for what is none, or out of bounds."""
+def _number(digits: bytes, minimum: int, maximum: int) -> int:
+    """Parse an integer. Raises OSError if it is malformed or out of range."""
     try:
         number = int(digits)
     except ValueError:
-        raise OSError(_OTHER) from None
-    if not least <= number <= most:
-        raise OSError(_OTHER)
+        raise OSError(_NOT_RESP) from None
+    if not minimum <= number <= maximum:
+        raise OSError(_NOT_RESP)
     return number
 
 
 def connect(url: ServerUrl, timeout_s: float) -> socket.socket:
-    """Raises OSError, and BadUrl for a TLS option that cannot be used."""
+    """Open a socket. Raises OSError, or BadUrl for an unusable TLS option."""
     if url.scheme == "unix":
-        return _connect_locally(url.path, timeout_s)
+        return _connect_unix(url.path, timeout_s)
     context = url.tls_context() if url.scheme == "rediss" else None
     connection = socket.create_connection((url.host, url.port), timeout_s)
     if context is None:
@@ -201,7 +204,7 @@ def connect(url: ServerUrl, timeout_s: float) -> socket.socket:
     return context.wrap_socket(connection, server_hostname=url.host)
 
 
-def _connect_locally(path: str, timeout_s: float) -> socket.socket:
+def _connect_unix(path: str, timeout_s: float) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX)
     try:
         connection.settimeout(timeout_s)

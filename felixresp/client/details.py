@@ -1,8 +1,8 @@
-"""What a server answers about one group, its workers, dead letters and entries: the
-replies of XGROUP DESCRIBE, WORKERS, CLAIMS and HOUR, of XDLQ and of XEXPLAIN.
+"""Dataclasses for the replies of XGROUP DESCRIBE, WORKERS, CLAIMS and HOUR, of XDLQ and
+of XEXPLAIN.
 
-Read one with ``read_map(Description, reply)``. Times are unix milliseconds, durations
-milliseconds. What a server does not tell is 0 or empty.
+Parse a reply with ``read_map(Description, reply)``. Times are Unix milliseconds and
+durations are milliseconds. A field that the server omits is 0 or empty.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-REASONS_MAX = 1000  # A server tells no more, so with that many some may be missing.
+REASONS_MAX = 1000  # The server's limit: a list this long may be incomplete.
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +24,7 @@ class Oldest:
 
 @dataclass(frozen=True, slots=True)
 class Description:
-    """Of XGROUP DESCRIBE."""
+    """The reply of XGROUP DESCRIBE."""
 
     head: bytes = b""
     cursor: bytes = b""
@@ -53,7 +53,7 @@ class Description:
 
 @dataclass(frozen=True, slots=True)
 class Worker:
-    """Of XGROUP WORKERS."""
+    """A row of XGROUP WORKERS."""
 
     name: bytes = b""
     holds: int = 0
@@ -67,7 +67,7 @@ class Worker:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """Of XGROUP CLAIMS."""
+    """A row of XGROUP CLAIMS."""
 
     id: bytes = b""
     attempts: int = 0
@@ -77,7 +77,7 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class Hour:
-    """Of XGROUP HOUR."""
+    """The reply of XGROUP HOUR."""
 
     until: int = 0
     added: Sequence[int] = ()
@@ -86,7 +86,7 @@ class Hour:
 
 @dataclass(frozen=True, slots=True)
 class Reason:
-    """Of XDLQ REASONS."""
+    """A row of XDLQ REASONS."""
 
     reason: bytes = b""
     cause: str = ""
@@ -97,8 +97,8 @@ class Reason:
 
 @dataclass(frozen=True, slots=True)
 class Letter:
-    """Of XDLQ LIST and SCAN. Only SCAN tells ``fields``, names with their values, or
-    None if the entry is gone; ``cut`` says that long values are not whole."""
+    """A dead letter from XDLQ LIST or SCAN. Only SCAN returns ``fields`` (name-value
+    pairs, None if the entry was deleted); ``cut`` is set if values were truncated."""
 
     id: bytes = b""
     present: int = 0
@@ -124,7 +124,7 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class EntryStory:
-    """Of XEXPLAIN with an ID."""
+    """The reply of XEXPLAIN with an ID."""
 
     id: bytes = b""
     state: str = ""
@@ -141,7 +141,7 @@ class EntryStory:
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """Of XEXPLAIN without an ID."""
+    """The reply of XEXPLAIN without an ID."""
 
     cursor: bytes = b""
     head: bytes = b""

@@ -1,4 +1,4 @@
-"""One end of a copy or a backup: felixresp, Redis or Valkey, and what it can do."""
+"""A client for copy and backup that detects the server's kind and capabilities."""
 
 from __future__ import annotations
 
@@ -9,12 +9,18 @@ from typing import Any
 from felixresp.client.connection import Client, Request, packed
 from felixresp.client.errors import FatalError, ReplyError
 
-_OLDEST = 7
-_GONE = "no such key", "WRONGTYPE", "NOGROUP", "The XGROUP subcommand requires the key"
+_MIN_REDIS_MAJOR = 7
+_GONE_ERRORS = (
+    "no such key",
+    "WRONGTYPE",
+    "NOGROUP",
+    "The XGROUP subcommand requires the key",
+)
 
 
 class Endpoint(Client):
-    """Raises Stopped when it cannot be reached, is too old, or holds no data."""
+    """A connection to felixresp, Redis or Valkey. The constructor raises FatalError if
+    the server is unreachable, older than Redis 7, or a Sentinel."""
 
     def __init__(self, url: str, variable: str) -> None:
         super().__init__(url, variable)
@@ -26,32 +32,33 @@ class Endpoint(Client):
 
     def _identify(self) -> None:
         info = self._info("INFO", "server")
-        # Another database of the same server is another place.
-        self.place = (info["run_id"], self.url.database) if "run_id" in info else None
+        # Two databases of one server count as different endpoints. None without INFO.
+        run_id = info.get("run_id")
+        self.identity = None if run_id is None else (run_id, self.url.database)
         if info:
             self.is_felixresp = "felixresp_version" in info
             version = info.get("redis_version", "0")
             self._mode = info.get("redis_mode") or info.get("server_mode")
         else:  # INFO is in @dangerous, which many users lack. Every user has HELLO.
             hello = pairs(self.ask("HELLO", 2))
-            self.is_felixresp = self._knows("XDLQ")
+            self.is_felixresp = self._has_command("XDLQ")
             version, self._mode = hello[b"version"].decode(), hello[b"mode"].decode()
         if self._mode == "sentinel":
-            msg = f"{self.name} is a Sentinel: name the server that has the data"
+            msg = f"{self.name} is a Sentinel: use the address of the primary"
             raise FatalError(msg)
         major = version.partition(".")[0]
-        if major.isdecimal() and int(major) < _OLDEST:
+        if major.isdecimal() and int(major) < _MIN_REDIS_MAJOR:
             msg = f"{self.name} is Redis {version}: update it to 7.0 or later first"
             raise FatalError(msg)
 
     @cached_property
     def has_nack(self) -> bool:
-        """Redis has XNACK from 8.8 on."""
-        return self._knows("XNACK")
+        """Whether the server has XNACK, which Redis added in 8.8."""
+        return self._has_command("XNACK")
 
     @cached_property
     def is_shard(self) -> bool:
-        """A node of a Redis Cluster in which other nodes may have keys too."""
+        """Whether this is a Redis Cluster node that may hold only some of the keys."""
         if self._mode != "cluster" or self.is_felixresp:
             return False
         info = self._info("CLUSTER", "INFO")
@@ -61,18 +68,19 @@ class Endpoint(Client):
         )
 
     def other_databases(self) -> Sequence[str]:
-        """Those that have keys, but for the one that is used."""
+        """Return the names of the non-empty databases other than the selected one."""
         names = self._info("INFO", "keyspace")
         return [name for name in names if name != f"db{self.url.database}"]
 
-    def _knows(self, command: str) -> bool:
-        """Without arguments it does nothing. Not every user may run COMMAND INFO."""
+    def _has_command(self, command: str) -> bool:
+        """Probe for a command by sending it without arguments, which does nothing.
+        COMMAND INFO would need a permission that some users lack."""
         (reply,) = self.ask_all([(command,)])
         return not str(reply).startswith("unknown command")
 
-    def _info(self, *words: str) -> dict[str, str]:
-        """The fields of the reply; none if the command is refused."""
-        (reply,) = self.ask_all([words])
+    def _info(self, *args: str) -> dict[str, str]:
+        """Parse an INFO-style reply. An error reply gives an empty dict."""
+        (reply,) = self.ask_all([args])
         if not isinstance(reply, bytes):
             return {}
         lines = reply.decode("utf-8", "replace").splitlines()
@@ -82,18 +90,18 @@ class Endpoint(Client):
 def ask_each(
     endpoints: Sequence[Endpoint], requests: Iterable[Request]
 ) -> list[list[Any]]:
-    """The same of several servers, which work on it at the same time."""
-    each = [packed(words) for words in requests]
+    """Send one pipeline to several servers, which then execute it in parallel."""
+    encoded = [packed(args) for args in requests]
     for endpoint in endpoints:
-        endpoint.send(b"".join(each))
-    return [endpoint.receive(len(each)) for endpoint in endpoints]
+        endpoint.send(b"".join(encoded))
+    return [endpoint.receive(len(encoded)) for endpoint in endpoints]
 
 
 def is_gone(reply: object) -> bool:
-    """The key or group was deleted or replaced since it was listed."""
-    return isinstance(reply, ReplyError) and str(reply).startswith(_GONE)
+    """Whether the reply says that the key or group has been deleted or replaced."""
+    return isinstance(reply, ReplyError) and str(reply).startswith(_GONE_ERRORS)
 
 
 def pairs(reply: Sequence[Any]) -> dict[bytes, Any]:
-    """Of a map as RESP2 has it: names and values in a row."""
+    """Convert a RESP2 map, a flat list of names and values, to a dict."""
     return dict(zip(reply[::2], reply[1::2], strict=True))

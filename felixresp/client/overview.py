@@ -1,7 +1,7 @@
-"""What XOVERVIEW answers, as plain data.
+"""Dataclasses for the reply of XOVERVIEW.
 
-Times are unix milliseconds, durations milliseconds, rates a second. What a server does
-not tell is 0 or empty.
+Times are Unix milliseconds, durations are milliseconds, and rates are per second. A
+field that the server omits is 0 or empty.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from typing import Any
 
 from felixresp.client.reply_maps import read_map
 
-# What asks for no more than the server's time: who may look at queues need not have the
-# right to TIME.
+# A request for just the server's time. A user who may inspect queues does not always
+# have permission to run TIME.
 NOW = ("XOVERVIEW", "MATCH", "")
-_SPECIAL = re.compile(rb"[*?\[\]\\]")
+_GLOB_CHARACTERS = re.compile(rb"[*?\[\]\\]")
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
     name: bytes = b""
     state: str = ""
-    since: int = 0  # It is in this state since then.
+    since: int = 0  # When the group entered this state.
     waiting: int = 0
     in_work: int = 0
     delayed: int = 0
@@ -39,8 +39,8 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """With its groups, worst first. Of very many only the first are here;
-    ``group_count`` says how many there are."""
+    """A stream and its groups, least healthy first. The server truncates a long
+    ``groups``; ``group_count`` is the total."""
 
     key: bytes = b""
     state: str = ""
@@ -74,17 +74,17 @@ class Overview:
     added_hour: Sequence[int] = ()
     finished_hour: Sequence[int] = ()
     rows: Sequence[Stream] = ()
-    worst: Sequence[Stream] = ()  # These need a look.
+    worst: Sequence[Stream] = ()  # The streams that need attention.
 
     @property
     def to_look_at(self) -> int:
-        """So many streams need a look."""
+        """The number of streams that need attention."""
         return self.states.get("look", 0)
 
 
 def exactly(name: bytes) -> bytes:
-    """As MATCH takes it, for this name and no other."""
-    return _SPECIAL.sub(rb"\\\g<0>", name)
+    """Escape a name as a MATCH pattern that matches only that name."""
+    return _GLOB_CHARACTERS.sub(rb"\\\g<0>", name)
 
 
 def read_overview(reply: Any) -> Overview:

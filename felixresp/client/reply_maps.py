@@ -1,4 +1,4 @@
-"""From a map that a server answers to a class with fields of the same names."""
+"""Parse a map reply into a dataclass whose fields have the same names."""
 
 from __future__ import annotations
 
@@ -14,26 +14,27 @@ _Data = TypeVar("_Data")
 
 
 def read_map(kind: type[_Data], reply: Any) -> _Data:
-    """Names that are no fields are left out, as a later server may tell more; a field
-    without a value keeps its default. Raises Refused for a reply of another form."""
+    """Build ``kind`` from a reply. Unknown names are ignored, because a newer server
+    may send more; missing fields keep their defaults. Raises ReplyError if the reply
+    has an unexpected shape."""
     try:
         return _read_map(kind, reply)
     except (AttributeError, TypeError, ValueError):
-        msg = "the answer is not like one of felixresp"
+        msg = "the reply is not in felixresp's format"
         raise ReplyError(msg) from None
 
 
 def _read_map(kind: type[_Data], reply: Any) -> _Data:
-    told, values = named(reply), {}
+    by_name, values = named(reply), {}
     for field, type_ in _types(kind).items():
-        value = told.get(field.replace("_", "-"))
+        value = by_name.get(field.replace("_", "-"))
         if value is not None:
             values[field] = _read(type_, value)
     return kind(**values)
 
 
 def named(reply: Any) -> Mapping[str, Any]:
-    """The values by their names. RESP2 has a map as names and values in a row."""
+    """Convert a RESP3 map, or RESP2's flat list, to a dict with str keys."""
     if not isinstance(reply, Mapping):
         reply = dict(zip(reply[::2], reply[1::2], strict=True))
     return {_text(name): value for name, value in reply.items()}
@@ -44,23 +45,23 @@ _types: Callable[[Any], Mapping[str, Any]] = cache(get_type_hints)
 
 def _read(type_: Any, value: Any) -> Any:
     origin, inner = get_origin(type_), get_args(type_)
-    if origin is UnionType:  # It may be None, and then nobody asks.
+    if origin is UnionType:  # X | None: the caller has already skipped None.
         return _read(inner[0], value)
     if origin is Sequence:
         return _read_all(inner[0], value)
     if origin is Mapping:
-        return {name: _read(inner[1], one) for name, one in named(value).items()}
+        return {name: _read(inner[1], item) for name, item in named(value).items()}
     if is_dataclass(type_):
         return _read_map(type_, value)  # type: ignore[arg-type]
     return _text(value) if type_ is str else type_(value)
 
 
 def _read_all(type_: Any, values: Sequence[Any]) -> Sequence[Any]:
-    if get_origin(type_) is tuple:  # They are names and values in a row.
+    if get_origin(type_) is tuple:  # A flat list of names and values.
         return list(zip(values[::2], values[1::2], strict=True))
-    return [_read(type_, one) for one in values]
+    return [_read(type_, item) for item in values]
 
 
 def _text(value: bytes | str) -> str:
-    """Of what the server itself worded."""
+    """Decode text that the server generated. Not for user data: this is lossy."""
     return value if isinstance(value, str) else value.decode("utf-8", "replace")

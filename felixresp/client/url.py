@@ -1,6 +1,6 @@
-"""The URL of a server, read the same way by every tool: as redis-py reads it.
+"""Parse a server URL the way redis-py does, for all tools.
 
-Options that tune the client of an application, such as ``decode_responses``, are
+Options that tune an application's client, such as ``decode_responses``, are
 ignored. No error quotes the URL: in a mistyped one, any part may be the password.
 """
 
@@ -32,7 +32,7 @@ _ESCAPE = (
 
 
 class BadUrl(ValueError):
-    """The text names the mistake, and is safe to show."""
+    """The message names the mistake and never contains the password."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class ServerUrl:
     scheme: str
     host: str
     port: int
-    path: str  # Of a Unix socket.
+    path: str  # The Unix socket's path.
     database: int
     user: str = field(repr=False)
     password: str = field(repr=False)
@@ -49,9 +49,9 @@ class ServerUrl:
 
     @classmethod
     def parse(cls, url: str) -> ServerUrl:
-        """Raises BadUrl."""
+        """Parse a redis://, rediss:// or unix:// URL. Raises BadUrl."""
         parts = _split(url.strip())
-        # The first of an option counts.
+        # If an option repeats, its first value wins.
         options = dict(reversed(parse_qsl(parts.query)))
         is_socket = parts.scheme == "unix"
         in_path = "" if is_socket else unquote(parts.path).strip("/")
@@ -59,10 +59,10 @@ class ServerUrl:
         if not (_DATABASE.fullmatch(in_path) and _DATABASE.fullmatch(database)):
             msg = f"{_MISTAKE} the database is not a number; {_ESCAPE}"
             raise BadUrl(msg)
-        place = parts.netloc.rpartition("@")[2]
+        address = parts.netloc.rpartition("@")[2]
         query = f"db={int(database)}" if int(database or 0) != int(in_path or 0) else ""
         return cls(
-            name=parts._replace(netloc=place, query=query, fragment="").geturl(),
+            name=parts._replace(netloc=address, query=query, fragment="").geturl(),
             scheme=parts.scheme,
             host=unquote(parts.hostname or options.get("host", "localhost")),
             port=_port(parts, options),
@@ -74,13 +74,13 @@ class ServerUrl:
         )
 
     def tls_context(self) -> ssl.SSLContext:
-        """From the options ``ssl_*``. Raises BadUrl."""
+        """Build the TLS context from the ``ssl_*`` options. Raises BadUrl."""
         for option in ("ssl_validate_ocsp", "ssl_validate_ocsp_stapled"):
             if self.options.get(option, "no").lower() not in _FALSE:
                 msg = f"OCSP is not supported: take {option} out of the URL"
                 raise BadUrl(msg)
         context = ssl.create_default_context()
-        # From 3.13 on Python refuses authorities that redis-cli accepts.
+        # Python 3.13 and later reject CA certificates that redis-cli accepts.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         for option in self.options:
             try:
@@ -93,7 +93,7 @@ class ServerUrl:
 
 
 def own_url(environment: Mapping[str, str]) -> str:
-    """Where a server listens that has the same environment, and no such flags."""
+    """Return the local server's URL, as the FELIX_ variables configure it."""
 
     def setting(name: str, default: str = "") -> str:
         return environment.get(f"FELIX_{name}", default).strip()
@@ -118,7 +118,7 @@ def own_url(environment: Mapping[str, str]) -> str:
 
 
 def _split(url: str) -> SplitResult:
-    """Refuses a URL whose password may have ended up in a part that is shown."""
+    """Split a URL, refusing it if the password may be in a part that messages show."""
     try:
         parts = urlsplit(url)
     except ValueError:
@@ -128,12 +128,14 @@ def _split(url: str) -> SplitResult:
         msg = f"the URL must be {FORMS}"
         raise BadUrl(msg)
     pairs = (pair.partition("=") for pair in parts.query.split("&"))
-    behind = [key if key.startswith(_MAY_HAVE_AT) else key + v for key, _, v in pairs]
+    query_parts = [
+        key if key.startswith(_MAY_HAVE_AT) else key + v for key, _, v in pairs
+    ]
     if parts.scheme == "unix":
         is_misplaced = _PASSWORD_IN_PATH.search(parts.path) is not None
     else:
         is_misplaced = "@" in parts.path
-    if is_misplaced or "@" in "".join((*behind, parts.fragment)):
+    if is_misplaced or "@" in "".join((*query_parts, parts.fragment)):
         msg = f"{_MISTAKE} the password is out of place; {_ESCAPE}"
         raise BadUrl(msg)
     if not _HOST.fullmatch(parts.hostname or "localhost"):

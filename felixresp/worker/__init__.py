@@ -1,6 +1,6 @@
-"""A worker in a few lines, over redis-py: one handler for each stream.
+"""A job worker built on redis-py, with one handler per stream.
 
-docs/python.md has what it promises. Polls, renewals and acknowledgements run in a
+docs/python.md describes its guarantees. Polls, heartbeats and acknowledgements run in a
 thread with its own event loop, so that no handler can block or cancel them.
 """
 
@@ -18,12 +18,12 @@ from functools import partial
 from typing import Any, TypeVar
 
 from felixresp.worker.client import POLL_S, Client, RedisError, ResponseError, Stopped
-from felixresp.worker.failures import Kinds, warn
+from felixresp.worker.failures import ExceptionTypes, warn
 from felixresp.worker.handlers import Handlers
 from felixresp.worker.signals import independent_children, on_stop_signal
 
-CLAIM_MS = 30_000  # Other workers get the jobs of a killed one after this time.
-RENEW_S = 10.0
+CLAIM_MS = 30_000  # Visibility timeout: a killed worker's jobs return after this.
+RENEW_S = 10.0  # The heartbeat interval.
 _POLL_MS = POLL_S * 1000  # An idle worker notices a stop after a poll.
 # How long a stopping worker waits for the server. Docker kills it after 10 seconds.
 _POLL_GRACE_S = POLL_S + 1
@@ -31,13 +31,12 @@ _ACK_GRACE_S = 5.0
 
 
 class Job(dict[str, str]):
-    """The fields of an entry. Bytes that are no text are as ``surrogateescape`` has
-    them."""
+    """An entry's fields. Undecodable bytes are kept with ``surrogateescape``."""
 
     def __init__(self, id_: str, fields: list[str], info: dict[str, Any]) -> None:
         super().__init__(zip(fields[::2], fields[1::2], strict=True))
-        self.id = id_  # It is the same in each attempt.
-        self.attempts = int(info["attempts"])  # It is 1 in the first.
+        self.id = id_  # The same in every attempt.
+        self.attempts = int(info["attempts"])  # 1 in the first attempt.
         self.last_reason = str(info["last-reason"])
         self.receipt = str(info["receipt"])
 
@@ -46,15 +45,15 @@ Function = TypeVar("Function", bound=Callable[[Job], object])
 
 
 @dataclass(frozen=True, slots=True)
-class _Task:
+class _Registration:
     stream: str
     function: Callable[[Job], object]
     at_once: int
-    give_up_on: Kinds
+    give_up_on: ExceptionTypes
 
 
 class Worker:
-    """Hands the jobs of streams to functions, until it is told to stop."""
+    """Runs a handler for each job of its streams, until it is stopped."""
 
     def __init__(
         self, url: str = "redis://localhost:6379", group: str = "workers"
@@ -62,19 +61,22 @@ class Worker:
         self._url = url
         self._group = group
         self._name = f"{socket.gethostname()[:64]}-{os.urandom(4).hex()}"
-        self._tasks: list[_Task] = []
+        self._registrations: list[_Registration] = []
         self._stopping = False
 
     def on(
-        self, stream: str, *, at_once: int = 1, give_up_on: Kinds = ()
+        self, stream: str, *, at_once: int = 1, give_up_on: ExceptionTypes = ()
     ) -> Callable[[Function], Function]:
-        """The function gets the jobs of this stream, ``at_once`` of them at a time: in
-        threads, or as tasks if it is ``async``. A job that raises is tried again, but
-        for exceptions to ``give_up_on``: then it is a dead letter at once."""
+        """Register the decorated function as the handler for a stream's jobs.
+
+        ``at_once`` is the concurrency: plain handlers run in threads, ``async`` ones as
+        tasks. A job whose handler raises is retried, unless the exception matches
+        ``give_up_on``: then the job goes straight to the dead-letter queue.
+        """
         if at_once < 1:
             msg = f"at_once is {at_once}: pass 1 or more"
             raise ValueError(msg)
-        if any(task.stream == stream for task in self._tasks):
+        if any(other.stream == stream for other in self._registrations):
             msg = f"{stream} has a function: give another one a Worker with its group"
             raise ValueError(msg)
         try:
@@ -84,14 +86,16 @@ class Worker:
             raise TypeError(msg) from None
 
         def add(function: Function) -> Function:
-            self._tasks.append(_Task(stream, function, at_once, give_up_on))
+            self._registrations.append(
+                _Registration(stream, function, at_once, give_up_on)
+            )
             return function
 
         return add
 
     def run(self) -> None:
-        """Works until SIGTERM, Ctrl-C or stop(), then finishes the jobs it has. A
-        second signal ends the process at once."""
+        """Process jobs until SIGTERM, Ctrl-C or stop(), then shut down gracefully:
+        running jobs are completed. A second signal ends the process immediately."""
         if _is_in_event_loop():
             msg = "an event loop is running: use await worker.run_async()"
             raise RuntimeError(msg)
@@ -104,11 +108,12 @@ class Worker:
         ended.result()
 
     def stop(self) -> None:
-        """For any thread, and for the functions themselves. It takes no further job."""
+        """Stop taking new jobs. Safe to call from any thread, and from a handler."""
         self._stopping = True
 
     async def run_async(self) -> None:
-        """As run(), in a loop of yours and without signals: call stop() to end it."""
+        """Like run(), in the caller's event loop and without signal handlers: call
+        stop() to end it."""
         handlers, ended = self._start(asyncio.get_running_loop())
         waiting = asyncio.wrap_future(ended)
         try:
@@ -122,11 +127,11 @@ class Worker:
             raise
 
     def _start(self, loop: asyncio.AbstractEventLoop) -> tuple[Handlers, Future[None]]:
-        """Starts the worker's thread. ``async`` handlers will run in ``loop``."""
-        if not self._tasks:
+        """Start the worker's thread. ``async`` handlers will run in ``loop``."""
+        if not self._registrations:
             msg = "the worker has no function: put @worker.on('STREAM') before one"
             raise RuntimeError(msg)
-        slots = [task for task in self._tasks for _ in range(task.at_once)]
+        slots = [entry for entry in self._registrations for _ in range(entry.at_once)]
         handlers = Handlers(loop, len(slots))
         ended: Future[None] = Future()
         ended.set_running_or_notify_cancel()
@@ -143,31 +148,33 @@ class Worker:
         threading.Thread(target=serve, name="felixresp-claims", daemon=True).start()
         return handlers, ended
 
-    async def _serve(self, handlers: Handlers, slots: list[_Task]) -> None:
+    async def _serve(self, handlers: Handlers, slots: list[_Registration]) -> None:
         # A slot needs one connection for its job, and one to renew the claim.
         client = Client(self._url, 2 * len(slots), lambda: self._stopping)
-        ends = await asyncio.gather(
-            *(self._work(client, handlers, task) for task in slots),
+        results = await asyncio.gather(
+            *(self._work(client, handlers, slot) for slot in slots),
             return_exceptions=True,
         )
         handlers.close()
         await client.close()
-        for end in ends:
-            if end is not None and not isinstance(end, Stopped):
-                raise end
+        for result in results:
+            if result is not None and not isinstance(result, Stopped):
+                raise result
 
-    async def _work(self, client: Client, handlers: Handlers, task: _Task) -> None:
-        """One job after the other. If this fails, the rest of the worker stops too."""
+    async def _work(
+        self, client: Client, handlers: Handlers, slot: _Registration
+    ) -> None:
+        """Process jobs in one concurrency slot. An error stops the whole worker."""
         try:
             while not self._stopping:
-                job = await self._next(client, task.stream)
+                job = await self._next(client, slot.stream)
                 if job is None:
                     continue
-                claim = _Claim(client, task.stream, self._group, job.id, job.receipt)
+                claim = _Claim(client, slot.stream, self._group, job.id, job.receipt)
                 if self._stopping:
-                    await claim.give_back("SILENT")
+                    await claim.nack("SILENT")
                 else:
-                    await _handle(handlers, task, job, claim)
+                    await _handle(handlers, slot, job, claim)
         finally:
             self.stop()
 
@@ -175,15 +182,15 @@ class Worker:
         poll = "XPOLL", stream, self._group, self._name
         options = "COUNT", 1, "BLOCK", _POLL_MS, "VISIBILITY", CLAIM_MS
         try:
-            found = await client.call(*poll, *options, grace_s=_POLL_GRACE_S)
+            reply = await client.call(*poll, *options, grace_s=_POLL_GRACE_S)
         except ResponseError as error:
             if not str(error).startswith("NOGROUP"):
                 raise
             await self._create_group(client, stream)
             return None
-        if not found:
+        if not reply:
             return None
-        ((id_, fields, info),) = found
+        ((id_, fields, info),) = reply
         return Job(id_, fields, dict(zip(info[::2], info[1::2], strict=True)))
 
     async def _create_group(self, client: Client, stream: str) -> None:
@@ -191,13 +198,13 @@ class Worker:
         try:
             await client.call(*create, grace_s=_POLL_GRACE_S)
         except ResponseError as error:
-            if not str(error).startswith("BUSYGROUP"):  # Another worker was quicker.
+            if not str(error).startswith("BUSYGROUP"):  # Another worker created it.
                 raise
 
 
 @dataclass(frozen=True, slots=True)
 class _Claim:
-    """Kept apart from the Job, which the handler may change."""
+    """The claim on a job. Separate from the Job, which the handler may modify."""
 
     client: Client
     stream: str
@@ -205,44 +212,46 @@ class _Claim:
     id: str
     receipt: str
 
-    async def keep_renewing(self) -> None:
+    async def heartbeat(self) -> None:
         while True:
             await asyncio.sleep(RENEW_S)
-            with suppress(RedisError, OSError, Stopped):  # The next one may be in time.
+            with suppress(RedisError, OSError, Stopped):  # The next try may succeed.
                 await self._call("XEXTEND", CLAIM_MS, "IDS", 1, self.receipt)
 
     async def acknowledge(self) -> None:
         try:
-            # By its ID, because the work is done even if the claim was lost.
+            # By ID, not by receipt: the work is done even if the claim expired.
             await self._call("XACK", self.id)
         except Stopped as error:
             warn(
                 "%s %s is done but may be redelivered: %s", self.stream, self.id, error
             )
 
-    async def give_back(self, mode: str, *options: object) -> None:
+    async def nack(self, mode: str, *options: object) -> None:
         try:
             await self._call("XNACK", mode, "IDS", 1, self.receipt, *options)
-        except (ResponseError, Stopped) as error:  # The claim lapses by itself.
+        except (ResponseError, Stopped) as error:  # The claim expires anyway.
             warn("%s %s was not given back: %s", self.stream, self.id, error)
 
-    async def _call(self, command: str, *words: object) -> None:
-        request = command, self.stream, self.group, *words
+    async def _call(self, command: str, *args: object) -> None:
+        request = command, self.stream, self.group, *args
         await self.client.call(*request, grace_s=_ACK_GRACE_S)
 
 
-async def _handle(handlers: Handlers, task: _Task, job: Job, claim: _Claim) -> None:
-    renewal = asyncio.create_task(claim.keep_renewing())
+async def _handle(
+    handlers: Handlers, slot: _Registration, job: Job, claim: _Claim
+) -> None:
+    heartbeat = asyncio.create_task(claim.heartbeat())
     try:
-        failure = await handlers.call(partial(task.function, job))
+        failure = await handlers.call(partial(slot.function, job))
         if failure is None:
             await claim.acknowledge()
         else:
             failure.log(claim.stream, claim.id)
-            mode = "FATAL" if failure.is_one_of(task.give_up_on) else "FAIL"
-            await claim.give_back(mode, "REASON", failure.reason)
+            mode = "FATAL" if failure.is_one_of(slot.give_up_on) else "FAIL"
+            await claim.nack(mode, "REASON", failure.reason)
     finally:
-        renewal.cancel()
+        heartbeat.cancel()
 
 
 def _is_in_event_loop() -> bool:

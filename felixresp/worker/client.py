@@ -1,7 +1,7 @@
-"""The worker's connections to the server, and its retries while the server is away.
+"""The worker's connection pool, with retries while the server is unavailable.
 
-The retries are ours: what redis-py retries differs from version to version, and its
-retries neither log nor notice a stop.
+redis-py's own retries are not used: they differ between versions, do not log, and do
+not notice that the worker is stopping.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _TRANSIENT = (
     exceptions.ReadOnlyError,
 )
 _TRANSIENT_REPLIES = ("MISCONF", "UNBLOCKED")
-# URLs are shared with applications. These options of theirs would break the worker.
+# Applications share their URL with the worker; these options would break the worker.
 _IGNORED_OPTIONS = {
     "auto_close_connection_pool",
     "decode_responses",
@@ -53,22 +53,23 @@ _IGNORED_OPTIONS = {
 
 
 class Stopped(Exception):
-    """The worker was told to stop, and the server did not answer in time."""
+    """The worker is stopping, and the server did not reply within the grace period."""
 
 
 class Client:
     def __init__(
         self, url: str, connections: int, is_stopping: Callable[[], bool]
     ) -> None:
-        """Raises ValueError for a URL that cannot work."""
+        """Raises ValueError for an invalid URL."""
         self._pool = ConnectionPool(**_options(url), max_connections=connections)
         self._redis: Any = Redis(connection_pool=self._pool)
         self._is_stopping = is_stopping
         self._outage_logged = False
 
-    async def call(self, *words: object, grace_s: float) -> Any:
-        """The reply. Raises Stopped if it takes ``grace_s`` more after a stop."""
-        request = asyncio.create_task(self._call_with_retries(words))
+    async def call(self, *args: object, grace_s: float) -> Any:
+        """Send a command and return its reply. Once the worker is stopping, wait at
+        most ``grace_s`` longer, then raise Stopped."""
+        request = asyncio.create_task(self._call_with_retries(args))
         try:
             while grace_s > 0:
                 await asyncio.wait([request], timeout=_STOP_CHECK_S)
@@ -77,7 +78,7 @@ class Client:
                 if self._is_stopping():
                     grace_s -= _STOP_CHECK_S
         finally:
-            # A request that has failed meanwhile must not be logged as forgotten.
+            # Retrieve a finished request's exception, or asyncio would log it.
             if not request.cancel():
                 request.exception()
         msg = "the worker stops, and the server does not answer"
@@ -86,17 +87,17 @@ class Client:
     async def close(self) -> None:
         await self._pool.disconnect()
 
-    async def _call_with_retries(self, words: tuple[object, ...]) -> Any:
+    async def _call_with_retries(self, args: tuple[object, ...]) -> Any:
         now = asyncio.get_running_loop().time
         deadline = None
         while True:
             try:
-                reply = await self._redis.execute_command(*words)
+                reply = await self._redis.execute_command(*args)
             except exceptions.AuthenticationError as error:
                 raise ResponseError(*error.args) from None
             except (RedisError, OSError) as error:
                 if not _is_transient(error):
-                    if deadline:  # An error reply, such as NOGROUP, is an answer too.
+                    if deadline:  # An error reply, such as NOGROUP, ends an outage too.
                         self._end_outage()
                     raise
                 deadline = deadline or now() + _OUTAGE_MAX_S
@@ -123,13 +124,13 @@ def _is_transient(error: Exception) -> bool:
 
 
 def _options(url: str) -> dict[str, Any]:
-    """The arguments of redis-py's pool."""
-    ServerUrl.parse(url)  # The errors of redis-py would quote the password.
-    given: dict[str, Any] = dict(parse_url(url.strip()))
-    connection_class = given.pop("connection_class", Connection)
+    """Return the keyword arguments for redis-py's ConnectionPool."""
+    ServerUrl.parse(url)  # Validate first: redis-py's errors quote the password.
+    parsed: dict[str, Any] = dict(parse_url(url.strip()))
+    connection_class = parsed.pop("connection_class", Connection)
     options = {
         name: value
-        for name, value in given.items()
+        for name, value in parsed.items()
         if name not in _IGNORED_OPTIONS and _is_known(connection_class, name, value)
     }
     if options.get("encoding_errors", "strict") == "strict":
@@ -143,7 +144,8 @@ def _options(url: str) -> dict[str, Any]:
 
 
 def _is_known(connection_class: type[Any], name: str, value: object) -> bool:
-    """Raises ValueError for an option of TLS, which is not safe to ignore."""
+    """Whether redis-py accepts the option. Raises ValueError for an unknown TLS
+    option, which is not safe to ignore."""
     try:
         connection_class(**{name: value})
     except (TypeError, AttributeError):

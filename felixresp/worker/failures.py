@@ -1,4 +1,4 @@
-"""What a handler raised: its reason, and whether the job is worth a retry."""
+"""A handler's exception: the reason to store, and whether to retry the job."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import logging
 from contextlib import suppress
 from typing import Any
 
-Kinds = type[BaseException] | tuple[type[BaseException], ...]
+ExceptionTypes = type[BaseException] | tuple[type[BaseException], ...]
 
 _REASON_BYTES = 1024  # XNACK refuses a longer reason.
 _log = logging.getLogger("felixresp.worker")
@@ -19,13 +19,13 @@ class Failure:
         text = _describe(error)
         if isinstance(error, BaseExceptionGroup):
             text += ": " + "; ".join(map(_describe, self._causes))
-        cut = text.encode("utf-8", "backslashreplace")[:_REASON_BYTES]
-        self.reason = cut.decode("utf-8", "ignore").encode()
+        truncated = text.encode("utf-8", "backslashreplace")[:_REASON_BYTES]
+        self.reason = truncated.decode("utf-8", "ignore").encode()
 
-    def is_one_of(self, kinds: Kinds) -> bool:
-        """An exception group counts if all exceptions in it do."""
-        return issubclass(type(self.error), kinds) or all(
-            issubclass(type(cause), kinds) for cause in self._causes
+    def is_one_of(self, types: ExceptionTypes) -> bool:
+        """Whether the error matches. An exception group does if all its leaves do."""
+        return issubclass(type(self.error), types) or all(
+            issubclass(type(cause), types) for cause in self._causes
         )
 
     def log(self, stream: str, id_: str) -> None:
@@ -41,12 +41,12 @@ def warn(message: str, *values: object, exc_info: Any = None) -> None:
 
 
 def _causes(error: BaseException) -> list[BaseException]:
-    """The exceptions inside nested groups, or the exception itself."""
-    causes, unseen = [], [error]
-    while unseen:
-        error = unseen.pop()
+    """Return the leaves of nested exception groups, or the exception itself."""
+    causes, stack = [], [error]
+    while stack:
+        error = stack.pop()
         if isinstance(error, BaseExceptionGroup):
-            unseen.extend(reversed(error.exceptions))
+            stack.extend(reversed(error.exceptions))
         else:
             causes.append(error)
     return causes

@@ -1,4 +1,4 @@
-"""Runs a handler to its end, and turns whatever it raises into a Failure."""
+"""Run a handler to completion, and turn whatever it raises into a Failure."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from typing import Any
 
 from felixresp.worker.failures import Failure, warn
 
-# The call of a handler, or work that the call returned undone, such as a coroutine.
+# A handler call, or unfinished work that the call returned, such as a coroutine.
 Step = Callable[[], Any]
-# Exceptions travel as values: a future cannot hold StopIteration, and takes
+# Exceptions are passed as values: a future cannot hold StopIteration, and mistakes
 # CancelledError for its own cancellation.
 Outcome = Step | Failure | None
 
@@ -44,7 +44,7 @@ class Handlers:
         self._pid = os.getpid()
 
     async def call(self, handler: Step) -> Failure | None:
-        """For the worker's own loop, which is not the loop of the handlers."""
+        """Run a handler. Await this in the worker's loop, not in the handlers' loop."""
         outcome: Outcome = handler
         while callable(outcome):
             done: Future[Outcome]
@@ -58,7 +58,8 @@ class Handlers:
         return outcome
 
     def run_loop_until(self, ended: Future[None]) -> None:
-        """Also if a handler stops the loop, or one of its tasks calls sys.exit()."""
+        """Run the handlers' loop until ``ended`` is done, even if a handler stops the
+        loop or one of its tasks calls sys.exit()."""
         while not ended.done():
             timer = self._loop.call_later(_WAKE_S, self._loop.stop)
             try:
@@ -66,7 +67,7 @@ class Handlers:
             except (SystemExit, KeyboardInterrupt) as error:
                 frames = walk_tb(error.__traceback__)
                 if not any(frame.f_code.co_flags & CO_COROUTINE for frame, _ in frames):
-                    raise  # It comes from a signal handler of the program.
+                    raise  # Raised by one of the application's signal handlers.
                 warn("a task of a job raised %r", error)
             finally:
                 timer.cancel()
@@ -102,15 +103,18 @@ class Handlers:
     async def _run_async(self, step: Step) -> Outcome:
         try:
             result = await step()
-            # Other awaitables are mere results here: some return themselves for ever.
-            is_undone = iscoroutine(result) or isgenerator(result) or isasyncgen(result)
-            outcome: Outcome = _remaining_step(result) if is_undone else None
+            # Other awaitables count as results: some return themselves forever.
+            is_pending = (
+                iscoroutine(result) or isgenerator(result) or isasyncgen(result)
+            )
+            outcome: Outcome = _remaining_step(result) if is_pending else None
         except BaseException as error:
             outcome = Failure(error)
         return self._in_parent_only(outcome)
 
     def _in_parent_only(self, outcome: Outcome) -> Outcome:
-        """Ends a child of os.fork() that leaves the handler: it is no worker."""
+        """Return the outcome, but exit if this is a forked child that returned from
+        the handler: it must not go on as a worker."""
         if os.getpid() == self._pid:
             return outcome
         status: object = 0

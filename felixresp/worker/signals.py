@@ -1,4 +1,4 @@
-"""SIGTERM and SIGINT stop the worker, but not when they are sent to a job's child."""
+"""Graceful shutdown on SIGTERM and SIGINT, unless sent to a job's child process."""
 
 from __future__ import annotations
 

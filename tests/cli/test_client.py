@@ -86,5 +86,5 @@ def test_a_reply_of_another_form_is_refused(answer: bytes) -> None:
         reply = client.ask("XOVERVIEW")
         client.close()
 
-    with pytest.raises(ReplyError, match="not like one of felixresp"):
+    with pytest.raises(ReplyError, match="not in felixresp's format"):
         read_overview(reply)

@@ -220,7 +220,7 @@ def test_strings_of_any_length_follow_their_source(
     raw(target)("APPEND", "same", "theirs")
     copy()
 
-    assert re.findall("^left (.*?):", copy.left, re.MULTILINE) == ["same"]
+    assert re.findall("^skipped (.*?):", copy.left, re.MULTILINE) == ["same"]
     copy("--replace")
     assert describe(target) == describe(source)
 
@@ -263,12 +263,12 @@ def test_what_the_copy_did_not_write_is_left(start: Start, tmp_path: Path) -> No
     copy("--match", "[^x]*")
     assert copy.status == 1
     left = sorted(line.split(":")[0] for line in copy.left.splitlines())
-    assert left == ["left hash", "left stream", "left string"]
+    assert left == ["skipped hash", "skipped stream", "skipped string"]
 
     there("SET", "gone", "changed")
     ask("DEL", "gone")
     copy()
-    assert "left gone" in copy.left
+    assert "skipped gone" in copy.left
     assert there("GET", "gone") == b"changed"
     assert there("GET", "string") == b"theirs"
 
@@ -308,7 +308,7 @@ def test_a_large_stream_keeps_its_delays(
     start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also those that came since the run before."""
-    monkeypatch.setattr(stream_copy, "_WHOLE_BYTES", 0)
+    monkeypatch.setattr(stream_copy, "_DUMP_MAX_BYTES", 0)
     source, target = start(FELIXRESP), start(FELIXRESP)
     ask, there = raw(source), raw(target)
     run = [source.url, target.url, "--notes", str(tmp_path / "notes")]

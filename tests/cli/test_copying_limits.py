@@ -59,7 +59,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
 @pytest.fixture
 def in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every stream is too large for DUMP."""
-    monkeypatch.setattr(stream_copy, "_WHOLE_BYTES", 0)
+    monkeypatch.setattr(stream_copy, "_DUMP_MAX_BYTES", 0)
 
 
 def add(ask: Ask, key: str | bytes, *ids: str, value: object = 1) -> None:
@@ -181,7 +181,7 @@ def test_an_entry_that_the_target_refused_leaves_no_gap(
     with monkeypatch.context() as patch:
         patch.setattr(Endpoint, "ask_all", refusing)
         copy()
-    assert copy.left == "left jobs: OOM\n"
+    assert copy.left == "skipped jobs: OOM\n"
     copy()
 
     assert describe(target) == describe(source)
@@ -227,7 +227,7 @@ def test_idempotent_ids_and_their_settings_are_copied_or_named(
     for _ in range(2):
         copy()
         assert copy.status == 0
-        said = r"^not copied of jobs: .*?(XADD IDMP|IDMP-DURATION)"
+        said = r"^partly copied jobs: .*?(XADD IDMP|IDMP-DURATION)"
         assert re.findall(said, copy.output, re.MULTILINE) == omitted
     if not omitted:
         assert there(*job) == id_
@@ -237,7 +237,7 @@ def test_idempotent_ids_and_their_settings_are_copied_or_named(
 def test_settings_and_pauses_of_groups_follow_the_source(
     whole_bytes: int, pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(stream_copy, "_WHOLE_BYTES", whole_bytes)
+    monkeypatch.setattr(stream_copy, "_DUMP_MAX_BYTES", whole_bytes)
     source, target = pair(FELIXRESP, FELIXRESP)
     copy, group = Copier(tmp_path, source, target), ("jobs", "workers")
     hand_out(raw(source), "jobs", "1-0")
@@ -285,7 +285,7 @@ def test_a_user_copies_what_its_rights_allow_and_the_rest_is_named(
 
     for _ in range(2):
         copy()
-        assert set(re.findall("^left (.*?): ", copy.left, re.MULTILINE)) == left
+        assert set(re.findall("^skipped (.*?): ", copy.left, re.MULTILINE)) == left
         assert copy.status == bool(left)
     expected = {k: v for k, v in describe(source).items() if k.decode() not in left}
     assert describe(target) == expected
@@ -374,7 +374,7 @@ def test_a_run_that_loses_its_connection_says_how_to_go_on(
         patch.setattr(Endpoint, "send", cutting)
         copy()
     assert copy.status == 1
-    assert "the same command goes on" in copy.left
+    assert "run the same command to resume" in copy.left
     copy()
 
     assert describe(target) == describe(source)

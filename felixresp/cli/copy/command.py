@@ -1,7 +1,7 @@
-"""``felixresp copy``: the keys of a running server to another one, again and again.
+"""``felixresp copy``: incrementally copy keys from one running server to another.
 
-A later run takes what changed since the one before, also what was deleted. It writes
-nothing that an earlier one did not write, unless the key is new to the target.
+A later run copies what changed since the previous one, including deletions. It
+overwrites only keys that an earlier run wrote, unless ``--replace`` is given.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from felixresp.cli.copy.notes import Note, Notes
 from felixresp.cli.copy.stream_copy import StreamCopy
 from felixresp.cli.copy.stream_info import StreamFacts, read_facts
 from felixresp.cli.copy.unchanged import unchanged
-from felixresp.cli.copy.value_copy import CHANGED, ValueCopy, read_marks
+from felixresp.cli.copy.value_copy import CHANGED, ValueCopy, read_fingerprints
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.output.progress import Report
 from felixresp.client.connection import checked
@@ -37,62 +37,61 @@ _EPILOG = (
     " can be given in {} and {}; otherwise you are prompted. Exits with status 1 if"
     " any key was skipped."
 ).format(*_PASSWORDS)
-_SCAN = 1000  # A step of SCAN holds up nobody.
-_DUMP_BYTES = 64 * 2**20  # To read more at once would hold up the source.
-_TYPES_HERE = b"string", b"stream"
+_SCAN_COUNT = 1000  # Small enough that a SCAN call does not stall other clients.
+_DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
+_FELIXRESP_TYPES = b"string", b"stream"
 _INTERRUPTED = 130
 
 
-def run(words: Sequence[str]) -> int:
-    """The exit status."""
-    given = parser().parse_args(words)
+def run(argv: Sequence[str]) -> int:
+    args = parser().parse_args(argv)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         with (
-            closing(Endpoint(given.source, _PASSWORDS[0])) as source,
-            closing(Endpoint(given.target, _PASSWORDS[1])) as target,
+            closing(Endpoint(args.source, _PASSWORDS[0])) as source,
+            closing(Endpoint(args.target, _PASSWORDS[1])) as target,
         ):
-            return _run(source, target, given)
+            return _run(source, target, args)
     except (FatalError, ReplyError) as error:
         return fail(error)
     except KeyboardInterrupt:
-        print("felixresp: stopped; the same command goes on from here", file=sys.stderr)
+        print("felixresp: interrupted; run the same command to resume", file=sys.stderr)
         return _INTERRUPTED
 
 
 def parser() -> argparse.ArgumentParser:
-    made = Parser(prog="felixresp copy", description=_DESCRIPTION, epilog=_EPILOG)
-    made.add_argument("source", help="URL of the server to copy from")
-    made.add_argument("target", help="URL of the server to copy to")
-    made.add_argument(
+    result = Parser(prog="felixresp copy", description=_DESCRIPTION, epilog=_EPILOG)
+    result.add_argument("source", help="URL of the server to copy from")
+    result.add_argument("target", help="URL of the server to copy to")
+    result.add_argument(
         "--match",
         default="*",
         metavar="PATTERN",
         help="copy only keys that match this glob pattern, e.g. 'jobs*' (default: all)",
     )
-    made.add_argument(
+    result.add_argument(
         "--replace",
         action="store_true",
         help="also overwrite target keys that an earlier run did not write, or that"
         " have changed since",
     )
-    made.add_argument(
+    result.add_argument(
         "--node-only",
         action="store_true",
         help="accept a Redis Cluster node as the source, and copy that node's keys",
     )
-    made.add_argument(
+    result.add_argument(
         "--notes",
         type=Path,
         metavar="FILE",
         help="state file that records what was copied, for the next run (default: a"
         " file in the current directory, named after the two servers)",
     )
-    return made
+    return result
 
 
-def _check(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> None:
-    if source.is_shard and not given.node_only:
+def _check(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> None:
+    if source.is_shard and not args.node_only:
         msg = (
             f"{source.name} is one node of a Redis Cluster, and has only some of its"
             " keys: copy from each primary with --node-only"
@@ -100,51 +99,51 @@ def _check(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> Non
         raise FatalError(msg)
     if target.is_shard:
         msg = (
-            f"{target.name} is one node of a Redis Cluster, and takes only some keys:"
+            f"{target.name} is one node of a Redis Cluster, and accepts only some keys:"
             " copy to a single Redis, then use redis-cli --cluster import"
         )
         raise FatalError(msg)
-    if source.place is not None and source.place == target.place:
+    if source.identity is not None and source.identity == target.identity:
         msg = f"{source.name} and {target.name} are the same server: name another one"
         raise FatalError(msg)
-    if given.replace and None in (source.place, target.place):
+    if args.replace and None in (source.identity, target.identity):
         msg = (
-            "--replace needs the right to run INFO on both servers, to be sure that"
-            " they are two: grant +info"
+            "--replace needs permission to run INFO on both servers, to verify that"
+            " they are different servers: grant +info"
         )
         raise FatalError(msg)
 
 
-def _run(source: Endpoint, target: Endpoint, given: argparse.Namespace) -> int:
-    _check(source, target, given)
-    path = given.notes or _notes_path(source.name, target.name)
+def _run(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> int:
+    _check(source, target, args)
+    path = args.notes or _notes_path(source.name, target.name)
     notes = Notes(path, source.name, target.name)
     try:
-        copy = _Copy(source, target, notes, replace=given.replace)
-        copy.run(given.match.encode("utf-8", "surrogateescape"))
+        copy = _Copy(source, target, notes, replace=args.replace)
+        copy.run(args.match.encode("utf-8", "surrogateescape"))
     except FatalError as error:
-        msg = f"{error}; the same command goes on from here"
+        msg = f"{error}; run the same command to resume"
         raise FatalError(msg) from None
     except sqlite3.Error as error:
-        msg = f"cannot write the notes in {path}: {error}; mend that and run it again"
+        msg = f"cannot write the notes in {path}: {error}; fix that and run it again"
         raise FatalError(msg) from None
     finally:
         notes.close()
     report = copy.report
-    print(f"{report.line() or 'no keys'}; {path} has the notes for the next run")
+    print(f"{report.line() or 'no keys'}; notes for the next run are in {path}")
     if others := source.other_databases():
-        print(f"not asked for: {', '.join(others)} of {source.name}")
+        print(f"other databases of {source.name}, not copied: {', '.join(others)}")
     for line in report.omitted():
-        print(f"not copied of {line}")
+        print(f"partly copied {line}")
     for line in report.left():
-        print(f"left {line}", file=sys.stderr)
+        print(f"skipped {line}", file=sys.stderr)
     return 0 if report.is_whole else 1
 
 
 def _notes_path(*names: str) -> Path:
-    places = [re.sub(r"^\w+:/+", "", name) for name in names]
-    ends = [re.sub(r"[^\w.]+", "-", place) for place in places]
-    return Path(f"felixresp-copy-{ends[0]}-to-{ends[1]}.notes"[-200:])
+    addresses = [re.sub(r"^\w+:/+", "", name) for name in names]
+    parts = [re.sub(r"[^\w.]+", "-", address) for address in addresses]
+    return Path(f"felixresp-copy-{parts[0]}-to-{parts[1]}.notes"[-200:])
 
 
 class _Copy:
@@ -158,20 +157,20 @@ class _Copy:
         self._replace = replace
         self._values = ValueCopy(source, target, notes, self.report, replace=replace)
         self._streams = StreamCopy(source, target, self.report)
-        self._same_make = source.is_felixresp == target.is_felixresp
+        self._same_product = source.is_felixresp == target.is_felixresp
 
     def run(self, pattern: bytes) -> None:
         cursor = b""
         while cursor != b"0":
-            words = "SCAN", cursor or 0, "MATCH", pattern, "COUNT", _SCAN
-            cursor, keys = self._source.ask(*words)
+            request = "SCAN", cursor or 0, "MATCH", pattern, "COUNT", _SCAN_COUNT
+            cursor, keys = self._source.ask(*request)
             if changed := self._changed(list(dict.fromkeys(keys))):
                 self._copy_keys(changed)
         for unseen in self._notes.unseen():
             keys = [key for key in unseen if matches(pattern, key)]
-            kinds = self._kinds(self._source, keys)
-            gone = [key for key, kind in kinds.items() if kind == b"none"]
-            self._delete(gone, "the source has it no more, but the target changed it")
+            types = self._types(self._source, keys)
+            gone = [key for key, kind in types.items() if kind == b"none"]
+            self._delete(gone, "deleted in the source, but modified in the target")
 
     def _changed(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         self._notes.see(keys)
@@ -180,42 +179,44 @@ class _Copy:
         return [key for key in keys if key not in same]
 
     def _copy_keys(self, keys: Sequence[bytes]) -> None:
-        kinds = self._kinds(self._source, keys)
-        there = self._kinds(self._target, list(kinds))
-        keys = list(there)
-        others = {key for key in keys if there[key] not in (b"none", kinds[key])}
-        others -= {key for key in others if kinds[key] == b"none"}
-        gone = self._delete(list(others), CHANGED)
-        there |= dict.fromkeys(gone, b"none")
-        others.difference_update(gone)
-        keys = [key for key in keys if key not in others]
+        types = self._types(self._source, keys)
+        target_types = self._types(self._target, list(types))
+        keys = list(target_types)
+        mismatched = {
+            key for key in keys if target_types[key] not in (b"none", types[key])
+        }
+        mismatched -= {key for key in mismatched if types[key] == b"none"}
+        gone = self._delete(list(mismatched), CHANGED)
+        target_types |= dict.fromkeys(gone, b"none")
+        mismatched.difference_update(gone)
+        keys = [key for key in keys if key not in mismatched]
         usage = self._source.ask_all([("MEMORY", "USAGE", key) for key in keys])
         sizes = {
             key: size if isinstance(size, int) else 0
             for key, size in zip(keys, usage, strict=True)
         }
         self.report.count("keys", len(keys))
-        streams = [key for key in keys if kinds[key] == b"stream"]
+        streams = [key for key in keys if types[key] == b"stream"]
         self.report.leave_refused(self._copy_streams, streams)
         values = {}
         for key in keys:
-            kind = kinds[key]
-            if why := self._why_not(kind, sizes[key]):
-                self.report.leave(key, why)
+            kind = types[key]
+            if reason := self._skip_reason(kind, sizes[key]):
+                self.report.leave(key, reason)
             elif kind not in (b"stream", b"none"):
                 values[key] = kind
-        self._values.copy(values, sizes, there)
+        self._values.copy(values, sizes, target_types)
 
-    def _why_not(self, kind: bytes, size: int) -> str:
-        """Why a value cannot be copied, if so."""
-        if kind in _TYPES_HERE:
+    def _skip_reason(self, kind: bytes, size: int) -> str:
+        """Return why a value cannot be copied, or an empty string if it can."""
+        if kind in _FELIXRESP_TYPES:
             return ""
-        if not self._same_make:
-            return f"a {kind.decode()}, which felixresp does not have"
-        if size > _DUMP_BYTES:
+        if not self._same_product:
+            return f"a {kind.decode()}, which felixresp does not support"
+        if size > _DUMP_MAX_BYTES:
             return (
-                f"a {kind.decode()} larger than {_DUMP_BYTES >> 20} MiB: to read it at"
-                " once would hold up the source"
+                f"a {kind.decode()} larger than {_DUMP_MAX_BYTES >> 20} MiB: reading"
+                " it in one DUMP would stall the source"
             )
         return ""
 
@@ -232,7 +233,7 @@ class _Copy:
         self, key: bytes, old: StreamFacts, new: StreamFacts | None, note: Note | None
     ) -> None:
         if new is not None and not (
-            note is not None and (note.half_done or new.is_as(note.target))
+            note is not None and (note.half_done or new.matches(note.target))
         ):
             if not self._replace:
                 self.report.leave(key, CHANGED)
@@ -241,58 +242,62 @@ class _Copy:
             new = None
         self._notes.write({key: Note()})
         self._streams.copy(key, old, new, note.target if note else b"")
-        (left,) = read_facts([key], self._target)
-        if key in left:
-            self._notes.write({key: Note(old.source_mark(), left[key].mark())})
+        (copied,) = read_facts([key], self._target)
+        if key in copied:
+            self._notes.write(
+                {key: Note(old.source_fingerprint(), copied[key].fingerprint())}
+            )
 
-    def _delete(self, keys: Sequence[bytes], why_not: str) -> Sequence[bytes]:
-        """Of the target's keys those that are as an earlier run left them. Says which
-        are gone."""
-        kinds = self._kinds(self._target, keys)
+    def _delete(self, keys: Sequence[bytes], skip_reason: str) -> Sequence[bytes]:
+        """Delete those target keys that are unchanged since an earlier run wrote them,
+        and report the others as skipped. Return the keys that no longer exist."""
+        types = self._types(self._target, keys)
         gone: list[bytes] = []
 
-        def delete(some: Sequence[bytes]) -> None:
-            ours = self._deletable(some, kinds)
-            if there := [key for key in ours if kinds[key] != b"none"]:
-                checked(self._target.ask_all([("DEL", key) for key in there]))
-                self.report.count("keys deleted", len(there))
+        def delete(batch: Sequence[bytes]) -> None:
+            ours = self._deletable(batch, types)
+            if existing := [key for key in ours if types[key] != b"none"]:
+                checked(self._target.ask_all([("DEL", key) for key in existing]))
+                self.report.count("keys deleted", len(existing))
             gone.extend(ours)
-            for key in sorted(set(some).difference(ours)):
-                self.report.leave(key, why_not)
+            for key in sorted(set(batch).difference(ours)):
+                self.report.leave(key, skip_reason)
 
-        self.report.leave_refused(delete, list(kinds))
+        self.report.leave_refused(delete, list(types))
         self._notes.forget(gone)
         return gone
 
     def _deletable(
-        self, keys: Sequence[bytes], kinds: Mapping[bytes, bytes]
+        self, keys: Sequence[bytes], types: Mapping[bytes, bytes]
     ) -> Sequence[bytes]:
         if self._replace:
             return keys
         (streams,) = read_facts(
-            [key for key in keys if kinds[key] == b"stream"], self._target
+            [key for key in keys if types[key] == b"stream"], self._target
         )
-        marks = read_marks(self._target, [k for k in keys if k not in streams], kinds)
+        fingerprints = read_fingerprints(
+            self._target, [k for k in keys if k not in streams], types
+        )
         ours = {
             key
             for key, note in self._notes.of(keys).items()
             if note.half_done
-            or marks.get(key) == note.target
-            or (key in streams and streams[key].is_as(note.target))
+            or fingerprints.get(key) == note.target
+            or (key in streams and streams[key].matches(note.target))
         }
-        return [key for key in keys if kinds[key] == b"none" or key in ours]
+        return [key for key in keys if types[key] == b"none" or key in ours]
 
-    def _kinds(self, end: Endpoint, keys: Sequence[bytes]) -> dict[bytes, bytes]:
-        """The types of their values, ``none`` where there is none. SCAN also lists keys
-        that the user may not touch: those are left."""
-        kinds = {}
+    def _types(self, endpoint: Endpoint, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Return each key's TYPE. SCAN also lists keys that the user has no permission
+        for: those are reported as skipped."""
+        types = {}
         for key, kind in zip(
-            keys, end.ask_all([("TYPE", k) for k in keys]), strict=True
+            keys, endpoint.ask_all([("TYPE", k) for k in keys]), strict=True
         ):
             if not isinstance(kind, ReplyError):
-                kinds[key] = kind
+                types[key] = kind
             elif str(kind).startswith("NOPERM") and "key" in str(kind):
-                self.report.leave(key, f"the user of {end.name} has no right to it")
+                self.report.leave(key, f"no permission for it on {endpoint.name}")
             else:
-                self.report.leave(key, f"{end.name}: {kind}")
-        return kinds
+                self.report.leave(key, f"{endpoint.name}: {kind}")
+        return types

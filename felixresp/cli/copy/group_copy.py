@@ -1,7 +1,7 @@
-"""Copies a group: where it stands, who has which entry, and what it gave up on.
+"""Copy a consumer group: its position, consumers, pending entries and dead letters.
 
-The position was read before what is pending. So an entry that is handed out meanwhile
-is new in the copy or pending there, never neither.
+The position is read before the PEL. An entry that is delivered in between is therefore
+either new or pending in the copy, and is never lost.
 """
 
 from __future__ import annotations
@@ -17,18 +17,19 @@ from felixresp.client.endpoint import Endpoint, pairs
 from felixresp.engine.ids import MAX_ID, format_id
 
 _PAGE = 1000
-# It has in Redis what waits to be handed out again; an XAUTOCLAIM takes it from there.
-_NOBODY = b"unclaimed"
+# On a Redis without XNACK, this consumer holds the entries that await redelivery, until
+# a worker's XAUTOCLAIM takes them.
+_PLACEHOLDER_CONSUMER = b"unclaimed"
 _NO_LETTERS = (
-    "its dead letters were left, which only felixresp has: XDLQ REDRIVE puts them back"
-    " into the queue, then copy again"
+    "its dead letters were not copied, because only felixresp has a dead-letter queue:"
+    " redrive them with XDLQ REDRIVE, then copy again"
 )
 _NOT_CLAIMED = (
     "some of its pending entries could not be claimed: if the group is paused, resume"
     " it there, then copy again"
 )
 
-_Row = tuple[bytes, bytes, int, int]  # It has ID, consumer, idle ms and deliveries.
+_Row = tuple[bytes, bytes, int, int]  # XPENDING: ID, consumer, idle ms, deliveries.
 
 
 class GroupCopy:
@@ -45,27 +46,30 @@ class GroupCopy:
         new: GroupFacts | None,
         last: bytes,
         *,
-        whole: bool,
+        restored: bool,
     ) -> None:
-        """``last`` is the stream's last ID: after XGROUP SETID or XCLAIM FORCE, entries
-        above the group's position are pending too. ``whole``: the group is there, but
-        for its claims. Raises Refused."""
-        is_native = self._source.is_felixresp and self._target.is_felixresp
-        if not whole:
-            self._place(key, name, old, new)
+        """Make the target's group (``new``) match the source's (``old``).
+
+        ``last`` is the stream's last ID: after XGROUP SETID or XCLAIM FORCE, entries
+        above the group's position can be pending too. ``restored`` means that RESTORE
+        has already copied everything except the claims. Raises ReplyError.
+        """
+        both_felixresp = self._source.is_felixresp and self._target.is_felixresp
+        if not restored:
+            self._copy_position(key, name, old, new)
             self._create_consumers(key, name)
-            if is_native:
-                self._configure(key, name, old)  # It says how long claims stand.
-        is_paused = old.is_paused if whole else new is not None and new.is_paused
-        if is_native and is_paused:  # A paused group takes no claims.
+            if both_felixresp:
+                self._configure(key, name, old)  # Claims need its visibility timeout.
+        is_paused = old.is_paused if restored else new is not None and new.is_paused
+        if both_felixresp and is_paused:  # A paused group refuses XCLAIM.
             self._target.ask("XGROUP", "RESUME", key, name)
-        self._copy_pending(key, name, last, whole=whole)
-        if not whole:
+        self._copy_pending(key, name, last, restored=restored)
+        if not restored:
             self._copy_letters(key, name, old)
-        if is_native and old.is_paused:
+        if both_felixresp and old.is_paused:
             self._target.ask("XGROUP", "PAUSE", key, name)
 
-    def _place(
+    def _copy_position(
         self, key: bytes, name: bytes, old: GroupFacts, new: GroupFacts | None
     ) -> None:
         read = -1 if old.entries_read is None else old.entries_read
@@ -75,7 +79,7 @@ class GroupCopy:
             self._target.ask("XGROUP", verb, key, name, *position)
 
     def _create_consumers(self, key: bytes, name: bytes) -> None:
-        """Those that hold something come with it, but others may be known too."""
+        """Create all consumers. XCLAIM would create only those with pending entries."""
         consumers = self._source.ask("XINFO", "CONSUMERS", key, name)
         requests = [
             ("XGROUP", "CREATECONSUMER", key, name, pairs(consumer)[b"name"])
@@ -84,71 +88,74 @@ class GroupCopy:
         checked(self._target.ask_all(requests))
 
     def _copy_pending(
-        self, key: bytes, name: bytes, last: bytes, *, whole: bool
+        self, key: bytes, name: bytes, last: bytes, *, restored: bool
     ) -> None:
         start = b"-"
         while True:
             rows = self._source.ask("XPENDING", key, name, start, last, _PAGE)
             is_last = len(rows) < _PAGE or rows[-1][0] == last
             end = last if is_last else rows[-1][0]
-            if not whole:
-                self._finish(key, name, (start, end), {row[0] for row in rows})
-            self._claim(key, name, rows, whole=whole)
+            if not restored:
+                self._acknowledge_stale(
+                    key, name, (start, end), {row[0] for row in rows}
+                )
+            self._claim(key, name, rows, restored=restored)
             if is_last:
                 return
             start = b"(" + end
 
-    def _finish(
+    def _acknowledge_stale(
         self,
         key: bytes,
         name: bytes,
         limits: tuple[bytes, bytes],
-        held: Collection[bytes],
+        pending: Collection[bytes],
     ) -> None:
-        """What is pending in the target only was finished since it was copied."""
+        """Acknowledge entries that are pending only in the target: the source has
+        acknowledged them since the last run."""
         start, end = limits
         while True:
             rows = self._target.ask("XPENDING", key, name, start, end, _PAGE)
-            over = [row[0] for row in rows if row[0] not in held]
-            if over:
-                self._target.ask("XACK", key, name, *over)
-                self._report.count("entries finished", len(over))
+            stale = [row[0] for row in rows if row[0] not in pending]
+            if stale:
+                self._target.ask("XACK", key, name, *stale)
+                self._report.count("entries acknowledged", len(stale))
             if len(rows) < _PAGE or rows[-1][0] == end:
                 return
             start = b"(" + rows[-1][0]
 
     def _claim(
-        self, key: bytes, name: bytes, rows: Sequence[_Row], *, whole: bool
+        self, key: bytes, name: bytes, rows: Sequence[_Row], *, restored: bool
     ) -> None:
-        """Entries that were handed out together differ in their IDs only."""
-        alike: dict[tuple[bytes, int, int], list[bytes]] = defaultdict(list)
+        """Recreate the claims, with one XCLAIM for entries delivered together."""
+        batches: dict[tuple[bytes, int, int], list[bytes]] = defaultdict(list)
         for id_, consumer, idle_ms, deliveries in rows:
-            alike[consumer, idle_ms, deliveries].append(id_)
+            batches[consumer, idle_ms, deliveries].append(id_)
         requests: list[Request] = []
         claims: list[list[bytes]] = []
-        for (consumer, idle_ms, deliveries), ids in alike.items():
-            count: Sequence[Word] = () if whole else ("RETRYCOUNT", deliveries)
+        for (consumer, idle_ms, deliveries), ids in batches.items():
+            count: Sequence[Word] = () if restored else ("RETRYCOUNT", deliveries)
             holder, since = consumer, ("IDLE", idle_ms)
-            if not consumer and idle_ms < 0:  # Nobody has them.
-                if whole:
+            if not consumer and idle_ms < 0:  # Awaiting redelivery.
+                if restored:
                     continue
                 if self._target.has_nack:
-                    self._give_back(key, name, ids, deliveries)
+                    self._nack(key, name, ids, deliveries)
                     continue
-                holder, since = _NOBODY, ("TIME", 0)
+                holder, since = _PLACEHOLDER_CONSUMER, ("TIME", 0)
             options = *since, *count, "FORCE", "JUSTID"
             requests.append(("XCLAIM", key, name, holder, 0, *ids, *options))
             claims.append(ids)
         replies = checked(self._target.ask_all(requests))
         self._report.count("entries pending", len(rows))
-        if not whole:
+        if not restored:
             self._check_claimed(key, claims, replies)
 
-    def _give_back(
+    def _nack(
         self, key: bytes, name: bytes, ids: Sequence[bytes], deliveries: int
     ) -> None:
-        """Nobody has them. XNACK changes none that the target has given back already:
-        so they are finished there first."""
+        """Mark entries as awaiting redelivery. XNACK does not update an entry that is
+        already nacked in the target, so acknowledge them there first."""
         delays = self._delays(key, name, ids)
         requests: list[Request] = [("XACK", key, name, *ids)]
         for id_ in ids:
@@ -159,68 +166,69 @@ class GroupCopy:
     def _delays(
         self, key: bytes, name: bytes, ids: Sequence[bytes]
     ) -> Mapping[bytes, Sequence[Word]]:
-        """For how long nobody gets them, as XNACK takes it."""
+        """Return the XNACK DELAY option for each entry that is in its backoff."""
         if not (self._source.is_felixresp and self._target.is_felixresp):
             return {}
         time = self._source.ask("TIME")
-        told = self._source.ask_all([("XEXPLAIN", key, name, id_) for id_ in ids])
+        replies = self._source.ask_all([("XEXPLAIN", key, name, id_) for id_ in ids])
         now_ms = int(time[0]) * 1000 + int(time[1]) // 1000
         return {
             facts[b"id"]: ("DELAY", max(facts[b"until"] - now_ms, 0))
-            for facts in (pairs(reply) for reply in told if isinstance(reply, list))
+            for facts in (pairs(reply) for reply in replies if isinstance(reply, list))
             if facts[b"state"] == b"delayed"
         }
 
     def _check_claimed(
         self, key: bytes, claims: Sequence[Sequence[bytes]], replies: Sequence[Any]
     ) -> None:
-        """An entry that was deleted cannot be claimed: there is nothing left to do."""
+        """Report failed claims. A deleted entry cannot be claimed, which is fine."""
         missing: list[bytes] = []
         for ids, reply in zip(claims, replies, strict=True):
             missing += set(ids).difference(reply)
-        there = self._target.ask_all([("XRANGE", key, id_, id_) for id_ in missing])
-        if any(there):
+        entries = self._target.ask_all([("XRANGE", key, id_, id_) for id_ in missing])
+        if any(entries):
             self._report.leave(key, _NOT_CLAIMED)
-        if gone := there.count([]):
+        if gone := entries.count([]):
             self._report.count("pending without an entry", gone)
 
     def _configure(self, key: bytes, name: bytes, old: GroupFacts) -> None:
         new = pairs(self._target.ask("XGROUP", "CONFIG", "GET", key, name))
-        others = [
-            word
+        changes = [
+            arg
             for setting, value in old.settings.items()
             if setting in new and new[setting] != value
-            for word in (setting, value)
+            for arg in (setting, value)
         ]
-        if others:
-            self._target.ask("XGROUP", "CONFIG", "SET", key, name, *others)
+        if changes:
+            self._target.ask("XGROUP", "CONFIG", "SET", key, name, *changes)
 
     def _copy_letters(self, key: bytes, name: bytes, old: GroupFacts) -> None:
-        """In the target they may also come from copied claims that lapsed."""
+        """Make the dead-letter queues match. The target's may also hold entries whose
+        copied claims expired there."""
         if not self._target.is_felixresp:
             if old.letters:
                 self._report.leave(key, _NO_LETTERS)
             return
-        theirs = self._letters(self._source, key, name) if old.letters else {}
-        ours = self._letters(self._target, key, name)
-        if over := [id_ for id_ in ours if id_ not in theirs]:
-            self._target.ask("XDLQ", "DISCARD", key, name, *over)
+        in_source = self._letters(self._source, key, name) if old.letters else {}
+        in_target = self._letters(self._target, key, name)
+        if extra := [id_ for id_ in in_target if id_ not in in_source]:
+            self._target.ask("XDLQ", "DISCARD", key, name, *extra)
         requests = []
-        for id_, letter in theirs.items():
-            if id_ not in ours:
+        for id_, letter in in_source.items():
+            if id_ not in in_target:
                 ids, count = ("IDS", 1, id_), ("RETRYCOUNT", letter[b"attempts"])
                 options = *count, "REASON", letter[b"reason"], "FORCE"
                 requests.append(("XNACK", key, name, "FATAL", *ids, *options))
         if any(reply != 1 for reply in self._target.ask_all(requests)):
-            self._report.leave(key, "some of its dead letters could not be taken")
+            self._report.leave(key, "some of its dead letters could not be copied")
 
     def _letters(
-        self, end: Endpoint, key: bytes, name: bytes
+        self, endpoint: Endpoint, key: bytes, name: bytes
     ) -> Mapping[bytes, Mapping[bytes, Any]]:
-        """A group has a limited number of them."""
+        """Read the whole dead-letter queue, whose length is capped."""
         letters, start = {}, b"-"
         while True:
-            rows = end.ask("XDLQ", "LIST", key, name, start, b"+", "COUNT", _PAGE)
+            rows = endpoint.ask("XDLQ", "LIST", key, name, start, b"+", "COUNT", _PAGE)
             letters.update({row[b"id"]: row for row in map(pairs, rows)})
             if len(rows) < _PAGE or format_id(MAX_ID) in letters:
                 return letters

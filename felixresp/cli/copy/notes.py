@@ -1,8 +1,7 @@
-"""What a copy wrote into the target, kept in a file for the next run.
+"""The state file of ``felixresp copy`` (``--notes``): an SQLite table of copied keys.
 
-Only with its notes does a run know which keys of the target are its own, and whether
-somebody changed them since. A key is noted before it is written: one that a run left
-half done is known too.
+The notes tell a later run which target keys it owns, and whether they have been changed
+since. A key is noted before it is written, so an interrupted write is recorded too.
 """
 
 from __future__ import annotations
@@ -22,12 +21,12 @@ CREATE TABLE copied (
 CREATE TABLE run (source TEXT, target TEXT, number INTEGER);
 """
 _CACHE_KIB = 64 * 1024
-_KEYS_MAX = 500  # SQLite takes so many parameters in any version.
+_KEYS_MAX = 500  # Below the parameter limit of every SQLite version.
 
 
 class Note(NamedTuple):
-    """What the value was like in the source when it was copied, and what it was like in
-    the target then. Both are empty while it is written."""
+    """A key's fingerprints in the source and in the target when it was copied. Both
+    are empty while the key is being written."""
 
     source: bytes = b""
     target: bytes = b""
@@ -38,82 +37,83 @@ class Note(NamedTuple):
 
 
 class Notes:
-    """Raises Stopped when the file is of another copy, or cannot be used."""
+    """The open state file. The constructor raises FatalError if the file is unusable
+    or belongs to another pair of servers."""
 
     def __init__(self, path: Path, source: str, target: str) -> None:
         self._path = path
         try:
-            self._file = sqlite3.connect(path, timeout=0)
-            # The lock stays: two runs at once would not know of each other.
-            self._file.execute("PRAGMA locking_mode = EXCLUSIVE")
-            # So a note costs no sync. After a power cut the last ones may be missing:
-            # their keys are left as if they were another's.
-            self._file.execute("PRAGMA journal_mode = WAL")
-            self._file.execute("PRAGMA synchronous = NORMAL")
-            # Keys come in no order, so all pages are needed again and again.
-            self._file.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
+            self._db = sqlite3.connect(path, timeout=0)
+            # Hold the lock throughout, to keep out a concurrent run.
+            self._db.execute("PRAGMA locking_mode = EXCLUSIVE")
+            # No fsync per note. A power failure may lose the last notes; the next run
+            # then skips their keys, as if another client had written them.
+            self._db.execute("PRAGMA journal_mode = WAL")
+            self._db.execute("PRAGMA synchronous = NORMAL")
+            # Keys arrive in random order, so all pages are hot.
+            self._db.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
             self._begin(source, target)
         except sqlite3.Error as error:
             msg = (
-                f"cannot use the notes in {path}: {error}; if no other run has them,"
-                " name another file with --notes"
+                f"cannot use the notes in {path}: {error}; if no other run is using"
+                " them, name another file with --notes"
             )
             raise FatalError(msg) from None
 
     def _begin(self, source: str, target: str) -> None:
-        (version,) = self._file.execute("PRAGMA user_version").fetchone()
+        (version,) = self._db.execute("PRAGMA user_version").fetchone()
         if not version:
-            self._file.executescript(f"{_TABLES} PRAGMA user_version = {_FORMAT};")
-            self._file.execute("INSERT INTO run VALUES (?, ?, 0)", (source, target))
-        with self._file:
-            self._file.execute("UPDATE run SET number = number + 1")
-        row = self._file.execute("SELECT * FROM run").fetchone()
-        *ends, self._run = row
-        if ends != [source, target]:
+            self._db.executescript(f"{_TABLES} PRAGMA user_version = {_FORMAT};")
+            self._db.execute("INSERT INTO run VALUES (?, ?, 0)", (source, target))
+        with self._db:
+            self._db.execute("UPDATE run SET number = number + 1")
+        row = self._db.execute("SELECT * FROM run").fetchone()
+        *servers, self._run = row
+        if servers != [source, target]:
             msg = (
-                f"the notes in {self._path} are of a copy from {ends[0]} to {ends[1]}:"
-                " name another file with --notes"
+                f"the notes in {self._path} are for a copy from {servers[0]} to"
+                f" {servers[1]}: name another file with --notes"
             )
             raise FatalError(msg)
 
     def of(self, keys: Sequence[bytes]) -> Mapping[bytes, Note]:
-        """The notes of those keys that have one."""
+        """Return the notes of those keys that have one."""
         found: dict[bytes, Note] = {}
-        for some, marks in _lists(keys):
-            rows = self._file.execute(
-                f"SELECT key, source, target FROM copied WHERE key IN ({marks})",
-                some,
+        for batch, placeholders in _batches(keys):
+            rows = self._db.execute(
+                f"SELECT key, source, target FROM copied WHERE key IN ({placeholders})",
+                batch,
             )
             found |= {key: Note(*sides) for key, *sides in rows}
         return found
 
     def write(self, notes: Mapping[bytes, Note]) -> None:
-        """They are known from then on, also if this process is killed."""
+        """Commit the notes, so that they survive if this process is killed."""
         rows = [
             (key, note.source, note.target, self._run) for key, note in notes.items()
         ]
-        with self._file:
-            self._file.executemany("REPLACE INTO copied VALUES (?, ?, ?, ?)", rows)
+        with self._db:
+            self._db.executemany("REPLACE INTO copied VALUES (?, ?, ?, ?)", rows)
 
     def see(self, keys: Sequence[bytes]) -> None:
-        """The source still has them. Only this run asks for that, so it gets no commit
-        of its own."""
-        for some, marks in _lists(keys):
-            self._file.execute(
-                f"UPDATE copied SET run = ? WHERE key IN ({marks})",
-                (self._run, *some),
+        """Record that the source still has these keys. Only the current run needs to
+        know, so this is not committed on its own."""
+        for batch, placeholders in _batches(keys):
+            self._db.execute(
+                f"UPDATE copied SET run = ? WHERE key IN ({placeholders})",
+                (self._run, *batch),
             )
 
     def forget(self, keys: Iterable[bytes]) -> None:
         rows = [(key,) for key in keys]
-        with self._file:
-            self._file.executemany("DELETE FROM copied WHERE key = ?", rows)
+        with self._db:
+            self._db.executemany("DELETE FROM copied WHERE key = ?", rows)
 
     def unseen(self) -> Iterator[Sequence[bytes]]:
-        """Keys that this run did not meet, some at a time."""
+        """Yield, in batches, the noted keys that this run has not seen."""
         last = b""
         while True:
-            rows = self._file.execute(
+            rows = self._db.execute(
                 "SELECT key FROM copied WHERE run < ? AND key >= ?"
                 " ORDER BY key LIMIT ?",
                 (self._run, last, _KEYS_MAX),
@@ -125,11 +125,11 @@ class Notes:
             yield keys
 
     def close(self) -> None:
-        self._file.close()
+        self._db.close()
 
 
-def _lists(keys: Sequence[bytes]) -> Iterator[tuple[Sequence[bytes], str]]:
-    """As many at a time as a statement takes, with a place for each."""
+def _batches(keys: Sequence[bytes]) -> Iterator[tuple[Sequence[bytes], str]]:
+    """Yield batches that fit one SQL statement, each with its placeholders."""
     for start in range(0, len(keys), _KEYS_MAX):
-        some = keys[start : start + _KEYS_MAX]
-        yield some, ", ".join("?" * len(some))
+        batch = keys[start : start + _KEYS_MAX]
+        yield batch, ", ".join("?" * len(batch))

@@ -1,7 +1,7 @@
-"""Copies a stream: its entries with their IDs, then its groups.
+"""Copy a stream: its entries with their IDs, then its groups.
 
-Entries only ever come at the end, so a run goes on after the last one that the target
-has. What the source deleted since is deleted there too.
+Streams are append-only, so a run resumes after the target's last entry. Entries that
+the source has deleted since the last run are deleted in the target too.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from felixresp.engine.ids import parse_id
 Entry = tuple[bytes, Sequence[bytes]]
 
 _PAGE_MAX = 1000
-_PAGE_FIRST = 8  # Nothing is known yet of how large entries are.
+_PAGE_FIRST = 8  # Start small: the size of the entries is not yet known.
 _PAGE_BYTES = 4 * 2**20
-# A stream that takes less memory goes as a whole between two felixresp.
-_WHOLE_BYTES = 4 * 2**20
-# Only DUMP has the idempotent IDs, which are worth holding up the source for longer.
-_WHOLE_WITH_IIDS_BYTES = 64 * 2**20
+# Between two felixresp servers, a smaller stream is copied with DUMP and RESTORE.
+_DUMP_MAX_BYTES = 4 * 2**20
+# Only DUMP includes the idempotent IDs, which justify stalling the source for longer.
+_DUMP_WITH_IIDS_MAX_BYTES = 64 * 2**20
 _IDMP_DEFAULT = 100, 100
 _NO_IIDS = (
-    "the idempotent IDs (XADD IDMP), which no command lists; a job that a producer"
-    " sends again is stored twice"
+    "without the idempotent IDs (XADD IDMP), which no command lists; a job that a"
+    " producer resends is stored twice"
 )
-_NO_IDMP = "IDMP-DURATION and IDMP-MAXSIZE, which the target does not have"
-_NO_SETTINGS = "settings, pauses and delays of groups, which only felixresp has"
-_MAKER = b"felixresp-copy"  # A group that exists only to make an empty stream.
+_NO_IDMP = "without IDMP-DURATION and IDMP-MAXSIZE, which the target does not support"
+_NO_SETTINGS = "without group settings, pauses and delays, which only felixresp has"
+_TEMPORARY_GROUP = b"felixresp-copy"  # Created only to make an empty stream.
 
 
 class StreamCopy:
@@ -43,25 +43,29 @@ class StreamCopy:
         self._groups = GroupCopy(source, target, report)
 
     def copy(
-        self, key: bytes, old: StreamFacts, new: StreamFacts | None, mark: bytes
+        self, key: bytes, old: StreamFacts, new: StreamFacts | None, fingerprint: bytes
     ) -> None:
-        """Make the target's stream as the source's is; ``new`` is what it is like, and
-        ``mark`` what it was like after the last run. Raises Refused."""
+        """Make the target's stream (``new``) match the source's (``old``).
+
+        ``fingerprint`` is the target's at the end of the last run. Raises ReplyError.
+        """
         if new is not None and not self._continues(key, old, new):
-            self._target.ask("DEL", key)  # The source has begun another stream.
+            self._target.ask("DEL", key)  # The source's stream was recreated.
             new = None
-        known = {*old.groups, *groups_in(mark)}
-        whole = (new is None or known.issuperset(new.groups)) and self._copy_whole(
-            key, old
-        )
-        if not whole:
+        known = {*old.groups, *groups_in(fingerprint)}
+        restored = (
+            new is None or known.issuperset(new.groups)
+        ) and self._dump_and_restore(key, old)
+        if not restored:
             self._copy_entries(key, old, new)
             self._copy_settings(key, old)
-        there = new.groups if new is not None and not whole else {}
+        target_groups = new.groups if new is not None and not restored else {}
         for name, group in old.groups.items():
-            self._groups.copy(key, name, group, there.get(name), old.last, whole=whole)
-        for name in groups_in(mark):
-            if name in there and name not in old.groups:
+            self._groups.copy(
+                key, name, group, target_groups.get(name), old.last, restored=restored
+            )
+        for name in groups_in(fingerprint):
+            if name in target_groups and name not in old.groups:
                 self._target.ask("XGROUP", "DESTROY", key, name)
         if old.expire_ms >= 0:
             self._target.ask("PEXPIREAT", key, old.expire_ms)
@@ -69,7 +73,7 @@ class StreamCopy:
             self._target.ask("PERSIST", key)
 
     def _continues(self, key: bytes, old: StreamFacts, new: StreamFacts) -> bool:
-        """Whether the source's stream can have grown out of the target's."""
+        """Whether the source's stream can be a continuation of the target's."""
         if parse_id(new.last) > parse_id(old.last) or new.added > old.added:
             return False
         if not old.length or parse_id(old.first) > parse_id(new.last):
@@ -77,11 +81,12 @@ class StreamCopy:
         found = self._target.ask("XRANGE", key, old.first, old.first)
         return bool(found) and digest(*found[0][1]) == old.first_digest
 
-    def _copy_whole(self, key: bytes, old: StreamFacts) -> bool:
-        """With all that only felixresp knows of it: dead letters, delays, settings."""
+    def _dump_and_restore(self, key: bytes, old: StreamFacts) -> bool:
+        """Try DUMP and RESTORE, which keep dead letters, delays and settings. Return
+        whether that worked."""
         if not (self._source.is_felixresp and self._target.is_felixresp):
             return False
-        limit = _WHOLE_WITH_IIDS_BYTES if old.iids else _WHOLE_BYTES
+        limit = _DUMP_WITH_IIDS_MAX_BYTES if old.iids else _DUMP_MAX_BYTES
         try:
             if (self._source.ask("MEMORY", "USAGE", key) or 0) > limit:
                 return False
@@ -89,7 +94,7 @@ class StreamCopy:
             if payload is None or len(payload) > limit:
                 return False
             self._target.ask("RESTORE", key, 0, payload, "REPLACE")
-        except ReplyError:  # RESTORE, for one, is in @dangerous.
+        except ReplyError:  # For example, the user lacks RESTORE (@dangerous).
             return False
         return True
 
@@ -100,14 +105,14 @@ class StreamCopy:
             self._report.omit(key, _NO_SETTINGS)
         if old.idmp is None:
             return
-        there = idmp_settings(pairs(self._target.ask("XINFO", "STREAM", key)))
-        if there is None:
+        target_idmp = idmp_settings(pairs(self._target.ask("XINFO", "STREAM", key)))
+        if target_idmp is None:
             if old.idmp != _IDMP_DEFAULT:
                 self._report.omit(key, _NO_IDMP)
-        elif there != old.idmp:
+        elif target_idmp != old.idmp:
             duration, size = old.idmp
-            words = "IDMP-DURATION", duration, "IDMP-MAXSIZE", size
-            self._target.ask("XCFGSET", key, *words)
+            args = "IDMP-DURATION", duration, "IDMP-MAXSIZE", size
+            self._target.ask("XCFGSET", key, *args)
 
     def _copy_entries(
         self, key: bytes, old: StreamFacts, new: StreamFacts | None
@@ -118,8 +123,8 @@ class StreamCopy:
             self._add(key, page)
             added += len(page)
         if new is None and not added:
-            self._target.ask("XGROUP", "CREATE", key, _MAKER, 0, "MKSTREAM")
-            self._target.ask("XGROUP", "DESTROY", key, _MAKER)
+            self._target.ask("XGROUP", "CREATE", key, _TEMPORARY_GROUP, 0, "MKSTREAM")
+            self._target.ask("XGROUP", "DESTROY", key, _TEMPORARY_GROUP)
         if new is not None and new.length:
             self._delete(key, old, new, old.length - added)
         # XSETID of Redis 7.0 can leave the last ID below a deleted one.
@@ -131,9 +136,9 @@ class StreamCopy:
         replies = self._target.ask_all(
             [("XADD", key, id_, *fields) for id_, fields in page]
         )
-        refused = [isinstance(reply, ReplyError) for reply in replies]
-        if refused != sorted(refused):
-            # An entry was taken after a refused one, and no XADD can fill that gap.
+        failed = [isinstance(reply, ReplyError) for reply in replies]
+        if failed != sorted(failed):
+            # An XADD succeeded after one that failed, and the gap cannot be filled.
             self._target.ask("DEL", key)
         checked(replies)
         self._report.count("entries added", len(page))
@@ -141,9 +146,9 @@ class StreamCopy:
     def _delete(
         self, key: bytes, old: StreamFacts, new: StreamFacts, expected: int
     ) -> None:
-        """What the source has no more of ``new``, of which ``expected`` are left there.
-        Mostly the oldest entries are gone: so the search begins there, and ends when it
-        has found all."""
+        """Delete the target's entries that the source no longer has; ``expected``
+        entries should remain. Deleted entries are usually the oldest, so the search
+        starts there and stops once it has found them all."""
         end = ("MINID", old.first) if old.length else ("MAXLEN", 0)
         trimmed = self._target.ask("XTRIM", key, end[0], "=", end[1])
         surplus = new.length - trimmed - expected
@@ -152,8 +157,8 @@ class StreamCopy:
             if surplus <= 0:
                 return
             limits = page[0][0], page[-1][0]
-            kept = {id_ for id_, _ in self._source.ask("XRANGE", key, *limits)}
-            gone = [id_ for id_, _ in page if id_ not in kept]
+            in_source = {id_ for id_, _ in self._source.ask("XRANGE", key, *limits)}
+            gone = [id_ for id_, _ in page if id_ not in in_source]
             if gone:
                 self._target.ask("XDEL", key, *gone)
                 self._report.count("entries deleted", len(gone))
@@ -163,7 +168,7 @@ class StreamCopy:
 def _pages(
     endpoint: Endpoint, key: bytes, after: bytes, last: bytes
 ) -> Iterator[Sequence[Entry]]:
-    """The entries above ``after`` up to ``last``, a few MiB at a time."""
+    """Yield the entries after ``after`` and up to ``last``, a few MiB at a time."""
     count = _PAGE_FIRST
     while after != last:  # A range that begins above the highest ID is an error.
         page = endpoint.ask("XRANGE", key, b"(" + after, last, "COUNT", count)
@@ -171,6 +176,6 @@ def _pages(
             return
         yield page
         after = page[-1][0]
-        size = sum(len(word) for _, fields in page for word in fields)
+        size = sum(len(part) for _, fields in page for part in fields)
         fitting = len(page) * _PAGE_BYTES // max(size, 1)
         count = max(min(fitting, count * 8, _PAGE_MAX), 1)

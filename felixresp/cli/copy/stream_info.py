@@ -1,4 +1,4 @@
-"""What a server tells of a stream and its groups, in the least commands."""
+"""Read the metadata of streams and their groups, in as few commands as possible."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from typing import Any
 from felixresp.client.connection import checked
 from felixresp.client.endpoint import Endpoint, ask_each, is_gone, pairs
 
-_MARK = b"["  # No mark of another type begins so.
+_STREAM_PREFIX = b"["  # A stream's fingerprint is JSON; that of other types is hex.
 
 
 @dataclass(slots=True)
 class GroupFacts:
-    head: bytes  # The newest entry that was handed out as new.
+    head: bytes  # last-delivered-id.
     entries_read: int | None
     pending: int
     consumers: int
@@ -29,20 +29,20 @@ class GroupFacts:
 @dataclass(slots=True)
 class StreamFacts:
     length: int
-    first: bytes  # The oldest entry's ID, or nothing.
+    first: bytes  # The oldest entry's ID, or empty.
     first_digest: bytes
     last: bytes
     added: int
     deleted: bytes
-    expire_ms: int  # It is -1 where it does not expire.
+    expire_ms: int  # -1 if the key has no expiry.
     # IDMP-DURATION and IDMP-MAXSIZE; None where the server has no idempotent IDs.
     idmp: tuple[int, int] | None
-    iids: int  # The number of idempotent IDs that it remembers.
+    iids: int  # The number of idempotent IDs that the stream tracks.
     groups: Mapping[bytes, GroupFacts] = field(default_factory=dict)
 
-    def mark(self) -> bytes:
-        """Other bytes when the stream is another. What is pending may change hands
-        without it."""
+    def fingerprint(self) -> bytes:
+        """Return bytes that change when the stream does. A pending entry that moves to
+        another consumer does not change them."""
         groups = {
             name.decode("latin-1"): (group.head.decode(), group.pending + group.letters)
             for name, group in self.groups.items()
@@ -50,16 +50,18 @@ class StreamFacts:
         counters = self.length, self.last.decode(), self.added, self.expire_ms
         return json.dumps((counters, groups)).encode()
 
-    def source_mark(self) -> bytes:
-        """Also covers what the target's owner may change there, such as settings."""
-        return self.mark() + digest(repr(self).encode())
+    def source_fingerprint(self) -> bytes:
+        """Return a fingerprint that also covers what users may freely change in the
+        target, such as settings. It hashes the repr, so a rename here makes the next
+        run copy each stream again."""
+        return self.fingerprint() + digest(repr(self).encode())
 
-    def is_as(self, mark: bytes) -> bool:
-        """Whether what had this mark is as it was, but for groups that came since."""
-        if not of_stream(mark):
-            return False  # It was a value of another type.
-        counters, groups = json.loads(mark)
-        now_counters, now_groups = json.loads(self.mark())
+    def matches(self, fingerprint: bytes) -> bool:
+        """Whether the stream still has this fingerprint, ignoring newer groups."""
+        if not is_stream_fingerprint(fingerprint):
+            return False  # The key held another type.
+        counters, groups = json.loads(fingerprint)
+        now_counters, now_groups = json.loads(self.fingerprint())
         return bool(
             counters == now_counters
             and groups.items()
@@ -68,36 +70,36 @@ class StreamFacts:
 
     @property
     def is_idle(self) -> bool:
-        """Nobody holds anything."""
+        """Whether no group has pending entries."""
         return not any(group.pending for group in self.groups.values())
 
 
-def digest(*words: bytes) -> bytes:
-    made = blake2b(digest_size=16)
-    for word in words:
-        made.update(b"%d " % len(word))
-        made.update(word)
-    return made.hexdigest().encode()
+def digest(*parts: bytes) -> bytes:
+    hasher = blake2b(digest_size=16)
+    for part in parts:
+        hasher.update(b"%d " % len(part))
+        hasher.update(part)
+    return hasher.hexdigest().encode()
 
 
-def of_stream(mark: bytes) -> bool:
-    return mark.startswith(_MARK)
+def is_stream_fingerprint(fingerprint: bytes) -> bool:
+    return fingerprint.startswith(_STREAM_PREFIX)
 
 
-def groups_in(mark: bytes) -> Sequence[bytes]:
-    """Their names."""
-    if not of_stream(mark):
+def groups_in(fingerprint: bytes) -> Sequence[bytes]:
+    """Return the names of the groups that a fingerprint records."""
+    if not is_stream_fingerprint(fingerprint):
         return []
-    return [name.encode("latin-1") for name in json.loads(mark)[1]]
+    return [name.encode("latin-1") for name in json.loads(fingerprint)[1]]
 
 
 def read_facts(
     keys: Sequence[bytes], *endpoints: Endpoint
 ) -> Sequence[Mapping[bytes, StreamFacts]]:
-    """Of those keys that are streams, for each server. Groups come first: the last ID,
-    which is read after them, is not below what they have handed out. Raises Refused."""
+    """Return, for each server, the metadata of those keys that are streams. Groups are
+    read first, so the last ID is never below a group's position. Raises ReplyError."""
     commands = ("XINFO", "GROUPS"), ("XINFO", "STREAM"), ("PEXPIRETIME",)
-    requests = [(*words, key) for key in keys for words in commands]
+    requests = [(*args, key) for key in keys for args in commands]
     found = [_facts(keys, replies) for replies in ask_each(endpoints, requests)]
     for endpoint, streams in zip(endpoints, found, strict=True):
         if endpoint.is_felixresp:
@@ -107,16 +109,16 @@ def read_facts(
 
 def _facts(keys: Sequence[bytes], replies: list[Any]) -> dict[bytes, StreamFacts]:
     found = {}
-    for place, key in enumerate(keys):
-        three = replies[place * 3 : place * 3 + 3]
-        if not any(map(is_gone, three)):
-            groups, stream, expire_ms = checked(three)
+    for index, key in enumerate(keys):
+        key_replies = replies[index * 3 : index * 3 + 3]
+        if not any(map(is_gone, key_replies)):
+            groups, stream, expire_ms = checked(key_replies)
             found[key] = _stream(pairs(stream), expire_ms, groups)
     return found
 
 
 def idmp_settings(facts: Mapping[bytes, Any]) -> tuple[int, int] | None:
-    """From the reply to XINFO STREAM."""
+    """Extract IDMP-DURATION and IDMP-MAXSIZE from the reply of XINFO STREAM."""
     if b"idmp-duration" not in facts:
         return None
     return facts[b"idmp-duration"], facts[b"idmp-maxsize"]
@@ -150,10 +152,13 @@ def _stream(
 
 def _describe_groups(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> None:
     names = [(key, name) for key, stream in found.items() for name in stream.groups]
-    replies = endpoint.ask_all([("XGROUP", "DESCRIBE", *place) for place in names])
+    replies = endpoint.ask_all([("XGROUP", "DESCRIBE", *pair) for pair in names])
     for (key, name), reply in zip(names, replies, strict=True):
         if is_gone(reply):
             continue
-        told, facts = pairs(checked([reply])[0]), found[key].groups[name]
-        facts.letters, facts.is_paused = told[b"dead-letters"], bool(told[b"paused"])
-        facts.settings = pairs(told[b"settings"])
+        description, facts = pairs(checked([reply])[0]), found[key].groups[name]
+        facts.letters, facts.is_paused = (
+            description[b"dead-letters"],
+            bool(description[b"paused"]),
+        )
+        facts.settings = pairs(description[b"settings"])

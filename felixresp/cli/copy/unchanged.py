@@ -1,7 +1,7 @@
-"""Which keys a run can pass over, because nothing happened to them since the last one.
+"""Find the keys that have not changed since the last run, and need no copying.
 
-While clients are held for the last copy, they wait for this. So it asks little of each
-key, and both servers at the same time.
+During a migration's final run, clients are paused and wait for this check. It therefore
+reads little per key, and queries both servers in parallel.
 """
 
 from __future__ import annotations
@@ -10,57 +10,61 @@ from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
 from felixresp.cli.copy.notes import Note
-from felixresp.cli.copy.stream_info import of_stream, read_facts
+from felixresp.cli.copy.stream_info import is_stream_fingerprint, read_facts
 from felixresp.client.connection import Request
 from felixresp.client.endpoint import Endpoint, ask_each
 from felixresp.client.errors import ReplyError
 
-_LONG_BYTES = 8192  # Longer strings are compared elsewhere, a few at a time.
+_LONG_BYTES = 8192  # Longer strings are compared by ValueCopy, in small batches.
 
 
 def unchanged(
     source: Endpoint, target: Endpoint, notes: Mapping[bytes, Note]
 ) -> AbstractSet[bytes]:
-    """Of the keys that have notes. Others that are the same may be missing."""
+    """Return noted keys that are certainly unchanged; some may be missed."""
     if not (source.is_felixresp or target.is_felixresp):
-        return set()  # There are other types, which would refuse GETRANGE.
-    whole = {key: note for key, note in notes.items() if not note.half_done}
-    streams = {key: note for key, note in whole.items() if of_stream(note.source)}
-    strings = [key for key in whole if key not in streams]
+        return set()  # Other types may exist, on which GETRANGE fails.
+    complete = {key: note for key, note in notes.items() if not note.half_done}
+    streams = {
+        key: note
+        for key, note in complete.items()
+        if is_stream_fingerprint(note.source)
+    }
+    strings = [key for key in complete if key not in streams]
     return _strings(source, target, strings) | _streams(source, target, streams)
 
 
 def _strings(
     source: Endpoint, target: Endpoint, keys: Sequence[bytes]
 ) -> AbstractSet[bytes]:
-    """Those with the same value and the same expiry on both sides."""
+    """Return the strings whose value and expiry are the same on both servers."""
     requests: list[Request] = []
     for key in keys:
         requests += ("GETRANGE", key, 0, _LONG_BYTES - 1), ("PEXPIRETIME", key)
     old, new = ask_each([source, target], requests)
     return {
         key
-        for key, value, expire_ms, *there in zip(
+        for key, value, expire_ms, *in_target in zip(
             keys, old[::2], old[1::2], new[::2], new[1::2], strict=True
         )
-        if [value, expire_ms] == there and len(value) < _LONG_BYTES
+        if [value, expire_ms] == in_target and len(value) < _LONG_BYTES
     }
 
 
 def _streams(
     source: Endpoint, target: Endpoint, notes: Mapping[bytes, Note]
 ) -> AbstractSet[bytes]:
-    """Those that nobody works on, and that are as the last run saw them."""
+    """Return the streams that have no pending entries and match their notes."""
     try:
         old, new = read_facts(list(notes), source, target)
     except ReplyError:
-        return set()  # The copy names the keys that are refused.
+        return set()  # The full copy reports which keys cause errors.
     return {
         key
         for key, facts in old.items()
         if facts.is_idle
-        and facts.source_mark() == notes[key].source
+        and facts.source_fingerprint() == notes[key].source
         and key in new
-        and facts.iids <= new[key].iids  # Else the run says that they are missing.
-        and new[key].is_as(notes[key].target)
+        and facts.iids <= new[key].iids  # Otherwise the full copy reports the loss.
+        and new[key].matches(notes[key].target)
     }

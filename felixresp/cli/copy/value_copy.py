@@ -1,7 +1,7 @@
-"""Copies values that are no streams: each as a whole.
+"""Copy values other than streams, each in one piece.
 
-Strings go by GET and SET, so any server takes them. The others go by DUMP and RESTORE,
-which only servers of the same make understand.
+Strings are copied with GET and SET, which every server supports. Other types use DUMP
+and RESTORE, which work only between servers of the same product.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from felixresp.client.errors import ReplyError
 
 _BATCH_BYTES = 8 * 2**20
 _STRING = b"string"
-_GONE = -2  # PEXPIRETIME answers it for a key that has expired or was deleted since.
+_GONE = -2  # PEXPIRETIME's reply for a key that has expired or been deleted.
 CHANGED = (
-    "the target has it already, and not as this copy left it: --replace takes the"
-    " source's"
+    "it exists in the target, where another client wrote or changed it: pass --replace"
+    " to overwrite it"
 )
 
 
@@ -33,7 +33,7 @@ class _Value:
     expire_ms: int
 
     @property
-    def mark(self) -> bytes:
+    def fingerprint(self) -> bytes:
         digest = blake2b(b"%b %d " % (self.kind, self.expire_ms), digest_size=16)
         digest.update(self.data)
         return digest.hexdigest().encode()
@@ -64,91 +64,102 @@ class ValueCopy:
 
     def copy(
         self,
-        kinds: Mapping[bytes, bytes],
+        types: Mapping[bytes, bytes],
         sizes: Mapping[bytes, int],
-        there: Mapping[bytes, bytes],
+        target_types: Mapping[bytes, bytes],
     ) -> None:
-        """The values of these keys, whose types and sizes are known. The target has
-        ``there``, by types, which are the same or ``none``."""
+        """Copy the keys of ``types``. In ``target_types`` each key has the same type as
+        in the source, or ``none``."""
 
         def copy_batch(keys: Sequence[bytes]) -> None:
-            old = _read(self._source, keys, kinds)
-            new = _read(self._target, keys, there)
+            old = _read(self._source, keys, types)
+            new = _read(self._target, keys, target_types)
             for key in keys:
-                if there[key] != b"none" and key not in new:
+                if target_types[key] != b"none" and key not in new:
                     old.pop(key, None)
-                    self._report.leave(key, "the target has it, but does not show it")
+                    self._report.leave(
+                        key, "it exists in the target, but cannot be read"
+                    )
             self._write(old, new)
 
-        for batch in _batches(list(kinds), sizes):
+        for batch in _batches(list(types), sizes):
             self._report.leave_refused(copy_batch, batch)
 
     def _write(self, old: Mapping[bytes, _Value], new: Mapping[bytes, _Value]) -> None:
         notes = self._notes.of(list(old))
-        due = {}
+        to_write = {}
         for key, value in old.items():
-            mine, there = notes.get(key), new.get(key)
-            if there is None or (mine is not None and mine.half_done):
-                due[key] = value
-            elif there.mark == value.mark or (
-                mine is not None
-                and (mine.source, mine.target) == (value.mark, there.mark)
+            note, existing = notes.get(key), new.get(key)
+            if existing is None or (note is not None and note.half_done):
+                to_write[key] = value
+            elif existing.fingerprint == value.fingerprint or (
+                note is not None
+                and (note.source, note.target)
+                == (value.fingerprint, existing.fingerprint)
             ):
-                if mine is None:
-                    self._notes.write({key: Note(value.mark, there.mark)})
-            elif self._replace or (mine is not None and mine.target == there.mark):
-                due[key] = value
+                if note is None:
+                    self._notes.write(
+                        {key: Note(value.fingerprint, existing.fingerprint)}
+                    )
+            elif self._replace or (
+                note is not None and note.target == existing.fingerprint
+            ):
+                to_write[key] = value
             else:
                 self._report.leave(key, CHANGED)
-        self._notes.write(dict.fromkeys(due, Note()))
+        self._notes.write(dict.fromkeys(to_write, Note()))
         replies = self._target.ask_all(
-            [value.request(key) for key, value in due.items()]
+            [value.request(key) for key, value in to_write.items()]
         )
-        for key, reply in zip(list(due), replies, strict=True):
+        for key, reply in zip(list(to_write), replies, strict=True):
             if isinstance(reply, ReplyError):
-                del due[key]
+                del to_write[key]
                 self._report.leave(key, f"the target refused it: {reply}")
-        self._notes.write(self._as_left(due))
-        self._report.count("values written", len(due))
+        self._notes.write(self._notes_for(to_write))
+        self._report.count("values written", len(to_write))
 
-    def _as_left(self, written: Mapping[bytes, _Value]) -> Mapping[bytes, Note]:
-        """The bytes of a hash or a set may stand in another order there."""
+    def _notes_for(self, written: Mapping[bytes, _Value]) -> Mapping[bytes, Note]:
+        """Build the notes for the written keys. Values other than strings are read
+        back, because the target may serialize a hash or set in another order."""
         others = {key: v.kind for key, v in written.items() if v.kind != _STRING}
-        there = _read(self._target, list(others), others)
+        read_back = _read(self._target, list(others), others)
         return {
-            key: Note(value.mark, there.get(key, value).mark)
+            key: Note(value.fingerprint, read_back.get(key, value).fingerprint)
             for key, value in written.items()
         }
 
 
-def read_marks(
-    endpoint: Endpoint, keys: Sequence[bytes], kinds: Mapping[bytes, bytes]
+def read_fingerprints(
+    endpoint: Endpoint, keys: Sequence[bytes], types: Mapping[bytes, bytes]
 ) -> Mapping[bytes, bytes]:
-    """As the notes have them, of those that are there."""
-    return {key: value.mark for key, value in _read(endpoint, keys, kinds).items()}
+    """Return the fingerprints of those keys that exist."""
+    return {
+        key: value.fingerprint for key, value in _read(endpoint, keys, types).items()
+    }
 
 
 def _read(
-    endpoint: Endpoint, keys: Sequence[bytes], kinds: Mapping[bytes, bytes]
+    endpoint: Endpoint, keys: Sequence[bytes], types: Mapping[bytes, bytes]
 ) -> dict[bytes, _Value]:
-    """Those that are there, and are of that type still. Raises Refused."""
-    keys = [key for key in keys if kinds[key] != b"none"]
-    strings = [key for key in keys if kinds[key] == _STRING]
-    others = [key for key in keys if kinds[key] != _STRING]
+    """Read the keys that still exist with the given type. Raises ReplyError."""
+    keys = [key for key in keys if types[key] != b"none"]
+    strings = [key for key in keys if types[key] == _STRING]
+    others = [key for key in keys if types[key] != _STRING]
     data = dict(zip(strings, _read_strings(endpoint, strings), strict=True))
     dumps = endpoint.ask_all([("DUMP", key) for key in others])
     data |= zip(others, dumps, strict=True)
     expiries = endpoint.ask_all([("PEXPIRETIME", key) for key in keys])
     checked([reply for reply in (*data.values(), *expiries) if not is_gone(reply)])
     return {
-        key: _Value(kinds[key], data[key], expire_ms)
+        key: _Value(types[key], data[key], expire_ms)
         for key, expire_ms in zip(keys, expiries, strict=True)
         if isinstance(data[key], bytes) and expire_ms != _GONE
     }
 
 
 def _read_strings(endpoint: Endpoint, keys: Sequence[bytes]) -> Sequence[Any]:
-    """One command is much faster than many, but it is refused if one key is."""
+    """Read with MGET, which is much faster. Fall back to GET if MGET fails, as it does
+    when the user has no permission for one of the keys."""
     if not keys:
         return []
     (values,) = endpoint.ask_all([("MGET", *keys)])
@@ -160,14 +171,14 @@ def _read_strings(endpoint: Endpoint, keys: Sequence[bytes]) -> Sequence[Any]:
 def _batches(
     keys: Sequence[bytes], sizes: Mapping[bytes, int]
 ) -> Iterator[Sequence[bytes]]:
-    """What is read together is not much, but for single values that are large."""
+    """Yield batches of at most _BATCH_BYTES. A larger value is a batch of its own."""
     batch: list[bytes] = []
-    room = _BATCH_BYTES
+    bytes_left = _BATCH_BYTES
     for key in keys:
-        if batch and sizes[key] > room:
+        if batch and sizes[key] > bytes_left:
             yield batch
-            batch, room = [], _BATCH_BYTES
+            batch, bytes_left = [], _BATCH_BYTES
         batch.append(key)
-        room -= sizes[key]
+        bytes_left -= sizes[key]
     if batch:
         yield batch
