@@ -50,7 +50,9 @@ def _move(source: str, target: str, store_allow: str) -> str:
             checkpoint(old)
             with old.image.reader() as records:
                 fill(new, new_keys, records, old_keys.ledger.next_number)
-            not_moved = sorted(old.kept()) if isinstance(old, SharedStore) else []
+            not_moved = (
+                sorted(old.load_settings()) if isinstance(old, SharedStore) else []
+            )
     count = sum(len(database) for database in old_keys.databases)
     summary = f"moved {count} keys from {old.place} to {new.place}"
     if not_moved:

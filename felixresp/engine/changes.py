@@ -452,8 +452,7 @@ class Lapsed:
 
 @dataclass(slots=True)
 class HandedBack:
-    """Claims were released: the entries have no owner and await redelivery or a
-    delay."""
+    """Claims were released: the entries await redelivery, now or after a delay."""
     target: Group
     untils: dict[EntryID, int]  # When each delay ends; 0 to redeliver now.
     tallies: dict[EntryID, Tally]  # Entries missing here keep their counts.

@@ -73,11 +73,11 @@ class SharedStore(ABC):
         """Wait until a standby is ready for failover, or none will be soon."""
 
     @abstractmethod
-    def kept(self) -> Mapping[bytes, SharedSettings]:
+    def load_settings(self) -> Mapping[bytes, SharedSettings]:
         """Return the settings that primaries changed at run time. Raises StoreError."""
 
     @abstractmethod
-    def keep(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
+    def save_settings(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
         """Store changed settings atomically for the next primary; None removes one.
 
         Raises StoreError, and then stores nothing.

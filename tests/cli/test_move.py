@@ -36,7 +36,7 @@ def test_data_goes_to_postgresql_and_back(
     shared.everything()  # Work goes on.
     shared.commit()
     later = shared.describe()
-    shared.store.keep(
+    shared.store.save_settings(
         {
             b"timeout": SharedSettings(b"0", b"5"),
             b"user a": SharedSettings(b"", b"user a"),

@@ -205,11 +205,11 @@ def test_what_this_release_does_not_know_is_left_to_one_that_does(
         b"timeout": SharedSettings(b"0", b"never"),
         b"user worker": SharedSettings(b"", b"user worker on +paint"),
     }
-    house.store.keep(newer)
+    house.store.save_settings(newer)
     settings, users = begin(house)
 
     assert (settings.timeout, users.names()) == (0, [b"default"])
-    assert house.store.kept() == newer
+    assert house.store.load_settings() == newer
     told = capsys.readouterr().err
     assert all(name.decode() in told for name in newer)
 

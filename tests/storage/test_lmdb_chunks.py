@@ -147,7 +147,7 @@ def test_a_new_payload_is_written_without_looking_for_an_old_one(
 
 @pytest.mark.parametrize("page", [4096, 16384, 65536])
 def test_a_payload_is_whole_again_wherever_it_is_cut(page: int) -> None:
-    cutter = lmdb_chunks.Cutter(page, 7)
+    splitter = lmdb_chunks.Splitter(page, 7)
     edges = [page // 2 - 42, page - 16, 2 * page - 16, 2 * page - 30]
     sizes = {size + more for size in edges for more in range(-15, 16)}
     sizes |= set(range(1, 3 * page, page // 50))
@@ -155,7 +155,7 @@ def test_a_payload_is_whole_again_wherever_it_is_cut(page: int) -> None:
     for size in sorted(sizes):
         payload = b"\x06" + Random(size).randbytes(size - 1)
 
-        first, parts = cutter.cut(KEY, payload)
+        first, parts = splitter.split(KEY, payload)
 
         assert not stored.keys() & dict(parts).keys()
         stored |= parts

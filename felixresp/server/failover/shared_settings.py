@@ -47,7 +47,7 @@ class _Saver:
         by_name = {user.name: user for user in users.all()}
         self._started = {**_setting_values(settings), **_acl_lines(by_name)}
         self._current = self._started.copy()
-        self._restore(store.kept())
+        self._restore(store.load_settings())
         users.keep = self.keep_users
 
     def keep_settings(self, texts: Mapping[str, str]) -> None:
@@ -75,7 +75,7 @@ class _Saver:
                 )
         if changed:
             try:
-                self._store.keep(changed)
+                self._store.save_settings(changed)
             except StoreError as error:
                 raise not_kept(str(error)) from None
             self._current.update(values)
@@ -98,7 +98,7 @@ class _Saver:
                     )
         if overridden:
             with suppress(StoreError):  # The next start will find them again.
-                self._store.keep(dict.fromkeys(overridden))
+                self._store.save_settings(dict.fromkeys(overridden))
         for setting in _CHANGEABLE:
             self._settings.set(setting, _text(self._current[setting.encode()]))
         lines = (line for name, line in self._current.items() if name.startswith(_USER))

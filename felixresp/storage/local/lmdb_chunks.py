@@ -41,7 +41,7 @@ def next_number(last: bytes) -> int:
     return int.from_bytes(last[:_NUMBER_BYTES], "big") + 1
 
 
-class Cutter:
+class Splitter:
     """Splits payloads for one page size, numbering them from ``number``."""
 
     def __init__(self, page_bytes: int, number: int) -> None:
@@ -54,7 +54,7 @@ class Cutter:
             for slice_count, per_page in _WAYS
         ]
 
-    def cut(self, key: bytes, payload: bytes) -> tuple[bytes, Sequence[Slice]]:
+    def split(self, key: bytes, payload: bytes) -> tuple[bytes, Sequence[Slice]]:
         """Return the value for the payload's own key, and slices if they save space."""
         size = len(payload)
         overhang = (size + _PAGE_HEAD_BYTES) % self._page_bytes  # On the last page.

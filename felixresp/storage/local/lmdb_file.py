@@ -371,7 +371,7 @@ class _Rows:
         self._slices = self._cursors[_SLICES]
         self._slices.last()
         number = lmdb_chunks.next_number(self._slices.key())
-        self._cutter = lmdb_chunks.Cutter(page_bytes, number)
+        self._splitter = lmdb_chunks.Splitter(page_bytes, number)
         self._changes = 0
 
     def put(self, name: str, key: bytes, data: bytes, *, grows: bool = False) -> None:
@@ -384,7 +384,7 @@ class _Rows:
 
     def _put_payload(self, key: bytes, data: bytes, *, grows: bool) -> None:
         if not grows:
-            data, rest = self._cutter.cut(key, data)
+            data, rest = self._splitter.split(key, data)
             if rest:
                 self._slices.putmulti(rest, append=True)
         cursor = self._cursors[_PAYLOADS]

@@ -53,7 +53,6 @@ def _can_be_read(database: Path, full_bytes: int, databases: int) -> bool:
 
 
 def pad_file(database: Path, full_bytes: int) -> None:
-    """Extend the file over its trailing free pages, so that no start needs the
-    check."""
+    """Extend the file over its trailing free pages, to spare later starts the check."""
     if database.stat().st_size < full_bytes:
         os.truncate(database, full_bytes)

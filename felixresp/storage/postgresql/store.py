@@ -262,13 +262,13 @@ class PostgresStore(SharedStore):
 
     # --- runtime settings
 
-    def kept(self) -> Mapping[bytes, SharedSettings]:
+    def load_settings(self) -> Mapping[bytes, SharedSettings]:
         try:
             return self._io.call(self._kept.read())
         except TROUBLE as trouble:
             raise NoAnswer(self._unusable(trouble)) from trouble
 
-    def keep(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
+    def save_settings(self, changed: Mapping[bytes, SharedSettings | None]) -> None:
         self._io.call(self._kept.keep(changed))
 
     # --- opening

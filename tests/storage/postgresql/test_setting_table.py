@@ -34,11 +34,11 @@ def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(
         house = PostgresHouse(proxy.url(database), small())
         house.store._links._may_terminate = False
         house.open()
-        assert house.store.kept() == {}
+        assert house.store.load_settings() == {}
         pid = house.store._kept._link.backend_pid
 
         with pytest.raises(StoreError, match="does not answer"):
-            house.store.keep({b"late": SharedSettings(b"1", b"2")})
+            house.store.save_settings({b"late": SharedSettings(b"1", b"2")})
         backend = f"select from pg_stat_activity where pid = {pid}"
         other = {b"other": SharedSettings(b"", b"\0 3")}
         until(lambda: keeps(house, other))
@@ -46,7 +46,7 @@ def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(
         let_in.set()
         until(lambda: not query(database, backend))  # It ends when it has run.
 
-        assert house.store.kept() == other
+        assert house.store.load_settings() == other
         house.close()
 
 
@@ -54,12 +54,12 @@ def test_a_silent_connection_is_replaced(postgres: Postgres, database: str) -> N
     with Proxy(postgres.port) as proxy:
         house = PostgresHouse(proxy.url(database), small())
         house.open()
-        assert house.store.kept() == {}
+        assert house.store.load_settings() == {}
         proxy.silence_all()
 
-        house.store.keep({b"timeout": SharedSettings(b"0", b"5")})
+        house.store.save_settings({b"timeout": SharedSettings(b"0", b"5")})
 
-        assert house.store.kept() == {b"timeout": SharedSettings(b"0", b"5")}
+        assert house.store.load_settings() == {b"timeout": SharedSettings(b"0", b"5")}
         house.close()
 
 
@@ -69,10 +69,10 @@ def test_a_name_that_is_too_long_blocks_no_later_change(database: str) -> None:
     name = random.Random(1).randbytes(6000)
 
     with pytest.raises(StoreError, match="refuses it: index row"):
-        house.store.keep({name: SharedSettings(b"", b"user")})
-    house.store.keep({b"timeout": SharedSettings(b"0", b"5")})
+        house.store.save_settings({name: SharedSettings(b"", b"user")})
+    house.store.save_settings({b"timeout": SharedSettings(b"0", b"5")})
 
-    assert house.store.kept() == {b"timeout": SharedSettings(b"0", b"5")}
+    assert house.store.load_settings() == {b"timeout": SharedSettings(b"0", b"5")}
     house.close()
 
 
@@ -89,9 +89,9 @@ def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
         house = PostgresHouse(proxy.url(database), small())
         house.open()
         kept = {b"requirepass": SharedSettings(b"old-word", b"new-word")}
-        house.store.keep(dict(kept))
+        house.store.save_settings(dict(kept))
 
-        assert house.store.kept() == kept
+        assert house.store.load_settings() == kept
         house.close()
     assert any(b"requirepass" in data for data in seen)
     assert not any(b"-word" in data for data in seen)
@@ -99,7 +99,7 @@ def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
 
 def keeps(house: PostgresHouse, changed: dict[bytes, SharedSettings | None]) -> bool:
     try:
-        house.store.keep(changed)
+        house.store.save_settings(changed)
     except StoreError:  # The other one is not undone yet.
         return False
     return True
