@@ -140,7 +140,7 @@ MUTANTS = (
             Edit(
                 "changes.py",
                 """\
-    how: bytes  # It is empty where the reply never left: that was no attempt.
+    how: bytes  # Empty if the reply was never sent, which counts as no attempt.
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = False
     WAKES: ClassVar[bool] = True
