@@ -1,4 +1,4 @@
-"""``felixresp web``: pages about the queues of a running server."""
+"""``felixresp web``: the command line of the web dashboard."""
 
 from __future__ import annotations
 
@@ -22,54 +22,51 @@ examples:
 _NO_LIBRARY = "the dashboard needs more packages: pip install 'felixresp[web]'"
 
 
-def run(words: Sequence[str]) -> int:
-    """The exit status."""
-    given = parser().parse_args(words)
+def run(argv: Sequence[str]) -> int:
+    args = parser().parse_args(argv)
     try:
-        from felixresp.web import serving  # noqa: PLC0415  # --help needs no package.
+        from felixresp.web import serving  # noqa: PLC0415  # Optional dependencies.
     except ModuleNotFoundError as error:
         if (error.name or "").startswith("felixresp"):
             raise
         return fail(_NO_LIBRARY)
-    if may_hold_password(given.listen):
+    if may_hold_password(args.listen):
         return fail("--listen takes an address, such as 127.0.0.1")
-    server = given.server or own_url(os.environ)
+    server = args.server or own_url(os.environ)
     try:
-        serving.run(
-            server, given.listen, given.port, given.public_url, given.metrics_match
-        )
+        serving.run(server, args.listen, args.port, args.public_url, args.metrics_match)
     except ValueError as error:
         return fail(str(error))
     except OSError as error:
-        place = f"{given.listen}:{given.port}"
-        reason = str(error.strerror).rpartition(": ")[2]  # It names the place, too.
-        return fail(f"cannot listen on {place}: {reason}")
+        address = f"{args.listen}:{args.port}"
+        reason = str(error.strerror).rpartition(": ")[2]  # Drop the repeated address.
+        return fail(f"cannot listen on {address}: {reason}")
     return 0
 
 
 def parser() -> argparse.ArgumentParser:
-    made = Parser(
+    command = Parser(
         prog="felixresp web",
         description=_DESCRIPTION,
         epilog=_EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    made.add_argument(
+    command.add_argument(
         "server",
         nargs="?",
         help="server URL: redis://HOST:PORT/DATABASE, rediss://... or unix://PATH"
         " (default: the local server)",
     )
-    made.add_argument(
+    command.add_argument(
         "--listen",
         default="127.0.0.1",
         metavar="ADDRESS",
         help="address to listen on (default: 127.0.0.1, local browsers only)",
     )
-    made.add_argument(
+    command.add_argument(
         "--port", type=int, default=8379, help="port to listen on (default: 8379)"
     )
-    made.add_argument(
+    command.add_argument(
         "--public-url",
         "--url",
         metavar="URL",
@@ -77,11 +74,11 @@ def parser() -> argparse.ArgumentParser:
         help="the URL that browsers use for the dashboard; needed behind a reverse"
         " proxy or with a host name",
     )
-    made.add_argument(
+    command.add_argument(
         "--metrics-match",
         default="",
         metavar="PATTERN",
         help="always export per-queue metrics for the queues that match this glob,"
         " such as 'mail*'",
     )
-    return made
+    return command

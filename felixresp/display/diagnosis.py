@@ -1,4 +1,5 @@
-"""What is wrong with a queue, in words: the same ones on a page and in a terminal."""
+"""Labels and sentences that describe a queue's state, shared by the command line and
+the dashboard."""
 
 from __future__ import annotations
 
@@ -7,21 +8,21 @@ from dataclasses import dataclass
 from enum import Enum
 
 from felixresp.client.overview import Group, Overview, Stream
-from felixresp.display.formatting import age, counted, moment, number, rate
+from felixresp.display.formatting import age, counted, number, rate, timestamp
 
 
-class Tone(Enum):
-    """How much a state asks for; the value is its class in the page's style sheet."""
+class Severity(Enum):
+    """How urgent a state is. The value is its CSS class."""
 
-    BAD = "bad"  # Nothing moves until a person acts.
+    BAD = "bad"  # Nothing is delivered until an operator acts.
     WARN = "warn"
     HOLD = "hold"
     OK = "ok"
     IDLE = "idle"
 
 
-class Step(Enum):
-    """What helps next; the value is what a button says."""
+class NextStep(Enum):
+    """The suggested action. The value is its button's label."""
 
     LETTERS = "Dead letters"
     WHY = "Details"
@@ -30,79 +31,79 @@ class Step(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
-    """How a state is shown: never by a colour alone."""
+class Badge:
+    """How a state is displayed: with a sign and a label, never by colour alone."""
 
-    tone: Tone
-    word: str
-    step: Step | None = None
+    severity: Severity
+    label: str
+    step: NextStep | None = None
 
     @property
     def sign(self) -> str:
-        """One column wide."""
-        return _SIGNS[self.tone]
+        """A symbol that is one terminal column wide."""
+        return _SIGNS[self.severity]
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What there is to say of a group."""
+    """The diagnosis of one group."""
 
     stream: Stream
     group: Group
-    look: Look
+    badge: Badge
     sentence: str
 
 
 _SIGNS = {
-    Tone.BAD: "■",
-    Tone.WARN: "▲",
-    Tone.HOLD: "‖",
-    Tone.OK: "●",
-    Tone.IDLE: " ",
+    Severity.BAD: "■",
+    Severity.WARN: "▲",
+    Severity.HOLD: "‖",
+    Severity.OK: "●",
+    Severity.IDLE: " ",
 }
-LOOKS: Mapping[str, Look] = {
-    "full": Look(Tone.BAD, "DLQ full", Step.LETTERS),
-    "stuck": Look(Tone.BAD, "Stalled", Step.WHY),
-    "unread": Look(Tone.BAD, "No workers", Step.WORKERS),
-    "behind": Look(Tone.WARN, "Falling behind", Step.WHY),
-    "cap": Look(Tone.WARN, "At limit", Step.WORKERS),
-    "dying": Look(Tone.WARN, "New dead letters", Step.LETTERS),
-    "paused": Look(Tone.HOLD, "Paused", Step.RESUME),
-    "runs": Look(Tone.OK, "Active"),
-    "idle": Look(Tone.IDLE, "Idle"),
+BADGES: Mapping[str, Badge] = {
+    "full": Badge(Severity.BAD, "DLQ full", NextStep.LETTERS),
+    "stuck": Badge(Severity.BAD, "Stalled", NextStep.WHY),
+    "unread": Badge(Severity.BAD, "No workers", NextStep.WORKERS),
+    "behind": Badge(Severity.WARN, "Falling behind", NextStep.WHY),
+    "cap": Badge(Severity.WARN, "At limit", NextStep.WORKERS),
+    "dying": Badge(Severity.WARN, "New dead letters", NextStep.LETTERS),
+    "paused": Badge(Severity.HOLD, "Paused", NextStep.RESUME),
+    "runs": Badge(Severity.OK, "Active"),
+    "idle": Badge(Severity.IDLE, "Idle"),
 }
-_PACES = ((1, "second"), (60, "minute"), (3600, "hour"))
+_TIME_UNITS = ((1, "second"), (60, "minute"), (3600, "hour"))
 
 
-def look(state: str) -> Look:
-    """One that only a later server knows is shown by its name."""
-    return LOOKS.get(state) or Look(Tone.WARN, state.capitalize(), Step.WHY)
+def badge(state: str) -> Badge:
+    """Return a state's badge. A state from a newer server is shown by its name."""
+    return BADGES.get(state) or Badge(Severity.WARN, state.capitalize(), NextStep.WHY)
 
 
-def needs_look(group: Group) -> bool:
-    """As the server counts them."""
+def needs_attention(group: Group) -> bool:
+    """Whether the group needs attention, by the same rule as XOVERVIEW."""
     if group.state == "paused":
         return group.waiting > 0
-    return look(group.state).tone not in (Tone.OK, Tone.IDLE)
+    return badge(group.state).severity not in (Severity.OK, Severity.IDLE)
 
 
 def finding(stream: Stream, group: Group, now: int, reason: str = "") -> Finding:
-    """For ``reason`` see ``sentence``."""
-    told = sentence(stream, group, now, reason)
-    return Finding(stream, group, look(group.state), told)
+    """Diagnose a group. For ``reason`` see ``sentence``."""
+    text = sentence(stream, group, now, reason)
+    return Finding(stream, group, badge(group.state), text)
 
 
 def findings(overview: Overview) -> Sequence[Finding]:
-    """The worst first, as many as were asked for."""
+    """Diagnose the streams in the overview's WORST list, worst first."""
     return [
         finding(stream, stream.groups[0], overview.now)
         for stream in overview.worst
-        if stream.groups and needs_look(stream.groups[0])
+        if stream.groups and needs_attention(stream.groups[0])
     ]
 
 
 def headline(overview: Overview) -> str:
-    """What one wants to know first."""
+    """Summarize how many queues need attention."""
     if not overview.streams:
         return "No queues yet"
     if overview.streams == 1:
@@ -117,13 +118,13 @@ def headline(overview: Overview) -> str:
 
 
 def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
-    """What is wrong, with the figures that show it. ``reason`` is the one that the dead
-    letters of the last hour have most often, as it may be shown, if that is known."""
-    tell = _SENTENCES.get(group.state)
-    told = tell(stream, group, now) if tell else _amounts(group)
+    """Describe the group's state, with the figures behind it. ``reason`` is the last
+    hour's most frequent failure reason, already escaped, if known."""
+    describe = _SENTENCES.get(group.state)
+    text = describe(stream, group, now) if describe else _counts(group)
     if group.state == "dying" and reason:
-        return f"{told} Top reason: “{reason}”."
-    return told
+        return f"{text} Top reason: “{reason}”."
+    return text
 
 
 def _full(_stream: Stream, group: Group, _now: int) -> str:
@@ -142,20 +143,20 @@ def _stuck(_stream: Stream, group: Group, _now: int) -> str:
 
 
 def _unread(_stream: Stream, group: Group, now: int) -> str:
-    since = moment(group.last_poll, now) if group.last_poll else "the server started"
+    since = timestamp(group.last_poll, now) if group.last_poll else "the server started"
     return f"No worker has polled since {since}. {_waiting(group)}."
 
 
 def _behind(stream: Stream, group: Group, _now: int) -> str:
     added, finished = stream.added_rate, group.finished_rate
-    return f"{paces(added, finished)}.{_and_waiting(group)}"
+    return f"{throughput(added, finished)}.{_and_waiting(group)}"
 
 
 def _cap(_stream: Stream, group: Group, now: int) -> str:
     held = f"{counted(group.in_work, 'job')} in progress"
     if group.delayed:
         held += f" and {number(group.delayed)} delayed"
-    oldest = f" The oldest was enqueued at {moment(now - group.oldest, now)}."
+    oldest = f" The oldest was enqueued at {timestamp(now - group.oldest, now)}."
     return f"{held}, the max-in-flight limit.{oldest if group.oldest else ''}"
 
 
@@ -181,10 +182,12 @@ _SENTENCES: Mapping[str, Callable[[Stream, Group, int], str]] = {
 }
 
 
-def paces(added: float, finished: float) -> str:
-    """Both rates in the smallest unit that shows them."""
-    least = min(one for one in (added, finished, 1.0) if one > 0)
-    seconds, name = next((pace for pace in _PACES if least * pace[0] >= 1), _PACES[-1])
+def throughput(added: float, finished: float) -> str:
+    """Describe both rates, in the shortest time unit in which they reach 1."""
+    slowest = min(one for one in (added, finished, 1.0) if one > 0)
+    seconds, name = next(
+        (unit for unit in _TIME_UNITS if slowest * unit[0] >= 1), _TIME_UNITS[-1]
+    )
     return (
         f"{rate(added * seconds)} enqueued and {rate(finished * seconds)} acknowledged"
         f" per {name}"
@@ -199,7 +202,7 @@ def _and_waiting(group: Group) -> str:
     return f" {_waiting(group)}." if group.waiting else ""
 
 
-def _amounts(group: Group) -> str:
+def _counts(group: Group) -> str:
     if not group.waiting and not group.in_work:
         return "No jobs are waiting."
     return (

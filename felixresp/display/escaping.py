@@ -1,7 +1,7 @@
-"""What users stored, as a terminal may show it: it stays text, whatever it says.
+"""Escape, measure and wrap users' data for display.
 
-Characters that move the cursor, change the direction of writing or cannot be seen are
-written as in Python, and so are bytes that are no text.
+Control, bidirectional and invisible characters, and bytes that are not UTF-8, are
+written as Python escapes, so stored data cannot control the terminal.
 """
 
 from __future__ import annotations
@@ -12,47 +12,47 @@ import shlex
 from collections.abc import Sequence
 from unicodedata import category, east_asian_width
 
-# Letters and marks that show nothing: fillers, joiners, variation selectors.
-_BLANK = re.compile(
+# Printable but invisible: fillers, joiners, variation selectors.
+_INVISIBLE = re.compile(
     "[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0"
     "\U000e0100-\U000e01ef]"
 )
 _JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*"|[{}\[\]:,]|[^\s"{}\[\]:,]+')
-_MARKS_MAX = 4  # On a column: more would run over the lines above and below.
-_CUT = "…"
+_MARKS_MAX = 4  # Combining marks per column; more would overlap adjacent lines.
+_ELLIPSIS = "…"
 _HEX_BYTES = 16
-# Before the lines of JSON may stand so many spaces, and so many for each character.
-_SPACES, _SPACES_EACH = 4096, 16
+# Indentation budget for pretty-printed JSON: a base, plus spaces per input character.
+_INDENT_BASE, _INDENT_PER_CHAR = 4096, 16
 
 
-def shown(data: bytes) -> str:
-    """On one line."""
+def printable(data: bytes) -> str:
+    """Return the data as one line of escaped text."""
     text = data.decode("utf-8", "backslashreplace")
     if text.isascii() and text.isprintable():
         return text
-    return "".join(map(_shown, text))
+    return "".join(map(_escape_char, text))
 
 
-def shown_value(data: bytes) -> str:
-    """On one line. What is no text is shown in hex, as much as one knows it by."""
-    return shown(data) if _is_text(data) else _hex(data)
+def printable_value(data: bytes) -> str:
+    """Return one line of text, or a hex preview of binary data."""
+    return printable(data) if _is_text(data) else _hex(data)
 
 
-def shown_whole(data: bytes) -> Sequence[str]:
-    """The lines that it has, or that it gets if it is JSON."""
+def value_lines(data: bytes) -> Sequence[str]:
+    """Return a value's escaped lines, pretty-printed if it is JSON."""
     if not _is_text(data):
         return [_hex(data)]
     text = data.decode()
-    return shown_lines(json_lines(text) or text).split("\n")
+    return printable_lines(json_lines(text) or text).split("\n")
 
 
-def shown_lines(text: str) -> str:
-    """As it is laid out: line feeds stay."""
-    return "\n".join(shown(line.encode()) for line in text.split("\n"))
+def printable_lines(text: str) -> str:
+    """Escape the text but keep its line feeds."""
+    return "\n".join(printable(line.encode()) for line in text.split("\n"))
 
 
 def whole_characters(start: bytes) -> bytes:
-    """Of a value that was cut: without the part of a character at its end."""
+    """Drop an incomplete UTF-8 character from the end of a truncated value."""
     try:
         start.decode()
     except UnicodeDecodeError as error:
@@ -75,9 +75,11 @@ def _hex(data: bytes) -> str:
 
 
 def json_lines(text: str) -> str | None:
-    """JSON on lines, if it is a list or an object. Names and numbers stay as they were
-    written, which reading and writing them anew would not promise. What is so deep that
-    it would be mostly spaces stays as it is."""
+    """Pretty-print a JSON array or object; None for other text, or if the result would
+    be mostly indentation.
+
+    Tokens are copied, because loading and dumping could change keys and numbers.
+    """
     if not text.startswith(("{", "[")):
         return None
     try:
@@ -85,14 +87,14 @@ def json_lines(text: str) -> str | None:
     except (ValueError, RecursionError):
         return None
     lines, depth, previous = [""], 0, ""
-    room = _SPACES + _SPACES_EACH * len(text)
+    budget = _INDENT_BASE + _INDENT_PER_CHAR * len(text)
     for token in _JSON_TOKEN.findall(text):
         opened, closes = previous in ("{", "["), token in ("}", "]")
         depth -= closes
         if previous == "," or opened != closes:
             lines.append("  " * depth)
-            room -= 2 * depth
-            if room < 0:
+            budget -= 2 * depth
+            if budget < 0:
                 return None
         lines[-1] += f"{token} " if token == ":" else token
         depth += token in ("{", "[")
@@ -100,15 +102,15 @@ def json_lines(text: str) -> str | None:
     return "\n".join(lines)
 
 
-def _shown(char: str) -> str:
-    is_seen = char.isprintable() or category(char) == "Zs"
-    if is_seen and not _BLANK.match(char):
+def _escape_char(char: str) -> str:
+    is_visible = char.isprintable() or category(char) == "Zs"
+    if is_visible and not _INVISIBLE.match(char):
         return char
     return char.encode("unicode_escape").decode()
 
 
 def width(text: str) -> int:
-    """So many columns it takes."""
+    """Return the text's width in terminal columns."""
     return len(text) if text.isascii() else sum(map(_width, text))
 
 
@@ -118,15 +120,15 @@ def _width(char: str) -> int:
     return 2 if east_asian_width(char) in "WF" else 1
 
 
-def cut(text: str, columns: int) -> str:
-    """What does not fit ends with a sign of it."""
+def truncate(text: str, columns: int) -> str:
+    """Shorten the text to ``columns``, ending in an ellipsis."""
     if width(text) <= columns and len(text) <= columns * _MARKS_MAX:
         return text
-    return text[: _fitting(text, columns - 1)] + _CUT
+    return text[: _fitting(text, columns - 1)] + _ELLIPSIS
 
 
 def wrapped(text: str, columns: int) -> Sequence[str]:
-    """Whole, on lines of so many columns; no columns are one line."""
+    """Wrap the text to ``columns``; 0 means no wrapping."""
     if not columns:
         return [text]
     lines = [""]
@@ -144,7 +146,7 @@ def wrapped(text: str, columns: int) -> Sequence[str]:
 
 
 def _fitting(text: str, columns: int) -> int:
-    """So many characters fit."""
+    """Return the number of characters that fit in ``columns``."""
     left = columns
     for count, char in enumerate(text[: columns * _MARKS_MAX]):
         left -= _width(char)
@@ -153,10 +155,9 @@ def _fitting(text: str, columns: int) -> int:
     return min(len(text), columns * _MARKS_MAX)
 
 
-def typed(data: bytes) -> str:
-    """As one types it in a shell; bash and zsh also know the form for what cannot be
-    typed."""
-    text = shown(data)
+def shell_quoted(data: bytes) -> str:
+    """Quote for a shell. Unprintable bytes use the ``$'...'`` form of bash and zsh."""
+    text = printable(data)
     if text.encode() == data:
         return shlex.quote(text)
     safe = (

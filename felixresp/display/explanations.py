@@ -1,23 +1,26 @@
-"""What became of an entry, and what holds up a group, in words: the same ones on a page
-and in a terminal."""
+"""Sentences that explain a job's state and attempts, shared by the command line and the
+dashboard."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
 from felixresp.client.details import Attempt, EntryStory, Letter, Position
-from felixresp.display.escaping import shown
-from felixresp.display.formatting import age, moment
+from felixresp.display.escaping import printable
+from felixresp.display.formatting import age, timestamp
 
-_EARLIEST_MS = 1_262_304_000_000  # In 2010 there was no stream.
-_SETTLED = {
+_EARLIEST_MS = 1_262_304_000_000  # 2010: an ID below this is not a timestamp.
+_WITHOUT_HISTORY = {
     "new": ("New", "The job has not been delivered yet."),
-    "finished": ("Acknowledged", "The history of a finished job is not kept."),
+    "finished": (
+        "Done",
+        "Acknowledged, discarded or skipped. Its history is not kept.",
+    ),
 }
-_HOLDING_ALL = frozenset(("paused", "dead-letters"))  # Not even what was begun goes on.
+_BLOCKS_REDELIVERY = frozenset(("paused", "dead-letters"))  # These stop redelivery too.
 _NEXT = "The next worker that polls gets the job"
-# Each word that XEXPLAIN has for the end of an attempt.
-_ENDS: Mapping[str, str] = {
+# The outcomes of an attempt, as XEXPLAIN names them.
+_OUTCOMES: Mapping[str, str] = {
     "standing": "In progress",
     "lapse": "Claim expired",
     "disconnect": "Worker disconnected",
@@ -40,48 +43,49 @@ def entry_state(
     now: int,
     blocked_by: Sequence[str] = (),
 ) -> tuple[str, str]:
-    """A word or two, and why it is so. ``letter`` is its row in the list of dead
-    letters, if it has one; ``attempts_max`` 0 is no bound; ``blocked_by`` is why its
-    group hands out nothing."""
-    if story.state in _SETTLED:
-        return _SETTLED[story.state]
+    """Return a label for the job's state, and an explanation.
+
+    ``letter`` is the job's dead letter, if any; ``attempts_max`` 0 means no limit;
+    ``blocked_by`` lists why the group is not delivering.
+    """
+    if story.state in _WITHOUT_HISTORY:
+        return _WITHOUT_HISTORY[story.state]
     if not story.present:
         listed = ", but still in the dead-letter queue" if letter else ""
         return "Deleted", f"The entry is no longer in the stream{listed}."
     if story.state == "dead":
-        return "Dead", _death(story, letter, now)
-    following = _attempt(story.attempts + 1, attempts_max)
+        return "Dead", _dead_letter_text(story, letter, now)
+    next_attempt = _attempt(story.attempts + 1, attempts_max)
     if story.state == "delayed":
-        until = moment(story.until, now)
-        return "Delayed", f"The job is delayed until {until}. Next is {following}."
+        until = timestamp(story.until, now)
+        return "Delayed", f"The job is delayed until {until}. Next is {next_attempt}."
     if story.state == "owed":
-        goes_on = _HOLDING_ALL.isdisjoint(blocked_by)
-        turn = _NEXT if goes_on else "The job goes first when delivery resumes"
-        return "Awaiting redelivery", f"{turn}: {following}."
-    return "In progress", _work(story, attempts_max, now)
+        is_delivering = _BLOCKS_REDELIVERY.isdisjoint(blocked_by)
+        when = _NEXT if is_delivering else "The job goes first when delivery resumes"
+        return "Awaiting redelivery", f"{when}: {next_attempt}."
+    return "In progress", _in_progress_text(story, attempts_max, now)
 
 
-def _death(story: EntryStory, letter: Letter | None, now: int) -> str:
-    when = f" at {moment(letter.dead_at, now)}" if letter else ""
+def _dead_letter_text(story: EntryStory, letter: Letter | None, now: int) -> str:
+    when = f" at {timestamp(letter.dead_at, now)}" if letter else ""
     reason = quoted(story.last_reason)
     if letter and letter.cause == "consumer":
-        told = (
-            f"{shown(letter.last_consumer)} failed the job permanently{when}{reason}."
-        )
+        worker = printable(letter.last_consumer)
+        text = f"{worker} failed the job permanently{when}{reason}."
     else:
-        told = f"Attempt {story.attempts}, the last one, ended{when}{reason}."
-    return f"{told} It is not delivered again unless it is redriven."
+        text = f"Attempt {story.attempts}, the last one, ended{when}{reason}."
+    return f"{text} It is not delivered again unless it is redriven."
 
 
-def _work(story: EntryStory, attempts_max: int, now: int) -> str:
+def _in_progress_text(story: EntryStory, attempts_max: int, now: int) -> str:
     lasted = story.history[-1].lasted if story.history else 0
     this = _attempt(story.attempts, attempts_max)
-    told = f"{shown(story.consumer)} has held the job for {age(lasted)}: {this}."
+    text = f"{printable(story.consumer)} has held the job for {age(lasted)}: {this}."
     if not story.until:
-        return told
+        return text
     is_last = story.attempts == attempts_max
     then = "becomes a dead letter" if is_last else "is redelivered"
-    return f"{told} Unless acknowledged by {moment(story.until, now)}, it {then}."
+    return f"{text} Unless acknowledged by {timestamp(story.until, now)}, it {then}."
 
 
 def _attempt(number: int, attempts_max: int) -> str:
@@ -91,25 +95,25 @@ def _attempt(number: int, attempts_max: int) -> str:
 
 
 def quoted(reason: bytes) -> str:
-    """Behind what it explains."""
-    return f": “{shown(reason)}”" if reason else ""
+    """Format a reason as a suffix; empty without one."""
+    return f": “{printable(reason)}”" if reason else ""
 
 
 def attempt_end(attempt: Attempt) -> str:
-    known = _ENDS.get(attempt.ended, attempt.ended.capitalize())
+    known = _OUTCOMES.get(attempt.ended, attempt.ended.capitalize())
     return f"{known}{quoted(attempt.reason)}"
 
 
-def holdup(
+def oldest_unfinished(
     entry: EntryStory, attempts_max: int, now: int, blocked_by: Sequence[str] = ()
 ) -> str:
-    """What the position of a group waits for."""
+    """Describe a group's oldest unfinished job."""
     why = entry_state(entry, None, attempts_max, now, blocked_by)[1]
-    return f"Oldest unfinished job: {shown(entry.id)}. {why}"
+    return f"Oldest unfinished job: {printable(entry.id)}. {why}"
 
 
 def finished_part(position: Position, now: int) -> str:
-    """So much of the stream the group has behind it."""
+    """Describe how much of the stream the group has finished."""
     if position.cursor == position.tail:
         return "everything"
     if position.cursor == b"0-0":
@@ -118,6 +122,6 @@ def finished_part(position: Position, now: int) -> str:
 
 
 def entry_time(id_: bytes, now: int) -> str:
-    """When an entry was added, or its ID if that is no time."""
+    """Return when an entry was enqueued, or its ID if that is not a timestamp."""
     ms = int(id_.partition(b"-")[0] or b"0")
-    return moment(ms, now) if _EARLIEST_MS < ms <= now + 1000 else shown(id_)
+    return timestamp(ms, now) if _EARLIEST_MS < ms <= now + 1000 else printable(id_)

@@ -1,4 +1,4 @@
-"""The pages by their paths, and what protects those who look at them."""
+"""The dashboard's routes, security headers, and Host and CSRF checks."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _HEADERS = {
         " frame-ancestors 'none'"
     ),
     "Cross-Origin-Resource-Policy": "same-origin",
-    "Referrer-Policy": "same-origin",  # Else forms would not say where they come from.
+    "Referrer-Policy": "same-origin",  # With no-referrer, forms would send no Origin.
     "Server": "felixresp",
     "X-Content-Type-Options": "nosniff",
 }
@@ -41,10 +41,10 @@ _FORM_BYTES = 64 * 1024
 _NO_PASSWORD = "leave the password out of the URL: people sign in on the page"
 _UNCHANGED = "Nothing was changed"
 
-_Look = Callable[[Visit], Awaitable[Page | Message | Redirect]]
+_PageBuilder = Callable[[Visit], Awaitable[Page | Message | Redirect]]
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-_PAGES: Mapping[str, _Look] = {
+_PAGES: Mapping[str, _PageBuilder] = {
     "": overview,
     "queue": queue,
     "dead": letters,
@@ -55,32 +55,32 @@ _PAGES: Mapping[str, _Look] = {
 
 class Application:
     def __init__(self, url: str, address: PublicURL, metrics_match: str = "") -> None:
-        """The name of a user in ``url`` is what the form for signing in begins with.
-        Raises ValueError if it is not the URL of a server."""
+        """A user name in ``url`` prefills the sign-in form. Raises ValueError for an
+        invalid server URL."""
         server = ServerUrl.parse(url)
         if server.password:
             raise ValueError(_NO_PASSWORD)
         self._address = address
         self._sessions = Sessions(lambda user, password: Backend(url, user, password))
-        self._answers = Responses(
+        self._responses = Responses(
             address.root, server.path or urlsplit(server.name).netloc
         )
         name = server.user or "default"
-        self._login = Login(self._sessions, address, self._answers, name)
-        self._scraping = MetricsEndpoint(self._login, metrics_match)
+        self._login = Login(self._sessions, address, self._responses, name)
+        self._metrics = MetricsEndpoint(self._login, metrics_match)
 
     def build(self) -> web.Application:
         app = web.Application(middlewares=[self._guard], client_max_size=_FORM_BYTES)
         root = self._address.root
-        for place, page in _PAGES.items():
-            app.router.add_get(f"{root}/{place}", self._looking(page))
+        for route, page in _PAGES.items():
+            app.router.add_get(f"{root}/{route}", self._page_handler(page))
         app.router.add_post(f"{root}/do", self._change)
-        app.router.add_get(f"{root}/metrics", self._scraping.metrics)
-        app.router.add_get(f"{root}/sign-in", self._login.ask)
-        app.router.add_post(f"{root}/sign-in", self._login.enter)
-        app.router.add_post(f"{root}/sign-out", self._login.leave)
+        app.router.add_get(f"{root}/metrics", self._metrics.metrics)
+        app.router.add_get(f"{root}/sign-in", self._login.show_form)
+        app.router.add_post(f"{root}/sign-in", self._login.sign_in)
+        app.router.add_post(f"{root}/sign-out", self._login.sign_out)
         app.router.add_static(f"{root}/static", HERE / "static")
-        app.on_response_prepare.append(_protect)
+        app.on_response_prepare.append(_add_headers)
         app.on_cleanup.append(self._close)
         return app
 
@@ -92,30 +92,30 @@ class Application:
         if not self._address.is_ours(host):
             text = "If this is the dashboard's address, start felixresp web with"
             code = f"--public-url http://{host}"
-            return self._say(request, 403, "Unknown host name", text, code)
+            return self._message(request, 403, "Unknown host name", text, code)
         if request.method == "POST" and not self._address.is_from_here(origin, host):
-            return self._say(
+            return self._message(
                 request, 403, _UNCHANGED, "The form came from another site."
             )
         try:
             return await handler(request)
         except web.HTTPClientError as error:
-            return self._say(request, error.status, error.reason)
+            return self._message(request, error.status, error.reason)
 
-    def _looking(self, make: _Look) -> _Handler:
-        async def look(request: web.Request) -> web.StreamResponse:
+    def _page_handler(self, build_page: _PageBuilder) -> _Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
             session = self._login.session(request)
             session.server.expire_connections()
             try:
                 query = read_values(request.raw_path.partition("?")[2])
-                made = await make(Visit(session, query))
+                result = await build_page(Visit(session, query))
             except SignedOut:
-                return await self._login.send_to(request)
+                return await self._login.require_sign_in(request)
             except (Unreachable, ReplyError, ValueError) as error:
-                return self._answers.failed(request, session, error)
-            return self._answers.give(request, session, made)
+                return self._responses.failed(request, session, error)
+            return self._responses.respond(request, session, result)
 
-        return look
+        return handle
 
     async def _change(self, request: web.Request) -> web.StreamResponse:
         session = self._login.session(request)
@@ -124,14 +124,14 @@ class Application:
             visit = Visit(session, await read_form(request))
             if not compare_digest(visit.text("token").encode(), session.token.encode()):
                 text = "Your session has changed. Go back and reload the page."
-                return self._say(request, 403, _UNCHANGED, text)
-            return self._answers.give(request, session, await change(visit))
+                return self._message(request, 403, _UNCHANGED, text)
+            return self._responses.respond(request, session, await change(visit))
         except SignedOut:
-            return await self._login.send_to(request)
+            return await self._login.require_sign_in(request)
         except (Unreachable, ReplyError, ValueError) as error:
-            return self._answers.failed(request, session, error)
+            return self._responses.failed(request, session, error)
 
-    def _say(
+    def _message(
         self,
         request: web.Request,
         status: int,
@@ -141,13 +141,13 @@ class Application:
     ) -> web.Response:
         session = self._login.session(request)
         message = Message(status, title, text, code)
-        return self._answers.say(request, session, message)
+        return self._responses.show_message(request, session, message)
 
     async def _close(self, _: web.Application) -> None:
         await self._sessions.close()
 
 
-async def _protect(_: web.Request, response: web.StreamResponse) -> None:
+async def _add_headers(_: web.Request, response: web.StreamResponse) -> None:
     response.headers.update(_HEADERS)
-    if isinstance(response, web.FileResponse):  # It has nobody's data.
+    if isinstance(response, web.FileResponse):  # Static files hold no user data.
         response.headers["Cache-Control"] = "no-cache"

@@ -1,4 +1,4 @@
-"""What one user asks the server, with the rights of that user."""
+"""Connections from the dashboard to the server, authenticated as one user."""
 
 from __future__ import annotations
 
@@ -27,25 +27,25 @@ from felixresp.client.connection import Word
 from felixresp.client.errors import ReplyError
 from felixresp.client.url import ServerUrl
 
-_AT_ONCE = 4  # So many pages of one user are made at the same time.
+_POOL_SIZE = 4  # Concurrent requests per user.
 _CONNECT_S = 3
-_ANSWER_S = 10
+_REPLY_S = 10
 
 
 class Unreachable(Exception):
-    """The server does not answer."""
+    """The server cannot be reached, or did not reply in time."""
 
 
 class SignedOut(Exception):
-    """The server does not know this user, or wants a password."""
+    """The server rejected the credentials, or requires some."""
 
 
 class NotAllowed(ReplyError):
-    """The user lacks the right."""
+    """The user lacks the permission."""
 
 
 class _TlsConnection(SSLConnection):
-    """With our context: older releases of redis-py lack some options ``ssl_*``."""
+    """Uses our SSL context: older redis-py releases lack some ``ssl_*`` options."""
 
     def __init__(self, *, context: SSLContext, **options: Any) -> None:
         super().__init__(**options)
@@ -54,7 +54,7 @@ class _TlsConnection(SSLConnection):
 
 @cache
 def _connection_options(text: str) -> dict[str, Any]:
-    """Only where the server is: other options of the URL would win over ours."""
+    """Return only the address options: others in the URL would override ours."""
     url = ServerUrl.parse(text)
     options: dict[str, Any] = {"db": url.database}
     if url.scheme == "unix":
@@ -68,45 +68,45 @@ def _connection_options(text: str) -> dict[str, Any]:
 
 
 class _Connection:
-    """A client that serves one command at a time, and so has one socket."""
+    """A client that runs one command at a time, and so uses one socket."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self.pool: ConnectionPool = ConnectionPool(**options)
         self.client: Any = Redis(connection_pool=self.pool)
-        self.client.response_callbacks.clear()  # Replies stay as they were sent.
+        self.client.response_callbacks.clear()  # Keep replies unparsed.
         self.is_expired = False
 
 
 class Backend:
-    """The connections of one user. They are made when they are needed."""
+    """One user's connections, opened on demand."""
 
     def __init__(self, url: str, user: str = "", password: str = "") -> None:
-        """Without a user it asks as who is not signed in. Raises ValueError for what is
-        no URL of a server."""
+        """Without ``user``, connect unauthenticated. Raises ValueError for an invalid
+        server URL."""
         options = {
             **_connection_options(url),
             **({"username": user, "password": password} if user else {}),
             "protocol": 2,
-            "retry": Retry(NoBackoff(), 0),  # What changed something is not done twice.
+            "retry": Retry(NoBackoff(), 0),  # A write must not run twice.
             "socket_connect_timeout": _CONNECT_S,
-            "socket_timeout": None,  # Each question says how long it may take.
+            "socket_timeout": None,  # Each request has its own timeout.
         }
-        self._connections = [_Connection(options) for _ in range(_AT_ONCE)]
+        self._connections = [_Connection(options) for _ in range(_POOL_SIZE)]
         self._idle: asyncio.LifoQueue[_Connection] = asyncio.LifoQueue()
         for connection in self._connections:
             self._idle.put_nowait(connection)
 
     def expire_connections(self) -> None:
-        """Later commands reconnect first. The server checks a password only when a
-        client connects, so an open connection would outlive a change of it."""
+        """Make later commands reconnect. The server checks a password only when a
+        client connects, so an open connection would outlive a password change."""
         for connection in self._connections:
             connection.is_expired = True
 
-    async def ask(self, *words: Word, patience_s: float = _ANSWER_S) -> Any:
-        """The reply. Raises Refused, SignedOut, Away."""
+    async def ask(self, *arguments: Word, timeout_s: float = _REPLY_S) -> Any:
+        """Run a command. Raises ReplyError, SignedOut or Unreachable."""
         try:
-            async with asyncio.timeout(patience_s):
-                return await self._execute(words)
+            async with asyncio.timeout(timeout_s):
+                return await self._execute(arguments)
         except AuthenticationError as error:
             raise SignedOut(str(error)) from None
         except NoPermissionError as error:
@@ -116,24 +116,24 @@ class Backend:
         except (RedisError, OSError) as error:  # TimeoutError is an OSError.
             raise Unreachable(str(error)) from None
 
-    async def greet(self) -> None:
-        """Raises SignedOut if the server does not take the user."""
+    async def authenticate(self) -> None:
+        """Raise SignedOut if the server rejects the credentials."""
         try:
             await self.ask("PING")
         except ReplyError:
-            return  # Not everybody may do that, but it was heard.
+            return  # Authenticated, but without the permission for PING.
 
     async def close(self) -> None:
         for connection in self._connections:
             await connection.pool.disconnect()
 
-    async def _execute(self, words: Sequence[Word]) -> Any:
-        async with asyncio.timeout(_ANSWER_S):
+    async def _execute(self, arguments: Sequence[Word]) -> Any:
+        async with asyncio.timeout(_REPLY_S):
             connection = await self._idle.get()
         try:
             if connection.is_expired:
                 await connection.pool.disconnect()
                 connection.is_expired = False
-            return await connection.client.execute_command(*words)
+            return await connection.client.execute_command(*arguments)
         finally:
             self._idle.put_nowait(connection)

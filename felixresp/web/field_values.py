@@ -1,18 +1,24 @@
-"""What the fields of entries have, as a page may show it."""
+"""Prepare an entry's field values for display: text, JSON or binary."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from felixresp.display.escaping import json_lines, shown, shown_lines, whole_characters
+from felixresp.display.escaping import (
+    json_lines,
+    printable,
+    printable_lines,
+    whole_characters,
+)
 
 _HEX_BYTES = 64
-_VALUE_MAX = 64 * 1024  # A page shows so much of one value.
+_VALUE_MAX = 64 * 1024  # Bytes shown of one value.
 
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """``kind`` says what is special about it, or is empty."""
+    """A value for display. ``kind`` is an optional note, such as its format and
+    size."""
 
     text: str
     kind: str = ""
@@ -27,16 +33,16 @@ def read_value(value: bytes) -> Value:
         return Value(value[:_HEX_BYTES].hex(" ") + more, f"not text, {size}")
     if len(value) > _VALUE_MAX:
         kind = f"the first {_VALUE_MAX:,} of {size}"
-        return Value(shown_lines(text), kind, is_block=True)
+        return Value(printable_lines(text), kind, is_block=True)
     if lines := json_lines(text):
-        return Value(shown_lines(lines), f"JSON, {size}", is_block=True)
+        return Value(printable_lines(lines), f"JSON, {size}", is_block=True)
     if "\n" in text:
-        return Value(shown_lines(text), is_block=True)
-    return Value(shown(value))
+        return Value(printable_lines(text), is_block=True)
+    return Value(printable(value))
 
 
 def _decoded(value: bytes) -> str | None:
-    """As much of it as is shown; None if that is no text."""
+    """Decode the part that is shown; None if it is not UTF-8."""
     start = value[:_VALUE_MAX]
     if len(value) > _VALUE_MAX:
         start = whole_characters(start)

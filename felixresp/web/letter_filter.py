@@ -1,4 +1,4 @@
-"""Which dead letters: what somebody typed or chose, as the server takes it."""
+"""The dead-letter filter: read from a form, and written as XDLQ options or links."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from felixresp.client.connection import Word
-from felixresp.display.escaping import shown
-from felixresp.display.formatting import moment
+from felixresp.display.escaping import printable
+from felixresp.display.formatting import timestamp
 from felixresp.web.links import Value
 from felixresp.web.visit import Visit
 
@@ -31,7 +31,7 @@ _UNTIL = {"before-1h": _HOUR, "before-1d": _DAY, "before-7d": 7 * _DAY}
 
 @dataclass(frozen=True, slots=True)
 class LetterFilter:
-    """``exactly`` was chosen from the list of reasons; a letter may have none."""
+    """``reason`` is a prefix. ``exactly`` is a whole reason, which may be empty."""
 
     reason: str = ""
     exactly: bytes | None = None
@@ -56,23 +56,23 @@ class LetterFilter:
             now - _UNTIL[age] if age in _UNTIL else visit.number("until"),
         )
 
-    def words(self) -> Sequence[Word]:
-        found: list[Word] = []
+    def arguments(self) -> Sequence[Word]:
+        options: list[Word] = []
         if self.exactly is not None:
-            found += ["REASONIS", self.exactly]
+            options += ["REASONIS", self.exactly]
         elif self.reason:
-            found += ["REASON", self.reason]
+            options += ["REASON", self.reason]
         for name, value in (
             ("CAUSE", self.cause),
             ("SINCE", self.since),
             ("UNTIL", self.until),
             ("TEXT", self.text),
         ):
-            found += [name, value] if value else []
-        return found
+            options += [name, value] if value else []
+        return options
 
     def values(self) -> Mapping[str, Value | None]:
-        """For a link to the letters that match when somebody follows it."""
+        """Return query values for a link, in which an age stays relative."""
         return {
             "reason": self.reason,
             "exactly": self.exactly,
@@ -82,18 +82,18 @@ class LetterFilter:
         }
 
     def fixed(self, now: int) -> LetterFilter:
-        """Without those that die from now on."""
+        """Exclude jobs that are dead-lettered after ``now``."""
         return replace(self, until=min(self.until or now, now))
 
     def fixed_values(self) -> Mapping[str, Value | None]:
-        """For a form that means these letters, whenever it is sent."""
+        """Return form values with absolute times, so the selection cannot drift."""
         times = {"since": self.since or None, "until": self.until or None}
         return {**self.values(), "age": None, **times}
 
-    def told(self, now: int) -> str:
+    def describe(self, now: int) -> str:
         parts = []
         if self.exactly is not None:
-            parts.append(self.reason_told)
+            parts.append(self._reason_text)
         elif self.reason:
             parts.append(f"reason starts with “{self.reason}”")
         if self.cause:
@@ -101,12 +101,12 @@ class LetterFilter:
         if self.text:
             parts.append(f"“{self.text}” in a field")
         if self.since:
-            parts.append(f"failed since {moment(self.since, now)}")
+            parts.append(f"failed since {timestamp(self.since, now)}")
         if self.until:
-            parts.append(f"failed before {moment(self.until, now)}")
-        told = ", ".join(parts) or "all"
-        return told[0].upper() + told[1:]
+            parts.append(f"failed before {timestamp(self.until, now)}")
+        text = ", ".join(parts) or "all"
+        return text[0].upper() + text[1:]
 
     @property
-    def reason_told(self) -> str:
-        return f"reason “{shown(self.exactly)}”" if self.exactly else "no reason"
+    def _reason_text(self) -> str:
+        return f"reason “{printable(self.exactly)}”" if self.exactly else "no reason"

@@ -1,7 +1,8 @@
-"""Names and places as URLs carry them.
+"""Encode names and build the dashboard's URLs.
 
-Keys, groups and workers may be any bytes. A form would change line ends, and a browser
-what is no UTF-8; so in URLs and hidden fields a name is ASCII, with ``~2f`` for a byte.
+Keys, groups and workers can be any bytes, but forms change line endings and browsers
+change invalid UTF-8. So names in URLs and hidden fields are ASCII, with ``~2f`` for an
+escaped byte.
 """
 
 from __future__ import annotations
@@ -9,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from urllib.parse import quote_from_bytes, unquote_to_bytes, urlencode
 
-_PLAIN = ":/@,"  # They stay in the query of a URL, beside letters, digits and "_.-".
+_PLAIN = ":/@,"  # Left unescaped, like letters, digits and "_.-".
 
 Value = bytes | str | int
 
 
 def name_in_url(name: bytes) -> str:
-    """What is no name, as a text that somebody typed, goes as it is."""
+    """Encode a name. Typed text is not a name, and is sent unchanged."""
     quoted = quote_from_bytes(name, safe=_PLAIN).replace("~", "%7E")
     return quoted.replace("%", "~")
 
@@ -25,8 +26,8 @@ def name_from_url(text: str) -> bytes:
 
 
 def in_url(values: Mapping[str, Value | None]) -> Sequence[tuple[str, str]]:
-    """As a query has them, and the hidden fields of a form. Bytes are names. What is
-    None or an empty text is left out; an empty name is one."""
+    """Return the pairs of a query or of hidden form fields. Bytes are encoded as names.
+    None and empty strings are omitted; an empty name is kept."""
     return [
         (name, name_in_url(value) if isinstance(value, bytes) else str(value))
         for name, value in values.items()
@@ -34,6 +35,6 @@ def in_url(values: Mapping[str, Value | None]) -> Sequence[tuple[str, str]]:
     ]
 
 
-def link(root: str, place: str, values: Mapping[str, Value | None]) -> str:
+def link(root: str, route: str, values: Mapping[str, Value | None]) -> str:
     query = urlencode(in_url(values), safe=_PLAIN)
-    return f"{root}/{place}{'?' if query else ''}{query}"
+    return f"{root}/{route}{'?' if query else ''}{query}"

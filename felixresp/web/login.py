@@ -1,4 +1,4 @@
-"""Signing in and out, as a user of the server."""
+"""Sign-in, sign-out and HTTP Basic authentication against the server's ACL users."""
 
 from __future__ import annotations
 
@@ -19,72 +19,78 @@ from felixresp.web.responses import Responses
 from felixresp.web.sessions import AGE_S, Session, Sessions
 from felixresp.web.visit import Message, Page, read_values
 
-_WRONG = "Wrong user name or password."
+_WRONG_PASSWORD = "Wrong user name or password."
 
 
 class Login:
     def __init__(
-        self, sessions: Sessions, address: PublicURL, answers: Responses, user: str
+        self, sessions: Sessions, address: PublicURL, responses: Responses, user: str
     ) -> None:
-        """``user`` is who signs in if nobody types another name."""
+        """``user`` is the name that the sign-in form starts with."""
         self._sessions = sessions
         self._address = address
-        self._answers = answers
+        self._responses = responses
         self._user = user
         self._rate_limiter = LoginRateLimiter()
         self._clock = SystemClock()
 
     def session(self, request: web.Request) -> Session:
-        return self._sessions.find(request.cookies.get(_cookie(request), ""))
+        return self._sessions.find(request.cookies.get(_cookie_name(request), ""))
 
-    async def send_to(self, request: web.Request) -> web.Response:
-        """The server wants a password, or no longer accepts that of the session."""
-        self.session(request).memory.clear()
-        await self._sessions.end(request.cookies.get(_cookie(request), ""))
+    async def require_sign_in(self, request: web.Request) -> web.Response:
+        """End the session and redirect to the sign-in form: the server requires a
+        password, or no longer accepts the session's."""
+        self.session(request).cache.clear()
+        await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
         if request.headers.get("Sec-Fetch-Site") == "cross-site":
-            # Behind a link from elsewhere the browser sends no cookie. It does when
-            # the page loads itself again.
+            # The SameSite cookie is not sent on a link from another site, but it is
+            # when the page reloads itself.
             session = self.session(request)
-            message = Message(200, "One moment", again_s=0)
-            return self._answers.say(request, session, message)
-        wanted = request.raw_path if request.method == "GET" else ""
-        place = f"{self._address.root}/sign-in?{urlencode({'next': wanted})}"
-        return web.Response(status=303, headers={"Location": place})
+            message = Message(200, "One moment", reload_s=0)
+            return self._responses.show_message(request, session, message)
+        next_url = request.raw_path if request.method == "GET" else ""
+        location = f"{self._address.root}/sign-in?{urlencode({'next': next_url})}"
+        return web.Response(status=303, headers={"Location": location})
 
-    async def ask(self, request: web.Request) -> web.Response:
+    async def show_form(self, request: web.Request) -> web.Response:
         return self._form(request, request.query.get("next", ""))
 
-    async def enter(self, request: web.Request) -> web.Response:
+    async def sign_in(self, request: web.Request) -> web.Response:
         form = await read_form(request)
-        user, password, wanted = (
+        user, password, next_url = (
             form.get(name, [""])[-1] for name in ("user", "password", "next")
         )
-        if not user:  # It would be a visitor.
-            return self._form(request, wanted, user, _WRONG, 403)
-        source = self._source(request)
+        if not user:  # An empty name would connect unauthenticated.
+            return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
+        source = self._client_address(request)
         if wait_s := ceil(self._rate_limiter.wait_s(source)):
-            wrong = f"Too many wrong passwords. Try again in {age(wait_s * 1000)}."
-            return self._form(request, wanted, user, wrong, 429)
-        was_right = self._rate_limiter.begin(source)
+            error = f"Too many wrong passwords. Try again in {age(wait_s * 1000)}."
+            return self._form(request, next_url, user, error, 429)
+        refund = self._rate_limiter.begin(source)
         try:
             secret = await self._sessions.start(user, password)
         except SignedOut:
-            return self._form(request, wanted, user, _WRONG, 403)
+            return self._form(request, next_url, user, _WRONG_PASSWORD, 403)
         except Unreachable:
-            was_right()
-            return self._form(request, wanted, user, "The server is unreachable.", 503)
-        was_right()
-        await self._sessions.end(request.cookies.get(_cookie(request), ""))
-        return self._set(request, secret, self._safe(wanted))
+            refund()
+            return self._form(
+                request, next_url, user, "The server is unreachable.", 503
+            )
+        refund()
+        await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
+        return self._redirect_with_cookie(request, secret, self._local_url(next_url))
 
-    async def leave(self, request: web.Request) -> web.Response:
-        await self._sessions.end(request.cookies.get(_cookie(request), ""))
-        return self._set(request, "", f"{self._address.root}/sign-in")
+    async def sign_out(self, request: web.Request) -> web.Response:
+        await self._sessions.end(request.cookies.get(_cookie_name(request), ""))
+        return self._redirect_with_cookie(request, "", f"{self._address.root}/sign-in")
 
     @asynccontextmanager
-    async def program(self, request: web.Request) -> AsyncIterator[Backend]:
-        """It signs in with each request, as HTTP has it. Raises SignedOut, Away."""
-        header, source = request.headers.get("Authorization"), self._source(request)
+    async def basic_auth(self, request: web.Request) -> AsyncIterator[Backend]:
+        """Authenticate one request with HTTP Basic. Raises SignedOut or Unreachable."""
+        header, source = (
+            request.headers.get("Authorization"),
+            self._client_address(request),
+        )
         if header is None:
             self._sessions.visitor.server.expire_connections()
             yield self._sessions.visitor.server
@@ -93,28 +99,30 @@ class Login:
             raise SignedOut
         server = self._sessions.connect(*_basic(header))
         try:
-            was_right = self._rate_limiter.begin(source)
+            refund = self._rate_limiter.begin(source)
             try:
-                await server.greet()
+                await server.authenticate()
             except Unreachable:
-                was_right()
+                refund()
                 raise
-            was_right()
+            refund()
             yield server
         finally:
             await server.close()
 
-    def _source(self, request: web.Request) -> str:
-        """Who tries. Behind a proxy it is the one that the proxy names last."""
-        passed_on = request.headers.get("X-Forwarded-For", "")
-        if self._address.host and passed_on:
-            return passed_on.rpartition(",")[2].strip()
+    def _client_address(self, request: web.Request) -> str:
+        """Return the client's address; behind a proxy, the last in X-Forwarded-For."""
+        forwarded = request.headers.get("X-Forwarded-For", "")
+        if self._address.host and forwarded:
+            return forwarded.rpartition(",")[2].strip()
         return request.remote or ""
 
-    def _set(self, request: web.Request, secret: str, place: str) -> web.Response:
-        response = web.Response(status=303, headers={"Location": place})
+    def _redirect_with_cookie(
+        self, request: web.Request, secret: str, location: str
+    ) -> web.Response:
+        response = web.Response(status=303, headers={"Location": location})
         response.set_cookie(
-            _cookie(request),
+            _cookie_name(request),
             secret,
             max_age=AGE_S if secret else 0,
             path=f"{self._address.root}/",
@@ -124,31 +132,32 @@ class Login:
         )
         return response
 
-    def _safe(self, wanted: str) -> str:
-        """Only a page of ours."""
+    def _local_url(self, next_url: str) -> str:
+        """Return the URL if it is a dashboard page, else the home page, to prevent open
+        redirects."""
         home = f"{self._address.root}/"
         try:
-            has_host = bool(urlsplit(wanted).netloc)
+            has_host = bool(urlsplit(next_url).netloc)
         except ValueError:
             return home
-        is_ours = not has_host and wanted.startswith(home) and wanted.isprintable()
-        return wanted if is_ours and "\\" not in wanted else home
+        is_ours = not has_host and next_url.startswith(home) and next_url.isprintable()
+        return next_url if is_ours and "\\" not in next_url else home
 
     def _form(
         self,
         request: web.Request,
-        wanted: str,
+        next_url: str,
         user: str = "",
-        wrong: str = "",
+        error: str = "",
         status: int = 200,
     ) -> web.Response:
-        facts = {"wanted": wanted, "name": user or self._user, "wrong": wrong}
-        page = Page("sign_in.html", facts, self._clock.wall_ms(), status)
-        return self._answers.show(request, self.session(request), page)
+        context = {"next_url": next_url, "name": user or self._user, "error": error}
+        page = Page("sign_in.html", context, self._clock.wall_ms(), status)
+        return self._responses.show(request, self.session(request), page)
 
 
 async def read_form(request: web.Request) -> Mapping[str, Sequence[str]]:
-    """Browsers send it as a query, which is ASCII."""
+    """Parse a URL-encoded form, which is ASCII."""
     try:
         return read_values((await request.read()).decode("ascii"))
     except ValueError:
@@ -156,7 +165,7 @@ async def read_form(request: web.Request) -> Mapping[str, Sequence[str]]:
 
 
 def _basic(header: str) -> tuple[str, str]:
-    """A user and a password. Raises SignedOut."""
+    """Parse a Basic header into user and password. Raises SignedOut."""
     kind, _, text = header.partition(" ")
     try:
         user, colon, password = b64decode(text).decode().partition(":")
@@ -167,7 +176,8 @@ def _basic(header: str) -> tuple[str, str]:
     return user, password
 
 
-def _cookie(request: web.Request) -> str:
-    """Browsers send a cookie to all ports of a host, and each may have such pages."""
+def _cookie_name(request: web.Request) -> str:
+    """Return the cookie's name. It includes the port, because browsers share cookies
+    between the ports of a host."""
     socket = request.transport and request.transport.get_extra_info("sockname")
     return f"felixresp-{socket[1]}" if socket else "felixresp"

@@ -1,4 +1,4 @@
-"""A memory with a limit."""
+"""An LRU cache that returns what it evicts."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ _Value = TypeVar("_Value")
 
 
 class LRUCache(OrderedDict[str, _Value], Generic[_Value]):
-    """It has what was kept or used last."""
+    """``use`` and ``keep`` mark an item as recently used; ``get`` does not."""
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, capacity: int) -> None:
         super().__init__()
-        self._most = most
+        self._capacity = capacity
 
     def use(self, name: str) -> _Value | None:
         if name not in self:
@@ -22,7 +22,7 @@ class LRUCache(OrderedDict[str, _Value], Generic[_Value]):
         return self[name]
 
     def keep(self, name: str, value: _Value) -> _Value | None:
-        """Returns what had to go for it."""
+        """Store a value, and return the evicted one, if any."""
         self[name] = value
         self.move_to_end(name)
-        return self.popitem(last=False)[1] if len(self) > self._most else None
+        return self.popitem(last=False)[1] if len(self) > self._capacity else None

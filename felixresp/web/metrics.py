@@ -1,8 +1,8 @@
-"""What a server tells, as metrics for Prometheus.
+"""Convert INFO and XOVERVIEW replies to Prometheus metrics.
 
-However many streams there are, only the worst have series of their own, and those that
-somebody named. Names follow Prometheus's rules: base units, and ``_total`` behind those
-of counters.
+To bound cardinality, only the worst streams and those that match --metrics-match get
+their own series. Names follow Prometheus conventions: base units, and ``_total`` for
+counters.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from prometheus_client.registry import Collector
 
 from felixresp.client.overview import Group, Overview, Stream, read_overview
 
-WORST = 20  # So many streams have series of their own.
-NAMED_MAX = 200  # So many of those that were named have them, too.
+WORST = 20  # Worst streams that get their own series.
+NAMED_MAX = 200  # Streams matching --metrics-match that get their own series.
 _GROUPS_MAX = 500
-_NAME_MAX = 200  # A longer name of a stream or group is cut there.
-_COMMIT_BOUNDS_US = [1 << place for place in range(6, 24)]  # Up to 8 s.
+_NAME_MAX = 200  # Stream and group names are truncated to this many bytes.
+_COMMIT_BOUNDS_US = [1 << exponent for exponent in range(6, 24)]  # Up to 8 s.
 
-# A name, a field of what was told, what one of it counts, and what it says.
-_Figure = tuple[str, str, float, str]
-_GAUGES: Sequence[_Figure] = (
+# Metric name, source field, factor to base units, help text.
+_Spec = tuple[str, str, float, str]
+_GAUGES: Sequence[_Spec] = (
     ("uptime_seconds", "uptime_in_seconds", 1, "Uptime of the server."),
     ("connected_clients", "connected_clients", 1, "Connected clients."),
     ("blocked_clients", "blocked_clients", 1, "Clients in a blocking read."),
@@ -41,7 +41,7 @@ _GAUGES: Sequence[_Figure] = (
     ("journal_bytes", "aof_current_size", 1, "Journal since the last checkpoint."),
     ("standby_servers", "servers_standing_by", 1, "Standbys available for failover."),
 )
-_COUNTERS: Sequence[_Figure] = (
+_COUNTERS: Sequence[_Spec] = (
     ("connections", "total_connections_received", 1, "Connections accepted."),
     ("refused_connections", "rejected_connections", 1, "Refused by maxclients."),
     ("commands", "total_commands_processed", 1, "Commands processed."),
@@ -59,8 +59,8 @@ _COUNTERS: Sequence[_Figure] = (
     ("skipped_entries", "entries_skipped", 1, "Entries that were deleted unfinished."),
     ("unreadable_entries", "unreadable_entries", 1, "Entries lost on a damaged disk."),
 )
-# Of these, fields of INFO are the values of a label.
-_DEATHS = {
+# Label values, and the INFO fields behind them.
+_DEAD_BY_CAUSE = {
     "attempts": "entries_dead_by_attempts",
     "consumer": "entries_dead_by_consumer",
 }
@@ -69,7 +69,7 @@ _BLOCKED = {
     "max-acked-ahead-ranges": "polls_blocked_by_acked_ahead",
     "max-dead-letters": "polls_blocked_by_dead_letters",
 }
-_GROUP_FIGURES: Sequence[_Figure] = (
+_GROUP_GAUGES: Sequence[_Spec] = (
     ("waiting_entries", "waiting", 1, "Entries that wait for a worker."),
     ("claimed_entries", "in_work", 1, "Entries in progress."),
     ("delayed_entries", "delayed", 1, "Entries in backoff before a retry."),
@@ -80,25 +80,25 @@ _GROUP_FIGURES: Sequence[_Figure] = (
 )
 
 
-def questions(match: str = "") -> Sequence[Sequence[str]]:
-    """The commands whose replies exposition() wants. ``match`` is a pattern for streams
-    that have series of their own, however well they are."""
-    asked = (("INFO",), ("XOVERVIEW", "COUNT", str(WORST)))
+def requests(match: str = "") -> Sequence[Sequence[str]]:
+    """Return the commands whose replies exposition() needs. Streams that match
+    ``match`` get their own series even when healthy."""
+    commands = (("INFO",), ("XOVERVIEW", "COUNT", str(WORST)))
     if not match:
-        return asked
-    return (*asked, ("XOVERVIEW", "MATCH", match, "COUNT", str(NAMED_MAX)))
+        return commands
+    return (*commands, ("XOVERVIEW", "MATCH", match, "COUNT", str(NAMED_MAX)))
 
 
 def exposition(replies: Sequence[Any], accept: str = "") -> tuple[bytes, str]:
-    """The metrics as text, and its content type, for a scrape with this Accept header.
-    Without replies, the server is away."""
+    """Return the body and content type for a scrape with this Accept header. Empty
+    ``replies`` means that the server is unreachable."""
     registry = CollectorRegistry()
-    registry.register(_Told(replies))
+    registry.register(_ReplyCollector(replies))
     encode, content_type = choose_encoder(accept)
     return encode(registry), content_type
 
 
-class _Told(Collector):
+class _ReplyCollector(Collector):
     def __init__(self, replies: Sequence[Any]) -> None:
         self._replies = replies
 
@@ -116,36 +116,44 @@ def _fields(info: bytes) -> Mapping[str, str]:
 
 
 def _of_server(info: Mapping[str, str]) -> Iterator[Metric]:
-    """What an older server does not tell is left out."""
+    """Yield the server's metrics, skipping fields that an older server lacks."""
     version = GaugeMetricFamily(
         "felixresp_build_info", "The server's version.", labels=["version"]
     )
     version.add_metric([info.get("felixresp_version", "")], 1)
     yield version
-    takes_data = info.get("aof_last_write_status") == "ok"
+    is_writable = info.get("aof_last_write_status") == "ok"
     yield _gauge(
-        "writable", "Whether writes are accepted: 0 on a full disk.", int(takes_data)
+        "writable", "Whether writes are accepted: 0 on a full disk.", int(is_writable)
     )
-    for name, field, unit, says in _GAUGES:
+    for name, field, unit, help_text in _GAUGES:
         if field in info:
-            yield _gauge(name, says, int(info[field]) * unit)
-    for name, field, unit, says in _COUNTERS:
+            yield _gauge(name, help_text, int(info[field]) * unit)
+    for name, field, unit, help_text in _COUNTERS:
         if field in info:
             value = int(info[field]) * unit
-            yield CounterMetricFamily(f"felixresp_{name}", says, value=value)
+            yield CounterMetricFamily(f"felixresp_{name}", help_text, value=value)
     yield _by_label(
-        "dead_entries", "Entries dead-lettered, by cause.", "cause", _DEATHS, info
+        "dead_entries",
+        "Entries dead-lettered, by cause.",
+        "cause",
+        _DEAD_BY_CAUSE,
+        info,
     )
-    says = "Polls that a limit cut short, by setting."
-    yield _by_label("blocked_polls", says, "setting", _BLOCKED, info)
+    help_text = "Polls that a limit cut short, by setting."
+    yield _by_label("blocked_polls", help_text, "setting", _BLOCKED, info)
     if "commits" in info:
         yield _commits(info)
 
 
 def _by_label(
-    name: str, says: str, label: str, fields: Mapping[str, str], info: Mapping[str, str]
+    name: str,
+    help_text: str,
+    label: str,
+    fields: Mapping[str, str],
+    info: Mapping[str, str],
 ) -> Metric:
-    counter = CounterMetricFamily(f"felixresp_{name}", says, labels=[label])
+    counter = CounterMetricFamily(f"felixresp_{name}", help_text, labels=[label])
     for value, field in fields.items():
         if field in info:
             counter.add_metric([value], int(info[field]))
@@ -153,9 +161,9 @@ def _by_label(
 
 
 def _commits(info: Mapping[str, str]) -> Metric:
-    """INFO names only the bounds where more commits are."""
-    told = [each.split("=") for each in info["commits_within_usec"].split(",") if each]
-    within = {int(bound_us): int(count) for bound_us, count in told}
+    """Build the commit histogram. INFO lists only the bounds where the count grows."""
+    pairs = [each.split("=") for each in info["commits_within_usec"].split(",") if each]
+    within = {int(bound_us): int(count) for bound_us, count in pairs}
     buckets = []
     for bound_us in _COMMIT_BOUNDS_US:
         count = max((within[known] for known in within if known <= bound_us), default=0)
@@ -172,30 +180,32 @@ def _commits(info: Mapping[str, str]) -> Metric:
 def _of_queues(overviews: Sequence[Overview]) -> Iterator[Metric]:
     if not overviews:
         return
-    every = overviews[0]
+    totals = overviews[0]
     states = GaugeMetricFamily(
         "felixresp_streams",
         "Streams, by the state of their worst group.",
         labels=["state"],
     )
-    for state, count in every.states.items():
+    for state, count in totals.states.items():
         if state not in {"look", "dead"}:
             states.add_metric([state], count)
     yield states
-    yield _gauge("streams_to_look_at", "Streams needing attention.", every.to_look_at)
-    yield _gauge("waiting_entries", "Entries that wait for a worker.", every.waiting)
-    yield _gauge("claimed_entries", "Entries in progress.", every.in_work)
-    yield _gauge("dead_letters", "Entries in dead-letter queues.", every.dead_letters)
-    says = "Age of the oldest unfinished entry."
-    yield _gauge("oldest_entry_age_seconds", says, every.oldest / 1000)
-    says = "Enqueue rate over the last minute."
-    yield _gauge("added_entries_per_second", says, every.added_rate)
-    says = "Acknowledgement rate over the last minute."
-    yield _gauge("finished_entries_per_second", says, every.finished_rate)
+    yield _gauge("streams_to_look_at", "Streams needing attention.", totals.to_look_at)
+    yield _gauge("waiting_entries", "Entries that wait for a worker.", totals.waiting)
+    yield _gauge("claimed_entries", "Entries in progress.", totals.in_work)
+    yield _gauge("dead_letters", "Entries in dead-letter queues.", totals.dead_letters)
+    help_text = "Age of the oldest unfinished entry."
+    yield _gauge("oldest_entry_age_seconds", help_text, totals.oldest / 1000)
+    help_text = "Enqueue rate over the last minute."
+    yield _gauge("added_entries_per_second", help_text, totals.added_rate)
+    help_text = "Acknowledgement rate over the last minute."
+    yield _gauge("finished_entries_per_second", help_text, totals.finished_rate)
 
-    streams = {_shown(each.key): each for told in overviews for each in told.rows}
-    says = "Streams that have no series of their own."
-    yield _gauge("unlisted_streams", says, max(every.streams - len(streams), 0))
+    streams = {
+        _label(each.key): each for overview in overviews for each in overview.rows
+    }
+    help_text = "Streams that have no series of their own."
+    yield _gauge("unlisted_streams", help_text, max(totals.streams - len(streams), 0))
     yield from _of_streams(streams)
     yield from _of_groups(_groups(streams))
 
@@ -215,7 +225,7 @@ def _of_streams(streams: Mapping[str, Stream]) -> Iterator[Metric]:
 
 def _groups(streams: Mapping[str, Stream]) -> Mapping[tuple[str, str], Group]:
     groups = {
-        (name, _shown(group.name)): group
+        (name, _label(group.name)): group
         for name, stream in streams.items()
         for group in stream.groups
     }
@@ -236,17 +246,17 @@ def _of_groups(groups: Mapping[tuple[str, str], Group]) -> Iterable[Metric]:
         state.add_metric([*names, group.state], 1)
         finished.add_metric(names, group.finished)
     yield from (state, finished)
-    for name, field, unit, says in _GROUP_FIGURES:
-        figure = GaugeMetricFamily(f"felixresp_group_{name}", says, labels=labels)
+    for name, field, unit, help_text in _GROUP_GAUGES:
+        gauge = GaugeMetricFamily(f"felixresp_group_{name}", help_text, labels=labels)
         for names, group in groups.items():
-            figure.add_metric(names, getattr(group, field) * unit)
-        yield figure
+            gauge.add_metric(names, getattr(group, field) * unit)
+        yield gauge
 
 
-def _gauge(name: str, says: str, value: float) -> Metric:
-    return GaugeMetricFamily(f"felixresp_{name}", says, value=value)
+def _gauge(name: str, help_text: str, value: float) -> Metric:
+    return GaugeMetricFamily(f"felixresp_{name}", help_text, value=value)
 
 
-def _shown(name: bytes) -> str:
-    """Names are any bytes, and may be long; labels are text."""
+def _label(name: bytes) -> str:
+    """Convert a name, which can be any bytes, to a label value of bounded length."""
     return name[:_NAME_MAX].decode("utf-8", "backslashreplace")

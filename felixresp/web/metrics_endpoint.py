@@ -1,4 +1,4 @@
-"""``/metrics``: what Prometheus asks for, as one of the server's users."""
+"""``/metrics``: the Prometheus endpoint, authenticated as one of the server's users."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from aiohttp import web
 from felixresp.client.errors import ReplyError
 from felixresp.web.backend import SignedOut, Unreachable
 from felixresp.web.login import Login
-from felixresp.web.metrics import exposition, questions
+from felixresp.web.metrics import exposition, requests
 
 
 class MetricsEndpoint:
     def __init__(self, login: Login, match: str) -> None:
-        """``match`` is a pattern for streams that always have series of their own."""
+        """Streams that match ``match`` always get their own series."""
         self._login = login
-        self._questions = questions(match)
+        self._requests = requests(match)
 
     async def metrics(self, request: web.Request) -> web.Response:
         replies = []
         try:
-            async with self._login.program(request) as server:
-                replies = [await server.ask(*words) for words in self._questions]
+            async with self._login.basic_auth(request) as server:
+                replies = [await server.ask(*arguments) for arguments in self._requests]
         except SignedOut:
             headers = {"WWW-Authenticate": 'Basic realm="felixresp"'}
             return web.Response(
@@ -29,6 +29,6 @@ class MetricsEndpoint:
         except ReplyError as error:
             return web.Response(status=403, text=str(error))
         except Unreachable:
-            replies = []  # The metrics say that, too.
+            replies = []  # Reported as felixresp_up 0.
         body, content_type = exposition(replies, request.headers.get("Accept", ""))
         return web.Response(body=body, headers={"Content-Type": content_type})

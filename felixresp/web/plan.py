@@ -1,4 +1,4 @@
-"""A change that somebody asks for: first it is a question, and then it is done."""
+"""A requested change (retry, discard, pause ...), from confirmation to command."""
 
 from __future__ import annotations
 
@@ -13,19 +13,21 @@ from felixresp.web.visit import Visit
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """How one speaks of it: “Put back 3 dead letters?”, “3 put back.”"""
+    """A kind of change and its wording: “Retry 3 dead letters?”, “3 discarded.”"""
 
-    ask: str
+    verb: str
     done: str
-    right: str  # As XGROUP DESCRIBE has it in ``allowed``.
-    place: str  # The page that shows what came of it.
-    ends: bool = False  # Something is over then.
+    permission: str  # As in ``allowed`` of XGROUP DESCRIBE.
+    route: str  # The page that shows the result.
+    is_destructive: bool = False  # Gets a red button.
 
 
 ACTIONS: Mapping[str, Action] = {
     "redrive": Action("Retry", "queued for retry", "redrive", "dead"),
-    "discard": Action("Discard", "discarded", "discard", "dead", ends=True),
-    "give-up": Action("Dead-letter", "dead-lettered", "nack", "entry", ends=True),
+    "discard": Action("Discard", "discarded", "discard", "dead", is_destructive=True),
+    "give-up": Action(
+        "Dead-letter", "dead-lettered", "nack", "entry", is_destructive=True
+    ),
     "pause": Action("Pause", "paused", "pause", "queue"),
     "resume": Action("Resume", "resumed", "pause", "queue"),
 }
@@ -33,23 +35,23 @@ ACTIONS: Mapping[str, Action] = {
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Either with the IDs of entries, or with a filter that matches ``count``."""
+    """A change to the jobs in ``ids``, or else to the ``count`` that match a filter."""
 
     do: str
     key: bytes
     group: bytes
     ids: Sequence[bytes]
-    wanted: LetterFilter
+    filters: LetterFilter
     count: int = 0
 
     @classmethod
     def read(cls, visit: Visit, now: int) -> Plan:
-        """Raises ValueError for what no page of ours asks."""
+        """Read the plan from a request. Raises ValueError if it is malformed."""
         do = visit.text("do")
         if do not in ACTIONS:
             raise ValueError(do)
         ids = visit.names("id") if visit.text("which") != "match" else ()
-        if ACTIONS[do].place == "entry" and not ids:
+        if ACTIONS[do].route == "entry" and not ids:
             raise ValueError(do)
         return cls(
             do,
@@ -61,12 +63,12 @@ class Plan:
         )
 
     @property
-    def deed(self) -> Action:
+    def action(self) -> Action:
         return ACTIONS[self.do]
 
     @property
     def is_for_letters(self) -> bool:
-        return self.deed.place == "dead"
+        return self.action.route == "dead"
 
     @property
     def amount(self) -> int:
@@ -74,39 +76,39 @@ class Plan:
 
     @property
     def may_grow(self) -> bool:
-        """Others may match by now. To read all texts twice would take too long, but a
-        limit holds then as well."""
-        return self.is_for_letters and not self.ids and not self.wanted.text
+        """Whether to recount the matches before the change. A text search is too slow
+        to repeat, and relies on LIMIT alone."""
+        return self.is_for_letters and not self.ids and not self.filters.text
 
-    def words(self, user: str, limit: int) -> Sequence[Word]:
-        """Never for more than ``limit`` where a filter says for which."""
-        place = self.key, self.group
+    def command(self, user: str, limit: int) -> Sequence[Word]:
+        """Build the command. With a filter, it changes at most ``limit`` jobs."""
+        target = self.key, self.group
         if self.do == "give-up":
             reason = f"given up by {user or 'default'}"
-            return "XNACK", *place, "FATAL", "IDS", 1, self.ids[0], "REASON", reason
+            return "XNACK", *target, "FATAL", "IDS", 1, self.ids[0], "REASON", reason
         if not self.is_for_letters:
-            return "XGROUP", self.do.upper(), *place
+            return "XGROUP", self.do.upper(), *target
         which: Sequence[Word] = self.ids
         if not self.ids:
-            if limit < 1:  # The server would take it for all.
+            if limit < 1:  # LIMIT 0 would mean all.
                 raise ValueError(limit)
-            which = "ALL", *self.wanted.words(), "LIMIT", limit
-        return "XDLQ", self.do.upper(), *place, *which
+            which = "ALL", *self.filters.arguments(), "LIMIT", limit
+        return "XDLQ", self.do.upper(), *target, *which
 
     def dry_run(self) -> Sequence[Word]:
-        """What asks how many it would be."""
-        which = "ALL", *self.wanted.words(), "DRYRUN"
+        """Build the command that only counts the matches."""
+        which = "ALL", *self.filters.arguments(), "DRYRUN"
         return "XDLQ", self.do.upper(), self.key, self.group, *which
 
     def values(self) -> Mapping[str, Value | None]:
-        """For the question, asked again."""
-        return {"do": self.do, **self.place(), **self.wanted.fixed_values()}
+        """Return the query values that show the confirmation again."""
+        return {"do": self.do, **self.route_values(), **self.filters.fixed_values()}
 
-    def place(self) -> Mapping[str, Value | None]:
-        """For a link to the page that shows what came of it."""
+    def route_values(self) -> Mapping[str, Value | None]:
+        """Return the query values of the result page."""
         values: dict[str, Value | None] = {"key": self.key, "group": self.group}
-        if self.deed.place == "entry":
+        if self.action.route == "entry":
             values["id"] = self.ids[0]
         elif self.ids:
-            values |= self.wanted.values()
+            values |= self.filters.values()
         return values

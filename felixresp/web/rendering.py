@@ -1,4 +1,4 @@
-"""Templates become pages."""
+"""The Jinja environment, with the templates' filters and globals."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ HERE = Path(__file__).parent
 
 class Rendering:
     def __init__(self, root: str, server: str) -> None:
-        """``root`` is the path that all pages lie below, and ``server`` its name."""
+        """``root`` is the path prefix of all pages; ``server`` is the server's name."""
         self._templates = Environment(
             loader=FileSystemLoader(HERE / "templates"),
             autoescape=True,
@@ -28,36 +28,36 @@ class Rendering:
         )
         self._templates.filters |= {
             "age": formatting.age,
-            "brief": escaping.shown_value,
+            "brief": escaping.printable_value,
             "clock": _clock,
             "id_time": explanations.entry_time,
             "in_url": in_url,
             "iso": _iso,
             "minute": lambda ms: _clock(ms)[:5],
-            "moment": formatting.moment,
+            "timestamp": formatting.timestamp,
             "number": formatting.number,
             "rate": formatting.rate,
-            "text": escaping.shown,
+            "text": escaping.printable,
             "url_name": name_in_url,
             "value": read_value,
         }
         self._templates.globals |= {
             "chart": chart,
             "counted": formatting.counted,
-            "link": lambda place, **values: link(root, place, values),
+            "link": lambda route, **values: link(root, route, values),
             "attempt_end": explanations.attempt_end,
-            "look": diagnosis.look,
+            "badge": diagnosis.badge,
             "sentence": diagnosis.sentence,
             "server": server,
         }
 
-    def render(self, template: str, facts: Mapping[str, object]) -> str:
-        return self._templates.get_template(template).render(facts)
+    def render(self, template: str, context: Mapping[str, object]) -> str:
+        return self._templates.get_template(template).render(context)
 
 
 def _clock(ms: int) -> str:
     """The time of day, in UTC."""
-    return formatting.moment(ms, ms)
+    return formatting.timestamp(ms, ms)
 
 
 def _iso(ms: int) -> str:

@@ -1,4 +1,4 @@
-"""From a page, or from what went wrong, to an answer of HTTP."""
+"""Turn pages, redirects and errors into HTTP responses."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from aiohttp import web
 
 from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock, seconds
-from felixresp.display.escaping import shown
+from felixresp.display.escaping import printable
 from felixresp.web.backend import NotAllowed, Unreachable
 from felixresp.web.links import link, name_from_url
 from felixresp.web.rendering import Rendering
 from felixresp.web.sessions import Session
 from felixresp.web.visit import Flash, Message, Page, Redirect, read_values
 
-_AGAIN_S = 5
-_GROUP = "This"  # Where a link names a group, that stands there.
+_RELOAD_S = 5
+_GROUP = "This"  # Replaced by the group's name if the URL has one.
 _NOTE_S = 60
-# While the server is away no rights can be checked, so only a page that is open and
-# asks again this soon keeps its figures.
+# Permissions cannot be checked while the server is unreachable, so a cached page is
+# served only to an open tab that refreshes within this time.
 _PAGE_S = 30
-_KEPT_MAX = 256 * 1024  # Pages with more characters are not kept.
-_TOLD = "told"
+_CACHED_MAX = 256 * 1024  # Pages with more characters are not cached.
+_FLASH_ID = "told"  # The query parameter with a flash message's ID.
 _MISSING = ("No such", "NOGROUP", "The XGROUP subcommand requires")
-_UNKNOWN = "unknown "  # So begins what a server says of a command that it has not.
+_UNKNOWN = "unknown "  # The start of the error for an unsupported command.
 
 
-class _Kept:
-    """A note or a page that may be shown again, but not for long."""
+class _Cached:
+    """A cached flash message or page, with its expiry time."""
 
     def __init__(self, value: Flash | Page, for_s: float) -> None:
         self.value = value
@@ -43,37 +43,38 @@ class Responses:
         self._clock = SystemClock()
         self._rendering = Rendering(root, server)
 
-    def give(
-        self, request: web.Request, session: Session, made: Page | Message | Redirect
+    def respond(
+        self, request: web.Request, session: Session, result: Page | Message | Redirect
     ) -> web.Response:
-        if isinstance(made, Message):
-            return self.say(request, session, made)
-        if isinstance(made, Redirect):
-            return self._go(session, made)
-        answer = self.show(request, session, made)
-        if len(answer.text or "") <= _KEPT_MAX:
-            session.memory.keep(request.raw_path, _Kept(made, _PAGE_S))
+        if isinstance(result, Message):
+            return self.show_message(request, session, result)
+        if isinstance(result, Redirect):
+            return self._redirect(session, result)
+        response = self.show(request, session, result)
+        if len(response.text or "") <= _CACHED_MAX:
+            session.cache.keep(request.raw_path, _Cached(result, _PAGE_S))
         else:
-            session.memory.pop(request.raw_path, None)
-        return answer
+            session.cache.pop(request.raw_path, None)
+        return response
 
     def failed(
         self, request: web.Request, session: Session, error: Exception
     ) -> web.Response:
-        """While the server is away the last figures stay, and say how old they are."""
+        """Respond with an error page, or with the cached page marked stale if the
+        server is unreachable."""
         if isinstance(error, NotAllowed):
-            session.memory.clear()
-        page = _recall(session, request.raw_path)
+            session.cache.clear()
+        page = _cached(session, request.raw_path)
         if isinstance(error, Unreachable) and isinstance(page, Page):
-            session.memory.keep(request.raw_path, _Kept(page, _PAGE_S))
-            return self.show(request, session, page, is_old=True)
-        message = self._in_words(error, session.user)
+            session.cache.keep(request.raw_path, _Cached(page, _PAGE_S))
+            return self.show(request, session, page, is_stale=True)
+        message = self._error_message(error, session.user)
         if isinstance(error, ReplyError) and (name := _group(request)):
             title = message.title.replace(_GROUP, name)
             message = replace(message, title=title)
         if request.method == "POST":
-            message = replace(message, again_s=None)  # A form is not sent twice.
-        return self.say(request, session, message)
+            message = replace(message, reload_s=None)  # Never resubmit a form.
+        return self.show_message(request, session, message)
 
     def show(
         self,
@@ -81,47 +82,47 @@ class Responses:
         session: Session,
         page: Page,
         *,
-        is_old: bool = False,
+        is_stale: bool = False,
     ) -> web.Response:
         frame = {
-            "again_s": _AGAIN_S if is_old else page.again_s,
-            "every_s": _AGAIN_S if is_old else page.every_s,
+            "reload_s": _RELOAD_S if is_stale else page.reload_s,
+            "refresh_s": _RELOAD_S if is_stale else page.refresh_s,
             "alarm": False,
             "here": request.raw_path,
-            "is_old": is_old,
-            "note": _recall(session, _note(request.query.get(_TOLD, ""))),
+            "is_stale": is_stale,
+            "note": _cached(session, _flash_key(request.query.get(_FLASH_ID, ""))),
             "now": page.now,
             "token": session.token,
             "user": session.user,
         }
         return web.Response(
-            text=self._rendering.render(page.template, {**frame, **page.facts}),
-            status=503 if is_old else page.status,
+            text=self._rendering.render(page.template, {**frame, **page.context}),
+            status=503 if is_stale else page.status,
             content_type="text/html",
         )
 
-    def say(
+    def show_message(
         self, request: web.Request, session: Session, message: Message
     ) -> web.Response:
-        facts = {"message": message}
-        now, again_s = self._clock.wall_ms(), message.again_s
-        page = Page("message.html", facts, now, message.status, again_s=again_s)
+        context = {"message": message}
+        now, reload_s = self._clock.wall_ms(), message.reload_s
+        page = Page("message.html", context, now, message.status, reload_s=reload_s)
         return self.show(request, session, page)
 
-    def _go(self, session: Session, to: Redirect) -> web.Response:
-        """The note is kept for that page, which may be loaded again."""
-        told = token_urlsafe(8) if to.note else ""
+    def _redirect(self, session: Session, to: Redirect) -> web.Response:
+        """Redirect. The flash message is cached, so it survives a refresh."""
+        flash_id = token_urlsafe(8) if to.note else ""
         if to.note:
-            session.memory.keep(_note(told), _Kept(to.note, _NOTE_S))
-        place = link(self._root, to.place, {**to.values, _TOLD: told})
-        return web.Response(status=303, headers={"Location": place})
+            session.cache.keep(_flash_key(flash_id), _Cached(to.note, _NOTE_S))
+        location = link(self._root, to.route, {**to.values, _FLASH_ID: flash_id})
+        return web.Response(status=303, headers={"Location": location})
 
-    def _in_words(self, error: Exception, user: str) -> Message:
+    def _error_message(self, error: Exception, user: str) -> Message:
         code = str(error)
         if isinstance(error, Unreachable):
             title = f"{self._server} is unreachable"
-            text = f"Retrying in {_AGAIN_S} seconds."
-            return Message(503, title, text, again_s=_AGAIN_S)
+            text = f"Retrying in {_RELOAD_S} seconds."
+            return Message(503, title, text, reload_s=_RELOAD_S)
         if isinstance(error, NotAllowed):
             text = f"User {user or 'default'} lacks the permission to view this."
             return Message(403, f"{_GROUP} is not accessible", text, code)
@@ -138,20 +139,26 @@ class Responses:
         return Message(502, "The server refused the request", code=code)
 
 
-def _recall(session: Session, name: str) -> Flash | Page | None:
-    kept = session.memory.get(name)
-    return kept.value if isinstance(kept, _Kept) and seconds() < kept.until_s else None
+def _cached(session: Session, name: str) -> Flash | Page | None:
+    cached = session.cache.get(name)
+    return (
+        cached.value
+        if isinstance(cached, _Cached) and seconds() < cached.until_s
+        else None
+    )
 
 
 def _group(request: web.Request) -> str:
-    """What the link names, if it does."""
+    """Return the group and key that the URL names, or an empty string."""
     values = read_values(request.raw_path.partition("?")[2])
     if "key" not in values or "group" not in values:
         return ""
-    key, group = (shown(name_from_url(values[name][-1])) for name in ("key", "group"))
+    key, group = (
+        printable(name_from_url(values[name][-1])) for name in ("key", "group")
+    )
     return f"{group} on {key}"
 
 
-def _note(told: str) -> str:
-    """Its name in the memory, which also has pages by their paths."""
-    return f"note {told}"
+def _flash_key(flash_id: str) -> str:
+    """Return a flash message's cache key, distinct from the pages' paths."""
+    return f"note {flash_id}"

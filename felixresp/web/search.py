@@ -1,4 +1,4 @@
-"""A look through the dead letters of a group, newest first, in small steps."""
+"""Incremental scan of a group's dead letters, newest first."""
 
 from __future__ import annotations
 
@@ -13,37 +13,37 @@ from felixresp.web.letter_filter import LetterFilter
 from felixresp.web.visit import Visit
 
 ROWS = 20
-_TURN_S = 0.2  # Then the page says how far it is.
+_TURN_S = 0.2  # Scan time per request; then the page shows the progress.
 _FIELDS, _NAME_BYTES, _VALUE_BYTES = 8, 100, 200
 
 
 class Search:
-    """It finds the letters of one page, and goes on to the end if it has to know how
-    many match."""
+    """Collects one page of dead letters. With ``all_``, it scans on to the end to count
+    the matches."""
 
     def __init__(
         self,
-        place: tuple[bytes, bytes],
-        wanted: LetterFilter,
+        target: tuple[bytes, bytes],
+        filters: LetterFilter,
         start: str,
         *,
         all_: bool,
     ) -> None:
-        self.wanted = wanted
+        self.filters = filters
         self.letters: list[Letter] = []
-        self.next = ""  # Where the next page begins; "0" if there is none.
-        self.looked_at = 0
+        self.next = ""  # The next page's cursor; "0" if there is none.
+        self.scanned = 0
         self.matched = 0
         self.is_done = False
-        self._place = place
+        self._target = target
         self._cursor = start
         self._all = all_
-        self._turn = Lock()
+        self._lock = Lock()
 
-    async def go_on(self, visit: Visit, began_s: float) -> None:
-        """To its end, or as long as one page may keep the server at work: the page
-        began then."""
-        async with self._turn:  # Two may look at the same page.
+    async def advance(self, visit: Visit, began_s: float) -> None:
+        """Scan until done, or until the request that started at ``began_s`` has used
+        its time."""
+        async with self._lock:  # Two requests may share this search.
             while not self.is_done:
                 await self._step(visit)
                 if seconds() > began_s + _TURN_S:
@@ -51,9 +51,9 @@ class Search:
 
     async def _step(self, visit: Visit) -> None:
         count = ROWS - len(self.letters) or ROWS * 50
-        request = *self._place, self._cursor, *self.wanted.words(), "COUNT", count
-        cursor, looked_at, rows = await visit.ask("XDLQ", "SCAN", *request)
-        self._cursor, self.looked_at = cursor.decode(), int(looked_at)
+        request = *self._target, self._cursor, *self.filters.arguments(), "COUNT", count
+        cursor, scanned, rows = await visit.ask("XDLQ", "SCAN", *request)
+        self._cursor, self.scanned = cursor.decode(), int(scanned)
         self.matched += len(rows)
         if len(self.letters) < ROWS:
             self.letters += [_brief(read_map(Letter, row)) for row in rows]
@@ -63,7 +63,7 @@ class Search:
 
 
 def _brief(letter: Letter) -> Letter:
-    """With as much of its entry as one line has: pages are kept for a while."""
+    """Trim the fields to what one table row shows, because pages are cached."""
     if letter.fields is None:
         return letter
     fields = [

@@ -1,8 +1,8 @@
-"""Who is signed in.
+"""Sessions of signed-in users.
 
-A session is in memory only. It ends with this program, after half a day, when its user
-signs out or is refused by the server, or when many others were at work since; and its
-connections end with it.
+Sessions are held in memory. A session ends, and its connections close, when the process
+exits, after 12 hours, on sign-out, when the server rejects its password, or on LRU
+eviction.
 """
 
 from __future__ import annotations
@@ -16,45 +16,45 @@ from felixresp.web.lru import LRUCache
 
 AGE_S = 12 * 3600
 SESSIONS_MAX = 100
-_MEMORY = 50
+_CACHE_SIZE = 50
 
 
 class Session:
-    """Somebody who looks, and what his next page must know of the last ones."""
+    """A user's connections, CSRF token, and cache of pages and searches."""
 
     def __init__(self, server: Backend, user: str) -> None:
         self.server = server
-        self.user = user  # It is empty where the server asks for no password.
-        # Every form that changes something has it.
+        self.user = user  # Empty for visitors who have not signed in.
+        # CSRF token, required by every form that changes something.
         self.token = secrets.token_urlsafe()
-        self.memory: LRUCache[object] = LRUCache(_MEMORY)
+        self.cache: LRUCache[object] = LRUCache(_CACHE_SIZE)
 
 
 class Sessions:
     def __init__(self, connect: Callable[[str, str], Backend]) -> None:
-        """``connect`` gets the name and the password of a user, or empty texts."""
+        """``connect`` takes a user name and a password, both empty for visitors."""
         self.connect = connect
         self._signed_in: LRUCache[Session] = LRUCache(SESSIONS_MAX)
         self._ending: set[asyncio.Task[None]] = set()
         self.visitor = Session(connect("", ""), "")
 
     def find(self, secret: str) -> Session:
-        """Who is not signed in gets that of all visitors, with their rights."""
+        """Return the secret's session, or the one that anonymous visitors share."""
         return self._signed_in.use(secret) or self.visitor
 
     async def start(self, user: str, password: str) -> str:
-        """The session's secret. Raises SignedOut, Away."""
+        """Sign in and return the session's secret. Raises SignedOut or Unreachable."""
         server = self.connect(user, password)
         try:
-            await server.greet()
+            await server.authenticate()
         except BaseException:
             await server.close()
             raise
         secret = secrets.token_urlsafe()
-        gone = self._signed_in.keep(secret, Session(server, user))
+        evicted = self._signed_in.keep(secret, Session(server, user))
         asyncio.get_running_loop().call_later(AGE_S, self._end_later, secret)
-        if gone:
-            await gone.server.close()
+        if evicted:
+            await evicted.server.close()
         return secret
 
     async def end(self, secret: str) -> None:
@@ -68,5 +68,5 @@ class Sessions:
 
     def _end_later(self, secret: str) -> None:
         task = asyncio.ensure_future(self.end(secret))
-        self._ending.add(task)  # Nothing else holds it.
+        self._ending.add(task)  # The event loop holds tasks only weakly.
         task.add_done_callback(self._ending.discard)

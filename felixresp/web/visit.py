@@ -1,4 +1,4 @@
-"""One request for a page, and what becomes of it."""
+"""A page request, and the results that a page handler can return."""
 
 from __future__ import annotations
 
@@ -14,36 +14,36 @@ from felixresp.clock import SystemClock
 from felixresp.web.links import name_from_url
 from felixresp.web.sessions import Session
 
-_TEXT_MAX = 1024  # No reason has more bytes, and nobody types more.
+_TEXT_MAX = 1024  # The longest failure reason.
 _NUMBER_MAX = 2**53
-SKIP_MAX = 100_000  # The server takes no more.
+SKIP_MAX = 100_000  # The largest SKIP that the server accepts.
 _CLOCK = SystemClock()
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
     template: str
-    facts: Mapping[str, object]
-    now: int  # It shows what was so at this time.
+    context: Mapping[str, object]
+    now: int  # The time of the figures, in Unix milliseconds.
     status: int = 200
-    every_s: float = 0  # An open page takes fresh figures so often, with its script.
-    again_s: int | None = None  # It is loaded again after that, also without.
+    refresh_s: float = 0  # Refresh interval of page.js; 0 for none.
+    reload_s: int | None = None  # Delay of a full reload, which needs no script.
 
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """What stands in the place of a page."""
+    """An error or notice shown instead of a page."""
 
     status: int
     title: str
     text: str = ""
-    code: str = ""  # The server's own words.
-    again_s: int | None = None
+    code: str = ""  # The server's error text, or a flag to type.
+    reload_s: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Flash:
-    """What is said above a page, once."""
+    """A short-lived notice above a page."""
 
     title: str
     text: str = ""
@@ -53,9 +53,9 @@ class Flash:
 
 @dataclass(frozen=True, slots=True)
 class Redirect:
-    """Another page, as the answer to a change."""
+    """A redirect after a change, with an optional flash message."""
 
-    place: str
+    route: str
     values: Mapping[str, Any]
     note: Flash | None = None
 
@@ -65,16 +65,16 @@ class Visit:
     session: Session
     values: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
-    async def ask(self, *words: Word) -> Any:
-        """Raises Refused, SignedOut, Away."""
-        return await self.session.server.ask(*words)
+    async def ask(self, *arguments: Word) -> Any:
+        """Run a command. Raises ReplyError, SignedOut or Unreachable."""
+        return await self.session.server.ask(*arguments)
 
     def text(self, field: str) -> str:
-        """What somebody typed, or chose from a list."""
+        """Return a text parameter, truncated."""
         return self.values.get(field, ("",))[-1][:_TEXT_MAX]
 
     def name(self, field: str) -> bytes:
-        """Of a key or whatever may be any bytes."""
+        """Return a parameter that holds a name, which can be any bytes."""
         return name_from_url(self.values.get(field, ("",))[-1])
 
     def names(self, field: str) -> Sequence[bytes]:
@@ -86,7 +86,7 @@ class Visit:
 
     @property
     def skip(self) -> int:
-        """So many rows were on the pages before."""
+        """The number of rows on earlier pages."""
         return min(self.number("skip"), SKIP_MAX)
 
     async def now(self) -> int:
@@ -98,7 +98,7 @@ class Visit:
 
 
 def read_values(pairs: str) -> Mapping[str, Sequence[str]]:
-    """Of a URL or a form. Raises ValueError for more than a page ever sends."""
+    """Parse a query or form. Raises ValueError if it has too many fields."""
     values: dict[str, list[str]] = {}
     for name, value in parse_qsl(pairs, keep_blank_values=True, max_num_fields=200):
         values.setdefault(name, []).append(value)

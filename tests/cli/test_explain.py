@@ -45,8 +45,8 @@ def test_a_group_says_what_it_waits_for(client: Redis, call: Calls) -> None:
     assert lines[0].startswith("● Active  mail senders")
     assert lines[1] == "  1 job waiting, 2 in progress."
     assert lines[4:6] == [
-        "Pending       2 in progress, 0 delayed, 0 awaiting redelivery",
-        "New           1",
+        "Pending  2 in progress, 0 delayed, 0 awaiting redelivery",
+        "New      1",
     ]
     told = f"Oldest unfinished job: {first.decode()}. w-1 has held the job for "
     assert lines[7].startswith(told)

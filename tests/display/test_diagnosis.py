@@ -5,8 +5,15 @@ from __future__ import annotations
 import pytest
 
 from felixresp.client.overview import Group, Overview, Stream
-from felixresp.display.diagnosis import LOOKS, findings, headline, look, paces, sentence
-from felixresp.display.formatting import age, counted, moment, number, rate
+from felixresp.display.diagnosis import (
+    BADGES,
+    badge,
+    findings,
+    headline,
+    sentence,
+    throughput,
+)
+from felixresp.display.formatting import age, counted, number, rate, timestamp
 
 NOW = 1_797_908_000_000  # It is 02:53:20 there.
 MINUTE = 60_000
@@ -30,9 +37,9 @@ MINUTE = 60_000
         (age(42 * MINUTE), "42 min"),
         (age(26 * 60 * MINUTE + 59_000), "1 d 2 h"),
         (age(14 * MINUTE + 22_999, 1), "14 min"),
-        (moment(NOW, NOW), "02:53:20"),
-        (moment(NOW - 3 * 60 * MINUTE, NOW), "2026-12-21 23:53:20"),
-        (moment(2**63, NOW), "9999-12-31 23:59:59"),
+        (timestamp(NOW, NOW), "02:53:20"),
+        (timestamp(NOW - 3 * 60 * MINUTE, NOW), "2026-12-21 23:53:20"),
+        (timestamp(2**63, NOW), "9999-12-31 23:59:59"),
     ],
 )
 def test_figures(written: str, expected: str) -> None:
@@ -55,7 +62,7 @@ SENTENCES = {
 }
 
 
-@pytest.mark.parametrize("state", LOOKS)
+@pytest.mark.parametrize("state", BADGES)
 def test_each_state_says_what_is_wrong(state: str) -> None:
     group = Group(
         state=state,
@@ -83,8 +90,8 @@ def test_a_state_of_a_later_server_needs_a_look() -> None:
 
     (found,) = findings(Overview(worst=[Stream(groups=[group])]))
 
-    assert found.look == look("upside-down")
-    assert found.look.word == "Upside-down"
+    assert found.badge == badge("upside-down")
+    assert found.badge.label == "Upside-down"
     assert found.sentence == "1 job waiting, 0 in progress."
 
 
@@ -112,7 +119,7 @@ def test_a_pause_needs_a_look_if_entries_wait() -> None:
 def test_slow_queues_are_told_by_the_minute(
     added: float, finished: float, told: str
 ) -> None:
-    assert paces(added, finished) == told
+    assert throughput(added, finished) == told
 
 
 @pytest.mark.parametrize(

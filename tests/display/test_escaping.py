@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from felixresp.display.escaping import (
-    cut,
     json_lines,
-    shown,
-    shown_value,
-    shown_whole,
-    typed,
+    printable,
+    printable_value,
+    shell_quoted,
+    truncate,
+    value_lines,
     whole_characters,
     width,
     wrapped,
@@ -46,21 +46,21 @@ JSON = st.recursive(
     ],
 )
 def test_what_is_not_seen_is_written_out(stored: bytes, expected: str) -> None:
-    assert shown(stored) == expected
+    assert printable(stored) == expected
 
 
 @given(st.binary())
 def test_only_what_is_seen_remains(stored: bytes) -> None:
-    text = shown(stored)
+    text = printable(stored)
 
     assert all(char.isprintable() or char.isspace() for char in text)
     assert not set(text) & set("\r\n\t\x0b\x0c\x1c\x1d\x1e\x85\u2028\u2029")
 
 
 def test_a_value_that_is_no_text_is_hex() -> None:
-    assert shown_value(b"\x89PNG") == "89 50 4e 47 (4 bytes)"
-    assert shown_value(bytes(2048) + b"\xff").endswith("00 … (2,049 bytes)")
-    assert shown_value(b"a\tb") == r"a\tb"
+    assert printable_value(b"\x89PNG") == "89 50 4e 47 (4 bytes)"
+    assert printable_value(bytes(2048) + b"\xff").endswith("00 … (2,049 bytes)")
+    assert printable_value(b"a\tb") == r"a\tb"
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_value_that_is_no_text_is_hex() -> None:
 def test_a_payload_is_laid_out_but_stays_the_same(
     stored: bytes, lines: list[str]
 ) -> None:
-    assert shown_whole(stored) == lines
+    assert value_lines(stored) == lines
 
 
 @given(JSON, st.sampled_from([None, 1]))
@@ -125,7 +125,7 @@ def test_a_character_that_was_cut_is_left_out() -> None:
     ],
 )
 def test_text_is_cut_by_columns(text: str, columns: int, expected: str) -> None:
-    found = cut(text, columns)
+    found = truncate(text, columns)
 
     assert found == expected
     assert width(found) <= columns
@@ -133,7 +133,7 @@ def test_text_is_cut_by_columns(text: str, columns: int, expected: str) -> None:
 
 @given(st.text(), st.integers(1, 40))
 def test_no_text_takes_more_columns(text: str, columns: int) -> None:
-    assert width(cut(text, columns)) <= columns
+    assert width(truncate(text, columns)) <= columns
 
 
 @pytest.mark.parametrize(
@@ -161,7 +161,9 @@ def test_wrapping_loses_nothing(text: str, columns: int) -> None:
 def test_a_shell_reads_the_same_word(data: bytes) -> None:
     require("bash")
     said = subprocess.run(
-        ["bash", "-c", f"printf %s {typed(data)}"], capture_output=True, check=True
+        ["bash", "-c", f"printf %s {shell_quoted(data)}"],
+        capture_output=True,
+        check=True,
     )
 
     assert said.stdout == data

@@ -10,7 +10,7 @@ from felixresp.display.explanations import (
     entry_state,
     entry_time,
     finished_part,
-    holdup,
+    oldest_unfinished,
 )
 
 NOW = 1_797_908_000_000  # It is 02:53:20 there.
@@ -31,8 +31,8 @@ DEAD = {"state": "dead", "present": 1, "attempts": 5, "last_reason": b"410 Gone\
         (
             {"state": "finished"},
             None,
-            "Acknowledged",
-            "The history of a finished job is not kept.",
+            "Done",
+            "Acknowledged, discarded or skipped. Its history is not kept.",
         ),
         ({"state": "absent"}, None, "Deleted", "The entry is no longer in the stream."),
         (
@@ -102,7 +102,7 @@ def test_work_says_what_follows(attempts_max: int, told: str) -> None:
 
     assert why == f"hook-3 has held the job for 12 s: {told}"
     start = "Oldest unfinished job: 1797907651204-0. "
-    assert holdup(story, attempts_max, NOW) == start + why
+    assert oldest_unfinished(story, attempts_max, NOW) == start + why
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,9 @@ def test_nobody_is_promised_what_a_group_holds_back(
     story = EntryStory(id=ID, state="owed", present=1, attempts=2)
 
     assert entry_state(story, None, 5, NOW, blocked_by) == ("Awaiting redelivery", told)
-    assert holdup(story, 5, NOW, blocked_by).endswith(f"{ID.decode()}. {told}")
+    assert oldest_unfinished(story, 5, NOW, blocked_by).endswith(
+        f"{ID.decode()}. {told}"
+    )
 
 
 def test_an_attempt_says_how_it_ended() -> None:

@@ -16,7 +16,7 @@ def test_the_last_figures_stay_and_say_how_old_they_are(tmp_path: Path) -> None:
     with ServerProcess.start(tmp_path) as server, Reader(server.url) as reader:
         with Redis(HOST, server.port) as redis:
             redis.xadd("mail", {"to": "alice"})
-        assert "unreachable" not in visible(reader.get("/").html)
+        assert "unreachable since" not in visible(reader.get("/").html)
         server.terminate()
 
         found = reader.get("/")
@@ -39,7 +39,7 @@ def test_an_answer_may_take_longer_than_redis_py_waits_by_itself(
     async def ask(server: Backend) -> object:
         try:
             words = "XREAD", "BLOCK", 5500, "STREAMS", "mail", "$"
-            return await server.ask(*words, patience_s=60)
+            return await server.ask(*words, timeout_s=60)
         finally:
             await server.close()
 

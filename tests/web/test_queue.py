@@ -93,7 +93,7 @@ def test_an_entry_has_its_history(reader: Reader, ids: list[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("number", "word"), [(0, "In progress"), (1, "Acknowledged"), (2, "New")]
+    ("number", "word"), [(0, "In progress"), (1, "Done"), (2, "New")]
 )
 def test_an_entry_tells_its_state(
     reader: Reader, ids: list[str], number: int, word: str

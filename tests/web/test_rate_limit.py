@@ -76,4 +76,4 @@ def test_it_does_not_remember_the_whole_internet() -> None:
     for number in range(30_000):
         tries.begin(f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}")
 
-    assert len(tries._wrong) == 10_000
+    assert len(tries._failures) == 10_000

@@ -120,7 +120,7 @@ def test_no_button_is_shown_in_vain(outside: Reader, closed: Redis) -> None:
 
     found = outside.get("/")
     assert "Resume…" not in found.text
-    assert found.links["See why"].startswith("/queue?key=mail")
+    assert found.links["Details"].startswith("/queue?key=mail")
     for do, right in (
         ("resume", "@manage"),
         ("discard", "@manage"),

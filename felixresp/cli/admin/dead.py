@@ -1,4 +1,4 @@
-"""``felixresp dead``: dead letters, why they died, and what becomes of them."""
+"""``felixresp dead``: the parser and dispatch of the dead-letter commands."""
 
 from __future__ import annotations
 
@@ -15,25 +15,24 @@ def parser() -> ArgumentParser:
 
 
 def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
-    """That of the whole, and those of its commands."""
-    made = Parser(
+    """Return the top-level parser, and the subcommands' parsers by name."""
+    command = Parser(
         prog="felixresp dead",
         description="Inspect, redrive or discard the jobs in a dead-letter queue (DLQ):"
         " those that used up their attempts or failed permanently.",
     )
-    commands = made.add_subparsers(required=True, metavar="COMMAND")
+    commands = command.add_subparsers(required=True, metavar="COMMAND")
     dead_list.add_parser(commands)
     entry.add_parser(commands)
     dead_change.add_parsers(commands)
-    return made, commands.choices
+    return command, commands.choices
 
 
-def run(words: Sequence[str]) -> int:
-    """The exit status."""
-    whole, commands = _parsers()
-    if words and words[0] in commands:
-        # The whole would not take an ID behind a flag.
-        given = commands[words[0]].parse_intermixed_args(words[1:])
+def run(argv: Sequence[str]) -> int:
+    top_level, commands = _parsers()
+    if argv and argv[0] in commands:
+        # The top-level parser would not accept an ID after a flag.
+        args = commands[argv[0]].parse_intermixed_args(argv[1:])
     else:
-        given = whole.parse_args(words)  # It ends here, with the help or an error.
-    return perform(given.act, given)
+        args = top_level.parse_args(argv)  # Exits with the help or an error.
+    return perform(args.act, args)

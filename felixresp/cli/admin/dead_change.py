@@ -1,5 +1,5 @@
-"""``felixresp dead redrive`` and ``discard``: what would be done, a question, and then
-just that."""
+"""``felixresp dead redrive`` and ``discard``: preview, confirm, and then change exactly
+the previewed dead letters."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from felixresp.client.errors import FatalError
 from felixresp.client.reply_maps import read_map
 from felixresp.display.formatting import counted, number
 
-_MORE = """
+_EPILOG = """
 examples:
   felixresp dead {0} mail senders 1797906491730-0
   felixresp dead {0} mail senders --reason timeout --until 10m --yes
@@ -36,9 +36,9 @@ Select dead letters by ID, by filters, or with --all. The command previews the
 selection and asks for confirmation. Jobs that fail after the preview are not
 affected.
 """
-_LATEST = 3  # So many are shown of those that a filter finds.
-_SHOWN_MAX = 20  # So many of those that were named.
-_AT_ONCE = 1000  # So many IDs go into one request.
+_LATEST = 3  # Dead letters previewed for a filter.
+_SHOWN_MAX = 20  # Dead letters previewed for a selection by ID.
+_BATCH = 1000  # IDs per request.
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class _Change:
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
-    """What is shown, and the requests that do it."""
+    """The preview, and the requests that carry out the change."""
 
     count: int
     reasons: Sequence[Reason]
@@ -85,72 +85,76 @@ _CHANGES = (
 
 def add_parsers(commands: Subparsers) -> None:
     for change in _CHANGES:
-        made = commands.add_parser(change.name, help=change.summary)
-        describe(made, change.description, _MORE.format(change.name))
-        made.add_argument("key", help="name of the queue (the stream's key)")
-        made.add_argument("group", help="name of the consumer group")
-        made.add_argument(
+        command = commands.add_parser(change.name, help=change.summary)
+        describe(command, change.description, _EPILOG.format(change.name))
+        command.add_argument("key", help="name of the queue (the stream's key)")
+        command.add_argument("group", help="name of the consumer group")
+        command.add_argument(
             "id", nargs="*", help=f"entry IDs of the dead letters to {change.name}"
         )
-        add_filters(made)
-        made.add_argument("--all", action="store_true", help="select every dead letter")
-        made.add_argument(
+        add_filters(command)
+        command.add_argument(
+            "--all", action="store_true", help="select every dead letter"
+        )
+        command.add_argument(
             "--limit",
             type=int,
             metavar="N",
             help=f"{change.name} at most N dead letters",
         )
-        made.add_argument(
+        command.add_argument(
             "--dry-run",
             action="store_true",
             help="preview the selection and change nothing",
         )
-        made.add_argument(
+        command.add_argument(
             "--yes", action="store_true", help="do not ask for confirmation"
         )
-        made.set_defaults(act=_run, change=change)
+        command.set_defaults(act=_run, change=change)
 
 
-def _run(server: Client, given: Namespace) -> int:
-    wanted, change = search(server, given), given.change
-    if bool(given.id) + bool(wanted.filters) + given.all != 1:
+def _run(server: Client, args: Namespace) -> int:
+    selection, change = search(server, args), args.change
+    if bool(args.id) + bool(selection.filters) + args.all != 1:
         msg = "select dead letters in one way: by IDs, by filters or with --all"
         raise FatalError(msg)
     terminal = Terminal()
-    if given.id:
-        plan = _one_by_one(wanted, change, _named(wanted, given.id))
-    elif given.limit is not None or "TEXT" in wanted.filters:
-        count = ALL if given.limit is None else given.limit
-        found = wanted.letters(count, terminal.tell_looked_at)
-        plan = _one_by_one(wanted, change, chain.from_iterable(found))
-        terminal.tell("")
+    if args.id:
+        plan = _plan_by_ids(selection, change, _by_ids(selection, args.id))
+    elif args.limit is not None or "TEXT" in selection.filters:
+        count = ALL if args.limit is None else args.limit
+        found = selection.letters(count, terminal.show_scanned)
+        plan = _plan_by_ids(selection, change, chain.from_iterable(found))
+        terminal.show_progress("")
     else:
-        plan = _together(wanted, change)
-    if not given.json and (given.dry_run or not given.yes):
+        plan = _plan_by_filter(selection, change)
+    if not args.json and (args.dry_run or not args.yes):
         for line in _preview(terminal, plan, server_time(server)):
             print(line)
-    does_it = plan.count and not given.dry_run
-    if does_it and not given.yes and not _agreed(change, plan.count, given):
+    applies = plan.count and not args.dry_run
+    if applies and not args.yes and not _confirmed(change, plan.count, args):
         print(f"Nothing was {change.done}.")
         return 1
-    done = sum(server.ask(*words) for words in plan.requests) if does_it else 0
-    if given.json:
+    done = sum(server.ask(*request) for request in plan.requests) if applies else 0
+    if args.json:
         print(json_line({"found": plan.count, "done": done, "reasons": plan.reasons}))
-    elif not given.dry_run:
+    elif not args.dry_run:
         print(_result(change, plan.count, done))
     return 0
 
 
-def _named(wanted: Search, ids: Sequence[str]) -> Sequence[Letter]:
-    """Those of them that are on the list."""
+def _by_ids(selection: Search, ids: Sequence[str]) -> Sequence[Letter]:
+    """Return the dead letters with these IDs, skipping other IDs."""
     letters = []
     for id_ in dict.fromkeys(map(os.fsencode, ids)):
-        letters += [read_map(Letter, row) for row in wanted.ask("LIST", id_, id_)]
+        letters += [read_map(Letter, row) for row in selection.ask("LIST", id_, id_)]
     return letters
 
 
-def _one_by_one(wanted: Search, change: _Change, letters: Iterable[Letter]) -> _Plan:
-    """By their IDs. A search in the fields looks into every entry, and does so once."""
+def _plan_by_ids(
+    selection: Search, change: _Change, letters: Iterable[Letter]
+) -> _Plan:
+    """Plan a change by ID, so that a text search scans the entries only once."""
     ids, first = [], list[Letter]()
     for letter in letters:
         if letter.present or not change.needs_entry:
@@ -158,20 +162,21 @@ def _one_by_one(wanted: Search, change: _Change, letters: Iterable[Letter]) -> _
         if len(first) < _SHOWN_MAX:
             first.append(letter)
     requests: list[Request] = [
-        ("XDLQ", change.name, wanted.key, wanted.group, *ids[at : at + _AT_ONCE])
-        for at in range(0, len(ids), _AT_ONCE)
+        ("XDLQ", change.name, selection.key, selection.group, *ids[at : at + _BATCH])
+        for at in range(0, len(ids), _BATCH)
     ]
     return _Plan(len(ids), (), first, requests)
 
 
-def _together(wanted: Search, change: _Change) -> _Plan:
-    """What dies after the latest of them is left out, however long somebody thinks."""
-    latest = next(wanted.letters(_LATEST), ())
+def _plan_by_filter(selection: Search, change: _Change) -> _Plan:
+    """Plan a change by filter. Its time bound excludes jobs that fail after the
+    preview, however long the confirmation takes."""
+    latest = next(selection.letters(_LATEST), ())
     if not latest:
         return _Plan(0, (), (), ())
-    fixed = wanted.until(latest[0].dead_at + 1)
+    fixed = selection.until(latest[0].dead_at + 1)
     count = fixed.ask(change.name, "ALL", "DRYRUN")
-    request = fixed.words(change.name, "ALL", "LIMIT", count)
+    request = fixed.request(change.name, "ALL", "LIMIT", count)
     return _Plan(count, fixed.reasons(), latest, [request])
 
 
@@ -183,13 +188,13 @@ def _preview(terminal: Terminal, plan: _Plan, now: int) -> Iterator[str]:
     if plan.latest:
         yield ""
         yield from letter_lines(terminal, plan.latest, now)
-    gone = sum(one.count for one in plan.reasons) - plan.count
-    if gone > 0:
-        yield f"{number(gone)} more can only be discarded: deleted from the stream."
+    deleted = sum(one.count for one in plan.reasons) - plan.count
+    if deleted > 0:
+        yield f"{number(deleted)} more can only be discarded: deleted from the stream."
 
 
-def _agreed(change: _Change, count: int, given: Namespace) -> bool:
-    if given.json or not sys.stdin.isatty():
+def _confirmed(change: _Change, count: int, args: Namespace) -> bool:
+    if args.json or not sys.stdin.isatty():
         msg = "cannot ask for confirmation: pass --yes or --dry-run"
         raise FatalError(msg)
     try:
@@ -201,7 +206,7 @@ def _agreed(change: _Change, count: int, given: Namespace) -> bool:
 
 
 def _result(change: _Change, count: int, done: int) -> str:
-    told = f"{number(done)} {change.done}."
+    text = f"{number(done)} {change.done}."
     if done < count:
-        return f"{told} {number(count - done)} had already been removed."
-    return told
+        return f"{text} {number(count - done)} had already been removed."
+    return text

@@ -1,4 +1,4 @@
-"""``felixresp dead list``: which dead letters there are, and why."""
+"""``felixresp dead list``: list dead letters and their failure reasons."""
 
 from __future__ import annotations
 
@@ -24,79 +24,80 @@ from felixresp.client.details import REASONS_MAX, Letter, Reason
 from felixresp.client.errors import FatalError
 from felixresp.client.overview import Overview, read_overview
 from felixresp.client.reply_maps import named
-from felixresp.display.escaping import shown
+from felixresp.display.escaping import printable
 from felixresp.display.formatting import counted, number
 
 _DESCRIPTION = "List a group's dead letters, newest first, with their failure reasons."
-_MORE = """
+_EPILOG = """
 examples:
   felixresp dead list                   the groups that have dead letters
   felixresp dead list mail senders --since 1h --reason timeout
 
 With --json, each dead letter is one line.
 """
-_GROUPS_MAX = 10_000  # A server shows no more at once.
+_GROUPS_MAX = 10_000  # The largest COUNT of XOVERVIEW.
 _TABLE_ROWS = 1000
 
 
 def add_parser(commands: Subparsers) -> None:
-    made = commands.add_parser("list", help="list dead letters and their reasons")
-    describe(made, _DESCRIPTION, _MORE)
-    made.add_argument(
+    command = commands.add_parser("list", help="list dead letters and their reasons")
+    describe(command, _DESCRIPTION, _EPILOG)
+    command.add_argument(
         "key",
         nargs="?",
         help="name of the queue; without it, list the groups that have dead letters",
     )
-    made.add_argument(
+    command.add_argument(
         "group",
         nargs="?",
         help="name of the consumer group; required if the queue has several",
     )
-    add_filters(made)
-    made.add_argument(
+    add_filters(command)
+    command.add_argument(
         "--count",
         type=int,
         default=20,
         metavar="N",
         help="number of dead letters to list (default: 20)",
     )
-    made.add_argument(
+    command.add_argument(
         "--all", action="store_true", help="list every matching dead letter"
     )
-    made.set_defaults(act=_list)
+    command.set_defaults(act=_list)
 
 
-def _list(server: Client, given: Namespace) -> int:
-    for line in _lines(server, given):
+def _list(server: Client, args: Namespace) -> int:
+    for line in _lines(server, args):
         print(line)
     return 0
 
 
-def _lines(server: Client, given: Namespace) -> Iterable[str]:
+def _lines(server: Client, args: Namespace) -> Iterable[str]:
     terminal = Terminal()
-    if given.key is None:
-        words = "XOVERVIEW", "STATE", "dead", "SORT", "dead-letters"
-        overview = read_overview(server.ask(*words, "COUNT", _GROUPS_MAX))
-        return _groups(terminal, overview, as_json=given.json)
-    if given.group is None:
-        given.group = _only_group(server, os.fsencode(given.key))
-    wanted, count = search(server, given), ALL if given.all else given.count
-    if given.json:
-        return map(json_line, chain.from_iterable(wanted.letters(count)))
-    return _letters(terminal, wanted, count)
+    if args.key is None:
+        arguments = "XOVERVIEW", "STATE", "dead", "SORT", "dead-letters"
+        overview = read_overview(server.ask(*arguments, "COUNT", _GROUPS_MAX))
+        return _groups(terminal, overview, as_json=args.json)
+    if args.group is None:
+        args.group = _only_group(server, os.fsencode(args.key))
+    selection, count = search(server, args), ALL if args.all else args.count
+    if args.json:
+        return map(json_line, chain.from_iterable(selection.letters(count)))
+    return _letters(terminal, selection, count)
 
 
 def _only_group(server: Client, key: bytes) -> str:
-    """Raises Stopped where it has to be named."""
+    """Return the queue's only group. Raises FatalError if it has none or several."""
     names = [named(group)["name"] for group in server.ask("XINFO", "GROUPS", key)]
     if len(names) != 1:
-        msg = f"which group? {shown(key)} has {', '.join(map(shown, names)) or 'none'}"
+        groups = ", ".join(map(printable, names)) or "none"
+        msg = f"which group? {printable(key)} has {groups}"
         raise FatalError(msg)
     return os.fsdecode(names[0])
 
 
 def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterator[str]:
-    """Those that have dead letters."""
+    """List the groups that have dead letters."""
     found = [
         (stream.key, group)
         for stream in overview.rows
@@ -117,51 +118,56 @@ def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterato
         Column("Last hour"),
     )
     rows = [
-        (shown(key), shown(one.name), number(one.dead_letters), number(one.dead_hour))
+        (
+            printable(key),
+            printable(one.name),
+            number(one.dead_letters),
+            number(one.dead_hour),
+        )
         for key, one in found
     ]
     yield from terminal.table(columns, rows)
 
 
-def _letters(terminal: Terminal, wanted: Search, count: int) -> Iterator[str]:
-    """First the reasons, but not for a search in the fields: that looks into every
-    entry, and does so once."""
-    place = f"{shown(wanted.key)} {shown(wanted.group)}"
-    now = server_time(wanted.server)
-    if "TEXT" in wanted.filters:
-        yield terminal.paint(f"Dead letters of {place} with this text", BOLD)
+def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]:
+    """List the reasons, then the dead letters. A text search omits the reasons, which
+    would scan every entry a second time."""
+    target = f"{printable(selection.key)} {printable(selection.group)}"
+    now = server_time(selection.server)
+    if "TEXT" in selection.filters:
+        yield terminal.paint(f"Dead letters of {target} with this text", BOLD)
     else:
-        reasons = wanted.reasons()
-        yield terminal.paint(f"{_total(wanted, reasons)} of {place}", BOLD)
+        reasons = selection.reasons()
+        yield terminal.paint(f"{_total(selection, reasons)} of {target}", BOLD)
         if not reasons:
             return
         yield ""
         yield from reason_lines(terminal, reasons, now)
-    for letters in _together(terminal, wanted, count):
+    for letters in _batches(terminal, selection, count):
         yield ""
         yield from letter_lines(terminal, letters, now)
 
 
-def _total(wanted: Search, reasons: Sequence[Reason]) -> str:
+def _total(selection: Search, reasons: Sequence[Reason]) -> str:
     total = counted(sum(one.count for one in reasons), "dead letter")
     if len(reasons) < REASONS_MAX:
         return total
-    if wanted.filters:
+    if selection.filters:
         return f"At least {total}"
-    return counted(wanted.ask("LEN"), "dead letter")
+    return counted(selection.ask("LEN"), "dead letter")
 
 
-def _together(
-    terminal: Terminal, wanted: Search, count: int
+def _batches(
+    terminal: Terminal, selection: Search, count: int
 ) -> Iterator[Sequence[Letter]]:
-    """As many as one table has: a reply may have few of them, or none."""
+    """Collect a table's worth of rows at a time: a reply may hold few, or none."""
     found: list[Letter] = []
-    for some in wanted.letters(count, terminal.tell_looked_at):
-        found += some
+    for page in selection.letters(count, terminal.show_scanned):
+        found += page
         if len(found) >= _TABLE_ROWS:
-            terminal.tell("")
+            terminal.show_progress("")
             yield found
             found = []
-    terminal.tell("")
+    terminal.show_progress("")
     if found:
         yield found

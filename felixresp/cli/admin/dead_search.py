@@ -1,4 +1,4 @@
-"""Which dead letters are meant: by reason, cause, time of death and text."""
+"""Dead-letter filters (reason, cause, time, text), and the scan that applies them."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from felixresp.client.reply_maps import read_map
 
 _UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _AGE = re.compile(r"(\d{1,9})([smhd])")
-ALL = 2**62  # There are not so many.
+ALL = 2**62  # A count that is never reached.
 _PAGE = 1000
-_END = b"0"  # It is the first cursor too.
+_END = b"0"  # Also the first cursor.
 
 
 def add_filters(parser: ArgumentParser) -> None:
@@ -40,22 +40,22 @@ def add_filters(parser: ArgumentParser) -> None:
     )
     group.add_argument(
         "--since",
-        type=_moment,
+        type=_parse_time,
         metavar="WHEN",
         help="dead-lettered since WHEN: an age such as 30s, 15m, 2h or 7d, or a UTC"
         " time such as 2030-01-31T23:59",
     )
     group.add_argument(
         "--until",
-        type=_moment,
+        type=_parse_time,
         metavar="WHEN",
         help="dead-lettered before WHEN: an age such as 2h, or a UTC time",
     )
     group.add_argument("--text", help="a field of the job contains TEXT")
 
 
-def _moment(text: str) -> int:
-    """Unix milliseconds; an age is below 0."""
+def _parse_time(text: str) -> int:
+    """Parse a time as Unix milliseconds, or an age as a negative number."""
     if found := _AGE.fullmatch(text):
         return -int(found[1]) * _UNITS_MS[found[2]]
     try:
@@ -68,7 +68,7 @@ def _moment(text: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """Dead letters of one group; ``filters`` are options of XDLQ with their values."""
+    """A selection of one group's dead letters. ``filters`` are XDLQ options."""
 
     server: Client
     key: bytes
@@ -76,33 +76,33 @@ class Search:
     filters: Mapping[str, Word]
 
     def until(self, ms: int) -> Search:
-        """Those of them that died before."""
+        """Narrow the selection to jobs dead-lettered before ``ms``."""
         return replace(self, filters={**self.filters, "UNTIL": ms})
 
-    def words(self, subcommand: str, *words: Word) -> Request:
-        """The filters come last."""
+    def request(self, subcommand: str, *arguments: Word) -> Request:
+        """Build an XDLQ request, with the filters last."""
         options = (word for option in self.filters.items() for word in option)
-        return "XDLQ", subcommand, self.key, self.group, *words, *options
+        return "XDLQ", subcommand, self.key, self.group, *arguments, *options
 
-    def ask(self, subcommand: str, *words: Word) -> Any:
-        return self.server.ask(*self.words(subcommand, *words))
+    def ask(self, subcommand: str, *arguments: Word) -> Any:
+        return self.server.ask(*self.request(subcommand, *arguments))
 
     def reasons(self) -> Sequence[Reason]:
-        """Most frequent first."""
+        """Return the failure reasons, most frequent first."""
         rows = self.ask("REASONS", "COUNT", REASONS_MAX)
         return [read_map(Reason, row) for row in rows]
 
     def letters(
-        self, count: int, tell: Callable[[int], object] = lambda _: None
+        self, count: int, on_progress: Callable[[int], object] = lambda _: None
     ) -> Iterator[Sequence[Letter]]:
-        """So many, latest first, some at a time. ``tell`` hears how many were looked
-        at: a search in the fields may take long."""
+        """Yield up to ``count`` dead letters in pages, newest first. ``on_progress``
+        gets the number scanned, as a text search can be slow."""
         cursor, left = _END, count
         while left > 0:
             page = min(left, _PAGE)
-            cursor, looked, rows = self.ask("SCAN", cursor, "COUNT", page)
+            cursor, scanned, rows = self.ask("SCAN", cursor, "COUNT", page)
             if cursor != _END:
-                tell(looked)
+                on_progress(scanned)
             if rows:
                 yield [read_map(Letter, row) for row in rows[:left]]
                 left -= len(rows)
@@ -110,23 +110,23 @@ class Search:
                 return
 
 
-def search(server: Client, given: Namespace) -> Search:
-    """As the filters say that were typed."""
+def search(server: Client, args: Namespace) -> Search:
+    """Build the selection from the command line's filters."""
     filters: dict[str, Word] = {}
     for option, text in (
-        ("REASON", given.reason),
-        ("REASONIS", given.reason_is),
-        ("CAUSE", given.cause),
-        ("TEXT", given.text),
+        ("REASON", args.reason),
+        ("REASONIS", args.reason_is),
+        ("CAUSE", args.cause),
+        ("TEXT", args.text),
     ):
         if text is not None:
             filters[option] = os.fsencode(text)
-    for option, ms in (("SINCE", given.since), ("UNTIL", given.until)):
+    for option, ms in (("SINCE", args.since), ("UNTIL", args.until)):
         if ms is not None:
             filters[option] = ms if ms >= 0 else server_time(server) + ms
-    return Search(server, os.fsencode(given.key), os.fsencode(given.group), filters)
+    return Search(server, os.fsencode(args.key), os.fsencode(args.group), filters)
 
 
 def server_time(server: Client) -> int:
-    """In unix milliseconds."""
+    """Return the server's time in Unix milliseconds."""
     return read_overview(server.ask(*NOW)).now

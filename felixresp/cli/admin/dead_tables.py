@@ -1,4 +1,4 @@
-"""Dead letters and their reasons, as lines."""
+"""Tables of dead letters and of their failure reasons."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from collections.abc import Iterator, Sequence
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.details import REASONS_MAX, Letter, Reason
-from felixresp.display.escaping import shown, shown_value, whole_characters
+from felixresp.display.escaping import printable, printable_value, whole_characters
 from felixresp.display.formatting import age, number
 
-_SHOWN = 10
+_REASONS_SHOWN = 10
 _CAUSES = {"attempts": "attempts exhausted", "consumer": "failed permanently"}
-_GONE = "(no longer in the stream)"
+_DELETED = "(no longer in the stream)"
 
 
 def reason_lines(
     terminal: Terminal, reasons: Sequence[Reason], now: int
 ) -> Iterator[str]:
-    """Most frequent first."""
+    """Yield a table of the most frequent reasons."""
     columns = (
         Column("Count"),
-        Column("Last", leaves=1),
-        Column("Cause", is_name=True, leaves=2),
+        Column("Last", drop_order=1),
+        Column("Cause", is_name=True, drop_order=2),
         Column("Reason", is_name=True),
     )
     rows = [
@@ -30,14 +30,14 @@ def reason_lines(
             number(one.count),
             f"{age(now - one.last, 1)} ago",
             _CAUSES.get(one.cause, one.cause),
-            shown(one.reason) or "(none given)",
+            printable(one.reason) or "(none given)",
         )
-        for one in reasons[:_SHOWN]
+        for one in reasons[:_REASONS_SHOWN]
     ]
     yield from terminal.table(columns, rows)
-    if len(reasons) > _SHOWN:
+    if len(reasons) > _REASONS_SHOWN:
         at_least = "at least " if len(reasons) == REASONS_MAX else ""
-        yield f"and {at_least}{number(len(reasons) - _SHOWN)} more reasons"
+        yield f"and {at_least}{number(len(reasons) - _REASONS_SHOWN)} more reasons"
 
 
 def letter_lines(
@@ -46,18 +46,18 @@ def letter_lines(
     columns = (
         Column("Entry"),
         Column("Failed"),
-        Column("Attempts", leaves=2),
-        Column("Last worker", is_name=True, leaves=1),
+        Column("Attempts", drop_order=2),
+        Column("Last worker", is_name=True, drop_order=1),
         Column("Reason", is_name=True),
         Column("Fields", is_name=True),
     )
     rows = [
         (
-            shown(one.id),
+            printable(one.id),
             f"{age(now - one.dead_at, 1)} ago",
             number(one.attempts),
-            shown(one.last_consumer),
-            shown(one.reason),
+            printable(one.last_consumer),
+            printable(one.reason),
             _fields(one),
         )
         for one in letters
@@ -67,10 +67,12 @@ def letter_lines(
 
 def _fields(letter: Letter) -> str:
     if not letter.present:
-        return _GONE
+        return _DELETED
     fields = letter.fields or ()
     if letter.cut:
         fields = [
             (whole_characters(name), whole_characters(one)) for name, one in fields
         ]
-    return " ".join(f"{shown(name)}={shown_value(value)}" for name, value in fields)
+    return " ".join(
+        f"{printable(name)}={printable_value(value)}" for name, value in fields
+    )

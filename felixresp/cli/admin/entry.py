@@ -1,4 +1,4 @@
-"""One entry: what became of it, each attempt, and its fields."""
+"""Show one job, for ``dead show`` and ``explain``: state, attempts and fields."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from felixresp.cli.output.terminal import BOLD, GREY, Terminal
 from felixresp.client.connection import Client, checked
 from felixresp.client.details import Description, EntryStory, Letter
 from felixresp.client.reply_maps import read_map
-from felixresp.display.escaping import shown, shown_whole, typed
+from felixresp.display.escaping import printable, shell_quoted, value_lines
 from felixresp.display.explanations import attempt_end, entry_state
-from felixresp.display.formatting import age, moment
+from felixresp.display.formatting import age, timestamp
 
 _DESCRIPTION = "Show one job: its state, its delivery attempts and its fields."
-_MORE = """
+_EPILOG = """
 examples:
   felixresp dead show mail senders 1797906491730-0
   felixresp dead show mail senders 1797906491730-0 --json
@@ -32,34 +32,35 @@ _INDENT = "  "
 class Entry:
     story: EntryStory
     letter: Letter | None
-    fields: Sequence[tuple[bytes, bytes]] | None  # Without them it is gone.
+    fields: Sequence[tuple[bytes, bytes]] | None  # None if the entry was deleted.
     attempts_max: int
     now: int
-    blocked_by: Sequence[str] = ()  # Why its group hands out nothing.
+    blocked_by: Sequence[str] = ()  # Why the group is not delivering.
 
 
 def add_parser(commands: Subparsers) -> None:
-    made = commands.add_parser("show", help="show one job with its attempts and fields")
-    describe(made, _DESCRIPTION, _MORE)
-    made.add_argument("key", help="name of the queue (the stream's key)")
-    made.add_argument("group", help="name of the consumer group")
-    made.add_argument("id", help="entry ID of the job")
-    made.set_defaults(act=show_entry)
+    command = commands.add_parser(
+        "show", help="show one job with its attempts and fields"
+    )
+    describe(command, _DESCRIPTION, _EPILOG)
+    command.add_argument("key", help="name of the queue (the stream's key)")
+    command.add_argument("group", help="name of the consumer group")
+    command.add_argument("id", help="entry ID of the job")
+    command.set_defaults(act=show_entry)
 
 
-def show_entry(server: Client, given: Namespace) -> int:
-    """The exit status."""
-    key, group, id_ = map(os.fsencode, (given.key, given.group, given.id))
+def show_entry(server: Client, args: Namespace) -> int:
+    key, group, id_ = map(os.fsencode, (args.key, args.group, args.id))
     entry = _ask(server, key, group, id_)
-    if given.json:
+    if args.json:
         print(json_line(entry))
         return 0
     terminal = Terminal()
-    for line in _lines(terminal, entry, f"{shown(key)} {shown(group)}"):
+    for line in _lines(terminal, entry, f"{printable(key)} {printable(group)}"):
         print(line)
     if entry.story.state == "dead":
-        place = f"{typed(key)} {typed(group)} {typed(id_)}"
-        print(f"\nRedrive it: felixresp dead redrive {place}")
+        target = f"{shell_quoted(key)} {shell_quoted(group)} {shell_quoted(id_)}"
+        print(f"\nRedrive it: felixresp dead redrive {target}")
     return 0
 
 
@@ -74,23 +75,23 @@ def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
     )
     story, letters, entries, described = checked(replies)
     fields = entries[0][1] if entries else None
-    facts = read_map(Description, described)
+    description = read_map(Description, described)
     return Entry(
         read_map(EntryStory, story),
         read_map(Letter, letters[0]) if letters else None,
         fields and list(zip(fields[::2], fields[1::2], strict=True)),
-        int(facts.settings.get("max-attempts", 0)),
+        int(description.settings.get("max-attempts", 0)),
         server_time(server),
-        facts.blocked_by,
+        description.blocked_by,
     )
 
 
-def _lines(terminal: Terminal, entry: Entry, place: str) -> Iterator[str]:
+def _lines(terminal: Terminal, entry: Entry, target: str) -> Iterator[str]:
     story = entry.story
-    word, why = entry_state(
+    label, why = entry_state(
         story, entry.letter, entry.attempts_max, entry.now, entry.blocked_by
     )
-    yield f"{terminal.paint(word, BOLD)}  {shown(story.id)} of {place}"
+    yield f"{terminal.paint(label, BOLD)}  {printable(story.id)} of {target}"
     yield from terminal.paragraph(why)
     if story.history:
         yield ""
@@ -112,8 +113,8 @@ def _history(terminal: Terminal, entry: Entry) -> Iterator[str]:
     rows = [
         (
             str(number),
-            shown(attempt.consumer),
-            moment(attempt.began, entry.now),
+            printable(attempt.consumer),
+            timestamp(attempt.began, entry.now),
             age(attempt.lasted),
             attempt_end(attempt),
         )
@@ -123,10 +124,10 @@ def _history(terminal: Terminal, entry: Entry) -> Iterator[str]:
 
 
 def _fields(terminal: Terminal, fields: Sequence[tuple[bytes, bytes]]) -> Iterator[str]:
-    """Values are not cut: who wants to see one wants to see all of it."""
+    """Yield the fields with their values in full."""
     for name, value in fields:
-        lines = shown_whole(value)
-        label = terminal.paint(shown(name), GREY)
+        lines = value_lines(value)
+        label = terminal.paint(printable(name), GREY)
         if len(lines) == 1:
             yield f"{label}  {lines[0]}"
         else:

@@ -1,4 +1,4 @@
-"""``felixresp explain``: what holds up a queue, a group or an entry, in sentences."""
+"""``felixresp explain``: explain the state of a queue, a group or a job."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from felixresp.client.errors import FatalError
 from felixresp.client.overview import Group, Stream, exactly, read_overview
 from felixresp.client.reply_maps import read_map
 from felixresp.display.diagnosis import finding
-from felixresp.display.escaping import shown, typed, wrapped
-from felixresp.display.explanations import finished_part, holdup
-from felixresp.display.formatting import age, counted, moment, number
+from felixresp.display.escaping import printable, shell_quoted, wrapped
+from felixresp.display.explanations import finished_part, oldest_unfinished
+from felixresp.display.formatting import age, counted, number, timestamp
 
 _DESCRIPTION = "Explain the state of a queue, a group or a job, and what to do next."
-_MORE = """
+_EPILOG = """
 examples:
   felixresp explain mail
   felixresp explain mail senders 1797906491730-0
 """
 _WORKERS_MAX = 10
-# What helps in each state: words, and a command with the place of the group.
+# Advice for each state: a text, and a command with {} for the key and the group.
 _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
     "full": (
         ("See why jobs failed", "felixresp dead list {}"),
@@ -62,47 +62,46 @@ class Explained:
 
 
 def parser() -> ArgumentParser:
-    made = Parser(prog="felixresp explain")
-    describe(made, _DESCRIPTION, _MORE)
-    made.add_argument("key", help="name of the queue (the stream's key)")
-    made.add_argument(
+    command = Parser(prog="felixresp explain")
+    describe(command, _DESCRIPTION, _EPILOG)
+    command.add_argument("key", help="name of the queue (the stream's key)")
+    command.add_argument(
         "group", nargs="?", help="name of the consumer group (default: every group)"
     )
-    made.add_argument("id", nargs="?", help="entry ID of one job to explain")
-    return made
+    command.add_argument("id", nargs="?", help="entry ID of one job to explain")
+    return command
 
 
-def run(words: Sequence[str]) -> int:
-    """The exit status."""
-    given = parser().parse_intermixed_args(words)
-    return perform(_run, given)
+def run(argv: Sequence[str]) -> int:
+    args = parser().parse_intermixed_args(argv)
+    return perform(_run, args)
 
 
-def _run(server: Client, given: Namespace) -> int:
-    if given.id is not None:
-        return show_entry(server, given)
-    for line in _lines(server, given):
+def _run(server: Client, args: Namespace) -> int:
+    if args.id is not None:
+        return show_entry(server, args)
+    for line in _lines(server, args):
         print(line)
     return 0
 
 
-def _lines(server: Client, given: Namespace) -> Iterable[str]:
-    key, terminal = os.fsencode(given.key), Terminal()
+def _lines(server: Client, args: Namespace) -> Iterable[str]:
+    key, terminal = os.fsencode(args.key), Terminal()
     overview = read_overview(server.ask("XOVERVIEW", "MATCH", exactly(key)))
     if not overview.rows:
-        msg = f"there is no queue {shown(key)}"
+        msg = f"there is no queue {printable(key)}"
         raise FatalError(msg)
     stream = overview.rows[0]
-    if given.group is not None:
-        name = os.fsencode(given.group)
-    elif given.json:
+    if args.group is not None:
+        name = os.fsencode(args.group)
+    elif args.json:
         return [json_line(stream)]
     elif len(stream.groups) == 1:
         name = stream.groups[0].name
     else:
         return _groups(terminal, stream, overview.now)
     explained = _ask(server, stream, name)
-    if given.json:
+    if args.json:
         return [json_line(explained)]
     return _group(terminal, explained, overview.now)
 
@@ -119,15 +118,18 @@ def _ask(server: Client, stream: Stream, name: bytes) -> Explained:
     described = read_map(Description, replies[0])
     return Explained(
         stream,
-        next((one for one in stream.groups if one.name == name), _of(name, described)),
+        next(
+            (one for one in stream.groups if one.name == name),
+            _group_row(name, described),
+        ),
         described,
         read_map(Position, replies[1]),
         [read_map(Worker, row) for row in replies[2]],
     )
 
 
-def _of(name: bytes, described: Description) -> Group:
-    """The overview has only the worst groups of a stream."""
+def _group_row(name: bytes, described: Description) -> Group:
+    """Build the row of a group that XOVERVIEW left out: it lists only the worst."""
     return Group(
         name=name,
         state=described.state,
@@ -143,19 +145,19 @@ def _of(name: bytes, described: Description) -> Group:
 def _groups(terminal: Terminal, stream: Stream, now: int) -> Iterator[str]:
     if not stream.groups:
         entries = counted(stream.length, "entry", "entries")
-        yield f"No group reads {shown(stream.key)}. It has {entries}."
+        yield f"No group reads {printable(stream.key)}. It has {entries}."
     for group in stream.groups:
         yield from _state(terminal, stream, group, now)
     if more := stream.group_count - len(stream.groups):
         yield f"and {counted(more, 'more group')}"
     if stream.groups:
-        place = f"{typed(stream.key)} {typed(stream.groups[0].name)}"
-        yield f"Details: felixresp explain {place}"
+        target = f"{shell_quoted(stream.key)} {shell_quoted(stream.groups[0].name)}"
+        yield f"Details: felixresp explain {target}"
 
 
 def _state(terminal: Terminal, stream: Stream, group: Group, now: int) -> Iterator[str]:
-    """What is wrong, or that nothing is."""
-    since = f"  since {moment(group.since, now)}" if group.since else ""
+    """Yield the group's state and its diagnosis."""
+    since = f"  since {timestamp(group.since, now)}" if group.since else ""
     yield from group_lines(terminal, finding(stream, group, now), since)
 
 
@@ -163,45 +165,47 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     described = explained.description
     yield from _state(terminal, explained.stream, explained.group, now)
     yield ""
-    yield f"Acknowledged  {finished_part(explained.position, now)}"
+    yield f"Done     {finished_part(explained.position, now)}"
     yield (
-        f"Pending       {number(described.claimed)} in progress,"
+        f"Pending  {number(described.claimed)} in progress,"
         f" {number(described.delayed)} delayed,"
         f" {number(described.owed)} awaiting redelivery"
     )
-    yield f"New           {number(max(described.lag - described.owed, 0))}"
+    yield f"New      {number(max(described.lag - described.owed, 0))}"
     if entry := explained.position.waits_for:
         attempts_max = int(described.settings.get("max-attempts", 0))
-        told = holdup(entry, attempts_max, now, described.blocked_by)
+        text = oldest_unfinished(entry, attempts_max, now, described.blocked_by)
         yield ""
-        yield from wrapped(told, terminal.columns)
+        yield from wrapped(text, terminal.columns)
     if explained.workers:
         yield ""
         yield from _workers(terminal, explained.workers, now)
-    place = f"{typed(explained.stream.key)} {typed(explained.group.name)}"
+    target = (
+        f"{shell_quoted(explained.stream.key)} {shell_quoted(explained.group.name)}"
+    )
     advice = _ADVICE.get(explained.group.state, ())
     if advice:
         yield ""
-    for words, command in advice:
-        yield f"{words}: {command.format(place)}" if command else f"{words}."
+    for text, command in advice:
+        yield f"{text}: {command.format(target)}" if command else f"{text}."
 
 
 def _workers(terminal: Terminal, workers: Sequence[Worker], now: int) -> Iterator[str]:
-    """Those who hold something for longest come first."""
+    """Yield a table of workers, longest-running job first."""
     columns = (
         Column("Worker", is_name=True),
         Column("Jobs"),
-        Column("Oldest job", leaves=3),
-        Column("Attempt", leaves=2),
+        Column("Oldest job", drop_order=3),
+        Column("Attempt", drop_order=2),
         Column("Running for"),
-        Column("Last poll", leaves=1),
-        Column("Connected", leaves=4),
+        Column("Last poll", drop_order=1),
+        Column("Connected", drop_order=4),
     )
     rows = [
         (
-            shown(one.name),
+            printable(one.name),
             number(one.holds),
-            shown(one.oldest) or "-",
+            printable(one.oldest) or "-",
             str(one.attempts) if one.oldest else "-",
             age(now - one.since) if one.oldest else "-",
             f"{age(now - one.last_poll, 1)} ago" if one.last_poll else "-",

@@ -1,4 +1,4 @@
-"""How a command about queues is called, which server it asks, and how it ends."""
+"""Common flags, connection and error handling of ``queues``, ``explain``, ``dead``."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from felixresp.cli.failures import fail
 from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.url import own_url
-from felixresp.display.escaping import shown
+from felixresp.display.escaping import printable
 
-Subparsers = Any  # What add_subparsers returns has no public name.
+Subparsers = Any  # The type that add_subparsers returns is private.
 _URL, _PASSWORD = "FELIXRESP_URL", "FELIXRESP_PASSWORD"
-_OWN_PASSWORD = "FELIX_REQUIREPASS"  # In a container, the server's variables are here.
+_OWN_PASSWORD = "FELIX_REQUIREPASS"  # Set when run in the server's container.
 _SERVER = f"""
 The server is the one in --url or {_URL}, or else the local one. Its
 password can be given in {_PASSWORD}; otherwise you are prompted."""
 _UNKNOWN = "unknown command", "unknown subcommand", "syntax error"
 
 
-def describe(parser: ArgumentParser, description: str, more: str) -> ArgumentParser:
-    """Its manual, and the flags that each command has. ``more`` has the examples."""
+def describe(parser: ArgumentParser, description: str, epilog: str) -> ArgumentParser:
+    """Add the help text and the common flags. ``epilog`` holds the examples."""
     parser.description = fill(description, 79)
-    parser.epilog = f"{more.strip()}\n{_SERVER}"
+    parser.epilog = f"{epilog.strip()}\n{_SERVER}"
     parser.formatter_class = RawDescriptionHelpFormatter
     parser.allow_abbrev = False
     parser.add_argument(
@@ -41,24 +41,25 @@ def describe(parser: ArgumentParser, description: str, more: str) -> ArgumentPar
     return parser
 
 
-def _connect(given: Namespace) -> Client:
-    if url := given.url or os.environ.get(_URL):
+def _connect(args: Namespace) -> Client:
+    if url := args.url or os.environ.get(_URL):
         return Client(url, _PASSWORD)
     is_own = _OWN_PASSWORD in os.environ and _PASSWORD not in os.environ
     return Client(own_url(os.environ), _OWN_PASSWORD if is_own else _PASSWORD)
 
 
-def perform(act: Callable[[Client, Namespace], int], given: Namespace) -> int:
-    """The exit status: that of ``act``, or 1 with the reason."""
+def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:
+    """Connect and run ``act``. Return its exit status, or print the error and return
+    1."""
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
     try:
-        with closing(_connect(given)) as server:
-            return act(server, given)
+        with closing(_connect(args)) as server:
+            return act(server, args)
     except FatalError as error:
         reason = str(error)
     except ReplyError as error:
-        reason = shown(str(error).encode())
-        if any(words in reason.lower() for words in _UNKNOWN):
-            told = reason.partition(", with args")[0]
-            reason = f"the server is not felixresp, or is too old: {told}"
+        reason = printable(str(error).encode())
+        if any(phrase in reason.lower() for phrase in _UNKNOWN):
+            text = reason.partition(", with args")[0]
+            reason = f"the server is not felixresp, or is too old: {text}"
     return fail(reason)

@@ -1,4 +1,4 @@
-"""What ``felixresp queues`` shows, as lines."""
+"""The text output of ``felixresp queues``."""
 
 from __future__ import annotations
 
@@ -7,48 +7,48 @@ from collections.abc import Iterator, Sequence
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
 from felixresp.client.overview import Group, Overview, Stream
-from felixresp.display.diagnosis import Finding, Tone, headline, look
-from felixresp.display.escaping import shown, typed
-from felixresp.display.formatting import age, counted, moment, number, rate
+from felixresp.display.diagnosis import Finding, Severity, badge, headline
+from felixresp.display.escaping import printable, shell_quoted
+from felixresp.display.formatting import age, counted, number, rate, timestamp
 
 _NOTHING = "-"
-_BAD = look("full").sign
+_BAD = badge("full").sign
 
 
 def lines(
     terminal: Terminal, overview: Overview, found: Sequence[Finding], *, is_all: bool
 ) -> Iterator[str]:
-    """``found`` is what needs a look first. ``is_all``: no more rows can be had."""
-    as_of = f"{moment(overview.now, overview.now)} UTC"
+    """Yield the headline, the findings and the table. ``is_all``: --all was given."""
+    as_of = f"{timestamp(overview.now, overview.now)} UTC"
     yield f"{terminal.paint(headline(overview), BOLD)}  {terminal.paint(as_of, GREY)}"
     if found:
         yield ""
         for one in found:
             yield from group_lines(terminal, one)
-        yield from _what_to_do(found[0], overview.to_look_at - len(found))
+        yield from _next_commands(found[0], overview.to_look_at - len(found))
     if overview.rows:
         yield ""
         yield from _table(terminal, overview)
     if len(overview.rows) < overview.matching:
-        some = f"{number(len(overview.rows))} of {number(overview.matching)}"
+        counts = f"{number(len(overview.rows))} of {number(overview.matching)}"
         yield ""
-        yield f"Showing {some}{'.' if is_all else '; --all shows every queue.'}"
+        yield f"Showing {counts}{'.' if is_all else '; --all shows every queue.'}"
 
 
 def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator[str]:
-    """Its state, and what that is about."""
-    style = RED if found.look.tone is Tone.BAD else ""
-    state = terminal.paint(f"{found.look.sign} {found.look.word}", style)
-    name = f"{shown(found.stream.key)} {shown(found.group.name)}"
+    """Yield a group's state and its diagnosis."""
+    style = RED if found.badge.severity is Severity.BAD else ""
+    state = terminal.paint(f"{found.badge.sign} {found.badge.label}", style)
+    name = f"{printable(found.stream.key)} {printable(found.group.name)}"
     yield f"{state}  {terminal.paint(name, BOLD)}{terminal.paint(since, GREY)}"
     yield from terminal.paragraph(found.sentence)
 
 
-def _what_to_do(first: Finding, more: int) -> Iterator[str]:
+def _next_commands(first: Finding, more: int) -> Iterator[str]:
     if more > 0:
         yield f"and {number(more)} more: felixresp queues --state attention --all"
-    place = f"{typed(first.stream.key)} {typed(first.group.name)}"
-    yield f"Details: felixresp explain {place}"
+    target = f"{shell_quoted(first.stream.key)} {shell_quoted(first.group.name)}"
+    yield f"Details: felixresp explain {target}"
 
 
 def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
@@ -62,28 +62,34 @@ def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
         Column("", is_name=True, paint=sign),
         Column("Queue", is_name=True),
         Column("Group", is_name=True),
-        Column("State", is_name=True, leaves=7),
+        Column("State", is_name=True, drop_order=7),
         Column("Waiting", paint=figure),
-        Column("In progress", leaves=4, paint=figure),
-        Column("Delayed", leaves=5, paint=figure),
+        Column("In progress", drop_order=4, paint=figure),
+        Column("Delayed", drop_order=5, paint=figure),
         Column("Dead", paint=figure),
-        Column("Oldest", leaves=1, paint=figure),
-        Column("In/s", leaves=3, paint=figure),
-        Column("Acked/s", leaves=2, paint=figure),
-        Column("Workers", leaves=6, paint=figure),
+        Column("Oldest", drop_order=1, paint=figure),
+        Column("In/s", drop_order=3, paint=figure),
+        Column("Acked/s", drop_order=2, paint=figure),
+        Column("Workers", drop_order=6, paint=figure),
     )
     rows = [row for stream in overview.rows for row in _rows(stream)]
     if overview.streams > 1:
-        rows.append(_sums(overview))
+        rows.append(_totals(overview))
     yield from terminal.table(columns, rows)
 
 
 def _rows(stream: Stream) -> Iterator[Sequence[str]]:
-    """One for each group that is known."""
-    name, added = shown(stream.key), rate(stream.added_rate)
+    """Yield a row for each group in the reply."""
+    name, added = printable(stream.key), rate(stream.added_rate)
     for group in stream.groups:
-        seen = look(group.state)
-        yield (seen.sign, name, shown(group.name), seen.word, *_figures(group, added))
+        state = badge(group.state)
+        yield (
+            state.sign,
+            name,
+            printable(group.name),
+            state.label,
+            *_figures(group, added),
+        )
     if not stream.groups:
         figures = [_NOTHING] * 5
         yield ("", name, _NOTHING, "No group", *figures, added, _NOTHING, _NOTHING)
@@ -104,7 +110,7 @@ def _figures(group: Group, added: str) -> Sequence[str]:
     )
 
 
-def _sums(overview: Overview) -> Sequence[str]:
+def _totals(overview: Overview) -> Sequence[str]:
     return (
         "",
         f"all {counted(overview.streams, 'queue')}",

@@ -1,6 +1,6 @@
-"""``--json``: plain data as one line, its names as in the classes.
+"""``--json``: serialize dataclasses as one line, with their field names as keys.
 
-Bytes are text if they can be, and else ``{"hex": "8950"}``.
+Bytes become a string if they are UTF-8, and otherwise ``{"hex": "8950"}``.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Any
 
 
 def json_line(data: Any) -> str:
-    """All characters are ASCII, so that it may go to a terminal too."""
+    """Serialize as ASCII only, which is safe to print to a terminal."""
     return json.dumps(_plain(data), allow_nan=False)
 
 

@@ -1,4 +1,4 @@
-"""What a long run tells: how far it is, and at the end what could not be done."""
+"""Progress of a long copy or backup, and its final report of skipped keys."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ from felixresp.client.errors import ReplyError
 from felixresp.clock import seconds
 from felixresp.commands.error_texts import escaped
 
-_SHOWN_MAX = 20  # Of each kind of trouble, so many keys are named.
-_LINE_S, _TERMINAL_S = 10.0, 0.2  # A log gets a line less often than a terminal.
+_SHOWN_MAX = 20  # Keys listed for each reason.
+_LINE_S, _TERMINAL_S = 10.0, 0.2  # Progress intervals for a log and a terminal.
 
 
 class Report:
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
-        self._left: dict[str, list[bytes]] = {}
-        self._left_counts: Counter[str] = Counter()
+        self._skipped: dict[str, list[bytes]] = {}
+        self._skipped_counts: Counter[str] = Counter()
         self._omitted: dict[str, list[bytes]] = {}
         self._is_terminal = sys.stderr.isatty()
-        self._every_s = _TERMINAL_S if self._is_terminal else _LINE_S
-        self._next_s = seconds() + self._every_s
+        self._interval_s = _TERMINAL_S if self._is_terminal else _LINE_S
+        self._next_s = seconds() + self._interval_s
 
     def count(self, what: str, number: int = 1) -> None:
-        """And show from time to time how far it is."""
+        """Add to a counter, and print the progress if it is due."""
         self.counts[what] += number
         if seconds() >= self._next_s:
-            self._next_s = seconds() + self._every_s
+            self._next_s = seconds() + self._interval_s
             end = "\r" if self._is_terminal else "\n"
             print(self.line(), end=end, file=sys.stderr, flush=True)
 
@@ -37,17 +37,17 @@ class Report:
         return ", ".join(f"{what}: {number}" for what, number in counts if number)
 
     def leave(self, key: bytes, why: str) -> None:
-        """It could not be taken."""
-        self._left_counts[why] += 1
-        names = self._left.setdefault(why, [])
+        """Record that a key was skipped."""
+        self._skipped_counts[why] += 1
+        names = self._skipped.setdefault(why, [])
         if len(names) < _SHOWN_MAX:
             names.append(key)
 
     def leave_refused(
         self, act: Callable[[Sequence[bytes]], object], keys: Sequence[bytes]
     ) -> None:
-        """Act on all keys at once. If a server refuses, act on each alone, and leave
-        those that it refuses."""
+        """Run ``act`` on all keys at once. If a server refuses, retry key by key and
+        skip the refused ones."""
         try:
             act(keys)
         except ReplyError as error:
@@ -58,25 +58,25 @@ class Report:
                     self.leave(key, str(error))
 
     def omit(self, key: bytes, what: str) -> None:
-        """The key was copied without something that no run can copy."""
+        """Record that a key was copied without a part that cannot be copied."""
         names = self._omitted.setdefault(what, [])
         if len(names) <= _SHOWN_MAX:
             names.append(key)
 
     def omitted(self) -> Iterator[str]:
         for what, names in self._omitted.items():
-            shown = ", ".join(escaped(name).decode() for name in names[:_SHOWN_MAX])
-            yield f"{shown}{' and more' * (len(names) > _SHOWN_MAX)}: {what}"
+            listed = ", ".join(escaped(name).decode() for name in names[:_SHOWN_MAX])
+            yield f"{listed}{' and more' * (len(names) > _SHOWN_MAX)}: {what}"
 
     @property
     def is_whole(self) -> bool:
-        return not self._left
+        return not self._skipped
 
     def left(self) -> Iterator[str]:
-        """A line for each key that was left, with the reason."""
-        for why, names in self._left.items():
+        """Yield a line for each skipped key, with the reason."""
+        for why, names in self._skipped.items():
             for name in names:
                 yield f"{escaped(name).decode()}: {why}"
-            more = self._left_counts[why] - len(names)
+            more = self._skipped_counts[why] - len(names)
             if more:
                 yield f"and {more} more: {why}"

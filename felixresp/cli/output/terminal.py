@@ -1,5 +1,4 @@
-"""Standard output, which may be a terminal: its width, its colours, and a picture that
-is drawn again in its place."""
+"""Standard output as a terminal: width, colours, progress and the --watch screen."""
 
 from __future__ import annotations
 
@@ -16,25 +15,25 @@ from felixresp.display.formatting import number
 
 _INDENT = "  "
 BOLD, GREY, RED = "1", "2", "31"
-# Another screen, without a cursor; what was there before comes back with the first.
+# Enter and leave the alternate screen, with the cursor hidden.
 _ENTER, _LEAVE = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 _TO_THE_TOP, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
 
 
 class Terminal:
-    def __init__(self, *, for_programs: bool = False) -> None:
-        """What is for programs is written as into a file."""
-        self.is_there = sys.stdout.isatty() and not for_programs
+    def __init__(self, *, plain: bool = False) -> None:
+        """With ``plain``, write as if to a file even on a terminal."""
+        self.is_tty = sys.stdout.isatty() and not plain
         self._has_colours = (
-            self.is_there
+            self.is_tty
             and not os.environ.get("NO_COLOR")
             and os.environ.get("TERM") != "dumb"
         )
 
     @property
     def columns(self) -> int:
-        """A file has room for all: 0."""
-        return get_terminal_size().columns if self.is_there else 0
+        """The terminal's width; 0, meaning no limit, for a file or pipe."""
+        return get_terminal_size().columns if self.is_tty else 0
 
     @property
     def lines(self) -> int:
@@ -48,31 +47,31 @@ class Terminal:
     def table(
         self, columns: Sequence[Column], rows: Sequence[Sequence[str]]
     ) -> Iterator[str]:
-        """As wide as there is room, its titles in grey."""
+        """Yield a table that fits the terminal, with a grey header."""
         title, *rest = draw(columns, rows, self.columns)
         yield self.paint(title, GREY)
         yield from rest
 
     def paragraph(self, text: str) -> Iterator[str]:
-        """Below what it belongs to."""
-        room = max(self.columns - len(_INDENT), 0)
-        yield from (f"{_INDENT}{line}" for line in wrapped(text, room))
+        """Yield the text wrapped and indented."""
+        max_width = max(self.columns - len(_INDENT), 0)
+        yield from (f"{_INDENT}{line}" for line in wrapped(text, max_width))
 
-    def tell_looked_at(self, count: int) -> None:
-        self.tell(f"{number(count)} scanned")
+    def show_scanned(self, count: int) -> None:
+        self.show_progress(f"{number(count)} scanned")
 
-    def tell(self, progress: str) -> None:
-        """On the line that comes next; an empty one clears it."""
-        if self.is_there and sys.stderr.isatty():
+    def show_progress(self, progress: str) -> None:
+        """Show progress on the current line; an empty string clears it."""
+        if self.is_tty and sys.stderr.isatty():
             sys.stderr.write(f"{progress}{_CLEAR_LINE}\r")
             sys.stderr.flush()
 
     def watch(self, draw: Callable[[], Sequence[str]], every_s: float) -> None:
-        """Until Ctrl-C. The last picture stays."""
+        """Redraw until Ctrl-C, then leave the last frame on the screen."""
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        signal.signal(signal.SIGTERM, _end)
+        signal.signal(signal.SIGTERM, _exit_on_signal)
         clock, lines = SystemClock(), list[str]()
-        if self.is_there:
+        if self.is_tty:
             _write(_ENTER)
         try:
             while True:
@@ -82,17 +81,17 @@ class Terminal:
         except KeyboardInterrupt:
             pass
         finally:
-            if self.is_there:
+            if self.is_tty:
                 _write(_LEAVE)
                 _write("".join(f"{line}\n" for line in lines))
 
     def _show(self, lines: Sequence[str]) -> None:
-        """In a file, one picture follows the other."""
-        if not self.is_there:
+        """Draw a frame. In a file or pipe, frames are appended."""
+        if not self.is_tty:
             _write("".join(f"{line}\n" for line in lines))
             return
-        seen = lines[: self.lines - 1]
-        text = "".join(f"{line}{_CLEAR_LINE}\n" for line in seen)
+        visible = lines[: self.lines - 1]
+        text = "".join(f"{line}{_CLEAR_LINE}\n" for line in visible)
         _write(f"{_TO_THE_TOP}{text}{_CLEAR_BELOW}")
 
 
@@ -101,5 +100,5 @@ def _write(text: str) -> None:
     sys.stdout.flush()
 
 
-def _end(number: int, _frame: object) -> None:
+def _exit_on_signal(number: int, _frame: object) -> None:
     raise SystemExit(128 + number)

@@ -1,4 +1,4 @@
-"""Does what a question or a button said, and never more."""
+"""Apply a confirmed change, to no more jobs than were confirmed."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from felixresp.web.backend import NotAllowed, Unreachable
 from felixresp.web.plan import Plan
 from felixresp.web.visit import Flash, Redirect, Visit
 
-_PATIENCE_S = 600  # A million letters take their time.
+_TIMEOUT_S = 600  # A million dead letters take minutes.
 
 
 async def change(visit: Visit) -> Redirect:
     plan = Plan.read(visit, await visit.now())
     limit = min(visit.number("limit") or plan.count, plan.count)
-    words = plan.words(visit.session.user, limit)
-    back = plan.deed.place, plan.place()
+    arguments = plan.command(visit.session.user, limit)
+    back = plan.action.route, plan.route_values()
     try:
         if plan.may_grow:
             count = int(await visit.ask(*plan.dry_run()))
             if count > plan.count:
-                return Redirect("ask", plan.values(), _more(plan, count))
-        reply = await visit.session.server.ask(*words, patience_s=_PATIENCE_S)
+                return Redirect("ask", plan.values(), _count_grew(plan, count))
+        reply = await visit.session.server.ask(*arguments, timeout_s=_TIMEOUT_S)
     except ReplyError as error:
         return Redirect(*back, _refusal(plan, visit.session.user, error))
     except Unreachable:
@@ -30,22 +30,24 @@ async def change(visit: Visit) -> Redirect:
     return Redirect(*back, _result(plan, reply, limit))
 
 
-def _more(plan: Plan, count: int) -> Flash:
-    """The question is asked again, with the new number."""
+def _count_grew(plan: Plan, count: int) -> Flash:
+    """Explain why the change has to be confirmed again."""
     were, are = number(plan.count), number(count)
     text = f"{were} matched when you confirmed; {are} match now."
-    return Flash(f"Nothing was {plan.deed.done} yet.", text)
+    return Flash(f"Nothing was {plan.action.done} yet.", text)
 
 
 def _result(plan: Plan, reply: object, limit: int) -> Flash:
     if not isinstance(reply, int):
-        return Flash(f"Group {plan.deed.done}.")
-    said = len(plan.ids) or limit
-    gone = said - reply
+        return Flash(f"Group {plan.action.done}.")
+    requested = len(plan.ids) or limit
+    gone = requested - reply
     text = (
-        f"{number(gone)} of the {number(said)} had already been removed" if gone else ""
+        f"{number(gone)} of the {number(requested)} had already been removed"
+        if gone
+        else ""
     )
-    return Flash(f"{number(reply)} {plan.deed.done}.", f"{text}." if text else "")
+    return Flash(f"{number(reply)} {plan.action.done}.", f"{text}." if text else "")
 
 
 def _refusal(plan: Plan, user: str, error: ReplyError) -> Flash:
@@ -54,4 +56,4 @@ def _refusal(plan: Plan, user: str, error: ReplyError) -> Flash:
         text = f"User {user or 'default'} lacks the permission for this."
     elif code.startswith("MISCONF"):
         text = "The server's disk is full. Writes are refused until space is freed."
-    return Flash(f"Nothing was {plan.deed.done}.", text, code, is_bad=True)
+    return Flash(f"Nothing was {plan.action.done}.", text, code, is_bad=True)

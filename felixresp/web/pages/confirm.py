@@ -1,4 +1,4 @@
-"""Before something changes: what it is, how many, and what follows."""
+"""The confirmation page: what will change, how many jobs, and the effect."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from dataclasses import replace
 from felixresp.client.connection import Word
 from felixresp.client.details import Description
 from felixresp.client.reply_maps import read_map
-from felixresp.display.escaping import shown, typed
+from felixresp.display.escaping import printable, shell_quoted
 from felixresp.display.formatting import counted
 from felixresp.web.plan import Plan
 from felixresp.web.visit import Flash, Message, Page, Redirect, Visit
 
-TRIAL = 10  # So many one may put back first, to see how they fare.
+TRIAL = 10  # Size of a trial redrive, to see whether the jobs succeed now.
 _Rows = Sequence[tuple[str, str]]
 
 
@@ -21,85 +21,91 @@ async def question(visit: Visit) -> Page | Redirect | Message:
     now = await visit.now()
     plan = Plan.read(visit, now)
     if visit.text("which") == "chosen" and not plan.ids:
-        values = {**plan.place(), **plan.wanted.values()}
+        values = {**plan.route_values(), **plan.filters.values()}
         text = "Select some dead letters, or all that match."
         return Redirect("dead", values, Flash("Nothing was selected.", text))
-    place = plan.key, plan.group
-    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *place))
-    if plan.deed.right not in group.allowed:
-        right = "@consume" if plan.do == "give-up" else "@manage"
+    target = plan.key, plan.group
+    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
+    if plan.action.permission not in group.allowed:
+        permission = "@consume" if plan.do == "give-up" else "@manage"
         user = visit.session.user or "default"
         return Message(
-            403, "Read-only access", f"User {user} needs the permission {right}."
+            403, "Read-only access", f"User {user} needs the permission {permission}."
         )
     if plan.may_grow:
-        wanted = plan.wanted.fixed(now)
-        count = int(await visit.ask(*replace(plan, wanted=wanted).dry_run()))
-        plan = replace(plan, wanted=wanted, count=count)
+        filters = plan.filters.fixed(now)
+        count = int(await visit.ask(*replace(plan, filters=filters).dry_run()))
+        plan = replace(plan, filters=filters, count=count)
     if not plan.amount and plan.is_for_letters:
         text = "They were already retried or discarded, or their entries were deleted."
-        return Redirect("dead", plan.place(), Flash("No dead letters match.", text))
-    words = plan.words(visit.session.user, plan.count)
-    facts = {
+        return Redirect(
+            "dead", plan.route_values(), Flash("No dead letters match.", text)
+        )
+    arguments = plan.command(visit.session.user, plan.count)
+    context = {
         "plan": plan,
         "title": _title(plan),
         "rows": [
-            ("Group", f"{shown(plan.group)} on {shown(plan.key)}"),
+            ("Group", f"{printable(plan.group)} on {printable(plan.key)}"),
             *_rows(plan, group, now),
         ],
         "trial": TRIAL if plan.do == "redrive" and plan.count > TRIAL else 0,
-        "by_hand": " ".join(map(_typed, words)),
+        "command": " ".join(map(_quoted, arguments)),
     }
-    return Page("question.html", facts, now)
+    return Page("question.html", context, now)
 
 
 def _title(plan: Plan) -> str:
     if plan.is_for_letters:
-        return f"{plan.deed.ask} {counted(plan.amount, 'dead letter')}?"
-    return f"{plan.deed.ask} {shown(plan.ids[0] if plan.ids else plan.group)}?"
+        return f"{plan.action.verb} {counted(plan.amount, 'dead letter')}?"
+    return f"{plan.action.verb} {printable(plan.ids[0] if plan.ids else plan.group)}?"
 
 
 def _rows(plan: Plan, group: Description, now: int) -> _Rows:
     if plan.is_for_letters:
         return _letter_rows(plan, group, now)
     if plan.do == "give-up":
-        then = (
+        effect = (
             "The job moves to the dead-letter queue at once, even if attempts are left."
             " A later ack or nack from its worker is ignored. It can be retried later."
         )
-        return [("Selection", shown(plan.ids[0])), ("Effect", then)]
-    then = "Delivery resumes at once."
+        return [("Selection", printable(plan.ids[0])), ("Effect", effect)]
+    effect = "Delivery resumes at once."
     if plan.do == "pause":
-        then = (
+        effect = (
             "No jobs are delivered until the group is resumed. Workers can finish the"
             " jobs in progress."
         )
-    return [("Effect", then), ("Waiting", counted(group.lag, "job"))]
+    return [("Effect", effect), ("Waiting", counted(group.lag, "job"))]
 
 
 def _letter_rows(plan: Plan, group: Description, now: int) -> _Rows:
-    which = ", ".join(map(shown, plan.ids)) or plan.wanted.told(now)
-    then = _put_back(plan, group) if plan.do == "redrive" else _discarded(plan)
-    rows = [("Selection", which), ("Effect", then)]
+    which = ", ".join(map(printable, plan.ids)) or plan.filters.describe(now)
+    effect = (
+        _redrive_effect(plan, group) if plan.do == "redrive" else _discard_effect(plan)
+    )
+    rows = [("Selection", which), ("Effect", effect)]
     if not plan.ids:
         rows.append(("Not affected", "Jobs that fail from now on or do not match"))
     return rows
 
 
-def _put_back(plan: Plan, group: Description) -> str:
+def _redrive_effect(plan: Plan, group: Description) -> str:
     attempts = int(group.settings.get("max-attempts", 0))
     fresh = f", each with {attempts} fresh attempts" if attempts else ""
-    told = f"The jobs are redelivered before new ones{fresh}."
+    text = f"The jobs are redelivered before new ones{fresh}."
     if plan.amount == 1:
-        told = f"The job is redelivered before new ones{fresh.replace(' each', '')}."
+        text = f"The job is redelivered before new ones{fresh.replace(' each', '')}."
     if "dead-letters" in group.blocked_by:
         left = counted(group.dead_letters - plan.amount, "dead letter")
-        told += f" Delivery to {shown(plan.group)} resumes at once, with {left} left."
-    return told
+        text += (
+            f" Delivery to {printable(plan.group)} resumes at once, with {left} left."
+        )
+    return text
 
 
-def _discarded(plan: Plan) -> str:
-    name = shown(plan.group)
+def _discard_effect(plan: Plan) -> str:
+    name = printable(plan.group)
     if plan.amount == 1:
         return (
             "The job leaves the dead-letter queue permanently. Its entry stays in the"
@@ -111,5 +117,5 @@ def _discarded(plan: Plan) -> str:
     )
 
 
-def _typed(word: Word) -> str:
-    return typed(word if isinstance(word, bytes) else str(word).encode())
+def _quoted(word: Word) -> str:
+    return shell_quoted(word if isinstance(word, bytes) else str(word).encode())

@@ -1,4 +1,4 @@
-"""What happened to one entry?"""
+"""The page of one job: state, delivery attempts and fields."""
 
 from __future__ import annotations
 
@@ -14,88 +14,93 @@ from felixresp.web.field_values import Value, read_value
 from felixresp.web.visit import Page, Visit
 
 _FIELDS_MAX, _NAME_BYTES = 200, 1024
-_TEXT_MAX = 2**20  # After so many characters, no more fields are shown.
+_TEXT_MAX = 2**20  # Characters after which further fields are omitted.
 _PENDING = ("claimed", "reserved", "delayed", "owed")
-_LEAST = 0.5  # A bar is so wide at least, in percent.
+_BAR_MIN = 0.5  # Minimum width of a bar, in percent.
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
     number: int
     attempt: Attempt
-    waited: int  # After it, in milliseconds.
-    left: float  # Where its bar begins and how wide it is, in percent.
+    waited: int  # Milliseconds until the next attempt.
+    left: float  # Position and width of the timeline bar, in percent.
     width: float
 
 
 async def entry(visit: Visit) -> Page:
-    place, id_ = (visit.name("key"), visit.name("group")), visit.name("id")
+    target, id_ = (visit.name("key"), visit.name("group")), visit.name("id")
     now = await visit.now()
-    story = read_map(EntryStory, await visit.ask("XEXPLAIN", *place, id_))
-    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *place))
-    letter = await _letter(visit, place, id_) if story.state == "dead" else None
+    story = read_map(EntryStory, await visit.ask("XEXPLAIN", *target, id_))
+    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
+    letter = await _letter(visit, target, id_) if story.state == "dead" else None
     attempts_max = int(group.settings.get("max-attempts", 0))
-    word, why = entry_state(story, letter, attempts_max, now, group.blocked_by)
-    facts = {
-        "key": place[0],
-        "name": place[1],
+    label, why = entry_state(story, letter, attempts_max, now, group.blocked_by)
+    context = {
+        "key": target[0],
+        "name": target[1],
         "id": id_,
         "story": story,
-        "word": word,
+        "label": label,
         "why": why,
         "buttons": _buttons(story, group.allowed),
         "attempts_max": attempts_max,
         "rows": _rows(story),
-        **await _fields(visit, place[0], id_),
+        **await _fields(visit, target[0], id_),
     }
-    return Page("entry.html", facts, now)
+    return Page("entry.html", context, now)
 
 
 async def _letter(
-    visit: Visit, place: tuple[bytes, bytes], id_: bytes
+    visit: Visit, target: tuple[bytes, bytes], id_: bytes
 ) -> Letter | None:
-    rows = await visit.ask("XDLQ", "LIST", *place, id_, id_)
+    rows = await visit.ask("XDLQ", "LIST", *target, id_, id_)
     return read_map(Letter, rows[0]) if rows else None
 
 
 async def _fields(visit: Visit, key: bytes, id_: bytes) -> dict[str, object]:
-    """Who may look at a group may perhaps not read its stream."""
+    """Fetch the fields. A user may view a group without permission to read its
+    stream."""
     try:
         found = await visit.ask("XRANGE", key, id_, id_)
     except ReplyError as error:
-        return {"fields": (), "left_out": 0, "unread": str(error)}
-    words: Sequence[bytes] = found[0][1] if found else ()
+        return {"fields": (), "left_out": 0, "fields_error": str(error)}
+    flat: Sequence[bytes] = found[0][1] if found else ()
     pairs: list[tuple[bytes, Value]] = []
-    room = _TEXT_MAX
-    for name, value in zip(words[::2], words[1::2], strict=True):
-        if len(pairs) == _FIELDS_MAX or room <= 0:
+    budget = _TEXT_MAX
+    for name, value in zip(flat[::2], flat[1::2], strict=True):
+        if len(pairs) == _FIELDS_MAX or budget <= 0:
             break
         pairs.append((whole_characters(name[:_NAME_BYTES]), read_value(value)))
-        room -= len(pairs[-1][1].text)
-    return {"fields": pairs, "left_out": len(words) // 2 - len(pairs), "unread": ""}
+        budget -= len(pairs[-1][1].text)
+    return {
+        "fields": pairs,
+        "left_out": len(flat) // 2 - len(pairs),
+        "fields_error": "",
+    }
 
 
 def _buttons(story: EntryStory, allowed: Sequence[str]) -> Sequence[str]:
-    """What one can do with it, as the question has it."""
+    """Return the actions offered for this job, as keys of ACTIONS."""
     if story.state == "dead":
-        back = ["redrive"] if story.present else []
-        return [do for do in (*back, "discard") if do in allowed]
+        redrive = ["redrive"] if story.present else []
+        return [do for do in (*redrive, "discard") if do in allowed]
     return ["give-up"] if story.state in _PENDING and "nack" in allowed else []
 
 
 def _rows(story: EntryStory) -> Sequence[Row]:
-    """Of an entry with very many attempts only the last ones are known."""
+    """Lay out the attempts. The server keeps only the last ones of a long history."""
     history = story.history
     if not history:
         return []
     began = history[0].began
-    whole = max(history[-1].began + history[-1].lasted - began, 1)
+    span = max(history[-1].began + history[-1].lasted - began, 1)
     first = max(story.attempts - len(history), 0) + 1
     rows = []
     for i, one in enumerate(history):
         next_ = history[i + 1].began if i + 1 < len(history) else 0
-        width = max(100 * one.lasted / whole, _LEAST)
-        left = min(100 * (one.began - began) / whole, 100 - width)
+        width = max(100 * one.lasted / span, _BAR_MIN)
+        left = min(100 * (one.began - began) / span, 100 - width)
         waited = max(next_ - one.began - one.lasted, 0) if next_ else 0
         rows.append(Row(first + i, one, waited, max(left, 0), width))
     return rows

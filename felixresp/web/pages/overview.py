@@ -1,4 +1,4 @@
-"""Do I have to get up? All queues, and what needs a look first."""
+"""The overview page: the queues that need attention, then all queues."""
 
 from __future__ import annotations
 
@@ -9,14 +9,19 @@ from felixresp.client.details import Description, Reason
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Overview, exactly, read_overview
 from felixresp.client.reply_maps import read_map
-from felixresp.display.diagnosis import Finding, Step, findings, headline, sentence
-from felixresp.display.escaping import shown
+from felixresp.display.diagnosis import Finding, NextStep, findings, headline, sentence
+from felixresp.display.escaping import printable
 from felixresp.web.visit import SKIP_MAX, Page, Visit
 
 ROWS = 20
-EVERY_S = 5
+REFRESH_S = 5
 _FINDINGS = 7
-_PARTS = ("look", "paused", "dead", "idle")  # One can see only these.
+_STATE_FILTERS = (
+    "look",
+    "paused",
+    "dead",
+    "idle",
+)  # The state filters that the page offers.
 _SORTS = (
     "waiting",
     "key",
@@ -27,38 +32,38 @@ _SORTS = (
     "finished-rate",
     "dead-letters",
 )
-_NOTHING_MOVES = ("full", "stuck", "unread")  # The page's icon is red then.
+_ALARM_STATES = ("full", "stuck", "unread")  # These turn the favicon red.
 _HOUR_MS = 3_600_000
-# The most frequent reason is only looked for where that is quick.
+# Above this, looking up the top failure reason would be slow.
 _LETTERS_MAX = 10_000
 
 
 async def overview(visit: Visit) -> Page:
     search = visit.text("q").strip()
-    part = visit.text("state") if visit.text("state") in _PARTS else ""
+    state_filter = visit.text("state") if visit.text("state") in _STATE_FILTERS else ""
     sort = visit.text("sort") if visit.text("sort") in _SORTS else _SORTS[0]
     skip = visit.skip
-    words: list[Word] = ["SORT", sort, "SKIP", skip, "COUNT", ROWS, "HOUR"]
-    words += ["MATCH", containing(search)] if search else []
-    words += ["STATE", part] if part else []
-    words += [] if search or part or skip else ["WORST", _FINDINGS]
-    found = read_overview(await visit.ask("XOVERVIEW", *words))
+    arguments: list[Word] = ["SORT", sort, "SKIP", skip, "COUNT", ROWS, "HOUR"]
+    arguments += ["MATCH", containing(search)] if search else []
+    arguments += ["STATE", state_filter] if state_filter else []
+    arguments += [] if search or state_filter or skip else ["WORST", _FINDINGS]
+    found = read_overview(await visit.ask("XOVERVIEW", *arguments))
     return Page(
         "overview.html",
         {
             "found": found,
-            "alarm": any(found.states.get(state) for state in _NOTHING_MOVES),
+            "alarm": any(found.states.get(state) for state in _ALARM_STATES),
             "headline": _headline(found, search),
             "findings": await _findings(visit, found),
             "search": search,
-            "part": part,
+            "state_filter": state_filter,
             "sort": sort,
             "skip": skip,
             "last": min(found.matching, SKIP_MAX),
             "rows": ROWS,
         },
         found.now,
-        every_s=EVERY_S,
+        refresh_s=REFRESH_S,
     )
 
 
@@ -69,12 +74,12 @@ def _headline(found: Overview, search: str) -> str:
 
 
 def containing(text: str) -> bytes:
-    """As MATCH takes it."""
+    """Return a glob for the names that contain the text."""
     return b"*%b*" % exactly(text.encode("utf-8", "replace"))
 
 
 async def _findings(visit: Visit, found: Overview) -> list[tuple[Finding, str]]:
-    """With their sentences."""
+    """Return each finding with its sentence."""
     return [
         (await _allowed(visit, one), await _sentence(visit, one, found.now))
         for one in findings(found)
@@ -82,27 +87,27 @@ async def _findings(visit: Visit, found: Overview) -> list[tuple[Finding, str]]:
 
 
 async def _allowed(visit: Visit, one: Finding) -> Finding:
-    """With a button that is of use to this user."""
-    if one.look.step is not Step.RESUME:
+    """Replace the Resume button if this user may not resume."""
+    if one.badge.step is not NextStep.RESUME:
         return one
-    place = one.stream.key, one.group.name
+    target = one.stream.key, one.group.name
     try:
-        group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *place))
+        group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
     except ReplyError:
         group = Description()
     if "pause" in group.allowed:
         return one
-    return replace(one, look=replace(one.look, step=Step.WHY))
+    return replace(one, badge=replace(one.badge, step=NextStep.WHY))
 
 
 async def _sentence(visit: Visit, one: Finding, now: int) -> str:
     group = one.group
     if group.state != "dying" or group.dead_letters > _LETTERS_MAX:
         return one.sentence
-    words = one.stream.key, group.name, "SINCE", now - _HOUR_MS, "COUNT", 1
+    arguments = one.stream.key, group.name, "SINCE", now - _HOUR_MS, "COUNT", 1
     try:
-        reasons = await visit.ask("XDLQ", "REASONS", *words)
-    except ReplyError:  # The user may not look at dead letters.
+        reasons = await visit.ask("XDLQ", "REASONS", *arguments)
+    except ReplyError:  # The user may not read dead letters.
         return one.sentence
     reason = read_map(Reason, reasons[0]).reason if reasons else b""
-    return sentence(one.stream, group, now, shown(reason))
+    return sentence(one.stream, group, now, printable(reason))

@@ -1,4 +1,4 @@
-"""What holds this queue up, and who?"""
+"""The page of one queue: its groups, workers, claims and settings."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections.abc import Mapping, Sequence
 from felixresp.client.details import Claim, Description, Hour, Position, Worker
 from felixresp.client.overview import Stream, exactly, read_overview
 from felixresp.client.reply_maps import named, read_map
-from felixresp.display.diagnosis import look, needs_look, sentence
-from felixresp.display.escaping import shown
+from felixresp.display.diagnosis import badge, needs_attention, sentence
+from felixresp.display.escaping import printable
 from felixresp.display.explanations import entry_state
-from felixresp.display.formatting import age, moment, number
-from felixresp.web.pages.overview import EVERY_S
+from felixresp.display.formatting import age, counted, number, timestamp
+from felixresp.web.pages.overview import REFRESH_S
 from felixresp.web.visit import Message, Page, Visit
 
 ROWS = 20
@@ -20,47 +20,47 @@ _CLAIMS = 100
 
 async def queue(visit: Visit) -> Page | Message:
     key = visit.name("key")
-    words = "MATCH", exactly(key), "COUNT", 1, "HOUR"
-    found = read_overview(await visit.ask("XOVERVIEW", *words))
+    arguments = "MATCH", exactly(key), "COUNT", 1, "HOUR"
+    found = read_overview(await visit.ask("XOVERVIEW", *arguments))
     if not found.rows:
         text = "It was removed or renamed, or you lack the permission to view it."
-        return Message(404, f"No queue {shown(key)}", text)
+        return Message(404, f"No queue {printable(key)}", text)
     stream = found.rows[0]
     first = stream.groups[0].name if stream.groups else None
     name = visit.name("group") or first
-    facts = {
+    context = {
         "stream": stream,
         "lead": _lead(stream, found.now),
         "group": None,
         "others": [group for group in stream.groups if group.name != name],
-        "more": await _more(visit, stream, name),
+        "more": await _unlisted_groups(visit, stream, name),
     }
     if name is not None:
-        facts |= await _group(visit, (key, name), found.now)
-    return Page("queue.html", facts, found.now, every_s=EVERY_S)
+        context |= await _group(visit, (key, name), found.now)
+    return Page("queue.html", context, found.now, refresh_s=REFRESH_S)
 
 
 async def _group(
-    visit: Visit, place: tuple[bytes, bytes], now: int
+    visit: Visit, target: tuple[bytes, bytes], now: int
 ) -> Mapping[str, object]:
     skip, worker = visit.skip, visit.name("worker")
-    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *place))
+    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
     rows = "SKIP", skip, "COUNT", ROWS + 1
-    workers = await visit.ask("XGROUP", "WORKERS", *place, *rows)
+    workers = await visit.ask("XGROUP", "WORKERS", *target, *rows)
     claims = []
     if worker:
         limit = worker, "COUNT", _CLAIMS
-        claims = await visit.ask("XGROUP", "CLAIMS", *place, *limit)
+        claims = await visit.ask("XGROUP", "CLAIMS", *target, *limit)
     attempts_max = int(group.settings.get("max-attempts", 0))
-    position = read_map(Position, await visit.ask("XEXPLAIN", *place))
+    position = read_map(Position, await visit.ask("XEXPLAIN", *target))
     entry = position.waits_for
     return {
         "group": group,
-        "name": place[1],
+        "name": target[1],
         "is_begun": group.cursor != b"0-0",
-        "has_handed_out": group.head != b"0-0",
+        "has_delivered": group.head != b"0-0",
         "attempts_max": attempts_max,
-        "hour": read_map(Hour, await visit.ask("XGROUP", "HOUR", *place)),
+        "hour": read_map(Hour, await visit.ask("XGROUP", "HOUR", *target)),
         "position": position,
         "why": entry
         and entry_state(entry, None, attempts_max, now, group.blocked_by)[1],
@@ -74,34 +74,35 @@ async def _group(
     }
 
 
-async def _more(visit: Visit, stream: Stream, chosen: bytes | None) -> Sequence[bytes]:
-    """Names of the groups that an overview leaves out, as it has the worst only."""
+async def _unlisted_groups(
+    visit: Visit, stream: Stream, chosen: bytes | None
+) -> Sequence[bytes]:
+    """Return the groups that XOVERVIEW left out: it lists only the worst."""
     if stream.group_count <= len(stream.groups):
         return []
     rows = await visit.ask("XINFO", "GROUPS", stream.key)
-    shown = {chosen, *(group.name for group in stream.groups)}
-    return [name for row in rows if (name := named(row)["name"]) not in shown]
+    listed = {chosen, *(group.name for group in stream.groups)}
+    return [name for row in rows if (name := named(row)["name"]) not in listed]
 
 
 def _lead(stream: Stream, now: int) -> str:
-    """What one wants to know first of all its groups."""
+    """Summarize the queue's groups, starting with the worst."""
     if not stream.groups:
         return "No consumer group reads this queue."
     worst, others = stream.groups[0], stream.group_count - 1
-    if not needs_look(worst):
-        return f"{sentence(stream, worst, now)} {_are_well(stream.group_count)}"
-    since = f" since {moment(worst.since, now)}" if worst.since else ""
-    state = f"{look(worst.state).word}{since}"
-    told = f"{shown(worst.name)}: {state}. {sentence(stream, worst, now)}"
-    too = sum(needs_look(group) for group in stream.groups[1:])
-    if too:
-        return (
-            f"{told} {number(too)} more of its groups need{'s' * (too == 1)} attention."
-        )
-    return f"{told} {_are_well(others, 'other ')}" if others else told
+    if not needs_attention(worst):
+        return f"{sentence(stream, worst, now)} {_healthy(stream.group_count)}"
+    since = f" since {timestamp(worst.since, now)}" if worst.since else ""
+    state = f"{badge(worst.state).label}{since}"
+    text = f"{printable(worst.name)}: {state}. {sentence(stream, worst, now)}"
+    also_unhealthy = sum(needs_attention(group) for group in stream.groups[1:])
+    if also_unhealthy:
+        groups = counted(also_unhealthy, "more group needs", "more groups need")
+        return f"{text} {groups} attention."
+    return f"{text} {_healthy(others, 'other ')}" if others else text
 
 
-def _are_well(count: int, other: str = "") -> str:
+def _healthy(count: int, other: str = "") -> str:
     if count == 1:
         return f"The {other or 'only '}group is healthy."
     if other:
@@ -112,29 +113,29 @@ def _are_well(count: int, other: str = "") -> str:
 
 
 def settings(group: Description) -> Sequence[tuple[str, str]]:
-    """Those that decide what happens to an entry."""
-    told = {name: value.decode() for name, value in group.settings.items()}
-    attempts = told.get("max-attempts", "0")
+    """Return the settings that govern delivery and retries, with their labels."""
+    values = {name: value.decode() for name, value in group.settings.items()}
+    attempts = values.get("max-attempts", "0")
     return [
         ("Visibility timeout", age(group.visibility_ms)),
         ("Max attempts", attempts if attempts != "0" else "no limit"),
-        ("Backoff", _backoff(told.get("backoff", "auto").split())),
-        ("Max in flight", number(int(told.get("max-in-flight", 0)))),
-        ("Max dead letters", number(int(told.get("max-dead-letters", 0)))),
+        ("Backoff", _backoff(values.get("backoff", "auto").split())),
+        ("Max in flight", number(int(values.get("max-in-flight", 0)))),
+        ("Max dead letters", number(int(values.get("max-dead-letters", 0)))),
     ]
 
 
-def _backoff(words: Sequence[str]) -> str:
-    """The words are those that the setting takes."""
-    match words:
+def _backoff(arguments: Sequence[str]) -> str:
+    """Describe a value of the setting ``backoff``."""
+    match arguments:
         case ["auto"]:
             return "1 s from the second failure on, doubled, at most 1 min"
         case ["fixed", wait]:
             return age(int(wait))
-        case ["linear", wait, most]:
-            return f"{age(int(wait))} more each time, at most {age(int(most))}"
-        case ["exponential", wait, factor, most, *_]:
+        case ["linear", wait, cap]:
+            return f"{age(int(wait))} more each time, at most {age(int(cap))}"
+        case ["exponential", wait, factor, cap, *_]:
             times = "doubled" if float(factor) == 2 else f"{factor} times as long"
-            return f"{age(int(wait))}, {times}, at most {age(int(most))}"
+            return f"{age(int(wait))}, {times}, at most {age(int(cap))}"
         case _:
-            return " ".join(words)
+            return " ".join(arguments)
