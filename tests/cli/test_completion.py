@@ -38,7 +38,7 @@ def script() -> str:
         (["--group-max-att"], ["--group-max-attempts"]),
         (["dead", ""], ["list", "show", "redrive", "discard"]),
         (["dead", "redrive", "--re"], ["--reason", "--reason-is"]),
-        (["queues", "--sort", "d"], ["done", "dead"]),
+        (["queues", "--sort", "i"], ["in", "in-progress"]),
         (["completion", ""], ["bash", "zsh", "fish"]),
     ],
 )

@@ -57,7 +57,8 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
     assert lines[2] == "‖ Paused  mail senders"
     assert lines[3].startswith("  3 jobs are waiting, the oldest for ")
     assert lines[4] == "Details: felixresp explain mail senders"
-    assert cells(lines[7:]) == [
+    ageless = [re.sub(r"\d+ s\b", "0 s", line) for line in lines[7:]]
+    assert cells(ageless) == [
         [
             "‖",
             "mail",
