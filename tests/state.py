@@ -94,7 +94,7 @@ def describe_group(group: Group, now_ms: int = 0) -> dict[str, Any]:
         ],
         "dead": sorted(group.dead_letters.listed.items()),
         "redriven": sorted(group.dead_letters.redriven.items()),
-        "stories": {id_: list(story) for id_, story in sorted(group.stories.items())},
+        "stories": {id_: list(story) for id_, story in sorted(group.histories.items())},
     }
 
 

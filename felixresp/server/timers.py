@@ -93,7 +93,7 @@ class Timers:
             self._eviction_ms = now_ms + _EVICTION_MS
         if self._sample_ms <= now_ms:
             ledger = partition.keyspace.ledger
-            self._sample_ms = self._rate_sampler.look(ledger, now_ms)
+            self._sample_ms = self._rate_sampler.run(ledger, now_ms)
         self._upkeep_ms = min(self._eviction_ms, self._sample_ms)
         if not partition.store.saving:
             self._upkeep_ms = min(self._upkeep_ms, self._heap.check(now_ms))

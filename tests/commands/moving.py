@@ -24,7 +24,7 @@ class Moving:
         while self._due_ms <= until_ms:
             self._be(self._due_ms)
             ledger = self.driver.keyspace.ledger
-            self._due_ms = self._minutes.look(ledger, self.driver.now_ms)
+            self._due_ms = self._minutes.run(ledger, self.driver.now_ms)
         self._be(until_ms)
 
     def to_next_minute(self) -> None:

@@ -64,7 +64,7 @@ def test_only_streams_that_changed_are_looked_at() -> None:
     made[7].append_next(1, [b"f", b"v"])
 
     assert rates.moved == {made[7]: 1}
-    RateSampler().look(keyspace.ledger, MINUTE_MS)
+    RateSampler().run(keyspace.ledger, MINUTE_MS)
     assert rates.last(made[7].number) == 2
     assert rates.moved == {}
 
@@ -75,7 +75,7 @@ def test_a_look_goes_in_slices() -> None:
         stream.append_next(1, [b"f", b"v"])
     minutes, ledger = RateSampler(), keyspace.ledger
 
-    assert [minutes.look(ledger, MINUTE_MS) for _ in range(3)] == [
+    assert [minutes.run(ledger, MINUTE_MS) for _ in range(3)] == [
         MINUTE_MS,
         MINUTE_MS,
         2 * MINUTE_MS,

@@ -101,7 +101,7 @@ def _check_dead(group: Group, model: naive.Group) -> None:
         mine = item.attempts, item.cause, item.reason, item.consumer
         mine_too = item.first_ms, item.dead_ms, item.redriven
         same(Promise.SAME_DEAD, told, mine + mine_too)
-        story = [tuple(attempt) for attempt in group.stories.get(id_, ())]
+        story = [tuple(attempt) for attempt in group.histories.get(id_, ())]
         same(Promise.SAME_STORY, story, item.story)
 
 
@@ -120,7 +120,7 @@ def _check_pending(group: Group, model: naive.Group, id_: int) -> None:
         mine += [item.began_ms, item.deadline_ms, item.nonce]
         claim += [handout.began_ms, handout.deadline_ms, handout.nonce]
     same(Promise.SAME_CLAIMS, claim, mine)
-    story = [tuple(attempt) for attempt in group.stories.get(id_, ())]
+    story = [tuple(attempt) for attempt in group.histories.get(id_, ())]
     same(Promise.SAME_STORY, story, item.story)
 
 

@@ -86,7 +86,7 @@ MUTANTS = (
             Edit(
                 "groups/group.py",
                 "if id_ not in listed:",
-                "if id_ not in self.stories:",
+                "if id_ not in self.histories:",
             ),
             Edit(
                 "groups/applying.py",

@@ -134,7 +134,7 @@ def test_claims_are_over_after_a_crash(house: House) -> None:
     house.resume()
 
     assert list(house.group().owed_from()) == ids
-    assert [story[-1].how for story in house.group().stories.values()] == [
+    assert [story[-1].how for story in house.group().histories.values()] == [
         b"restart"
     ] * 3
 

@@ -62,7 +62,7 @@ def test_a_story_of_very_long_names_keeps_its_newest_attempts() -> None:
     written = records.encode_pending(record)
 
     _, read = records.decode_pending(bytes(16), written)
-    assert read == record._replace(story=story[-2:])
+    assert read == record._replace(history=story[-2:])
 
 
 @given(integers, integers, integers)

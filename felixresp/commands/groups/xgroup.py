@@ -394,7 +394,7 @@ def _explain_cursor(ctx: Context, group: Group) -> list[_Pair]:
 def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
     found = ctx.at_once(partial(explain, group, id_))
     present = ctx.at_once(partial(group.stream.contains, id_))
-    attempts: list[Reply] = [Map(tuple(_attempt(a))) for a in found.story]
+    attempts: list[Reply] = [Map(tuple(_attempt(a))) for a in found.history]
     if found.held_since_ms:
         now = (
             (b"consumer", found.consumer),

@@ -103,7 +103,7 @@ class Explained:
     held_since_ms: int = 0
     until_ms: int = 0  # When the claim or the delay ends.
     reason: bytes = b""
-    story: Sequence[Attempt] = ()
+    history: Sequence[Attempt] = ()
 
 
 def expire_due(group: Group, now_ms: int) -> None:
@@ -131,7 +131,7 @@ def explain(group: Group, id_: EntryID) -> Explained:
             first_ms=letter.first_delivered_ms,
             consumer=letter.consumer,
             reason=letter.reason,
-            story=group.stories.get(id_, ()),
+            history=group.histories.get(id_, ()),
         )
     if id_ <= group.head or id_ in group.ahead:
         return Explained(b"finished")
@@ -177,7 +177,7 @@ def _pending(group: Group, id_: EntryID) -> Explained:
         held_since_ms=handout.began_ms if claimed else 0,
         until_ms=group.delayed.get(id_, deadline_ms),
         reason=group.reason(id_),
-        story=group.stories.get(id_, ()),
+        history=group.histories.get(id_, ()),
     )
 
 

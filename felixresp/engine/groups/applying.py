@@ -191,9 +191,13 @@ def apply_sought(group: Group, change: Sought) -> None:
     redriven = [id_ for id_ in group.pending if id_ in group.dead_letters.redriven]
     claimed = [id_ for id_ in redriven if group.is_claimed(id_)]
     group.end_attempts(claimed, change.now_ms, b"seek")
-    of_redriven = {id_: group.stories[id_] for id_ in redriven if id_ in group.stories}
+    of_redriven = {
+        id_: group.histories[id_] for id_ in redriven if id_ in group.histories
+    }
     listed = group.dead_letters.listed
-    of_dead = {id_: story for id_, story in group.stories.items() if id_ in listed}
+    of_dead = {
+        id_: history for id_, history in group.histories.items() if id_ in listed
+    }
     void = [id_ for id_ in group.pending if id_ not in group.dead_letters.redriven]
     for handout in set(group.pending.values()):
         handout.live = 0
@@ -205,7 +209,7 @@ def apply_sought(group: Group, change: Sought) -> None:
         collection.clear()
     group.holes.clear()
     group.skips.clear()
-    group.stories = {**of_dead, **of_redriven}
+    group.histories = {**of_dead, **of_redriven}
     group.recovered_tail = 0
     group.forget_new()
     group.head = group.cursor = change.head
@@ -260,7 +264,7 @@ def apply_discarded(group: Group, change: Discarded) -> None:
     group.dead_letters.remove(change.ids)
     group.dirty.dead.update(change.ids)
     for id_ in change.ids:
-        group.stories.pop(id_, None)
+        group.histories.pop(id_, None)
     if max(change.ids) > group.head:  # They stay finished after a backward SETID.
         group.ahead.update([id_ for id_ in change.ids if id_ > group.head])
 

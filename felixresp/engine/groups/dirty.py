@@ -225,16 +225,16 @@ class SnapshotReader:
             self._dirty.stored.update(batch)
 
     def _read_dead(self, ids: Iterable[EntryID]) -> None:
-        letters, stories, snapshot = (
+        letters, histories, snapshot = (
             self._group.dead_letters,
-            self._group.stories,
+            self._group.histories,
             self._snapshot,
         )
         for id_ in ids:
             if id_ in letters.listed:
                 snapshot.dead[id_] = letters.listed[id_]
-                if id_ in stories:
-                    snapshot.stories[id_] = stories[id_]
+                if id_ in histories:
+                    snapshot.histories[id_] = histories[id_]
             elif id_ in letters.redriven:
                 snapshot.redriven[id_] = letters.redriven[id_]
             else:
@@ -257,7 +257,7 @@ def read_pending(
     entries of one hand-out with the same state and history share a record."""
     for handout, run in groupby(ids, group.pending.__getitem__):
         claim, first = _claim(handout), Tally(1, 1, handout.began_ms)
-        if not (group.owed or group.delayed or group.tallies or group.stories):
+        if not (group.owed or group.delayed or group.tallies or group.histories):
             yield PendingRecord(claim, CLAIMED, 0, first, ()), list(run)
             continue
         for state, batch in groupby(run, partial(_entry_state, group, first)):
@@ -272,8 +272,8 @@ def _entry_state(
     state = OWED if id_ in group.owed else CLAIMED
     if until_ms is not None:
         state = DELAYED
-    tally, story = group.tallies.get(id_, first), group.stories.get(id_, ())
-    return state, until_ms or 0, tally, story
+    tally, history = group.tallies.get(id_, first), group.histories.get(id_, ())
+    return state, until_ms or 0, tally, history
 
 
 def _claim(handout: HandOut) -> Claim:

@@ -80,6 +80,7 @@ class Group:
         "entries_read",
         "evicted_counts",
         "head",
+        "histories",
         "holes",
         "idle_order",
         "idle_since_ms",
@@ -105,7 +106,6 @@ class Group:
         "skips",
         "starting",
         "starved",
-        "stories",
         "stream",
         "sweep_ms",
         "tallies",
@@ -134,7 +134,7 @@ class Group:
         # Entries without a tally have had one attempt and one delivery.
         self.tallies: dict[EntryID, Tally] = {}
         # Attempt histories, kept for pending entries and dead letters only.
-        self.stories: dict[EntryID, tuple[Attempt, ...]] = {}
+        self.histories: dict[EntryID, tuple[Attempt, ...]] = {}
         self.owed: set[EntryID] = set()  # Pending entries awaiting redelivery.
         self.delayed: dict[EntryID, int] = {}  # When each entry's backoff ends.
         self.dead_letters = DeadLetters()
@@ -272,7 +272,7 @@ class Group:
 
     def reason(self, id_: EntryID) -> bytes:
         """The entry's most recent nack reason; empty if none was given."""
-        reasons = (attempt.reason for attempt in reversed(self.stories.get(id_, ())))
+        reasons = (attempt.reason for attempt in reversed(self.histories.get(id_, ())))
         return next(filter(None, reasons), b"")
 
     def last_consumer(self, id_: EntryID) -> bytes:
@@ -280,7 +280,7 @@ class Group:
         consumer = self.pending[id_].consumer
         if consumer is not None:
             return consumer.name
-        names = (attempt.consumer for attempt in reversed(self.stories.get(id_, ())))
+        names = (attempt.consumer for attempt in reversed(self.histories.get(id_, ())))
         return next(filter(None, names), b"")
 
     def is_claimed(self, id_: EntryID) -> bool:
@@ -450,18 +450,18 @@ class Group:
 
         Entries of one hand-out with the same history share one tuple.
         """
-        pending, stories = self.pending, self.stories
+        pending, histories = self.pending, self.histories
         last: HandOut | None = None
         before: tuple[Attempt, ...] = ()
         for id_ in ids:
             handout = pending[id_]
-            story = stories.get(id_, ())
-            if handout is not last or story is not before:
+            history = histories.get(id_, ())
+            if handout is not last or history is not before:
                 name = handout.consumer.name if handout.consumer else b""
                 attempt = Attempt(name, handout.began_ms, now_ms, how, reason)
-                last, before = handout, story
-                after = (*story, attempt)[-ATTEMPTS_KEPT:]
-            stories[id_] = after
+                last, before = handout, history
+                after = (*history, attempt)[-ATTEMPTS_KEPT:]
+            histories[id_] = after
 
     def owe(self, ids: Iterable[EntryID]) -> None:
         """Queue these pending entries for redelivery."""
@@ -693,11 +693,11 @@ class Group:
                 self.delayed.pop(id_, None)
                 self.reserved.pop(id_, None)
                 self.skips.pop(id_, None)
-        if self.stories:
+        if self.histories:
             listed = self.dead_letters.listed
             for id_ in ids:
                 if id_ not in listed:
-                    self.stories.pop(id_, None)
+                    self.histories.pop(id_, None)
         redriven = self.dead_letters.redriven
         if redriven:
             for id_ in ids:
@@ -745,11 +745,11 @@ class Group:
         self.next_consumer = max(self.next_consumer, consumer.number + 1)
 
     def restore_letter(
-        self, letter: DeadLetter, story: Sequence[Attempt], *, listed: bool
+        self, letter: DeadLetter, history: Sequence[Attempt], *, listed: bool
     ) -> None:
         self.dead_letters.restore(letter, listed=listed)
-        if story:
-            self.stories[letter.id] = tuple(story)
+        if history:
+            self.histories[letter.id] = tuple(history)
 
     def restore_pending(
         self, records: dict[EntryID, PendingRecord], *, stored: bool = True
@@ -772,8 +772,8 @@ class Group:
             self.pending.update(zip(ids, repeat(handout)))
             if record.tally != (1, 1, claim.began_ms):
                 self.tallies.update(zip(ids, repeat(record.tally)))
-            if record.story:
-                self.stories.update(zip(ids, repeat(tuple(record.story))))
+            if record.history:
+                self.histories.update(zip(ids, repeat(tuple(record.history))))
             if record.state == DELAYED:
                 self.delayed.update(zip(ids, repeat(record.until_ms)))
             elif record.state == OWED:
@@ -813,7 +813,7 @@ class Group:
         """Free everything that the store holds in separate records."""
         self.resident, self.evicted_counts = False, evicted_counts
         self.consumers = {}
-        self.pending, self.tallies, self.stories = {}, {}, {}
+        self.pending, self.tallies, self.histories = {}, {}, {}
         self.dead_letters = DeadLetters()
         self.skips = {}
         self.idle_order = self.vanished = None

@@ -19,12 +19,12 @@ _SLICE: Final = 500  # Streams and groups sampled per slice.
 
 
 class RateSampler:
-    """Call ``look`` when it is due; it returns when it is due next."""
+    """Call ``run`` when it is due; it returns when it is due next."""
 
     def __init__(self) -> None:
         self._steps: Iterator[int] | None = None
 
-    def look(self, ledger: Ledger, now_ms: int) -> int:
+    def run(self, ledger: Ledger, now_ms: int) -> int:
         if self._steps is None:
             self._steps = _sample(ledger, ledger.begin_minute(now_ms), now_ms)
         left = _SLICE

@@ -104,7 +104,7 @@ def _write(group: Group, now_ms: int) -> Iterator[bytes]:
     yield from _write_all_pending(group, consumer_refs, now_ms)
     for id_ in sorted(letters):
         listed = id_ in group.dead_letters.listed
-        history = group.stories.get(id_, ()) if listed else ()
+        history = group.histories.get(id_, ()) if listed else ()
         yield from _write_letter(letters[id_], history, listed=listed)
 
 
@@ -126,17 +126,17 @@ def _write_all_pending(
 
 def _unclaimed(record: PendingRecord, holder: bytes, now_ms: int) -> PendingRecord:
     """End the attempt for the copy; the claim stays with the original."""
-    claim, _, until_ms, tally, story = record
+    claim, _, until_ms, tally, history = record
     ended = Attempt(holder, claim.began_ms, now_ms, b"copy", b"")
-    story = (*story, ended)[-ATTEMPTS_KEPT:]
-    return PendingRecord(claim, OWED, until_ms, tally, story)
+    history = (*history, ended)[-ATTEMPTS_KEPT:]
+    return PendingRecord(claim, OWED, until_ms, tally, history)
 
 
 def _pack_pending(
     record: PendingRecord, consumer_refs: Mapping[int, tuple[int, bytes]], now_ms: int
 ) -> bytes:
     """Pack a pending entry without its ID."""
-    claim, state, until_ms, tally, story = record
+    claim, state, until_ms, tally, history = record
     packed = _PENDING.pack(
         _NO_ID,
         state,
@@ -147,14 +147,14 @@ def _pack_pending(
         consumer_refs[claim.consumer][0] if claim.consumer else 0,
         _ms(claim.handed_ms),
         _ms(claim.began_ms),
-        len(story),
+        len(history),
         claim.user,
     )
-    return b"".join((packed[ID_BYTES:], *map(_pack_attempt, story)))
+    return b"".join((packed[ID_BYTES:], *map(_pack_attempt, history)))
 
 
 def _write_letter(
-    letter: DeadLetter, story: Sequence[Attempt], *, listed: bool
+    letter: DeadLetter, history: Sequence[Attempt], *, listed: bool
 ) -> Iterator[bytes]:
     yield _LETTER.pack(
         pack_id(letter.id),
@@ -163,12 +163,12 @@ def _write_letter(
         _ms(letter.first_delivered_ms),
         _ms(letter.dead_ms),
         _count(letter.redriven),
-        len(story),
+        len(history),
         letter.cause,
         letter.reason,
         letter.consumer,
     )
-    yield from map(_pack_attempt, story)
+    yield from map(_pack_attempt, history)
 
 
 def _pack_attempt(attempt: Attempt) -> bytes:
@@ -210,8 +210,8 @@ def _read(stream: Stream, reader: Reader, now_ms: int) -> Group:
     records = _read_all_pending(reader, now_ms, pending)
     dead = dict([_read_letter(reader) for _ in range(letters)])
     _check_order(dead, letters)
-    for letter, listed, story in dead.values():
-        group.restore_letter(letter, story, listed=listed)
+    for letter, listed, history in dead.values():
+        group.restore_letter(letter, history, listed=listed)
     _check(group, records)
     group.restore_pending(records, stored=False)
     group.store_all()
@@ -262,8 +262,8 @@ def _read_pending(reader: Reader, now_ms: int) -> tuple[EntryID, PendingRecord]:
     claim = Claim(owner, user, handed_ms, began_ms, 0, 0)
     tally = Tally(attempts, deliveries, first_ms)
     until_ms = now_ms + left_ms if state == DELAYED else 0
-    story = tuple(_read_story(reader, length))
-    return unpack_id(id_), PendingRecord(claim, state, until_ms, tally, story)
+    history = tuple(_read_history(reader, length))
+    return unpack_id(id_), PendingRecord(claim, state, until_ms, tally, history)
 
 
 def _read_letter(reader: Reader) -> tuple[EntryID, _Letter]:
@@ -275,16 +275,16 @@ def _read_letter(reader: Reader) -> tuple[EntryID, _Letter]:
     letter = DeadLetter(
         unpack_id(id_), attempts, cause, reason, last, first_ms, dead_ms, redriven
     )
-    return letter.id, (letter, listed, _read_story(reader, story_length))
+    return letter.id, (letter, listed, _read_history(reader, story_length))
 
 
-def _read_story(reader: Reader, story_length: int) -> list[Attempt]:
-    story = []
+def _read_history(reader: Reader, story_length: int) -> list[Attempt]:
+    history = []
     for _ in range(story_length):
         began_ms, ended_ms, consumer, how, reason = reader.read(_ATTEMPT)
         _check_times(began_ms, ended_ms)
-        story.append(Attempt(consumer, began_ms, ended_ms, how, reason))
-    return story
+        history.append(Attempt(consumer, began_ms, ended_ms, how, reason))
+    return history
 
 
 def _check_order(records: Mapping[EntryID, object], count: int) -> None:

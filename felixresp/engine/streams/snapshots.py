@@ -89,7 +89,7 @@ class PendingRecord(NamedTuple):
     state: int
     until_ms: int  # When the delay ends.
     tally: Tally
-    story: Sequence[Attempt]
+    history: Sequence[Attempt]
 
 
 @dataclass(slots=True)
@@ -115,12 +115,12 @@ class GroupSnapshot:
     dropped_consumers: Sequence[int]
     dropped_pending: Sequence[EntryID]  # Some may be pending again.
     pending: dict[EntryID, PendingRecord] = field(default_factory=dict)
-    # ``dead`` is the DLQ, and ``stories`` has its attempt histories. Redriven letters
+    # ``dead`` is the DLQ, and ``histories`` has its attempt histories. Redriven letters
     # have left the DLQ and are kept until they are finished.
     dead: dict[EntryID, DeadLetter] = field(default_factory=dict)
     redriven: dict[EntryID, DeadLetter] = field(default_factory=dict)
     dropped_dead: list[EntryID] = field(default_factory=list)
-    stories: dict[EntryID, Sequence[Attempt]] = field(default_factory=dict)
+    histories: dict[EntryID, Sequence[Attempt]] = field(default_factory=dict)
     rest: SnapshotReader | None = None  # Fills in the rest of the five fields above.
 
 

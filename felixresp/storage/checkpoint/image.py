@@ -191,8 +191,8 @@ def _fill_groups(reader: Reader, groups: dict[bytes, Group], prefix: bytes) -> N
             group.restore_consumer(records.decode_consumer(key[16:], data))
     for key, data in reader.rows("dead", prefix):
         if (group := groups.get(key[:16])) is not None:
-            letter, story, listed = records.decode_dead(data)
-            group.restore_letter(letter, story, listed=listed)
+            letter, history, listed = records.decode_dead(data)
+            group.restore_letter(letter, history, listed=listed)
     found: dict[bytes, dict[EntryID, PendingRecord]] = {key: {} for key in groups}
     for key, data in reader.rows("pending", prefix):
         if (pending := found.get(key[:16])) is not None:
@@ -286,5 +286,5 @@ def _write_group(writer: Writer, stream: int, group: GroupSnapshot) -> None:
     for listed, letters in ((True, group.dead), (False, group.redriven)):
         for id_, letter in letters.items():
             key = records.entry_key(stream, number, id_)
-            story = group.stories.get(id_, ())
-            writer.put("dead", key, records.encode_dead(letter, story, listed=listed))
+            history = group.histories.get(id_, ())
+            writer.put("dead", key, records.encode_dead(letter, history, listed=listed))

@@ -80,7 +80,7 @@ _GROUP_END = Struct("<16sq")
 # Fields: version, seen ms and active ms; the name follows.
 _CONSUMER = Struct("<Bqq")
 # Fields: version, state, until, attempts, deliveries, first ms, consumer, handed,
-# began, deadline, nonce and user length; the user and the story follow.
+# began, deadline, nonce and user length; the user and the history follow.
 _PENDING = Struct("<BBqQQqQqqqQI")
 _STORY = Struct("<B")  # Number of attempts.
 # Fields: began, ended, and the lengths of consumer, how and reason.
@@ -325,7 +325,7 @@ def decode_consumer(number: bytes, data: bytes) -> Consumer:
 
 
 def encode_pending(record: PendingRecord) -> bytes:
-    claim, state, until_ms, tally, story = record
+    claim, state, until_ms, tally, history = record
     consumer, user, *times, nonce = claim
     try:
         head = RECORD_VERSION, state, until_ms, *tally
@@ -334,7 +334,7 @@ def encode_pending(record: PendingRecord) -> bytes:
         head = RECORD_VERSION, state, clamp_time(until_ms), *clamp_tally(tally)
         times = list(map(clamp_time, times))
         fixed = _PENDING.pack(*head, consumer, *times, nonce, len(user))
-    return fixed + user + _encode_story(story)
+    return fixed + user + _encode_attempts(history)
 
 
 def decode_pending(id_: bytes, data: bytes) -> tuple[EntryID, PendingRecord]:
@@ -344,28 +344,30 @@ def decode_pending(id_: bytes, data: bytes) -> tuple[EntryID, PendingRecord]:
         raise ValueError(state)
     at = _PENDING.size + user
     claim = Claim(consumer, data[_PENDING.size : at], *times)
-    tally, story = Tally(attempts, deliveries, first_ms), _decode_story(data, at)
-    return unpack_id(id_), PendingRecord(claim, state, until_ms, tally, story)
+    tally, history = Tally(attempts, deliveries, first_ms), _decode_attempts(data, at)
+    return unpack_id(id_), PendingRecord(claim, state, until_ms, tally, history)
 
 
-def encode_dead(letter: DeadLetter, story: Sequence[Attempt], *, listed: bool) -> bytes:
+def encode_dead(
+    letter: DeadLetter, history: Sequence[Attempt], *, listed: bool
+) -> bytes:
     head = bytes((RECORD_VERSION, _LISTED if listed else _REDRIVEN))
-    return head + encode_letter(letter) + _encode_story(story)
+    return head + encode_letter(letter) + _encode_attempts(history)
 
 
 def decode_dead(data: bytes) -> tuple[DeadLetter, Sequence[Attempt], bool]:
     """Return the dead letter, its attempt history, and whether it is in the DLQ."""
     letter, at = decode_letter(data, 2)
-    return letter, _decode_story(data, at), data[1] == _LISTED
+    return letter, _decode_attempts(data, at), data[1] == _LISTED
 
 
-def _encode_story(story: Sequence[Attempt]) -> bytes:
+def _encode_attempts(history: Sequence[Attempt]) -> bytes:
     """Encode as many of the newest attempts as fit in a record."""
-    if not story:
+    if not history:
         return _STORY.pack(0)
     parts: list[bytes] = []
     budget_bytes = _STORY_BYTES_MAX
-    for attempt in reversed(story):
+    for attempt in reversed(history):
         texts = attempt.consumer, attempt.how, attempt.reason
         budget_bytes -= sum(map(len, texts))
         if budget_bytes < 0:
@@ -375,17 +377,17 @@ def _encode_story(story: Sequence[Attempt]) -> bytes:
     return _STORY.pack(len(parts)) + b"".join(reversed(parts))
 
 
-def _decode_story(data: bytes, at: int) -> Sequence[Attempt]:
+def _decode_attempts(data: bytes, at: int) -> Sequence[Attempt]:
     (count,) = _STORY.unpack_from(data, at)
     if not count:
         return ()
     at += _STORY.size
-    story = []
+    history = []
     for _ in range(count):
         began_ms, ended_ms, *lengths = _ATTEMPT.unpack_from(data, at)
         (consumer, *texts), at = read_texts(data, at + _ATTEMPT.size, lengths)
-        story.append(Attempt(consumer, began_ms, ended_ms, *texts))
-    return story
+        history.append(Attempt(consumer, began_ms, ended_ms, *texts))
+    return history
 
 
 def damaged(location: str, key: bytes) -> Corrupt:

@@ -28,7 +28,7 @@ State = tuple[dict[EntryID, PendingRecord], dict[EntryID, Letter]]
 def state(group: Group) -> State:
     letters = group.dead_letters
     listed = {
-        id_: (letter, True, tuple(group.stories.get(id_, ())))
+        id_: (letter, True, tuple(group.histories.get(id_, ())))
         for id_, letter in letters.listed.items()
     }
     redriven = {id_: (letter, False, ()) for id_, letter in letters.redriven.items()}
@@ -56,7 +56,7 @@ def write(store: State, cut: GroupSnapshot) -> None:
         dead.pop(id_, None)
     pending.update(cut.pending)
     for id_, letter in cut.dead.items():
-        dead[id_] = letter, True, cut.stories.get(id_, ())
+        dead[id_] = letter, True, cut.histories.get(id_, ())
     dead.update({id_: (letter, False, ()) for id_, letter in cut.redriven.items()})
 
 

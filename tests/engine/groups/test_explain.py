@@ -41,7 +41,7 @@ def test_a_claim_says_who_holds_it_since_when_until_when() -> None:
     assert (told.state, told.consumer, told.user) == (b"claimed", b"alice", b"ann")
     assert (told.held_since_ms, told.until_ms) == (5, 75)
     assert (told.attempts, told.deliveries, told.first_ms) == (1, 1, 5)
-    assert told.story == ()
+    assert told.history == ()
 
 
 def test_a_heartbeat_does_not_change_since_when_it_is_held() -> None:
@@ -98,7 +98,7 @@ def test_a_dead_letter_says_why_and_keeps_its_story() -> None:
 
     assert (told.state, told.attempts) == (b"dead", 1)
     assert (told.consumer, told.reason) == (b"alice", b"no such user")
-    assert list(told.story) == [Attempt(b"alice", 0, 30, b"fatal", b"no such user")]
+    assert list(told.history) == [Attempt(b"alice", 0, 30, b"fatal", b"no such user")]
 
 
 def test_the_story_tells_how_each_attempt_ended() -> None:
@@ -121,7 +121,7 @@ def test_the_story_tells_how_each_attempt_ended() -> None:
 
     world.crash()
 
-    told = [(attempt.consumer, attempt.how) for attempt in world.explain(1).story]
+    told = [(attempt.consumer, attempt.how) for attempt in world.explain(1).history]
     assert told == [
         (b"a", b"lapse"),
         (b"b", b"fail"),
@@ -140,7 +140,7 @@ def test_a_story_keeps_the_last_16_attempts() -> None:
         world.poll(b"%d" % number)
         world.lapse()
 
-    story = world.explain(1).story
+    story = world.explain(1).history
 
     assert [attempt.consumer for attempt in story] == [b"%d" % n for n in range(4, 20)]
 
@@ -153,9 +153,9 @@ def test_a_story_ends_with_its_entry() -> None:
     world.poll()
     world.ack(2)
 
-    assert world.group.stories.keys() == {1 << 64}
+    assert world.group.histories.keys() == {1 << 64}
     world.discard(1)
-    assert world.group.stories == {}
+    assert world.group.histories == {}
 
 
 def test_a_reply_that_was_lost_is_no_attempt_of_the_story() -> None:
@@ -164,7 +164,7 @@ def test_a_reply_that_was_lost_is_no_attempt_of_the_story() -> None:
 
     world.lose_reply()
 
-    assert world.explain(1).story == ()
+    assert world.explain(1).history == ()
 
 
 def test_a_redriven_entrys_story_goes_on() -> None:
@@ -173,7 +173,7 @@ def test_a_redriven_entrys_story_goes_on() -> None:
     world.redrive(1)
     world.kill(b"bob")
 
-    story = world.explain(1).story
+    story = world.explain(1).history
 
     assert [attempt.consumer for attempt in story] == [b"alice", b"bob"]
 

@@ -25,7 +25,7 @@ class Stored:
         self.consumers: dict[int, tuple[bytes, int, int]] = {}
         self.pending: dict[EntryID, PendingRecord] = {}
         self.dead: dict[EntryID, tuple[DeadLetter, bool]] = {}
-        self.stories: dict[EntryID, Sequence[Attempt]] = {}
+        self.histories: dict[EntryID, Sequence[Attempt]] = {}
 
     def write(self, snapshot: GroupSnapshot) -> None:
         self.last = snapshot
@@ -38,7 +38,7 @@ class Stored:
         self.pending.update(snapshot.pending)
         for id_ in snapshot.dropped_dead:
             self.dead.pop(id_, None)
-        self.stories.update({i: snapshot.stories.get(i, ()) for i in snapshot.dead})
+        self.histories.update({i: snapshot.histories.get(i, ()) for i in snapshot.dead})
         self.dead.update({i: (letter, True) for i, letter in snapshot.dead.items()})
         self.dead.update(
             {i: (letter, False) for i, letter in snapshot.redriven.items()}
@@ -57,8 +57,8 @@ class Stored:
             group.consumers[name] = Consumer(number, name)
         for id_, (letter, listed) in self.dead.items():
             group.dead_letters.add(letter)
-            if listed and self.stories[id_]:
-                group.stories[id_] = tuple(self.stories[id_])
+            if listed and self.histories[id_]:
+                group.histories[id_] = tuple(self.histories[id_])
             if not listed:
                 group.dead_letters.redrive([id_])
         group.restore_pending(self.pending)
