@@ -18,6 +18,7 @@ import redis
 
 from tests.server_process import ServerProcess, free_port
 from tests.storage.postgresql.proxy import Proxy
+from tests.waiting import until
 from tests.worker.running import dead_letters, left, wait_until
 
 EXAMPLES = Path(__file__).parent.parent / "examples"
@@ -88,10 +89,8 @@ def test_a_worker_renews_its_claim_and_finishes_its_job_when_it_is_stopped(
         return int(entry["until"])
 
     with raw_worker(server.url + URL_OPTIONS, HEARTBEAT_S=0.01) as process:
-        while not (until := claimed_until()):
-            pass
-        while claimed_until() == until:
-            pass
+        first = until(claimed_until)
+        until(lambda: claimed_until() != first)
         process.send_signal(signal.SIGTERM)
         slow.write_text("hello")
         assert process.wait(LIMIT_S) == 0

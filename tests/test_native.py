@@ -31,6 +31,7 @@ from felixresp.protocol import parser
 from felixresp.storage.formats import fields as forms
 from felixresp.storage.formats import group_codec, stream_codec
 from tests.needs import needs
+from tests.waiting import Deadline
 
 SOURCE = Path(__file__).parents[1] / "felixresp" / "native.c"
 CHECKS = "FELIXRESP_TEST_CHECKS"  # The compiler's flags for a checked build.
@@ -222,7 +223,9 @@ def test_a_signal_ends_the_wait() -> None:
     with select.epoll() as epoll:
         # It rings again, should the first time come before the wait.
         signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
+        deadline = Deadline()
         while not rung:
+            deadline.check()
             assert native().wait(epoll, None, 1) == []
     signal.signal(signal.SIGALRM, before)
 

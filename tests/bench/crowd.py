@@ -19,8 +19,8 @@ from redis import Redis
 
 from tests.bench.goals import REDIS
 from tests.bench.load import Shape, build, command
-from tests.server.running import until
 from tests.server_process import ServerProcess
+from tests.waiting import until
 from tests.wire import Wire
 
 _KEY = "bench"

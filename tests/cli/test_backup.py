@@ -29,6 +29,7 @@ from tests.postgresql import ALONE, Postgres, new_database, store_flags
 from tests.server_process import HOST, ServerProcess
 from tests.storage.house import JournalHouse, small
 from tests.storage.postgresql.house import PostgresHouse
+from tests.waiting import Deadline, until
 
 ROOT = Path(__file__).parents[2]
 MANUAL = (ROOT / "docs" / "backup.md").read_text()
@@ -185,14 +186,15 @@ def test_one_client_at_a_time_makes_a_backup(tmp_path: Path) -> None:
             second.execute_command("BACKUP", "START")
 
         first.connection_pool.disconnect()
+        deadline = Deadline()
         while True:
+            deadline.check()
             try:
                 assert second.execute_command("BACKUP", "START")
                 break
             except ResponseError:
                 continue
-        while second.execute_command("BACKUP", "READ") is None:
-            pass
+        until(lambda: second.execute_command("BACKUP", "READ") is not None)
         second.execute_command("DEBUG", "RELOAD")  # The store is opened anew.
         second.execute_command("BACKUP", "START")
 

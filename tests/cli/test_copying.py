@@ -20,6 +20,7 @@ from redis import Redis
 from felixresp.cli.copy import command as copying
 from felixresp.cli.copy import stream_copy
 from tests.server_process import HOST, ServerProcess, free_port
+from tests.waiting import Deadline
 
 ROOT = Path(__file__).parents[2]
 REDIS, FELIXRESP = "redis", "felixresp"
@@ -292,7 +293,9 @@ def test_claims_that_lapse_in_the_copy_leave_no_dead_letters(
 
     copy()
     letters = partial(there, "XDLQ", "LEN", "jobs", "workers")
+    deadline = Deadline()
     while letters() < 2:  # Noted by whoever asks after their time is over.
+        deadline.check()
         there("XAUTOCLAIM", "jobs", "workers", "eve", 0, 0)
     ask("XACK", "jobs", "workers", "1-0")
     there("XGROUP", "CONFIG", "SET", "jobs", "workers", "visibility-timeout-ms", 60000)

@@ -8,7 +8,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -20,6 +19,7 @@ import redis
 from tests.needs import require
 from tests.postgresql import store_flags
 from tests.server_process import ServerProcess, free_port
+from tests.waiting import until
 
 TEXT = (Path(__file__).parents[2] / "docs" / "servers.md").read_text()
 HOSTS = "127.0.0.1", "127.0.0.2"
@@ -150,8 +150,8 @@ def go_through(
     adding = Adding(add)
     adding.go_on()
     servers.running[victim].process.send_signal(number)
-    while victim == 0 and "ready on" not in servers.running[1].lines[-1]:
-        time.sleep(0.05)
+    if victim == 0:
+        until(lambda: "ready on" in servers.running[1].lines[-1])
     adding.go_on()
     added = adding.stop()
 

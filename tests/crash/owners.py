@@ -16,6 +16,7 @@ from tests.crash.load import Broken, Client, Happening, Load, read_final
 from tests.crash.report import Report
 from tests.postgresql import Pair
 from tests.server_process import ServerProcess, free_port
+from tests.waiting import until
 
 SERVERS = 3
 OUTAGE_S = 10.0
@@ -58,8 +59,7 @@ class Servers:
         port = self.owner()
         process = self._running[port].process
         process.send_signal(signal.SIGSTOP)
-        while self.owner(besides=port) == port:
-            pass
+        until(lambda: self.owner(besides=port) != port)
         process.send_signal(signal.SIGCONT)
 
     def stop(self) -> None:

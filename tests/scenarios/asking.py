@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from typing import Any, NamedTuple
 
+from tests.waiting import Deadline
 from tests.wire import Wire, entry_ids, named
 
 LONG_MS = 600_000  # a claim that does not lapse while the test runs
@@ -90,7 +91,9 @@ def explain(wire: Wire, number: int) -> dict[str, Any]:
 def until_held_for(wire: Wire, number: int, ms: int) -> int:
     """Wait until the entry's claim has stood that long; it must not end before.
     How long it stood, on the server's clock."""
+    deadline = Deadline()
     while True:
+        deadline.check()
         found = explain(wire, number)
         last = found["history"][-1]
         assert (found["state"], last["ended"]) == (b"claimed", b"standing")

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from tests import waiting
 from tests.scenarios.asking import (
     LONG_MS,
-    POLL_S,
     ack,
     add,
     info,
@@ -60,8 +60,7 @@ def test_a_crash_leaves_an_entry_listed_or_owed_never_neither(site: Site) -> Non
             wire.call("XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM")
             add(wire, 1, 2)
             assert poll(wire, "alice") == [1, 2]
-            while wire.call("XDLQ", "LEN", "jobs", "workers") != 2:
-                time.sleep(POLL_S)
+            waiting.until(lambda: wire.call("XDLQ", "LEN", "jobs", "workers") == 2)
             assert wire.call("XDLQ", "REDRIVE", "jobs", "workers", "1-0") == 1
         server.kill()
 
@@ -104,8 +103,7 @@ def test_a_redrive_wakes_a_waiter(site: Site) -> None:
         wire.call("XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM")
         add(wire, 1)
         assert poll(wire, "alice") == [1]
-        while not wire.call("XDLQ", "LEN", "jobs", "workers"):
-            time.sleep(POLL_S)
+        waiting.until(lambda: wire.call("XDLQ", "LEN", "jobs", "workers"))
         send_poll(waiter, "bob", block_ms=0)
         until(wire, "blocked_clients", 1)
 

@@ -24,10 +24,10 @@ from felixresp.server.server import Server
 from felixresp.storage.base import Store
 from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
+from tests.waiting import WAIT_S
 from tests.wire import Lost, Wire
 
 T = TypeVar("T")
-WAIT_S = 30.0  # a condition that never comes fails the test
 
 
 def _journal(directory: Path) -> JournalStore:
@@ -177,14 +177,6 @@ class RunningServer:
             await asyncio.sleep(0)  # their sockets are closed
         else:
             await self.server.stop()
-
-
-def until(holds: Callable[[], object]) -> None:
-    """What happens in another process, and tells nobody."""
-    give_up = time.monotonic() + WAIT_S
-    while not holds():
-        assert time.monotonic() < give_up
-        time.sleep(0.01)
 
 
 def read_to_end(sock: socket.socket) -> bytes:

@@ -17,6 +17,7 @@ from felixresp.server.server import Server
 from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import RunningServer
 from tests.server_process import HOST
+from tests.waiting import Deadline
 from tests.wire import REPLY_TIMEOUT_S, Refused
 
 Words = tuple[str | int, ...]
@@ -199,7 +200,9 @@ def test_a_cache_answers_what_the_server_answers(
             change_something(dice, writers)
         words = some_read(dice)
         kept, now = client.read(*words), plain.call(*words)
+        deadline = Deadline()
         while kept != now:  # A key expired in between: then the client hears of it.
+            deadline.check()
             assert client.read(*words) != kept, words
             kept, now = client.read(*words), plain.call(*words)
 

@@ -13,6 +13,7 @@ from felixresp.config import Settings
 from felixresp.storage.local.store import JournalStore
 from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
+from tests.waiting import until
 from tests.wire import entry_ids
 
 HOUR_MS = 3_600_000
@@ -30,8 +31,7 @@ class Jump:
         before_s = int(client.call("TIME")[0])
         far_s = (ms - self.ms) / 2000
         self.ms = ms
-        while abs(int(client.call("TIME")[0]) - before_s) < abs(far_s):
-            pass
+        until(lambda: abs(int(client.call("TIME")[0]) - before_s) >= abs(far_s))
 
 
 @pytest.fixture

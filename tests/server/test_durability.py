@@ -19,8 +19,9 @@ from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.postgresql import store_flags
-from tests.server.running import RunningServer, until
+from tests.server.running import RunningServer
 from tests.server_process import ServerProcess, free_port
+from tests.waiting import until
 from tests.wire import Wire, entry_ids
 
 ALL = 1000  # batches: every one that waits

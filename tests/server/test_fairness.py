@@ -14,7 +14,8 @@ from felixresp.config import MiB, Settings
 from felixresp.server.server import Server
 from felixresp.system.file_limit import has_spare_fds
 from tests.memory_store import Deferred, MemoryStore
-from tests.server.running import RunningServer, read_to_end, until
+from tests.server.running import RunningServer, read_to_end
+from tests.waiting import Deadline, until
 
 STEP_NS = 1_000_000
 
@@ -77,7 +78,9 @@ def test_a_stranger_who_does_not_read_is_closed(
         for number in (1, 2):
             stranger = running.connect_raw(received_bytes=4096)
             with suppress(OSError):  # It is closed.
+                deadline = Deadline()
                 while running.look(lambda server: server.output_limits.closed) < number:
+                    deadline.check()
                     stranger.sendall(b"GET k\r\n" * 1000)
                     held.append(running.look(buffered))
 

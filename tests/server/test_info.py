@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +16,7 @@ from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.needs import REFERENCE_REDIS, require
 from tests.server.running import Peer, RunningServer
+from tests.waiting import Deadline, until
 from tests.wire import Refused, Wire
 
 SECTIONS = ("server", "clients", "memory", "persistence", "stats", "replication", "cpu")
@@ -160,8 +160,7 @@ def test_keys_that_expired_are_counted(running: RunningServer, real_port: int) -
             client.call("SET", number, 1, "PX", 1)
         client.call("SET", "stays", 1)
         client.call("DEL", "stays")
-        while client.call("DBSIZE"):
-            time.sleep(0.001)
+        until(lambda client=client: not client.call("DBSIZE"))
 
         assert info(client, "stats")["expired_keys"] == "3"
         client.call("CONFIG", "RESETSTAT")
@@ -171,8 +170,7 @@ def test_keys_that_expired_are_counted(running: RunningServer, real_port: int) -
 def test_expired_keys_stay_counted_after_a_reload(running: RunningServer) -> None:
     client = running.connect()
     client.call("SET", "a", 1, "PX", 1)
-    while client.call("DBSIZE"):
-        pass
+    until(lambda: not client.call("DBSIZE"))
 
     client.call("DEBUG", "RELOAD")
 
@@ -186,13 +184,11 @@ def test_the_mean_time_until_keys_expire(
         client.call("SET", "a", 1, "EX", 1000)
         client.call("SET", "b", 1, "EX", 1000)
         client.call("SET", "c", 1)
-        while not mean_ttl(client):  # Redis looks now and then.
-            pass
+        until(lambda client=client: mean_ttl(client))  # Redis looks now and then.
         assert 900_000 < mean_ttl(client) <= 1_000_000
     client = running.connect()
     client.call("SET", "d", 1, "PX", 1)
-    while client.call("DBSIZE") > 3:
-        pass
+    until(lambda: client.call("DBSIZE") <= 3)
     client.call("PERSIST", "b")
     client.call("EXPIRE", "a", 3000)
     client.call("RENAME", "a", "c")
@@ -210,8 +206,7 @@ def test_the_largest_buffers_are_told(running: RunningServer) -> None:
     client, other = running.connect(), running.connect_raw()
     other.sendall(b"*2\r\n$3\r\nGET\r\n$50000\r\n" + b"x" * 40_000)
     name = "client_recent_max_input_buffer"
-    while int(info(client, "clients")[name]) < 40_000:
-        pass
+    until(lambda: int(info(client, "clients")[name]) >= 40_000)
 
 
 def test_the_journal_grows_until_a_checkpoint(tmp_path: Path) -> None:
@@ -251,8 +246,7 @@ def test_who_watches_and_waits_is_counted(
         first.call("WATCH", "a", "b")
         second.call("WATCH", "b", "c")
         waiting.send("XREAD", "BLOCK", 60_000, "STREAMS", "s", "$")
-        while info(client)["blocked_clients"] != "1":
-            pass
+        until(lambda client=client: info(client)["blocked_clients"] == "1")
 
         assert list(shown(client, names).values()) == ["2", "3", "1"]
         first.call("UNWATCH")
@@ -321,8 +315,9 @@ def test_what_clients_sent_and_got_is_that_of_redis(
             arrived += len(data)
             for _ in range(replies):
                 other.read()
+            deadline = Deadline()
             while (fields := described(client, other))["tot-net-in"] != str(arrived):
-                pass
+                deadline.check()
             seen.append([fields[name] for name in INPUT])
         told.append(seen)
         client._connection.disconnect()
@@ -356,8 +351,7 @@ def test_memory_of_a_client_has_all_that_waits(running: RunningServer) -> None:
 
     empty = size()
     other._connection._sock.sendall(b"*2\r\n$3\r\nGET\r\n$500000\r\n" + b"x" * 400_000)
-    while size() < empty + 400_000:
-        pass
+    until(lambda: size() >= empty + 400_000)
     other._connection._sock.sendall(b"x" * 100_000 + b"\r\n")
     other.read()
     assert size() < empty + 1000

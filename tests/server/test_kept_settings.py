@@ -24,6 +24,7 @@ from tests.postgresql import store_flags
 from tests.server_process import ServerProcess, free_port
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
+from tests.waiting import until
 
 Start = Callable[..., ServerProcess]
 
@@ -188,8 +189,7 @@ def test_what_postgresql_does_not_answer_is_refused_and_changes_nothing(
         refused = run(owner, *requests, login="old")
         found = state(owner)
     # Nothing else is kept until that is undone.
-    while run(owner, "CONFIG SET group-max-attempts 7", login="old") != ["OK"]:
-        pass
+    until(lambda: run(owner, "CONFIG SET group-max-attempts 7", login="old") == ["OK"])
     owner.kill()
 
     assert all("Nothing was changed" in reply for reply in refused)

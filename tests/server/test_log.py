@@ -19,6 +19,7 @@ from felixresp.cli.flags import read
 from felixresp.config import Settings
 from felixresp.log import LogHandler, _Log, log_exception, log_line, open_log, put
 from tests.server_process import ServerProcess
+from tests.waiting import Deadline
 
 STAMP = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"
 PIPE_BYTES = 1 << 20
@@ -145,7 +146,9 @@ def test_sighup_begins_a_new_file_and_the_start_line_is_in_the_log(
     with ServerProcess.start(tmp_path / "data", "--logfile", str(log)) as server:
         log.rename(old)
         server.process.send_signal(signal.SIGHUP)
+        deadline = Deadline()
         while not log.exists():
+            deadline.check()
             assert server.process.poll() is None
 
         assert server.terminate() == 0
@@ -164,7 +167,9 @@ def test_a_file_that_cannot_be_opened_again_goes_on(tmp_path: Path) -> None:
         folder.rename(tmp_path / "old")
         folder.write_text("")
         server.process.send_signal(signal.SIGHUP)
+        deadline = Deadline()
         while "cannot be opened again" not in (tmp_path / "old/x.log").read_text():
+            deadline.check()
             assert server.process.poll() is None
 
         assert server.terminate() == 0

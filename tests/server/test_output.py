@@ -12,6 +12,7 @@ from felixresp.server.group_commit import Committer
 from felixresp.server.net.output import Output, Transport
 from felixresp.server.turn import Turn
 from tests.memory_store import MemoryStore
+from tests.waiting import Deadline
 
 REPLY_BYTES = 8 * MiB
 
@@ -58,7 +59,9 @@ def test_a_reply_that_a_fast_client_drains_lets_others_have_their_turns() -> Non
         output.close()
 
         sizes = [len(pit.data)]
+        deadline = Deadline()
         while not pit.closed:
+            deadline.check()
             await asyncio.sleep(0)  # the others' turn
             sizes.append(len(pit.data))
         return sizes, bytes(pit.data)
@@ -107,7 +110,9 @@ def test_a_large_string_is_not_copied_for_each_place_in_a_reply() -> None:
         kept = [part for held in output._queue for part in held.parts]
         output.resume()
         output.close()
+        deadline = Deadline()
         while not pit.closed:
+            deadline.check()
             await asyncio.sleep(0)
         return {id(part) for part in kept if part == value}, bytes(pit.data)
 

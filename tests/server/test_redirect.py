@@ -18,8 +18,8 @@ from redis.exceptions import RedisClusterException, RedisError
 from conformance import servers, wire
 from tests.needs import needs
 from tests.postgresql import store_flags
-from tests.server.running import until
 from tests.server_process import HOST, DidNotStart, ServerProcess, free_port
+from tests.waiting import Deadline, until
 from tests.wire import Wire
 
 ROUND = 20
@@ -126,7 +126,9 @@ def test_a_listener_at_any_server_hears_what_is_published_at_any(
         owner.process.kill()
 
         heard = None
+        deadline = Deadline()
         while heard is None or heard["type"] != "message":
+            deadline.check()
             with redis.Redis(port=others[1].port) as speaker:
                 speaker.publish("news", "all is well")
             try:

@@ -14,7 +14,8 @@ from redis.cache import CacheConfig
 
 from felixresp.config import Settings
 from tests.memory_store import MemoryStore
-from tests.server.running import WAIT_S, RunningServer, until
+from tests.server.running import RunningServer
+from tests.waiting import WAIT_S, until
 
 
 @pytest.fixture

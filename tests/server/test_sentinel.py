@@ -16,8 +16,9 @@ from conformance.servers import authority
 from felixresp.server.failover.sentinel_subscribers import SentinelSubscribers
 from tests.needs import REFERENCE_REDIS, require
 from tests.postgresql import store_flags
-from tests.server.running import read_to_end, until
+from tests.server.running import read_to_end
 from tests.server_process import HOST, ServerProcess, free_port
+from tests.waiting import until
 from tests.wire import Lost, Refused, Wire, named
 
 MASTER, CHANNEL = "mymaster", "+switch-master"

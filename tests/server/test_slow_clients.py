@@ -11,6 +11,7 @@ import pytest
 from felixresp.config import MiB, Settings
 from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer, read_to_end
+from tests.waiting import Deadline
 
 LIMIT = "client-output-buffer-limit"
 
@@ -86,7 +87,9 @@ def test_small_replies_that_nobody_reads_add_up(running: RunningServer) -> None:
     other.call("SET", "k", b"v" * 10_000)
 
     with suppress(OSError):  # it is closed
+        deadline = Deadline()
         while running.look(lambda server: server.output_limits.closed) == 0:
+            deadline.check()
             client.sendall(b"GET k\r\n")
 
     running.until(lambda server: len(server.connections()) == 1)
@@ -123,7 +126,9 @@ def test_who_does_not_read_the_lines_of_monitor_is_named(
     other.call("CONFIG", "SET", "client-output-buffer-bytes", "64kb")
     output_limits(running, b"MONITOR\r\n")
 
+    deadline = Deadline()
     while running.look(lambda server: server.output_limits.closed) == 0:
+        deadline.check()
         other.call("ECHO", b"x" * 60_000)
 
     assert "client-output-buffer-bytes" in closed(running, capfd)

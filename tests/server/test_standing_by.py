@@ -15,8 +15,8 @@ from tests.crash import owners
 from tests.crash.load import Load, read_final
 from tests.crash.report import Report
 from tests.postgresql import Postgres, store_flags
-from tests.server.running import until
 from tests.server_process import ServerProcess, free_port
+from tests.waiting import until
 
 
 @pytest.fixture

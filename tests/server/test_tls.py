@@ -18,8 +18,9 @@ from redis.asyncio import Redis as AsyncRedis
 
 from tests.certificates import Authority, Identity, shake_hands
 from tests.needs import needs, require
-from tests.server.running import WAIT_S, read_to_end, until
+from tests.server.running import read_to_end
 from tests.server_process import HOST, ServerProcess, free_port
+from tests.waiting import WAIT_S, Deadline, until
 
 pytestmark = needs("openssl")
 
@@ -97,7 +98,9 @@ def test_a_reader_waits_and_a_listener_hears(
             await listener.subscribe("news")
             await listener.get_message(timeout=WAIT_S)
             reading = asyncio.create_task(client.xread({"jobs": "$"}, block=60_000))
+            deadline = Deadline()
             while not (await client.info("clients"))["blocked_clients"]:
+                deadline.check()
                 await asyncio.sleep(0.01)
             await client.xadd("jobs", {"job": "resize"}, "1-0")
             await client.publish("news", "done")

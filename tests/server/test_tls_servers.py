@@ -18,8 +18,9 @@ from redis.sentinel import Sentinel
 from tests.certificates import Authority, shake_hands
 from tests.needs import needs
 from tests.postgresql import store_flags
-from tests.server.running import WAIT_S, read_to_end, until
+from tests.server.running import read_to_end
 from tests.server_process import HOST, ServerProcess, free_port
+from tests.waiting import WAIT_S, until
 
 pytestmark = needs("openssl")
 PINGS = 1000

@@ -42,6 +42,7 @@ from felixresp.storage.local.segments import READY_MIN
 from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.state import describe
+from tests.waiting import Deadline
 
 T = TypeVar("T")
 
@@ -126,7 +127,9 @@ class House:
         """Commit, and tick until a checkpoint is written."""
         self.commit()
         before = self.store.statistics.checkpoints
+        deadline = Deadline()
         while self.store.statistics.checkpoints == before:
+            deadline.check()
             self.tick(1000)
 
     def describe(self) -> dict[str, Any]:
@@ -409,7 +412,9 @@ class JournalHouse(House):
 
     def make_segments(self) -> None:
         """Those that are kept ready; else they come with the first commits."""
+        deadline = Deadline()
         while self.store._preallocator.ready < READY_MIN:
+            deadline.check()
             self.store._preallocator.tick(self.now_ms)
             sleep(0.0005)
 

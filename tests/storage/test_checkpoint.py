@@ -24,6 +24,7 @@ from felixresp.storage.base import Corrupt, StoreError, Unreadable
 from felixresp.storage.formats.records import RECORD_VERSION
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
 from tests.storage.house import JournalHouse, small
+from tests.waiting import Deadline, until
 
 LATER_MS = 40_000  # more than checkpoint-seconds
 
@@ -37,7 +38,9 @@ def begin(house: JournalHouse) -> None:
 
 def end(house: JournalHouse) -> None:
     before = house.store.statistics.checkpoints
+    deadline = Deadline()
     while house.store.statistics.checkpoints == before:
+        deadline.check()
         house.tick()
         sleep(0.0005)
 
@@ -359,7 +362,9 @@ def test_a_large_deletion_is_spread_over_checkpoints(
     house.store.close()
     after_one = records(house)
     house._start()
+    deadline = Deadline()
     while house.tick(LATER_MS) is not None:
+        deadline.check()
         sleep(0.0005)
 
     house.store.close()
@@ -408,7 +413,9 @@ def test_a_failed_checkpoint_is_tried_again_and_loses_nothing(
     with monkeypatch.context() as patch:
         patch.setattr("felixresp.storage.formats.records.encode_node", fail)
         begin(house)
+        deadline = Deadline()
         while not (statistics.checkpoints or statistics.checkpoint_failures):
+            deadline.check()
             house.tick()
             sleep(0.0005)
     failures = statistics.checkpoint_failures
@@ -416,7 +423,9 @@ def test_a_failed_checkpoint_is_tried_again_and_loses_nothing(
     house.commit()
     before = house.describe()
 
+    deadline = Deadline()
     while not house.store.writable():
+        deadline.check()
         house.tick(1000)
         sleep(0.0005)
 
@@ -435,7 +444,9 @@ def test_a_full_database_is_a_failed_checkpoint(
         house.open()
         house.append(100, size=4000)
         begin(house)
+        deadline = Deadline()
         while house.store.writable():
+            deadline.check()
             house.tick()
             sleep(0.0005)
         house.append(5)
@@ -459,7 +470,9 @@ def test_a_crash_while_a_checkpoint_fails_replays_the_whole_tail(
     with monkeypatch.context() as patch:
         patch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
         begin(house)
+        deadline = Deadline()
         while house.store.writable():
+            deadline.check()
             house.tick()
             sleep(0.0005)
         house.everything()
@@ -504,14 +517,18 @@ def test_what_a_failed_checkpoint_had_and_is_gone_needs_no_room(
     text = house.keyspace.set_string(1, b"text", bytes(200_000))
     house.append(500, size=4000)
     begin(house)
+    deadline = Deadline()
     while house.store.writable():
+        deadline.check()
         house.tick()
         sleep(0.0005)
 
     house.trim(5)
     house.keyspace.drop(text)
     house.commit()
+    deadline = Deadline()
     while not house.store.writable():
+        deadline.check()
         house.tick(1000)
         sleep(0.0005)
 
@@ -542,13 +559,14 @@ def test_a_database_that_lmdb_gave_up_is_opened_anew(
     fail_meta_pages(database_path(house.directory))
     house.append(5)
     begin(house)
+    deadline = Deadline()
     while (
         not (checkpoint := house.store._checkpointer._checkpoint)
         or not checkpoint.started
     ):
+        deadline.check()
         house.tick()
-    while checkpoint.running:
-        sleep(0.0005)
+    until(lambda: not checkpoint.running)
 
     if read_before:  # The store did not see yet that it failed.
         house.describe()

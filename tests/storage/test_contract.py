@@ -12,6 +12,7 @@ from felixresp.storage.base import Batch
 from tests.memory_store import Deferred
 from tests.storage.house import House, JournalHouse, MemoryHouse, small
 from tests.storage.postgresql.house import PostgresHouse
+from tests.waiting import Deadline
 
 STORES = "journal", "memory", "memory deferred", "memory late", "postgresql"
 
@@ -270,7 +271,9 @@ def test_a_checkpoint_can_be_asked_for(house: House) -> None:
     house.commit()
     assert house.store.checkpoint(wait=False)
     assert house.store.checkpoint(wait=False)  # another one, when that is done
+    deadline = Deadline()
     while house.store.saving:
+        deadline.check()
         house.tick()
 
     assert house.store.statistics.checkpoints >= before + 3

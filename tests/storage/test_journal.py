@@ -24,6 +24,7 @@ from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.segments import READY_MIN
 from felixresp.storage.local.store import JournalStore
 from tests.storage.house import JournalHouse, copy_directory, small
+from tests.waiting import Deadline
 
 FRAME_SEQ = 10  # offset in a frame of its number
 
@@ -112,7 +113,9 @@ def test_a_write_ends_with_a_page_or_with_its_segment(tmp_path: Path) -> None:
     house.open()
     for _ in range(200):
         commit(house, 1)
+        deadline = Deadline()
         while not house.store._preallocator.ready:
+            deadline.check()
             house.tick()
     house.crash()
 
@@ -368,7 +371,9 @@ def test_a_steady_load_goes_on_in_the_segments_that_it_has(tmp_path: Path) -> No
     while house.store.statistics.checkpoints < 20:
         house.append(5, size=2000)
         house.commit()
+        deadline = Deadline()
         while house.store.saving or house.store._preallocator.ready < READY_MIN:
+            deadline.check()
             house.tick()
             sleep(0.0005)
 
@@ -439,7 +444,9 @@ class Failing(Disk):
 
 
 def wait_until(condition: Callable[[], bool], house: JournalHouse) -> None:
+    deadline = Deadline()
     while not condition():
+        deadline.check()
         assert house.store._preallocator._thread.is_alive()
         house.tick(500)
         sleep(0.001)

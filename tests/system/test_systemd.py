@@ -10,6 +10,7 @@ from uuid import uuid4
 import pytest
 
 from tests.server_process import ServerProcess
+from tests.waiting import Deadline
 from tests.wire import Wire
 
 
@@ -31,8 +32,9 @@ def manager(
 
 def told(manager: socket, word: str) -> list[str]:
     """The lines that come with it; what comes before is passed over."""
+    deadline = Deadline()
     while word not in (lines := manager.recv(4096).decode().split("\n")):
-        pass
+        deadline.check()
     return lines
 
 

@@ -17,6 +17,7 @@ import redis
 
 from felixresp.worker import Job, Worker
 from tests.server_process import ServerProcess
+from tests.waiting import Deadline, until
 from tests.worker.running import LIMIT_S, fields, left, program
 
 PAGE = (Path(__file__).parents[2] / "docs" / "python.md").read_text()
@@ -127,7 +128,9 @@ def test_more_wait_at_once_than_redis_py_has_connections_by_itself(
 
     async def run() -> int:
         running, waiting = asyncio.create_task(worker.run_async()), 0
+        deadline = Deadline()
         while waiting < count and not running.done():
+            deadline.check()
             waiting = (await asyncio.to_thread(client.info))["blocked_clients"]
         worker.stop()
         await running
@@ -160,7 +163,9 @@ def test_a_second_signal_ends_the_process(
     with program(SLOW, server.url) as process:
         assert process.stdout is not None
         process.stdout.readline()
+        deadline = Deadline()
         while process.poll() is None:
+            deadline.check()
             process.send_signal(signal.SIGINT)
 
     assert process.returncode == -signal.SIGINT
@@ -175,8 +180,7 @@ def test_a_job_that_comes_after_the_stop_is_given_back(
     worker.on("jobs")(seen.append)
     thread = threading.Thread(target=worker.run, daemon=True)
     thread.start()
-    while not client.info("clients")["blocked_clients"]:
-        pass
+    until(lambda: client.info("clients")["blocked_clients"])
 
     worker.stop()
     client.xadd("jobs", {"n": 1})

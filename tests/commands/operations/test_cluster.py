@@ -19,6 +19,7 @@ from felixresp.engine.slots import hash_slot
 from felixresp.protocol.reply import Error
 from tests.commands.driver import Driver
 from tests.server_process import HOST, ServerProcess, free_port
+from tests.waiting import until
 
 ID = re.compile(rb"\b[0-9a-f]{40}\b")
 ALIKE = """
@@ -115,8 +116,7 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Both]:
         wire.Connection(HOST, real.port) as connection,
     ):
         connection.call(b"CLUSTER", b"ADDSLOTSRANGE", b"0", b"16383")
-        while b"cluster_state:ok" not in connection.call(b"CLUSTER", b"INFO").text:
-            pass
+        until(lambda: b"cluster_state:ok" in connection.call(b"CLUSTER", b"INFO").text)
         yield Both(real.port, port)
 
 

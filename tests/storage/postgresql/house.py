@@ -14,6 +14,7 @@ from felixresp.storage.postgresql.store import PostgresStore
 from tests.postgresql import ALONE
 from tests.server.running import WAIT_S
 from tests.storage.house import House
+from tests.waiting import Deadline
 
 T = TypeVar("T")
 
@@ -46,7 +47,9 @@ class PostgresHouse(House):
 
     def finish(self) -> None:
         async def finish() -> None:
+            deadline = Deadline()
             while not self.store._commits.at_rest:
+                deadline.check()
                 await asyncio.sleep(0.001)
 
         self.loop.run_until_complete(asyncio.wait_for(finish(), WAIT_S))

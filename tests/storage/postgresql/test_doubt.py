@@ -15,6 +15,7 @@ from tests.server_process import ServerProcess
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
 from tests.storage.postgresql.proxy import Breaks, Proxy, after_commit
+from tests.waiting import Deadline
 from tests.wire import Wire
 
 ENTRIES = 20
@@ -150,7 +151,9 @@ def test_a_checkpoint_of_what_was_undone_is_not_written(
     house.commit()
     house.store.checkpoint(wait=False)
     checkpoint = house.store._checkpointer._checkpoint
+    deadline = Deadline()
     while not checkpoint.started:
+        deadline.check()
         house.tick()
     house.finish()
     house.open()

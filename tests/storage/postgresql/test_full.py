@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.postgresql import execute, query, store_flags
-from tests.server.running import until
 from tests.server_process import ServerProcess
+from tests.waiting import until
 from tests.wire import Lost, Refused, Wire
 
 USED = "select coalesce(sum(length(data)), 0) from felixresp.frame"

@@ -14,12 +14,13 @@ import pytest
 
 from tests.needs import find, needs
 from tests.postgresql import Postgres, execute, query, store_flags
-from tests.server.running import WAIT_S, Peer, until
+from tests.server.running import Peer
 from tests.server_process import ServerProcess, free_port
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse, on_link
 from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Proxy, Verdict
+from tests.waiting import WAIT_S, until
 from tests.wire import Lost, Refused, Wire
 
 Start = Callable[..., ServerProcess]

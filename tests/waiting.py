@@ -1,0 +1,29 @@
+"""Waits with a deadline, so that a fault fails a test and does not hang the run."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+WAIT_S = 30.0
+
+
+class Deadline:
+    """For a loop that does work while it waits: call check() in each round."""
+
+    def __init__(self) -> None:
+        self._end = time.monotonic() + WAIT_S
+
+    def check(self) -> None:
+        assert time.monotonic() < self._end, f"still waiting after {WAIT_S:g} s"
+
+
+def until(condition: Callable[[], T]) -> T:
+    """Poll until the condition is true, and return its value."""
+    deadline = Deadline()
+    while not (value := condition()):
+        deadline.check()
+        time.sleep(0.01)
+    return value
