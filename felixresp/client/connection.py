@@ -18,8 +18,8 @@ from typing import Any
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.url import BadUrl, ServerUrl
 
-Word = bytes | str | int
-Request = Sequence[Word]
+Arg = bytes | str | int
+Request = Sequence[Arg]
 
 _CONNECT_TIMEOUT_S = 10
 _REPLY_TIMEOUT_S = 120
@@ -49,7 +49,7 @@ class Client:
         self._connection: socket.socket | None = None
         self.ask_all([])
 
-    def ask(self, *args: Word) -> Any:
+    def ask(self, *args: Arg) -> Any:
         """Send one command and return its reply. Raises ReplyError."""
         return checked(self.ask_all([args]))[0]
 

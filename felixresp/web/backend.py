@@ -23,7 +23,7 @@ from redis.exceptions import (
     ResponseError,
 )
 
-from felixresp.client.connection import Word
+from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
 from felixresp.client.url import ServerUrl
 
@@ -102,7 +102,7 @@ class Backend:
         for connection in self._connections:
             connection.is_expired = True
 
-    async def ask(self, *arguments: Word, timeout_s: float = _REPLY_S) -> Any:
+    async def ask(self, *arguments: Arg, timeout_s: float = _REPLY_S) -> Any:
         """Run a command. Raises ReplyError, SignedOut or Unreachable."""
         try:
             async with asyncio.timeout(timeout_s):
@@ -127,7 +127,7 @@ class Backend:
         for connection in self._connections:
             await connection.pool.disconnect()
 
-    async def _execute(self, arguments: Sequence[Word]) -> Any:
+    async def _execute(self, arguments: Sequence[Arg]) -> Any:
         async with asyncio.timeout(_REPLY_S):
             connection = await self._idle.get()
         try:

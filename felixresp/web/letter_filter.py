@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from felixresp.client.connection import Word
+from felixresp.client.connection import Arg
 from felixresp.display.escaping import printable
 from felixresp.display.formatting import timestamp
 from felixresp.web.links import Value
@@ -56,8 +56,8 @@ class LetterFilter:
             now - _UNTIL[age] if age in _UNTIL else visit.number("until"),
         )
 
-    def arguments(self) -> Sequence[Word]:
-        options: list[Word] = []
+    def arguments(self) -> Sequence[Arg]:
+        options: list[Arg] = []
         if self.exactly is not None:
             options += ["REASONIS", self.exactly]
         elif self.reason:

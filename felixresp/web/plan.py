@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from felixresp.client.connection import Word
+from felixresp.client.connection import Arg
 from felixresp.web.letter_filter import LetterFilter
 from felixresp.web.links import Value
 from felixresp.web.visit import Visit
@@ -80,7 +80,7 @@ class Plan:
         to repeat, and relies on LIMIT alone."""
         return self.is_for_letters and not self.ids and not self.filters.text
 
-    def command(self, user: str, limit: int) -> Sequence[Word]:
+    def command(self, user: str, limit: int) -> Sequence[Arg]:
         """Build the command. With a filter, it changes at most ``limit`` jobs."""
         target = self.key, self.group
         if self.do == "give-up":
@@ -88,14 +88,14 @@ class Plan:
             return "XNACK", *target, "FATAL", "IDS", 1, self.ids[0], "REASON", reason
         if not self.is_for_letters:
             return "XGROUP", self.do.upper(), *target
-        which: Sequence[Word] = self.ids
+        which: Sequence[Arg] = self.ids
         if not self.ids:
             if limit < 1:  # LIMIT 0 would mean all.
                 raise ValueError(limit)
             which = "ALL", *self.filters.arguments(), "LIMIT", limit
         return "XDLQ", self.do.upper(), *target, *which
 
-    def dry_run(self) -> Sequence[Word]:
+    def dry_run(self) -> Sequence[Arg]:
         """Build the command that only counts the matches."""
         which = "ALL", *self.filters.arguments(), "DRYRUN"
         return "XDLQ", self.do.upper(), self.key, self.group, *which

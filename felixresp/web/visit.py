@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl
 
-from felixresp.client.connection import Word
+from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import NOW, read_overview
 from felixresp.clock import SystemClock
@@ -65,7 +65,7 @@ class Visit:
     session: Session
     values: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
-    async def ask(self, *arguments: Word) -> Any:
+    async def ask(self, *arguments: Arg) -> Any:
         """Run a command. Raises ReplyError, SignedOut or Unreachable."""
         return await self.session.server.ask(*arguments)
 

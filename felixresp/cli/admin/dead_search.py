@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
-from felixresp.client.connection import Client, Request, Word
+from felixresp.client.connection import Arg, Client, Request
 from felixresp.client.details import REASONS_MAX, Letter, Reason
 from felixresp.client.overview import NOW, read_overview
 from felixresp.client.reply_maps import read_map
@@ -73,18 +73,18 @@ class Search:
     server: Client
     key: bytes
     group: bytes
-    filters: Mapping[str, Word]
+    filters: Mapping[str, Arg]
 
     def until(self, ms: int) -> Search:
         """Narrow the selection to jobs dead-lettered before ``ms``."""
         return replace(self, filters={**self.filters, "UNTIL": ms})
 
-    def request(self, subcommand: str, *arguments: Word) -> Request:
+    def request(self, subcommand: str, *arguments: Arg) -> Request:
         """Build an XDLQ request, with the filters last."""
         options = (word for option in self.filters.items() for word in option)
         return "XDLQ", subcommand, self.key, self.group, *arguments, *options
 
-    def ask(self, subcommand: str, *arguments: Word) -> Any:
+    def ask(self, subcommand: str, *arguments: Arg) -> Any:
         return self.server.ask(*self.request(subcommand, *arguments))
 
     def reasons(self) -> Sequence[Reason]:
@@ -112,7 +112,7 @@ class Search:
 
 def search(server: Client, args: Namespace) -> Search:
     """Build the selection from the command line's filters."""
-    filters: dict[str, Word] = {}
+    filters: dict[str, Arg] = {}
     for option, text in (
         ("REASON", args.reason),
         ("REASONIS", args.reason_is),

@@ -11,7 +11,7 @@ from felixresp.cli.admin import invocation, queue_tables
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
-from felixresp.client.connection import Client, Word
+from felixresp.client.connection import Arg, Client
 from felixresp.client.details import Reason
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import Overview, Stream, read_overview
@@ -173,7 +173,7 @@ class _View:
 
     def _ask(self) -> Overview:
         args = self._args
-        arguments: list[Word] = ["XOVERVIEW", "SORT", _SORTS[args.sort]]
+        arguments: list[Arg] = ["XOVERVIEW", "SORT", _SORTS[args.sort]]
         arguments += ["WORST", self._findings_max]
         if args.match:
             arguments += ["MATCH", os.fsencode(args.match)]
@@ -188,7 +188,7 @@ class _View:
             return self._all_pages(arguments)
         return read_overview(self._server.ask(*arguments, "COUNT", args.count))
 
-    def _all_pages(self, arguments: Sequence[Word]) -> Overview:
+    def _all_pages(self, arguments: Sequence[Arg]) -> Overview:
         # Keyed by stream, as a row may move to another page between requests.
         rows: dict[bytes, Stream] = {}
         for skip in range(0, _SKIP_MAX + 1, _PAGE):

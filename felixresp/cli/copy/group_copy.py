@@ -12,7 +12,7 @@ from typing import Any
 
 from felixresp.cli.copy.stream_info import GroupFacts
 from felixresp.cli.output.progress import Report
-from felixresp.client.connection import Request, Word, checked
+from felixresp.client.connection import Arg, Request, checked
 from felixresp.client.endpoint import Endpoint, pairs
 from felixresp.engine.ids import MAX_ID, format_id
 
@@ -134,7 +134,7 @@ class GroupCopy:
         requests: list[Request] = []
         claims: list[list[bytes]] = []
         for (consumer, idle_ms, deliveries), ids in batches.items():
-            count: Sequence[Word] = () if restored else ("RETRYCOUNT", deliveries)
+            count: Sequence[Arg] = () if restored else ("RETRYCOUNT", deliveries)
             holder, since = consumer, ("IDLE", idle_ms)
             if not consumer and idle_ms < 0:  # Awaiting redelivery.
                 if restored:
@@ -165,7 +165,7 @@ class GroupCopy:
 
     def _delays(
         self, key: bytes, name: bytes, ids: Sequence[bytes]
-    ) -> Mapping[bytes, Sequence[Word]]:
+    ) -> Mapping[bytes, Sequence[Arg]]:
         """Return the XNACK DELAY option for each entry that is in its backoff."""
         if not (self._source.is_felixresp and self._target.is_felixresp):
             return {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from felixresp.client.connection import Word
+from felixresp.client.connection import Arg
 from felixresp.client.details import Description
 from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import printable, shell_quoted
@@ -117,5 +117,5 @@ def _discard_effect(plan: Plan) -> str:
     )
 
 
-def _quoted(word: Word) -> str:
+def _quoted(word: Arg) -> str:
     return shell_quoted(word if isinstance(word, bytes) else str(word).encode())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from felixresp.client.connection import Word
+from felixresp.client.connection import Arg
 from felixresp.client.details import Description, Reason
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Overview, exactly, read_overview
@@ -43,7 +43,7 @@ async def overview(visit: Visit) -> Page:
     state_filter = visit.text("state") if visit.text("state") in _STATE_FILTERS else ""
     sort = visit.text("sort") if visit.text("sort") in _SORTS else _SORTS[0]
     skip = visit.skip
-    arguments: list[Word] = ["SORT", sort, "SKIP", skip, "COUNT", ROWS, "HOUR"]
+    arguments: list[Arg] = ["SORT", sort, "SKIP", skip, "COUNT", ROWS, "HOUR"]
     arguments += ["MATCH", containing(search)] if search else []
     arguments += ["STATE", state_filter] if state_filter else []
     arguments += [] if search or state_filter or skip else ["WORST", _FINDINGS]
