@@ -251,6 +251,9 @@ def test_who_watches_and_waits_is_counted(
         assert list(shown(client, names).values()) == ["2", "3", "1"]
         first.call("UNWATCH")
         assert list(shown(client, names).values()) == ["1", "2", "1"]
+        first.send("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
+        until(lambda client=client: info(client)["blocked_clients"] == "2")
+        assert info(client)["clients_in_timeout_table"] == "1"
         for peer in (first, second, waiting):
             peer._connection.disconnect()
 

@@ -19,6 +19,7 @@ from felixresp.commands.channels import Kind
 from felixresp.commands.clients.clients import REDIS_VERSION
 from felixresp.commands.operations.memory import index_bytes
 from felixresp.commands.ports import PortKind
+from felixresp.engine.due import NEVER
 from felixresp.engine.keys.keyspace import KEY_COUNTS
 from felixresp.server.net.client_info import memory_bytes, query_bytes
 from felixresp.system import memory
@@ -124,7 +125,7 @@ def _clients(server: Server) -> Section:
         "pubsub_clients": sum(client.subscriptions is not None for client in clients),
         "watching_clients": sum(bool(client.watched) for client in clients),
         "clients_in_timeout_table": sum(
-            waiter.deadline_ms is not None for waiter in waiters
+            waiter.deadline_ms != NEVER for waiter in waiters
         ),
         "total_watched_keys": len(server.partition.keyspace.watches.versions),
         "total_blocking_keys": server.waiters.key_count,
