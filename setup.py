@@ -50,7 +50,7 @@ METADATA_ONLY = {"dist_info", "egg_info"}
 HOT = {
     ".": ["build_info", "clock", "config"],
     "commands": ["args", "context", "dispatch", "fast_path", "lookup"],
-    "commands/clients": ["queued"],
+    "commands/clients": ["exec_loop"],
     "commands/groups": ["xdlq_filters", "xdlq_reasons", "xoverview_totals"],
     "commands/operations": ["statistics"],
     "commands/streams": ["delivery"],

@@ -53,4 +53,4 @@ def _is_unreferenced(fd: int) -> bool:
 def _shrink(fd: int) -> None:
     for size in range(os.fstat(fd).st_size, 0, -_STEP_BYTES):
         os.ftruncate(fd, max(size - _STEP_BYTES, 0))
-        os.fdatasync(fd)  # Or the server's next fsync would do all the work.
+        os.fdatasync(fd)  # Otherwise the server's next fsync does all the work.

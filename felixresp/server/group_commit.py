@@ -1,9 +1,10 @@
 """Group commit: batch changes into one fsync, and hold replies until it is done.
 
-``open_seq`` is the sequence number of the batch being collected. A must-wait change
-raises ``watermark`` to it and schedules a commit; a lazy change only joins the batch in
-order. A reply is sent once ``durable`` reaches the watermark at which it was encoded. A
-batch always ends between two commands.
+``open_seq`` is the sequence number of the batch being collected. A change that must be
+durable before its reply ("must wait") raises ``watermark`` to it and schedules a
+commit. Others ("lazy"), such as deliveries, only join the batch in order. A reply
+is sent once ``durable`` reaches the watermark at which it was encoded. A batch
+always ends between two commands.
 
 On a slow disk, a commit is delayed briefly for the clients that the last commit
 answered. Clients in lockstep send again as soon as they have their reply. If the commit

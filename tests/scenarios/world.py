@@ -21,7 +21,7 @@ from felixresp.engine.groups import (
     poll,
     references,
     settle,
-    takeover,
+    xclaim,
 )
 from felixresp.engine.groups.admin import Explained, explain
 from felixresp.engine.groups.dead_letters import DeadLetter
@@ -115,12 +115,12 @@ class World:
         client: int = 0,
         retry_count: int | None = None,
     ) -> list[int]:
-        options = takeover.ClaimOptions(
+        options = xclaim.ClaimOptions(
             min_idle_ms, self.now_ms - idle_ms, retry_count, force, just_id, last << 64
         )
         member = self.member(consumer, client)
         ids = _ids(numbers)
-        claimed = takeover.claim(self.group, member, ids, options, self.now_ms, client)
+        claimed = xclaim.claim(self.group, member, ids, options, self.now_ms, client)
         return _numbers(claimed.ids)
 
     def autoclaim(
@@ -133,7 +133,7 @@ class World:
     ) -> list[int]:
         member = self.member(consumer, client)
         liveness.learn(self.group, member, min_idle_ms, self.now_ms)
-        answer = takeover.autoclaim(
+        answer = xclaim.autoclaim(
             self.group,
             member,
             0,
@@ -154,7 +154,7 @@ class World:
         bytes_max: int = 2**63,
     ) -> list[int]:
         member = self.member(consumer, client, user)
-        read = takeover.history(
+        read = xclaim.history(
             self.group,
             member,
             0,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from felixresp.engine.groups import liveness, takeover
+from felixresp.engine.groups import liveness, xclaim
 from tests.simulation import model_polls, model_settles
 from tests.simulation.machine import USERS, WAITED, EngineAndModel
 from tests.simulation.promises import Promise, same
@@ -114,7 +114,7 @@ class PollRules(EngineAndModel):
         ask.count, ask.bytes_max = count, bytes_max
 
         read = self.run(
-            lambda: takeover.history(
+            lambda: xclaim.history(
                 self.group(name),
                 self.member(name, ask),
                 after,
@@ -156,12 +156,12 @@ class PollRules(EngineAndModel):
         ask = self.ask(slot, consumer)
         ask.min_idle_ms, ask.idle_ms, ask.retry_count = min_idle, idle, retry_count
         ask.force, ask.just_id, ask.last_id = bool(flags & 1), bool(flags & 2), last_id
-        options = takeover.ClaimOptions(
+        options = xclaim.ClaimOptions(
             min_idle, self.now - idle, retry_count, ask.force, ask.just_id, last_id
         )
 
         polled = self.run(
-            lambda: takeover.claim(
+            lambda: xclaim.claim(
                 self.group(name),
                 self.member(name, ask),
                 ids,
@@ -212,8 +212,8 @@ class PollRules(EngineAndModel):
             member = self.member(name, ask)
             liveness.learn(self.group(name), member, min_idle, self.now)
 
-        def verb() -> takeover.AutoClaimed:
-            return takeover.autoclaim(
+        def verb() -> xclaim.AutoClaimed:
+            return xclaim.autoclaim(
                 self.group(name),
                 self.member(name, ask),
                 start,

@@ -24,7 +24,7 @@ from felixresp.engine.groups import (
     members,
     poll,
     settle,
-    takeover,
+    xclaim,
 )
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import DEFAULT_USER, Member
@@ -237,17 +237,15 @@ class House:
         just_id: bool = False,
     ) -> None:
         group, member = self.group(), self.member(consumer)
-        options = takeover.ClaimOptions(
+        options = xclaim.ClaimOptions(
             0, self.now_ms, None, force=force, just_id=just_id
         )
-        self.run(lambda: takeover.claim(group, member, ids, options, self.now_ms))
+        self.run(lambda: xclaim.claim(group, member, ids, options, self.now_ms))
 
     def read_again(self, consumer: bytes = b"alice") -> None:
         group, member = self.group(), self.member(consumer)
         self.run(
-            lambda: takeover.history(
-                group, member, 0, self.now_ms, count=9, client_id=7
-            )
+            lambda: xclaim.history(group, member, 0, self.now_ms, count=9, client_id=7)
         )
 
     def nack(self, *ids: int, mode: bytes = FAIL, delay_ms: int | None = None) -> None:

@@ -7,7 +7,7 @@ blocks inside it, and cold data is loaded synchronously.
 from __future__ import annotations
 
 from felixresp.commands.args import Args
-from felixresp.commands.clients.queued import run_queued
+from felixresp.commands.clients.exec_loop import run_queued
 from felixresp.commands.context import Answer, Context
 from felixresp.commands.error_texts import (
     DISCARD_WITHOUT_MULTI,

@@ -55,7 +55,7 @@ from felixresp.engine.groups.settle import (
     is_held_by_other_user,
     nack,
 )
-from felixresp.engine.groups.takeover import ClaimOptions, autoclaim, claim
+from felixresp.engine.groups.xclaim import ClaimOptions, autoclaim, claim
 from felixresp.engine.ids import EntryID, InvalidID, format_id, parse_id
 from felixresp.protocol.reply import NIL_ARRAY, Entries, Reply
 

@@ -86,7 +86,7 @@ def _entry(ctx: Context, group: Group, id_: EntryID, raw: bytes) -> Reply:
 def _wait(ctx: Context, request: _Request, key: bytes, group: Group) -> Answer:
     if request.block_ms is None or ctx.in_multi:
         return ()
-    if ctx.retry is not None:  # Woken in vain: keep the original deadline.
+    if ctx.retry is not None:  # Spurious wakeup: keep the original deadline.
         deadline_ms = ctx.retry.deadline_ms
     else:
         max_ms = group.settings.group_max_wait_ms

@@ -33,7 +33,7 @@ from felixresp.commands.lookup import member_of
 from felixresp.commands.streams.delivery import hand_out, read_after, wait
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.poll import idle_since
-from felixresp.engine.groups.takeover import history
+from felixresp.engine.groups.xclaim import history
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, format_id
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Entries, Reply, Streams

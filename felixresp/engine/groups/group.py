@@ -7,7 +7,7 @@ backoff if it is in ``delayed``, and is otherwise claimed until that hand-out's
 deadline. Entries above ``head`` are new, except those that were finished, claimed or
 dead-lettered out of order.
 
-The operations are in poll.py, claims.py, settle.py, takeover.py and admin.py;
+The operations are in poll.py, claims.py, settle.py, xclaim.py and admin.py;
 applying.py applies their changes to the group.
 """
 

@@ -131,7 +131,7 @@ class Departure:
 
     def __init__(self, due_ms: int) -> None:
         self.due_ms = due_ms
-        self.handouts: list[HandOut] | None = None  # Those not yet checked.
+        self.handouts: list[HandOut] | None = None  # Claims not yet checked.
 
 
 class Attempt(NamedTuple):

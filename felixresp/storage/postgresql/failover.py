@@ -5,8 +5,8 @@ lease, which each heartbeat renews. A heartbeat is a synchronous commit, so an o
 that is left with a demoted PostgreSQL loses its lease too.
 
 No clock is compared with another machine's: a standby takes over when the owner's
-heartbeat has not changed for a while in which its own were confirmed. So an outage of
-PostgreSQL causes no failover.
+heartbeat stalls while its own keep committing. So an outage of PostgreSQL causes no
+failover.
 """
 
 from __future__ import annotations

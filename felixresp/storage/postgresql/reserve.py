@@ -18,7 +18,7 @@ from felixresp.storage.postgresql.link import Link, Links
 
 _RESERVE_BYTES: Final = MiB  # Once for small frames, and once for those in TOAST.
 _ROW_BYTES: Final = 512
-_HEADROOM: Final = 4  # Adding goes on when this many times as much fits besides.
+_HEADROOM: Final = 4  # Writes resume once this multiple of the reserve is free.
 _RETRY_S: Final = 1.0
 _VACUUM_S: Final = 30.0
 _SILENCE_S: Final = 5.0
@@ -37,7 +37,7 @@ _PROBES: Final = (
 _DROP_PROBE: Final = (
     f"delete from felixresp.frame where partition = -1 and -seq > {_ROWS};"
 )
-# Vacuum fails where it cannot create a table's maps. With a row, it creates them early.
+# With a row, vacuum creates the table's maps now; it would fail on a full disk.
 _PAD_RECORDS: Final = """
 insert into felixresp.record values (-1, 'padding', '', repeat('0', 10000)::bytea)
 on conflict do nothing

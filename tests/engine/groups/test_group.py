@@ -7,7 +7,7 @@ from typing import Any, SupportsIndex
 
 import pytest
 
-from felixresp.engine.groups import dead_letters, takeover
+from felixresp.engine.groups import dead_letters, xclaim
 from felixresp.engine.groups.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.handouts import Attempt, Consumer, HandOut
@@ -292,7 +292,7 @@ def test_history_in_pages_does_not_look_at_all_of_it_for_each() -> None:
     pending = world.group.pending = Asked(world.group.pending)
     alice, read, after = world.member(b"alice"), list[int](), 0
 
-    while page := takeover.history(world.group, alice, after, 0, count=10):
+    while page := xclaim.history(world.group, alice, after, 0, count=10):
         read += [id_ >> 64 for id_, _ in page]
         after = page[-1][0]
 

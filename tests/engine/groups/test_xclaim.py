@@ -7,14 +7,14 @@ from collections.abc import Callable
 import pytest
 
 from felixresp.engine.changes import COUNT_MAX
-from felixresp.engine.groups import takeover
+from felixresp.engine.groups import xclaim
 from tests.scenarios.world import VISIBILITY_MS, World
 
 
 def autoclaim(
     world: World, count: int, min_idle_ms: int = 0, start: int = 0
 ) -> tuple[int, list[int], list[int]]:
-    answer = takeover.autoclaim(
+    answer = xclaim.autoclaim(
         world.group,
         world.member(b"bob"),
         start << 64,
@@ -68,7 +68,7 @@ def test_autoclaim_of_ids_only_costs_no_attempt_and_is_not_given_back() -> None:
     world.poll()
     world.keyspace.ledger.handed.clear()
 
-    takeover.autoclaim(
+    xclaim.autoclaim(
         world.group,
         world.member(b"bob"),
         0,
@@ -105,10 +105,10 @@ def test_claim_finishes_what_is_gone() -> None:
 def test_a_retry_count_sets_both_counters_also_of_a_spent_entry() -> None:
     world = World(entries=1, group_max_attempts=1)
     world.poll()
-    options = takeover.ClaimOptions(0, 0, retry_count=7)
+    options = xclaim.ClaimOptions(0, 0, retry_count=7)
     bob = world.member(b"bob")
 
-    polled = takeover.claim(world.group, bob, [1 << 64], options, 0)
+    polled = xclaim.claim(world.group, bob, [1 << 64], options, 0)
 
     assert list(polled.ids) == [1 << 64]
     assert (world.attempts(1), world.deliveries(1)) == (7, 7)
@@ -161,7 +161,7 @@ def test_history_is_read_page_by_page_and_cut_by_bytes() -> None:
     alice = world.member(b"alice")
 
     def page(after: int, **limits: int) -> list[int]:
-        read = takeover.history(
+        read = xclaim.history(
             world.group, alice, after << 64, 0, **{"count": 10} | limits
         )
         return [id_ >> 64 for id_, _ in read]
@@ -181,7 +181,7 @@ def test_history_shows_deleted_entries_as_such_and_lapsed_ones_not_at_all() -> N
     world.at(VISIBILITY_MS)
     alice = world.member(b"alice")
 
-    read = takeover.history(world.group, alice, 0, world.now_ms, count=10)
+    read = xclaim.history(world.group, alice, 0, world.now_ms, count=10)
 
     assert read == [(2 << 64, None)]
 
