@@ -151,8 +151,10 @@ class Commits:
                 await self.link.retry(partial(self._write, self._seal(parts)))
                 self._confirmed_seq, self._in_doubt = self.seq, False
                 self._on_written(number)
-        except (Fenced, Lost) as failure:
+        except Exception as error:  # No later frame may be written after a gap.
             self._running = False
+            unexpected = Lost(f"a commit failed: {error!r}")
+            failure = error if isinstance(error, Fenced | Lost) else unexpected
             self._loop.call_soon(self._on_failure, failure)
         finally:
             self._task = None
@@ -186,12 +188,8 @@ class Commits:
         if not rows:
             return False
         self._ctid = rows[0][0]
-        return self._loop.time() - sent_s < _SLOW_S or await self._is_durable()
-
-    async def _is_durable(self) -> bool:
-        """For after a commit that may have waited: emptying synchronous_standby_names
-        ends the wait for the standby without a warning."""
-        return bool(await self.link.fetch(f"select where {self._address.durable_sql}"))
+        quick = self._loop.time() - sent_s < _SLOW_S
+        return quick or await self._address.is_durable(self.link)
 
     async def _make_room(self, size: int, misfits: int) -> None:
         """Every reply waits behind a frame that does not fit, so it is undone where the
@@ -219,7 +217,7 @@ class Commits:
             if owned is None:
                 raise Fenced
             self.epoch, seq, _, self._ctid = owned
-            if await self._is_durable():
+            if await self._address.is_durable(self.link):
                 break
         if await self._went_back(self.link):
             raise Lost(LOST_CHECKPOINT)
@@ -244,6 +242,7 @@ class Commits:
                 if not logged:
                     logged = True
                     _LOG.error("changes wait: %s", refusal)
+                self.link.succeeded()  # A failover would not help.
                 self.link.close()  # Another host may be the primary by now.
             await asyncio.sleep(_RECHECK_S)
         if logged:

@@ -95,6 +95,7 @@ class Address:
         before, hosts, after = found.groups() if found else (url, "", "")
         self._parts = before, hosts.split(","), after
         self._allowed = allowed
+        self._has_worked = False
         self._unsafe = {n: row for n, row in _UNSAFE.items() if n not in allowed}
         # The URL may hold a password, also among its parameters.
         self.shown = "PostgreSQL"
@@ -116,7 +117,7 @@ class Address:
         tries = len(hosts)
         while True:
             try:
-                return await asyncpg.connect(
+                connection = await asyncpg.connect(
                     before + ",".join(hosts) + after,
                     timeout=timeout_s,
                     server_settings=settings,
@@ -130,9 +131,21 @@ class Address:
                     raise
             except OSError:  # An untrusted certificate is a ValueError too.
                 raise
-            except ValueError:
+            except ValueError as error:
+                if (
+                    self._has_worked
+                ):  # A password file or certificate is being replaced.
+                    raise OSError(type(error).__name__) from None
                 msg = "the URL of the store cannot be read; " + _ESCAPES
                 raise StoreError(msg) from None
+            else:
+                self._has_worked = True
+                return connection
+
+    async def is_durable(self, link: Link) -> bool:
+        """For after a commit that may have waited: emptying synchronous_standby_names
+        ends the wait for the standby without a warning."""
+        return bool(await link.fetch(f"select where {self.durable_sql}"))
 
     async def check(self, link: Link) -> int:
         """How many copies an acknowledged write has. Raises Unsuitable."""

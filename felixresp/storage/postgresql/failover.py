@@ -33,6 +33,8 @@ _POLL_S: Final = _TTL_S / 20
 _GAP_S: Final = _TTL_S / 4  # After a longer gap between polls, the TTL starts again.
 _BEAT_SILENCE_S: Final = 0.6  # Short enough to reconnect within the lease.
 _SILENCE_S: Final = 2.0
+# Unless it is being deposed, a server whose heartbeats merely lag keeps its checkpoint.
+_ORPHAN_S: Final = 3 * _TTL_S
 _ORPHAN_BEATS: Final = 5  # Dead servers' transactions are looked for this often.
 
 _JOIN: Final = """
@@ -202,7 +204,7 @@ class Ownership:
                 await self._join(link, nodes)
                 continue
             # Read rarely: under a long transaction that row has a version per commit.
-            if owner_id not in nodes or now_s() - since_s > _LATE_S:
+            if owner_id not in nodes:
                 owner_id, _, _ = await read_owner(link)
             owner = nodes.get(owner_id or "")
             seen = owner_id, owner.beat if owner else None
@@ -277,13 +279,18 @@ class Ownership:
     async def _keep_beating(self) -> None:
         with self._links.temporary(_BEAT_SILENCE_S) as link:
             for number in count(1):
-                await link.retry(partial(self._renew, link, number))
+                try:
+                    await link.retry(partial(self._renew, link, number))
+                except Exception:  # Without heartbeats this server would never serve.
+                    _LOG.exception("a heartbeat failed")
                 await asyncio.sleep(_BEAT_S)
 
     async def _renew(self, link: Link, number: int) -> None:
         reconnected = not link.connected
         if reconnected or self._links.abandoned or number % _ORPHAN_BEATS == 0:
-            await self._links.terminate_orphans(link, _LEASE_S)
+            await self._links.terminate_orphans(link, _ORPHAN_S)
+        if reconnected:
+            link.renew_others()
         if not self._can_serve():
             return
         owning, sent_s = self._owning, boot_seconds()

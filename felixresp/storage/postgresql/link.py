@@ -61,6 +61,7 @@ class Links:
         self.node = node
         self.abandoned: deque[str] = deque(maxlen=100)  # By application_name.
         self._numbers = count(1)
+        self.generation = 0
         self._may_terminate = True
         self._failing: set[Link] = set()
 
@@ -121,6 +122,8 @@ class Link:
         self._silent_s = 0.0
         self._byte_counts: bytes | None = None
         self._first_failure_s = self._last_failure_s = -inf
+        self._retrying = False
+        self._generation = 0
 
     @property
     def connected(self) -> bool:
@@ -132,10 +135,16 @@ class Link:
 
     @property
     def stuck(self) -> bool:
-        """Retries have failed for long, and until recently."""
-        failing_s = self._last_failure_s - self._first_failure_s
-        since_s = boot_seconds() - self._last_failure_s
-        return failing_s > _STUCK_S and since_s < _STUCK_S / 2
+        """Attempts have failed for long, and until now or recently."""
+        now_s = boot_seconds()
+        if not (self._retrying or now_s - self._last_failure_s < _STUCK_S / 2):
+            return False
+        return now_s - self._first_failure_s > _STUCK_S
+
+    def renew_others(self) -> None:
+        """This connection is new, and may lead to a promoted standby: the others must
+        not go on reading from the old primary."""
+        self._generation = self._links.generation = self._links.generation + 1
 
     async def retry(
         self,
@@ -145,6 +154,19 @@ class Link:
     ) -> _T:
         """Run ``job`` until it succeeds. No attempt begins after ``budget_s``, or after
         an error that is ``final``."""
+        if self._generation != self._links.generation:
+            self._disconnect()
+        try:
+            return await self._retry(job, budget_s, final)
+        finally:
+            self._retrying = False
+
+    async def _retry(
+        self,
+        job: Callable[[], Awaitable[_T]],
+        budget_s: float,
+        final: tuple[type[Exception], ...],
+    ) -> _T:
         give_up_s = boot_seconds() + budget_s
         while True:
             try:
@@ -153,12 +175,13 @@ class Link:
                 raise
             except TROUBLE as trouble:
                 now_s = boot_seconds()
-                if now_s - self._last_failure_s > 2 * _SILENCE_MAX_S:
+                if not self._retrying and now_s - self._last_failure_s > _STUCK_S:
                     self._first_failure_s = now_s
-                self._last_failure_s = now_s
+                self._last_failure_s, self._retrying = now_s, True
                 self._links.note_failure(self, trouble)
                 if now_s > give_up_s:
                     self._links.forget(self)
+                    self.silence_s = max(self._base_s, min(self.silence_s, budget_s))
                     raise
                 await asyncio.sleep(_RETRY_S)
             else:
@@ -167,7 +190,7 @@ class Link:
 
     def succeeded(self) -> None:
         """A job is done: the next one starts with the short deadline."""
-        self.silence_s = self._base_s
+        self.silence_s, self._retrying = self._base_s, False
         self._first_failure_s = self._last_failure_s = -inf
         self._links.note_recovery(self)
 
@@ -210,7 +233,7 @@ class Link:
         return result
 
     async def _connect(self) -> None:
-        self._name = self._links.next_name()
+        self._name, self._generation = self._links.next_name(), self._links.generation
         settings = {**self._settings, "application_name": self._name}
         timeout_s = max(_CONNECT_S, min(self.silence_s, 5.0))
         try:

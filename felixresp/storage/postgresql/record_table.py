@@ -29,6 +29,7 @@ from felixresp.storage.postgresql.connecting import (
     TROUBLE,
     DiskFull,
 )
+from felixresp.storage.postgresql.failover import read_owner
 from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.reserve import Reserve
@@ -158,8 +159,14 @@ class RecordTable:
 
     @contextmanager
     def reader(self) -> Iterator[Reader]:
-        """A reader of all records. Only this server writes them."""
+        """A reader of all records. It has no snapshot, so it raises StoreError at the
+        end if another server may have written meanwhile."""
         yield self._reader()
+        if self._read(read_owner)[0] != self._links.node:
+            msg = (
+                f"a server took over {self.place} while it was read: stop it, and retry"
+            )
+            raise StoreError(msg)
 
     def _reader(self) -> Reader:
         return Reader(self._rows, self.place)

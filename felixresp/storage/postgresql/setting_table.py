@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connecting import TROUBLE, DiskFull, TooLarge
-from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.link import Link, Links, Unconfirmed
 from felixresp.storage.shared import SharedSettings
 
 _KEEP_S: Final = 1.0  # All clients wait meanwhile.
@@ -29,7 +29,8 @@ _REFUSALS: Final = (TooLarge, DiskFull)
 # higher number wins, and a deleted row stays as a tombstone. A takeover waits for it.
 _PUT: Final = """
 with owned as
-    (select from felixresp.partition where id = 0 and node = $1 for key share)
+    (select from felixresp.partition
+     where id = 0 and node = $1 and {durable} for key share)
 insert into felixresp.setting
 select $2, new.* from owned, unnest($3::bytea[], $4::bytea[], $5::bytea[]) as new
 on conflict (name) do update
@@ -44,7 +45,7 @@ class SettingTable:
     """Runs on the I/O thread."""
 
     def __init__(self, links: Links, secret: Callable[[], str]) -> None:
-        self._place = links.address.shown
+        self._address = links.address
         self._node = links.node
         self._link = Link(links, _SILENCE_S)
         self._secret = secret
@@ -75,14 +76,14 @@ class SettingTable:
         """Store the changes, or raise StoreError. A write whose outcome is unknown is
         undone as soon as PostgreSQL answers, unless this server exits first. Until then
         further changes are refused."""
-        silent = f"{self._place} does not answer"
+        silent = f"{self._address.shown} does not answer"
         if self._undoing is not None and not self._undoing.done():
             raise StoreError(silent)
         try:
             put = partial(self._put, changed)
             is_owner = await self._link.retry(put, _KEEP_S, _REFUSALS)
         except _REFUSALS as refusal:  # Nothing was written, so nothing is undone.
-            msg = f"{self._place} refuses it: {refusal.message}"
+            msg = f"{self._address.shown} refuses it: {refusal.message}"
             raise StoreError(msg) from refusal
         except TROUBLE as trouble:
             before = {name: self._rows.get(name) for name in changed}
@@ -109,7 +110,12 @@ class SettingTable:
         values = [self._hide(kept and kept.value) for kept in changed.values()]
         args = self._node, self._number, names, started, values
         size = sum(len(value or b"") for value in values)
-        return await self._link.execute(_PUT, *args, size=size) != "INSERT 0 0"
+        statement = _PUT.format(durable=self._address.durable_sql)
+        tag = await self._link.execute(statement, *args, size=size)
+        if not await self._address.is_durable(self._link):
+            msg = "it has a setting under which writes can be lost"
+            raise Unconfirmed(msg)
+        return tag != "INSERT 0 0"
 
     def _hide(self, text: bytes | None) -> bytes | None:
         if text is None:

@@ -134,7 +134,7 @@ class PostgresStore(SharedStore):
             self._loop.call_soon_threadsafe(follow, owner)
 
         try:
-            self._owned = await self._io.start(self._own(follow_here))
+            self._owned = await self._io.start(self._own(follow_here, self._preload))
         except TROUBLE as trouble:
             raise StoreError(self._unusable(trouble)) from trouble
         except (StoreError, asyncio.CancelledError):
@@ -174,7 +174,8 @@ class PostgresStore(SharedStore):
         self._loop.call_soon_threadsafe(self._show_life)
         if self._commits.link.stuck or self._records.reads.stuck:
             return False
-        return self._loading or boot_seconds() - self._alive_s < _HANGS_S
+        blocks = self._loading or not self._port  # A tool never runs its loop.
+        return blocks or boot_seconds() - self._alive_s < _HANGS_S
 
     def _show_life(self) -> None:
         self._alive_s = boot_seconds()
@@ -191,12 +192,14 @@ class PostgresStore(SharedStore):
     def peers(self) -> Sequence[Peer]:
         return self._ownership.peers
 
-    async def _own(self, follow: Callable[[Owner | None], None]) -> Owned:
+    async def _own(
+        self, follow: Callable[[Owner | None], None], preload: Callable[[bool], bool]
+    ) -> Owned:
         await self._check()
         settings = self._settings
         ports = self._port, settings.redirect_port, settings.sentinel_port
         self._ownership.announce(settings.announce_ip, *ports)
-        return await self._ownership.wait(follow, self._preload)
+        return await self._ownership.wait(follow, preload)
 
     async def _check(self) -> None:
         """A first start refuses what it cannot use. Later the server waits instead, and
@@ -234,7 +237,7 @@ class PostgresStore(SharedStore):
                 raise TakenOver(msg)
 
         try:
-            return self._io.call(self._own(refuse), _OPEN_S)
+            return self._io.call(self._own(refuse, lambda _: False), _OPEN_S)
         except TakenOver:
             self._leave(clean=False)
             raise

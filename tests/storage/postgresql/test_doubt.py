@@ -6,7 +6,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 from threading import Event
+from unittest.mock import Mock
 
+import asyncpg
 import pytest
 
 from felixresp.storage.formats import records
@@ -76,6 +78,39 @@ def test_commits_that_postgresql_lost_are_noticed(house: PostgresHouse) -> None:
     house.add(1)
 
     assert house.failures == [([0], True)]
+
+
+def test_no_commit_follows_one_that_failed_unexpectedly(
+    house: PostgresHouse, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its acknowledgement would cover the missing frame too."""
+    house.add(1)
+    with monkeypatch.context() as patch:
+        patch.setattr(records, "seal", Mock(side_effect=MemoryError))
+        house.add(1)
+    house.add(1)
+
+    assert (house.durable, house.failures) == ([1], [([0], True)])
+    house.crash()
+    assert house.stream().length == 1
+
+
+def test_a_password_file_that_is_unreadable_for_a_moment_is_waited_out(
+    house: PostgresHouse, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    house.add(1)
+    connect, errors = asyncpg.connect, [ValueError()] * 6
+
+    async def connect_later(*args: object, **options: object) -> object:
+        if errors:
+            raise errors.pop()
+        return await connect(*args, **options)
+
+    execute(house.url, DISCONNECT_OTHERS)
+    monkeypatch.setattr(asyncpg, "connect", connect_later)
+    house.add(1)
+
+    assert (house.durable, house.failures, errors) == ([1, 2], [], [])
 
 
 def lose_a_checkpoint(house: PostgresHouse) -> None:

@@ -104,6 +104,8 @@ def test_writes_wait_while_a_setting_is_unsafe(start: Start, name: str) -> None:
         postgres.set(name, "off")
         until(lambda: query(postgres.url, f"show {name}") == [("off",)])
         with Peer(server.port) as client:
+            with pytest.raises(Refused, match="writes can be lost"):
+                client.call("ACL", "SETUSER", "ann")
             client.send("SET", "k", "v")
             until(lambda: logged(server, f"has {name} off"))
             assert not client.has_reply()

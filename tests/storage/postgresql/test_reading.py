@@ -8,12 +8,13 @@ import pytest
 
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
-from felixresp.storage.base import NoAnswer
+from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.postgresql import record_table
-from tests.postgresql import Postgres, execute
+from tests.postgresql import DISCONNECT_OTHERS, Postgres, execute
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
 from tests.storage.postgresql.proxy import Proxy
+from tests.waiting import until
 
 
 def leave_memory(house: PostgresHouse) -> tuple[Stream, list[Node]]:
@@ -62,6 +63,32 @@ def test_a_read_on_a_silent_connection_is_retried_on_a_new_one(
 
         assert all(node.resident for node in cold)
         house.close()
+
+
+def test_reads_reconnect_when_the_heartbeat_had_to(database: str) -> None:
+    """Their connection may lead to a demoted PostgreSQL, which still answers."""
+    house = PostgresHouse(database, small())
+    stream, cold = leave_memory(house)
+    before, generation = (
+        house.store.image.reads.backend_pid,
+        house.store._links.generation,
+    )
+    execute(database, f"{DISCONNECT_OTHERS} and pid <> {before}")
+    until(lambda: house.store._links.generation > generation)
+
+    house.store.read(stream, cold)
+
+    assert house.store.image.reads.backend_pid != before
+    house.close()
+
+
+def test_reading_all_records_fails_if_a_server_took_over(database: str) -> None:
+    house = PostgresHouse(database, small())
+    house.open()
+
+    with pytest.raises(StoreError, match="took over"), house.store.image.reader():
+        execute(database, "update felixresp.partition set node = 'another'")
+    house.close()
 
 
 def test_a_read_is_given_up_in_the_end(
