@@ -25,7 +25,7 @@ def answering(*answers: bytes) -> Iterator[str]:
 
         def serve() -> None:
             connection = listener.accept()[0]
-            with connection, suppress(ConnectionError):  # The client has seen enough.
+            with connection, suppress(OSError):  # The client has seen enough.
                 for answer in answers:
                     connection.recv(4096)
                     connection.sendall(answer)

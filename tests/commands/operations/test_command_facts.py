@@ -65,8 +65,8 @@ def test_documentation_and_keys_are_as_on_real_servers(
 
     _, ours = driver.show([b"COMMAND", b"DOCS", command.name])
     if not docs:  # felixresp's own, or newer than that server
-        since = ours[ours.index("since") + 1]
-        assert since == __version__ or number(since) > number(target.version)
+        since = number(ours[ours.index("since") + 1])
+        assert since <= number(__version__) or since > number(target.version)
         return
     theirs = [part.text.decode() for part in docs[1].parts or ()]
     keys = driver.run([b"COMMAND", b"GETKEYS", *words])

@@ -186,16 +186,19 @@ def test_a_long_transaction_elsewhere_does_not_make_commits_dearer(
 ) -> None:
     house = PostgresHouse(database, small(checkpoint_bytes=2**30))
     house.open()
-    link = house.store._commits.link
+
+    def flush_statistics() -> None:
+        house.finish()  # The link takes one statement at a time.
+        flush = house.store._commits.link.execute("select pg_stat_force_next_flush()")
+        house.loop.run_until_complete(flush)
 
     def pages_of_100_commits() -> int:
-        flush = "select pg_stat_force_next_flush()"
         pages = """select heap_blks_hit + heap_blks_read from pg_statio_user_tables
             where relname = 'partition'"""
-        house.loop.run_until_complete(link.execute(flush))
+        flush_statistics()
         ((before,),) = query(database, pages)
         house.add(100)
-        house.loop.run_until_complete(link.execute(flush))
+        flush_statistics()
         return query(database, pages)[0][0] - before
 
     async def hold_a_snapshot(other: object) -> int:
