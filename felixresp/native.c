@@ -627,6 +627,36 @@ take_whole(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return PyLong_FromSsize_t(end - taken);
 }
 
+/* --- CPU caches */
+
+#define LINE_BYTES 64
+
+/* A prefetch cannot fail, whatever is at the address. */
+static int
+fetch(PyObject *object, void *lines)
+{
+    for (size_t line = 0; line < *(size_t *)lines; line++)
+        __builtin_prefetch((void *)((uintptr_t)object + line * LINE_BYTES));
+    return 0;
+}
+
+/* holder, lines. Prefetches that many cache lines of each object that the holder refers
+ * to; reading an object's size would stall on it. Only a hint, so it has no Python twin. */
+static PyObject *
+prefetch(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    if (nargs != 2) {
+        PyErr_SetString(PyExc_TypeError, "prefetch takes an object and a number");
+        return NULL;
+    }
+    size_t lines = PyLong_AsSize_t(args[1]);
+    if (lines == (size_t)-1 && PyErr_Occurred())
+        return NULL;
+    if (PyObject_IS_GC(args[0]))
+        Py_TYPE(args[0])->tp_traverse(args[0], fetch, &lines);
+    Py_RETURN_NONE;
+}
+
 /* --- sockets, which never block. The kernel takes less time for recv() and send() than
  * for read() and write(). */
 
@@ -741,6 +771,7 @@ static PyMethodDef functions[] = {
     {"pack_listed", (PyCFunction)(void (*)(void))pack_listed, METH_FASTCALL, NULL},
     {"pack_delivered", (PyCFunction)(void (*)(void))pack_delivered, METH_FASTCALL, NULL},
     {"take_whole", (PyCFunction)(void (*)(void))take_whole, METH_FASTCALL, NULL},
+    {"prefetch", (PyCFunction)(void (*)(void))prefetch, METH_FASTCALL, NULL},
 #ifdef __linux__
     {"wait", (PyCFunction)(void (*)(void))wait_events, METH_FASTCALL, NULL},
 #endif

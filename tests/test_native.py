@@ -258,6 +258,18 @@ def test_sockets_are_read_and_written() -> None:
         native().transmit(out.fileno(), b"x")
 
 
+def test_anything_can_be_prefetched_and_stays_as_it_is() -> None:
+    held = object()
+    holders = [held], {1: held}, (held,), b"", None, int, Settings, Settings()
+    before = sys.getrefcount(held)
+
+    for holder in holders:
+        native().prefetch(holder, 100)
+
+    assert sys.getrefcount(held) == before
+    assert holders[:3] == ([held], {1: held}, (held,))
+
+
 @pytest.mark.parametrize(
     "call",
     [
@@ -286,6 +298,8 @@ def test_sockets_are_read_and_written() -> None:
         lambda n: n.encode_entry(b"1-1", (b"field", b"value")),
         lambda n: n.pack_appended(1, 2, 3, 4, True, "text"),
         lambda n: n.take_whole("text", []),
+        lambda n: n.prefetch([]),
+        lambda n: n.prefetch([], -1),
         lambda n: n.receive(0),
         lambda n: n.transmit(1, "text"),
     ],

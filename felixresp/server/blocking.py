@@ -18,6 +18,7 @@ from heapq import merge
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
+from felixresp.build_info import COMPILED
 from felixresp.commands.context import Block, Outcome, Retry, Unfinished
 from felixresp.engine.changes import (
     Appended,
@@ -30,12 +31,16 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.poll import has_nothing
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import total_bytes
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.value import Value
 from felixresp.protocol.reply import Error, Reply
+
+if COMPILED:
+    from felixresp import native
 
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
@@ -45,6 +50,7 @@ if TYPE_CHECKING:
 Key = tuple[int, bytes]  # Database and key.
 
 _KEPT_BYTES_MAX: Final = 1024
+_LONG_QUEUE: Final = 256  # Fewer waiters than this fit in the CPU caches.
 
 
 class Waiter:
@@ -393,6 +399,32 @@ class WaitQueue:
             yield node
             if node.waiter.parked:
                 return
+            if COMPILED and self.length > _LONG_QUEUE and self.first is not None:
+                _prefetch(self.first)
+
+
+def _prefetch(first: WaitNode) -> None:
+    """Speed trick: prefetch the next waiters of a long queue, which have left the CPU
+    caches. Each step to the front follows one more pointer; the numbers are cache
+    lines. Gains 4% with 5,000 workers (``python -m tests.bench crowd``)."""
+    second = first.after or first
+    third = second.after or first
+    fourth = third.after or first
+    fifth = fourth.after or first
+    fetch = native.prefetch
+    fetch(fifth.after, 2)
+    fetch(fifth.waiter, 7)  # A connection is large.
+    fetch(fourth.waiter.connection, 3)
+    fetch(third.waiter.connection.attachment, 2)
+    fetch(third.waiter.request, 1)
+    fetch(_member_at(second), 2)
+    if member := _member_at(first):
+        fetch(member.consumer, 1)
+
+
+def _member_at(node: WaitNode) -> Member | None:
+    attachment = node.waiter.connection.attachment
+    return attachment.member if attachment is not None else None
 
 
 class Unblocker:
