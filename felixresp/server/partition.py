@@ -115,8 +115,8 @@ class Partition:
         before = self.keyspace
         try:
             self.keyspace, _ = self._open()
-        except (NoAnswer, TakenOver) as failure:
-            restart_process(str(failure))
+        except (NoAnswer, TakenOver) as reason:
+            restart_process(str(reason))
         except (StoreError, OSError) as failure:
             self._fatal(f"the store cannot be opened again: {failure}")
             raise

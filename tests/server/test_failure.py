@@ -12,6 +12,7 @@ from contextlib import suppress
 import pytest
 
 from felixresp.config import MiB, Settings
+from felixresp.server.server import Server
 from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import Peer, RunningServer, read_to_end
 from tests.wire import Lost, entry_ids
@@ -33,6 +34,17 @@ def lose(store: MemoryStore) -> None:
 def keep(store: MemoryStore) -> None:
     store.make_unknown(0, kept=True)
     store.finish()
+
+
+def depose(running: RunningServer, store: MemoryStore) -> None:
+    """The next change is the first to be refused: none is left from before."""
+
+    def take_over(server: Server) -> None:
+        server.partition.committer.commit()
+        store.finish(ALL)
+        store.acquire(0)
+
+    running.look(take_over)
 
 
 FAILURES = pytest.mark.parametrize("fail", [fence, lose, keep])
@@ -178,7 +190,7 @@ def test_waitaof_that_met_the_loss_is_not_answered(store: MemoryStore) -> None:
         assert writer.call("SET", "on its way", "v") == b"OK"
         running.look(lambda server: server.partition.committer.commit())
         assert writer.call("SET", "k", "v") == b"OK"
-        running.look(lambda _: store.acquire(0))
+        depose(running, store)
 
         writer.send("WAITAOF", 1, 0, 0)
 
@@ -211,7 +223,7 @@ def test_a_client_whose_command_met_the_loss_is_not_answered(
     setup, client, other = (running.connect() for _ in range(3))
     call(running, store, setup, "SET", "k", "v")
     other.call("PING")
-    running.look(lambda _: store.acquire(0))  # another owner
+    depose(running, store)
 
     client.send("SET", "k", "x" * (2 * MiB))
 
@@ -229,7 +241,7 @@ def test_a_waiter_whose_service_met_the_loss_is_not_answered(
         *("XREADGROUP", "GROUP", "g", "c", "NOACK", "BLOCK", "0", "STREAMS", "s", ">")
     )
     running.until_blocked(1)
-    running.look(lambda _: store.acquire(0))
+    depose(running, store)
 
     writer.send("XADD", "s", "1-1", "f", "x" * (2 * MiB))
 
@@ -244,7 +256,7 @@ def test_a_pipeline_that_met_the_loss_ends_there(
 ) -> None:
     setup, client = running.connect(), running.connect_raw()
     call(running, store, setup, "SET", "k", "v")
-    running.look(lambda _: store.acquire(0))
+    depose(running, store)
 
     client.sendall(b"SET k 1\r\nGET k\r\nECHO x\r\n" * 100)
 
