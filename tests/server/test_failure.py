@@ -190,7 +190,7 @@ def test_waitaof_that_met_the_loss_is_not_answered(store: MemoryStore) -> None:
         assert writer.call("SET", "on its way", "v") == b"OK"
         running.look(lambda server: server.partition.committer.commit())
         assert writer.call("SET", "k", "v") == b"OK"
-        depose(running, store)
+        running.look(lambda _: store.acquire(0))
 
         writer.send("WAITAOF", 1, 0, 0)
 
