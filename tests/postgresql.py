@@ -108,10 +108,8 @@ class Postgres:
 
     def _run(self, program: str, *words: object) -> None:
         options: Any = {"user": _ADMIN, "group": _ADMIN} if os.geteuid() == 0 else {}
-        folder = os.environ.get("POSTGRESQL_BIN")
-        path = Path(folder, program).absolute() if folder else find(program)
         subprocess.run(
-            [path, *map(str, words)],
+            [path_of(program), *map(str, words)],
             check=True,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
@@ -166,6 +164,12 @@ class Pair:
     def __exit__(self, *_: object) -> None:
         with self._primary, self._standby:
             pass
+
+
+def path_of(program: str) -> str:
+    """One of PostgreSQL's programs, of the version under test."""
+    folder = os.environ.get("POSTGRESQL_BIN")
+    return str(Path(folder, program).absolute()) if folder else find(program)
 
 
 def store_flags(url: str) -> Sequence[str]:

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.needs import find, needs
-from tests.postgresql import Postgres, execute, query, store_flags
+from tests.needs import needs
+from tests.postgresql import Postgres, execute, path_of, query, store_flags
 from tests.server.running import Peer
 from tests.server_process import ServerProcess, free_port
 from tests.storage.house import small
@@ -121,11 +121,11 @@ def test_a_restore_under_running_servers_is_noticed_without_a_write(
 ) -> None:
     servers = start(database), start(database)
     call(servers[0], "SET", "k", "dumped")
-    dump = subprocess.check_output([find("pg_dump"), "--clean", database])
+    dump = subprocess.check_output([path_of("pg_dump"), "--clean", database])
     for command in ("SET k later", "SAVE", "SET k latest"):
         call(servers[0], *command.split())
 
-    psql = [find("psql"), "-X", "-v", "ON_ERROR_STOP=1", how, database]
+    psql = [path_of("psql"), "-X", "-v", "ON_ERROR_STOP=1", how, database]
     # PostgreSQL may pick the restore to end a deadlock with a server's statement.
     until(lambda: not subprocess.run(psql, input=dump, check=False).returncode)
 
