@@ -45,7 +45,8 @@ values ($1, coalesce($2, host(inet_client_addr()), '127.0.0.1'), $3, $4, $5, 0, 
 on conflict (id) do update set port = excluded.port returning host, port
 """
 _BEAT: Final = """
-update felixresp.node set beat = beat + 1, seen = now() where id = $1 returning beat
+update felixresp.node set beat = beat + 1, seen = now() where id = $1
+returning beat, tableoid
 """
 _NODES: Final = """
 select id, beat, host, port, redirect_port, sentinel_port, leaving, ready,
@@ -138,7 +139,7 @@ class Ownership:
         self._inherited: set[tuple[str, int]] = set()
         self._owning = self._warned = False
         self._heartbeat: asyncio.Task[None] | None = None
-        self._beat = 0
+        self._beat = self._table_oid = 0
 
     def announce(self, host: str, *ports: int) -> None:
         """Others reach this server there; without a host, where PostgreSQL sees it. The
@@ -299,8 +300,10 @@ class Ownership:
             if owning:
                 self._on_loss()
             return
-        ((beat,),) = rows
-        if owning and (reconnected or beat <= self._beat):
+        ((beat, table_oid),) = rows
+        restored = beat <= self._beat or table_oid != self._table_oid
+        self._table_oid = table_oid
+        if owning and (reconnected or restored):
             self._on_doubt()
         self._beat, self.lease_until_s = beat, sent_s + _LEASE_S
         await self._read_nodes(link)
