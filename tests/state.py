@@ -11,8 +11,8 @@ from dataclasses import replace
 from itertools import dropwhile
 from typing import Any
 
+from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Attempt
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.nodes import View

@@ -107,6 +107,11 @@ def place(path: Path) -> str:
     return str(path.relative_to(PACKAGE))
 
 
+def room_of(file: str) -> str:
+    """Deeper folders belong to the room that they are in."""
+    return "/".join(Path(file).parent.parts[:2])
+
+
 def test_imports_never_form_a_circle() -> None:
     """TopologicalSorter raises CycleError, which names one."""
     loads = {place(path): set(imports_on_loading(path)) for path in SOURCES}
@@ -122,11 +127,12 @@ def test_a_room_loads_only_rooms_below_it(room: str) -> None:
 
     loaded = {
         (place(path), found)
-        for path in (PACKAGE / room).glob("*.py")
+        for path in SOURCES
+        if room_of(place(path)) == room
         for found in imports_on_loading(path)
         if found.startswith(f"{part}/")
         and not (room == "commands" and path.stem in KNOWS_HANDLERS)
-        and str(Path(found).parent) not in (room, *MAY_LOAD[room])
+        and room_of(found) not in (room, *MAY_LOAD[room])
     }
 
     assert loaded == set()

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from felixresp.commands.tracking import Tracker, Tracking
     from felixresp.commands.users.user import User
     from felixresp.commands.users.users import Users
-    from felixresp.engine.groups.handouts import Attachment
+    from felixresp.engine.groups.consumers.handouts import Attachment
 
 
 _T = TypeVar("_T")

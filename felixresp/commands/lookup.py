@@ -21,9 +21,9 @@ from felixresp.commands.error_texts import (
     not_in_cluster,
 )
 from felixresp.commands.ports import PortKind
+from felixresp.engine.groups.consumers.handouts import Member
+from felixresp.engine.groups.consumers.members import member_named
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Member
-from felixresp.engine.groups.members import member_named
 from felixresp.engine.groups.settle import by_receipt
 from felixresp.engine.ids import MIN_ID, EntryID, format_id
 from felixresp.engine.streams.stream import Stream

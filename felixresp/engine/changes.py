@@ -39,9 +39,9 @@ from felixresp.engine.string_changes import StringSet as StringSet
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from felixresp.engine.groups.dead_letters import DeadLetter
+    from felixresp.engine.groups.consumers.handouts import Consumer
+    from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.groups.handouts import Consumer
     from felixresp.engine.keys.keyspace import Keyspace
     from felixresp.engine.keys.string_value import String
     from felixresp.engine.streams.producers import History, Tracked

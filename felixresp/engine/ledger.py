@@ -17,8 +17,8 @@ from felixresp.engine.rates import Rates
 
 if TYPE_CHECKING:
     from felixresp.engine.changes import Change
+    from felixresp.engine.groups.consumers.handouts import Connections, HandOut
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.groups.handouts import Connections, HandOut
     from felixresp.engine.streams.cache import NodeCache
     from felixresp.engine.streams.producers import Producers
     from felixresp.engine.streams.stream import Stream

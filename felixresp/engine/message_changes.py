@@ -12,8 +12,8 @@ from felixresp.engine.ids import EntryID
 
 if TYPE_CHECKING:
     from felixresp.engine.changes import Tally
+    from felixresp.engine.groups.consumers.handouts import Member
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.groups.handouts import Member
     from felixresp.engine.streams.stream import Stream
 
 

@@ -2,7 +2,7 @@
 
 Commands only increment counters and record no times. On its first change in a minute, a
 stream is noted with its counter's previous value. Only those streams are sampled once a
-minute (see groups/rate_sampler.py), so a million idle streams cost nothing.
+minute (see groups/stats/rate_sampler.py), so a million idle streams cost nothing.
 """
 
 from __future__ import annotations

@@ -30,8 +30,8 @@ from felixresp.engine.changes import (
     Swapped,
 )
 from felixresp.engine.due import NEVER, DeadlineQueue
+from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.poll import has_nothing
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import total_bytes

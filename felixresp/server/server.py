@@ -40,7 +40,7 @@ from felixresp.config import Settings
 from felixresp.engine.changes import Change
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups.handouts import HandOut
+from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.log import fatal_exit, log_exception, log_line, restart_process
 from felixresp.protocol.reply import QUEUED, Error, Reply
 from felixresp.server import effects, pushes

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.due import NEVER
-from felixresp.engine.groups.rate_sampler import RateSampler
+from felixresp.engine.groups.stats.rate_sampler import RateSampler
 from felixresp.engine.rates import next_minute
 from felixresp.log import log_exception, log_line
 from felixresp.server.effects import end_pause

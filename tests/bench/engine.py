@@ -9,8 +9,8 @@ import tracemalloc
 from collections.abc import Iterator
 
 from felixresp.config import Settings
+from felixresp.engine.groups.consumers.members import member_named
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.members import member_named
 from felixresp.engine.groups.poll import poll
 from felixresp.engine.groups.settle import ack
 from felixresp.engine.keys.keyspace import Keyspace

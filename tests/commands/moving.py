@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.engine.groups.rate_sampler import RateSampler
+from felixresp.engine.groups.stats.rate_sampler import RateSampler
 from felixresp.engine.rates import next_minute
 
 from .driver import WALL_MS, Driver

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from felixresp.config import Settings
-from felixresp.engine.groups.rate_sampler import RateSampler
+from felixresp.engine.groups.stats.rate_sampler import RateSampler
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.rates import MINUTE_MS, MINUTES, Rates
 from felixresp.engine.streams.stream import Stream

@@ -12,21 +12,13 @@ from collections.abc import Sequence
 
 from felixresp.config import Settings, Value
 from felixresp.engine.changes import Change
-from felixresp.engine.groups import (
-    admin,
-    dead_letters,
-    lapses,
-    liveness,
-    members,
-    poll,
-    references,
-    settle,
-    xclaim,
-)
+from felixresp.engine.groups import admin, lapses, poll, references, settle, xclaim
 from felixresp.engine.groups.admin import Explained, explain
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.consumers import liveness, members
+from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Member
+from felixresp.engine.groups.dlq import dead_letters
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import DEFAULT_USER, Member
 from felixresp.engine.groups.references import KEEPREF
 from felixresp.engine.groups.settle import FAIL, Nack, Receipt
 from felixresp.engine.keys.keyspace import Keyspace

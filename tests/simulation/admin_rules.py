@@ -5,7 +5,8 @@ from __future__ import annotations
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from felixresp.engine.groups import admin, members
+from felixresp.engine.groups import admin
+from felixresp.engine.groups.consumers import members
 from tests.simulation import invariants, model_settles
 from tests.simulation.machine import WAITED, EngineAndModel
 from tests.simulation.poll_rules import GROUP_NAMES, NAMES, SLOTS

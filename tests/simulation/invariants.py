@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from felixresp.engine.groups.admin import explain
-from felixresp.engine.groups.dead_letters import TOO_LATE_MS
+from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID, MIN_ID
 from tests.simulation import model as naive

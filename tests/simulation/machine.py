@@ -17,9 +17,10 @@ from felixresp.config import Settings
 from felixresp.engine.changes import Change
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups import liveness, members, poll
+from felixresp.engine.groups import poll
+from felixresp.engine.groups.consumers import liveness, members
+from felixresp.engine.groups.consumers.handouts import HandOut, Member
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import HandOut, Member
 from felixresp.engine.groups.idle import longest_idle
 from felixresp.engine.groups.poll import Polled
 from felixresp.engine.keys.keyspace import Keyspace

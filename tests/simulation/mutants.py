@@ -123,12 +123,12 @@ MUTANTS = (
         "reserved entry given twice",
         [
             Edit(
-                "groups/members.py",
+                "groups/consumers/members.py",
                 "        if reserved.get(id_) == client_id:\n",
                 "        if id_ in group.pending:\n",
             ),
             Edit(
-                "groups/members.py",
+                "groups/consumers/members.py",
                 "while ids and reserved.get(ids[-1]) != client_id:",
                 "while ids and ids[-1] not in group.pending:",
             ),

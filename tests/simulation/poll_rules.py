@@ -5,7 +5,8 @@ from __future__ import annotations
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from felixresp.engine.groups import liveness, xclaim
+from felixresp.engine.groups import xclaim
+from felixresp.engine.groups.consumers import liveness
 from tests.simulation import model_polls, model_settles
 from tests.simulation.machine import USERS, WAITED, EngineAndModel
 from tests.simulation.promises import Promise, same

@@ -8,8 +8,9 @@ from dataclasses import replace
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from felixresp.engine.groups import dead_letters, lapses, settle
-from felixresp.engine.groups.handouts import Member
+from felixresp.engine.groups import lapses, settle
+from felixresp.engine.groups.consumers.handouts import Member
+from felixresp.engine.groups.dlq import dead_letters
 from tests.simulation import model_settles
 from tests.simulation.model_settles import Mark
 from tests.simulation.poll_rules import GROUP_NAMES, NAMES, SLOTS

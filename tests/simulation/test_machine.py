@@ -14,7 +14,7 @@ from hypothesis.stateful import initialize
 
 from felixresp.config import Settings
 from felixresp.engine.groups import idle as idle_module
-from felixresp.engine.groups import liveness as following_module
+from felixresp.engine.groups.consumers import liveness as following_module
 from tests.simulation.admin_rules import OWN_SETTINGS, AdminRules
 from tests.simulation.deletion_rules import DeletionRules
 from tests.simulation.key_rules import KeyRules

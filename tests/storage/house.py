@@ -17,17 +17,11 @@ from typing import Any, TypeVar
 
 from felixresp.config import Settings, Value
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups import (
-    admin,
-    dead_letters,
-    liveness,
-    members,
-    poll,
-    settle,
-    xclaim,
-)
+from felixresp.engine.groups import admin, poll, settle, xclaim
+from felixresp.engine.groups.consumers import liveness, members
+from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Member
+from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import DEFAULT_USER, Member
 from felixresp.engine.groups.settle import FAIL, Nack
 from felixresp.engine.keys import payload
 from felixresp.engine.keys.databases import swap

@@ -15,9 +15,9 @@ from felixresp.config import Settings
 from felixresp.engine import changes
 from felixresp.engine.changes import Change, Tally
 from felixresp.engine.groups.applying import GROUP_CHANGES
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.consumers.handouts import Consumer, Member
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Consumer, Member
 from felixresp.engine.keys.keyspace import _APPLY, Keyspace
 from felixresp.engine.keys.payload import write_value
 from felixresp.engine.keys.string_value import String

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from felixresp.config import SETTINGS, InvalidSetting, Settings
 from felixresp.engine.changes import Claimed, HandedBack, Tally
-from felixresp.engine.groups.dead_letters import DeadLetter
-from felixresp.engine.groups.handouts import Attempt
+from felixresp.engine.groups.consumers.handouts import Attempt
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.snapshots import Claim, PendingRecord
 from felixresp.storage.formats import records

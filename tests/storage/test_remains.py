@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.overview import GroupStatus
+from felixresp.engine.groups.stats.overview import GroupStatus
 from felixresp.storage.formats.records import decode_group, encode_group
 from tests.storage.house import JournalHouse
 from tests.storage.test_eviction import busy_past, look_twice

@@ -39,11 +39,11 @@ from felixresp.commands.lookup import (
     settled_mark,
     standing_ids,
 )
+from felixresp.engine.groups.consumers.handouts import Member
+from felixresp.engine.groups.consumers.liveness import learn
+from felixresp.engine.groups.consumers.members import member_named
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.lapses import expire
-from felixresp.engine.groups.liveness import learn
-from felixresp.engine.groups.members import member_named
 from felixresp.engine.groups.settle import (
     FAIL,
     FATAL,

@@ -25,9 +25,9 @@ from felixresp.commands.groups.xdlq_scan import (
 )
 from felixresp.commands.incremental import step_by_step
 from felixresp.commands.lookup import existing_group
-from felixresp.engine.groups.dead_letters import TOO_LATE_MS, DeadLetter, ids_of
-from felixresp.engine.groups.dead_letters import discard as discard_letters
-from felixresp.engine.groups.dead_letters import redrive as redrive_letters
+from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS, DeadLetter, ids_of
+from felixresp.engine.groups.dlq.dead_letters import discard as discard_letters
+from felixresp.engine.groups.dlq.dead_letters import redrive as redrive_letters
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, InvalidID, format_id, parse_id
 from felixresp.engine.streams.gaps import gone_among

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from felixresp.commands.args import Args
 from felixresp.commands.error_texts import SYNTAX, CommandError
-from felixresp.engine.groups.dead_letters import TOO_LATE_MS, DeadLetter
+from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS, DeadLetter
 from felixresp.engine.streams.nodes import decode_fields
 
 OPTIONS = frozenset((b"REASON", b"REASONIS", b"CAUSE", b"SINCE", b"UNTIL", b"TEXT"))

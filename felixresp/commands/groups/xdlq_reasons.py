@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Final
 
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.protocol.reply import Map, Reply
 
 _KNOWN_MAX = 10_000  # Reasons come from clients, and may all be distinct.

@@ -18,7 +18,7 @@ from typing import Any
 
 from felixresp.commands.context import Context
 from felixresp.commands.groups.xdlq_filters import Filters
-from felixresp.engine.groups.dead_letters import (
+from felixresp.engine.groups.dlq.dead_letters import (
     TOO_LATE_MS,
     DeadLetter,
     DeadLetters,

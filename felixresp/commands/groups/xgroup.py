@@ -33,11 +33,11 @@ from felixresp.engine.groups.admin import (
     move,
     state,
 )
+from felixresp.engine.groups.consumers.handouts import Attempt
+from felixresp.engine.groups.consumers.members import consumer_named, remove_consumer
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Attempt
-from felixresp.engine.groups.members import consumer_named, remove_consumer
 from felixresp.engine.groups.modes import LEASE
-from felixresp.engine.groups.overview import GroupStatus, blocked_since
+from felixresp.engine.groups.stats.overview import GroupStatus, blocked_since
 from felixresp.engine.ids import MIN_ID, EntryID, format_id
 from felixresp.engine.rates import DIGITS
 from felixresp.engine.streams.stream import Stream

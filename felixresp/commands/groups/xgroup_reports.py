@@ -15,8 +15,8 @@ from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.lookup import managed_group
 from felixresp.engine.groups.admin import expire_due
 from felixresp.engine.groups.claims import still_claimed
+from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Consumer, HandOut
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.protocol.reply import Map, Reply
 

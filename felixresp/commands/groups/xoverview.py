@@ -19,7 +19,7 @@ from felixresp.commands.glob import Match, matcher, only_match
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.xoverview_totals import Hours, Row, Sums
 from felixresp.commands.incremental import Steps, run_incrementally
-from felixresp.engine.groups.overview import STATES, GroupStatus
+from felixresp.engine.groups.stats.overview import STATES, GroupStatus
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
 from felixresp.engine.streams.stream import Stream

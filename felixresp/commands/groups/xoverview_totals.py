@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from felixresp.engine.groups.overview import GroupStatus, State
+from felixresp.engine.groups.stats.overview import GroupStatus, State
 from felixresp.engine.rates import MINUTES
 from felixresp.engine.streams.stream import Stream
 

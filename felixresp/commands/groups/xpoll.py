@@ -22,8 +22,8 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.lookup import member_of, receipt
 from felixresp.commands.streams.delivery import fair_share
+from felixresp.engine.groups.consumers.members import reclaim
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.members import reclaim
 from felixresp.engine.groups.modes import MODES
 from felixresp.engine.groups.poll import poll
 from felixresp.engine.ids import MIN_ID, EntryID, format_id

@@ -9,9 +9,9 @@ from typing import Final
 from felixresp.commands.args import NO_LIMIT
 from felixresp.commands.context import Answer, Block, Context
 from felixresp.commands.lookup import member_of
+from felixresp.engine.groups.consumers.liveness import learn
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
-from felixresp.engine.groups.liveness import learn
 from felixresp.engine.groups.poll import PriorClaim, poll
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.streams.stream import Stream

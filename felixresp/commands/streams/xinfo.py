@@ -14,8 +14,8 @@ from felixresp.commands.error_texts import (
     no_group_for_key,
 )
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.consumers.handouts import Consumer
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Consumer
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, format_id
 from felixresp.engine.streams.gaps import redis_lag
 from felixresp.engine.streams.nodes import decode_fields

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from felixresp.config import SETTINGS
 from felixresp.engine.changes import Configured, GroupMoved, Sought
 from felixresp.engine.errors import WrongMode
-from felixresp.engine.groups.dead_letters import is_dlq_full
+from felixresp.engine.groups.consumers.handouts import Attempt
+from felixresp.engine.groups.consumers.members import sweep_soon
+from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Attempt
 from felixresp.engine.groups.lapses import expire
-from felixresp.engine.groups.members import sweep_soon
 from felixresp.engine.groups.modes import MODES
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import estimate

@@ -33,7 +33,7 @@ from felixresp.engine.changes import (
     Sought,
     Tally,
 )
-from felixresp.engine.groups.handouts import HandOut
+from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, set_each
 
 if TYPE_CHECKING:

@@ -18,9 +18,9 @@ from felixresp.engine.changes import (
     Tally,
 )
 from felixresp.engine.groups.applying import apply_claimed, apply_extended
-from felixresp.engine.groups.dead_letters import is_dlq_full
+from felixresp.engine.groups.consumers.handouts import HandOut
+from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import HandOut
 from felixresp.engine.ids import EntryID
 
 

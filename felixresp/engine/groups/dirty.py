@@ -24,8 +24,8 @@ from felixresp.engine.streams.snapshots import (
 )
 
 if TYPE_CHECKING:
+    from felixresp.engine.groups.consumers.handouts import Attempt, Consumer, HandOut
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.groups.handouts import Attempt, Consumer, HandOut
 
 
 _SLACK: Final = 16  # Finished hand-outs tolerated before the list is compacted.

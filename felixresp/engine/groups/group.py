@@ -20,11 +20,8 @@ from itertools import groupby, repeat
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Change, Ready, Tally
-from felixresp.engine.groups.activity import Activity
 from felixresp.engine.groups.applying import GROUP_CHANGES
-from felixresp.engine.groups.dead_letters import DeadLetters
-from felixresp.engine.groups.dirty import DirtyRecords, all_dirty
-from felixresp.engine.groups.handouts import (
+from felixresp.engine.groups.consumers.handouts import (
     Attempt,
     Consumer,
     Departure,
@@ -32,7 +29,10 @@ from felixresp.engine.groups.handouts import (
     Member,
     is_armed,
 )
+from felixresp.engine.groups.dirty import DirtyRecords, all_dirty
+from felixresp.engine.groups.dlq.dead_letters import DeadLetters
 from felixresp.engine.groups.modes import AUTO, LEASE, MODES, settings_for
+from felixresp.engine.groups.stats.activity import Activity
 from felixresp.engine.groups.vanished import Vanished
 from felixresp.engine.ids import EntryID, delete_each, insert_ids
 from felixresp.engine.streams.gaps import gone_among, next_known
@@ -45,9 +45,9 @@ from felixresp.engine.streams.snapshots import (
 )
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.dead_letters import DeadLetter
+    from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.idle import IdleOrder
-    from felixresp.engine.groups.overview import EvictedCounts
+    from felixresp.engine.groups.stats.overview import EvictedCounts
     from felixresp.engine.streams.stream import Stream
 
 

@@ -16,8 +16,8 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.ids import EntryID
 
 if TYPE_CHECKING:
+    from felixresp.engine.groups.consumers.handouts import HandOut
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.groups.handouts import HandOut
 
 
 _SLACK = 16  # Stale hand-outs tolerated before a timeline is compacted.

@@ -20,10 +20,10 @@ from felixresp.engine.groups.claims import (
     still_claimed,
     still_claimed_from,
 )
-from felixresp.engine.groups.dead_letters import letters_for, record_losses
+from felixresp.engine.groups.consumers.handouts import HandOut, is_armed
+from felixresp.engine.groups.consumers.liveness import end_departed, renewable_until
+from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import HandOut, is_armed
-from felixresp.engine.groups.liveness import end_departed, renewable_until
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import gone_among
 

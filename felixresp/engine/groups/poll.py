@@ -22,17 +22,17 @@ from felixresp.engine.groups.claims import (
     is_held_back,
     is_spent,
 )
-from felixresp.engine.groups.dead_letters import (
+from felixresp.engine.groups.consumers.handouts import Member
+from felixresp.engine.groups.consumers.members import reserved_for
+from felixresp.engine.groups.dlq.dead_letters import (
     is_dlq_full,
     letters_for,
     record_losses,
     warn_if_filling,
 )
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.idle import longest_idle
 from felixresp.engine.groups.lapses import expire
-from felixresp.engine.groups.members import reserved_for
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import entries_read_after, may_be_gone

@@ -13,11 +13,11 @@ from __future__ import annotations
 
 from felixresp.engine.changes import Extended, Lapsed
 from felixresp.engine.groups.claims import extend_to
+from felixresp.engine.groups.consumers.handouts import HandOut
+from felixresp.engine.groups.consumers.liveness import renewable_until
+from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import HandOut
-from felixresp.engine.groups.liveness import renewable_until
-from felixresp.engine.groups.members import begin_sweeps
-from felixresp.engine.groups.overview import EvictedCounts
+from felixresp.engine.groups.stats.overview import EvictedCounts
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.stream import Stream
 

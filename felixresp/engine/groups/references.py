@@ -13,7 +13,7 @@ from operator import attrgetter
 
 from felixresp.engine.changes import Discarded, Thinned
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups.dead_letters import record_losses
+from felixresp.engine.groups.dlq.dead_letters import record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import acked
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID

@@ -18,9 +18,9 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.groups.applying import apply_finished
 from felixresp.engine.groups.claims import extend_to, is_spent
-from felixresp.engine.groups.dead_letters import letters_for, record_losses
+from felixresp.engine.groups.consumers.handouts import Member
+from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Member
 from felixresp.engine.groups.lapses import backoff_until, expire, is_over
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need

@@ -15,9 +15,9 @@ from felixresp.engine.groups.claims import (
     is_held_back,
     is_spent,
 )
-from felixresp.engine.groups.dead_letters import letters_for, record_losses
+from felixresp.engine.groups.consumers.handouts import HandOut, Member
+from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import HandOut, Member
 from felixresp.engine.groups.lapses import expire
 from felixresp.engine.groups.poll import UNBOUNDED_BYTES, Polled
 from felixresp.engine.ids import EntryID

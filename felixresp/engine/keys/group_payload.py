@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 
 from felixresp.engine.changes import COUNT_MAX, Tally
 from felixresp.engine.errors import BadPayload
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.consumers.handouts import Attempt, Consumer
 from felixresp.engine.groups.dirty import read_pending
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import ATTEMPTS_KEPT, Group
-from felixresp.engine.groups.handouts import Attempt, Consumer
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.packing import (
     ID_BYTES,

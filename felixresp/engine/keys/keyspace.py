@@ -38,10 +38,10 @@ from felixresp.engine.due import DeadlineQueue
 from felixresp.engine.errors import NotResident, WrongType
 from felixresp.engine.groups.admin import follow_settings
 from felixresp.engine.groups.applying import GROUP_CHANGES
+from felixresp.engine.groups.consumers.handouts import Connections, HandOut
+from felixresp.engine.groups.consumers.members import detach, drop_unused
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Connections, HandOut
 from felixresp.engine.groups.lapses import expire, undo_delivery
-from felixresp.engine.groups.members import detach, drop_unused
 from felixresp.engine.groups.modes import AUTO, LEASE
 from felixresp.engine.groups.recovery import resume_group
 from felixresp.engine.ids import EntryID

@@ -19,7 +19,7 @@ from zlib import crc32
 
 from felixresp.engine.changes import COUNT_MAX, OVERWRITTEN, Restored
 from felixresp.engine.errors import BadPayload, NotResident, TooLarge
-from felixresp.engine.groups.members import begin_sweeps
+from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.ids import format_id
 from felixresp.engine.keys.group_payload import GROUPS_MAX, read_groups, write_groups
 from felixresp.engine.keys.packing import Layout, Reader, pack_id, unpack_id

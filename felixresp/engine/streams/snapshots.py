@@ -17,10 +17,10 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.nodes import Node, encode_content
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.dead_letters import DeadLetter
+    from felixresp.engine.groups.consumers.handouts import Attempt
     from felixresp.engine.groups.dirty import SnapshotReader
+    from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.groups.handouts import Attempt
     from felixresp.engine.streams.producers import History, Tracked
     from felixresp.engine.streams.stream import Stream
 

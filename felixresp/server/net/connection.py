@@ -17,7 +17,7 @@ from felixresp.commands.context import Client, Context, Unfinished
 from felixresp.commands.ports import is_local, port_kind_at
 from felixresp.config import MiB
 from felixresp.engine.due import NEVER
-from felixresp.engine.groups.handouts import HandOut
+from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.engine.streams.nodes import Slice
 from felixresp.log import log_exception, log_line
 from felixresp.protocol.encoder import LARGE_BULK_BYTES, encode_parts, encode_short

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from felixresp.config import MiB
-from felixresp.engine.groups.handouts import HandOut
+from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.engine.streams.nodes import Slice
 from felixresp.log import log_exception
 from felixresp.protocol.encoder import part_data

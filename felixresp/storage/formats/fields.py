@@ -24,8 +24,8 @@ from felixresp.engine.changes import (
     Repeated,
     Thinned,
 )
+from felixresp.engine.groups.consumers.handouts import Consumer, Member
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Consumer, Member
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.packing import ID_BYTES, pack_id, unpack_id

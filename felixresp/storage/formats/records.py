@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 from felixresp.engine.changes import Tally
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.consumers.handouts import Attempt, Consumer
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Attempt, Consumer
 from felixresp.engine.ids import SEQ_MAX, EntryID
 from felixresp.engine.keys.packing import ID_BYTES, pack_id, unpack_id
 from felixresp.engine.keys.string_value import String

@@ -8,7 +8,7 @@ import pytest
 
 from felixresp.commands.groups import xdlq_scan
 from felixresp.engine.changes import Died, Discarded, Redriven
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from tests.commands.driver import NOW_MS, Driver
 
 SYNTAX = "!ERR syntax error"

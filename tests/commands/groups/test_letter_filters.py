@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from felixresp.commands.groups import xdlq, xdlq_reasons, xdlq_scan
 from felixresp.engine.changes import Died
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from tests.commands.driver import Driver
 
 ENTRIES = 30

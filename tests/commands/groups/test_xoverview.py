@@ -11,8 +11,8 @@ from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.groups import xoverview
 from felixresp.commands.groups.xoverview_totals import Hours
-from felixresp.engine.groups import overview as overview_module
-from felixresp.engine.groups.overview import GroupStatus
+from felixresp.engine.groups.stats import overview as overview_module
+from felixresp.engine.groups.stats.overview import GroupStatus
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.protocol.encoder import encode
 from tests.commands.decode import plain

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from felixresp.engine.groups.handouts import HandOut
+from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.protocol.encoder import encode
 from tests.commands.driver import NOW_MS, Driver
 

@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.dirty import read_pending
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Attempt
 from felixresp.engine.groups.settle import FATAL
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.snapshots import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from felixresp.engine.groups.admin import blocked_by, expire_due
-from felixresp.engine.groups.handouts import Attempt
+from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.settle import FATAL, SILENT
 from tests.scenarios.world import VISIBILITY_MS, World
 

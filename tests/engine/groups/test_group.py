@@ -7,10 +7,11 @@ from typing import Any, SupportsIndex
 
 import pytest
 
-from felixresp.engine.groups import dead_letters, xclaim
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups import xclaim
+from felixresp.engine.groups.consumers.handouts import Attempt, Consumer, HandOut
+from felixresp.engine.groups.dlq import dead_letters
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import Attempt, Consumer, HandOut
 from felixresp.engine.groups.settle import FATAL
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.snapshots import GroupSnapshot, PendingRecord

@@ -10,7 +10,7 @@ from felixresp.config import Settings
 from felixresp.engine import changes
 from felixresp.engine.changes import Change
 from felixresp.engine.groups import poll
-from felixresp.engine.groups.members import member_named
+from felixresp.engine.groups.consumers.members import member_named
 from felixresp.engine.keys.databases import swap
 from felixresp.engine.keys.events import events
 from felixresp.engine.keys.keyspace import Keyspace

@@ -7,7 +7,8 @@ import pytest
 from felixresp.config import Settings
 from felixresp.engine.changes import Dropped
 from felixresp.engine.errors import WrongType
-from felixresp.engine.groups import members, poll, settle
+from felixresp.engine.groups import poll, settle
+from felixresp.engine.groups.consumers import members
 from felixresp.engine.keys.databases import swap
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.string_value import String

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from operator import attrgetter
 from random import Random
 
-from felixresp.engine.groups.dead_letter_index import RUN_MAX, DeadLetterIndex
-from felixresp.engine.groups.dead_letters import DeadLetter
+from felixresp.engine.groups.dlq.dead_letter_index import RUN_MAX, DeadLetterIndex
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 
 COUNT = 5 * RUN_MAX
 death = attrgetter("dead_ms", "id")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from felixresp.engine.groups.dead_letters import (
+from felixresp.engine.groups.dlq.dead_letters import (
     DeadLetter,
     DeadLetters,
     discard,

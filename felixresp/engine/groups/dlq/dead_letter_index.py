@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, final
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.dead_letters import DeadLetter
+    from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 
 RUN_MAX = 1000  # Maximum number of letters in one run.
 _Position = Any  # A sort key; unique for each letter.

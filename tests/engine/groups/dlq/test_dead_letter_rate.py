@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from felixresp.engine.groups.dead_letter_rate import NO_RATE, DeadLetterRate
+from felixresp.engine.groups.dlq.dead_letter_rate import NO_RATE, DeadLetterRate
 from tests.scenarios.world import World
 
 MINUTE_MS = 60_000

@@ -15,13 +15,13 @@ from typing import Final
 
 from felixresp.config import SETTINGS
 from felixresp.engine.changes import Configured
-from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import (
+from felixresp.engine.groups.consumers.handouts import (
     MIN_IDLE_UNKNOWN,
     Departure,
     HandOut,
     Member,
 )
+from felixresp.engine.groups.group import Group
 
 _LONG_LIVED_MS: Final = 10_000  # A one-off script has disconnected by then.
 # Grace period for a worker that disconnected mid-job. Clients wait before they

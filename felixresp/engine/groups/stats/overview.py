@@ -16,7 +16,7 @@ from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.dead_letter_rate import DeadLetterRate
+    from felixresp.engine.groups.dlq.dead_letter_rate import DeadLetterRate
     from felixresp.engine.groups.group import Group
 
 

@@ -14,8 +14,8 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Died, Discarded, Finished, Redriven, Tally
-from felixresp.engine.groups.dead_letter_index import DeadLetterIndex
-from felixresp.engine.groups.dead_letter_rate import NO_RATE, DeadLetterRate
+from felixresp.engine.groups.dlq.dead_letter_index import DeadLetterIndex
+from felixresp.engine.groups.dlq.dead_letter_rate import NO_RATE, DeadLetterRate
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import gone_among, note_skips

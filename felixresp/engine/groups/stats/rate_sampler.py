@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
-from felixresp.engine.groups.overview import is_acked_ahead, is_capped
+from felixresp.engine.groups.stats.overview import is_acked_ahead, is_capped
 from felixresp.engine.rates import next_minute
 from felixresp.engine.streams.stream import Stream
 

@@ -15,9 +15,9 @@ from felixresp.engine.changes import (
     HandedBack,
 )
 from felixresp.engine.groups.claims import extend_all, still_claimed
+from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Consumer, Member
+from felixresp.engine.groups.consumers.liveness import depart, forget
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.handouts import DEFAULT_USER, Consumer, Member
-from felixresp.engine.groups.liveness import depart, forget
 from felixresp.engine.ids import EntryID
 
 _STARTING_MS = 60_000  # Time for clients to reconnect after startup.
