@@ -2,9 +2,8 @@
 
 Their source remains the Python that is read, tested and debugged, and runs as it is
 without a C compiler. FELIX_CORE=python skips compilation; FELIX_CORE=compiled fails if
-it is impossible. Compiled functions lose their docstrings, so command handlers, whose
-docstrings hold their syntax, are not compiled. All other metadata is in setup.cfg,
-except for the long description: the README without its links to files.
+it is impossible. All other metadata is in setup.cfg, except for the long description:
+the README without its links to files.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from felixresp.commands.command import Command, Flags, find
+from felixresp.commands.command import Command, find
 from felixresp.commands.context import (
     After,
     Checkpoint,
@@ -35,6 +35,7 @@ from felixresp.commands.context import (
     TimedReply,
 )
 from felixresp.commands.error_texts import CommandError
+from felixresp.commands.row import Flags
 from felixresp.commands.table import COMMANDS
 from felixresp.log import log_line
 from felixresp.protocol.encoder import encode

@@ -15,11 +15,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from felixresp.commands.channels import Channels
-from felixresp.commands.command import Flags, find
+from felixresp.commands.command import find
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.operations.slowlog import cut, redact
 from felixresp.commands.ports import is_path
+from felixresp.commands.row import Flags
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.permission import is_refused
 from felixresp.protocol.encoder import encode

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 
 import pytest
 
 from conformance import servers, wire
-from felixresp.commands.command import Command, Flags, find
+from felixresp.commands.command import Command, find
 from felixresp.commands.error_texts import CommandError
-from felixresp.commands.key_uses import uses_of
-from felixresp.commands.operations.command_docs import FACTS
-from felixresp.commands.operations.command_tips import TIPS
 from felixresp.commands.operations.introspection import describe
+from felixresp.commands.row import Flags
 from felixresp.commands.table import COMMANDS
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Error
@@ -69,10 +66,7 @@ def test_a_command_has_the_facts_that_real_servers_give(
 ) -> None:
     name = command.name.decode()
     flags = {str(f.name).lower() for f in command.flags if f is not Flags.IMMEDIATE}
-    keys = command.keys
-    positions = [0, 0, 0]
-    if keys and not (keys.keyword or keys.counted):
-        positions = [keys.first, keys.last, keys.step]
+    positions = list(command.keys.positions) if command.keys else [0, 0, 0]
 
     for target in real_servers:
         facts = info(target, name)
@@ -97,7 +91,7 @@ def test_a_command_has_the_tips_of_the_authority(
             tips = [part.text for part in facts.parts[7].parts or ()]
             assert (command.name, tips) == (
                 command.name,
-                list(TIPS.get(command.name, ())),
+                command.row.tips.encode().split(),
             )
 
 
@@ -143,10 +137,9 @@ def test_options_decide_what_is_done_with_a_key(
     request = line.encode().split()
     with wire.Connection(authority.host, authority.port) as connection:
         reply = connection.call(b"COMMAND", b"GETKEYSANDFLAGS", *request)
-    name = request[0].lower()
-    command = COMMANDS.get(name) or replace(COMMANDS[b"set"], name=name)
+    keys = COMMANDS[request[0].lower()].keys
 
-    uses = uses_of(command, request)
+    uses = keys.uses_in(request)
 
     assert reply.parts is not None
     theirs = [words(key.parts[1]) for key in reply.parts if key.parts]
@@ -154,17 +147,14 @@ def test_options_decide_what_is_done_with_a_key(
 
 
 def test_every_command_is_documented() -> None:
-    named = {command.name.decode() for command in every_command()}
-
-    assert named <= set(FACTS)
     for command in every_command():
-        describe(command)
+        assert command.row.summary.encode() in encode(describe(command), 2)
 
 
-def test_a_handler_shows_the_grammar_of_its_command() -> None:
+def test_a_row_shows_the_grammar_of_its_command() -> None:
     for command in COMMANDS.values():
         if not command.subcommands and command.arity != 1:
-            assert command.handler.__doc__ or command.name == b"exec"
+            assert command.row.grammar or command.name in (b"quit", b"slaveof")
 
 
 @pytest.mark.parametrize("request_", [[b"FOO", b"x"], [b"xgroup", b"foo"], [b"GET"]])

@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from felixresp.commands.command import Command, Flags
+from felixresp.commands.command import Command
+from felixresp.commands.row import Flags
 from felixresp.commands.table import COMMANDS
 from tests.crash import writes
 from tests.crash.trace import Trace, strace

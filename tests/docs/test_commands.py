@@ -7,16 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from felixresp.commands.operations.command_docs import FACTS
+from felixresp.commands.table import COMMANDS
 from felixresp.config import SETTINGS
 from tests.docs.sessions import sessions
 
 PAGES = sorted((Path(__file__).parents[2] / "docs").glob("commands*.md"))
 TEXT = "\n".join(page.read_text() for page in PAGES)
 OWN = [
-    name.replace("|", " ").upper()
-    for name, (since, *_) in FACTS.items()
-    if since.startswith("0.") and not name.endswith("|help") and name != "xdlq"
+    command.name.decode().replace("|", " ").upper()
+    for outer in COMMANDS.values()
+    for command in outer.subcommands.values() or [outer]
+    if command.row.since.startswith("0.") and not command.name.endswith(b"|help")
 ]
 NAMES = re.compile(r'# "([a-z-]+)" =>|^([a-z_]+):\d+$', re.MULTILINE)
 

@@ -21,6 +21,7 @@ from felixresp.commands.error_texts import (
     CommandError,
     prefixes_overlap,
 )
+from felixresp.commands.row import Row
 from felixresp.commands.tracking import Tracking
 from felixresp.protocol.reply import OK, Map, Reply, Set
 
@@ -29,7 +30,6 @@ _CHOICES = {b"OPTIN", b"OPTOUT"}
 
 
 def tracking(ctx: Context, args: Args) -> Reply:
-    """CLIENT TRACKING <ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]"""  # noqa: E501
     switch = args.token()
     options: set[bytes] = set()
     prefixes: list[bytes] = []
@@ -92,7 +92,6 @@ def _check_prefixes(prefixes: Sequence[bytes], known: Sequence[bytes]) -> None:
 
 
 def trackinginfo(ctx: Context, _args: Args) -> Reply:
-    """CLIENT TRACKINGINFO"""
     mode = ctx.client.tracking
     if mode is None:
         return Map(((b"flags", Set([b"off"])), (b"redirect", -1), (b"prefixes", [])))
@@ -114,12 +113,10 @@ def trackinginfo(ctx: Context, _args: Args) -> Reply:
 
 
 def getredir(ctx: Context, _args: Args) -> Reply:
-    """CLIENT GETREDIR"""
     return -1 if ctx.client.tracking is None else ctx.client.tracking.target
 
 
 def caching(ctx: Context, args: Args) -> Reply:
-    """CLIENT CACHING <YES | NO>"""
     mode, answer = ctx.client.tracking, args.token()
     if mode is None:
         raise CommandError(CACHING_WITHOUT_TRACKING)
@@ -131,3 +128,22 @@ def caching(ctx: Context, args: Args) -> Reply:
         raise CommandError(NO_WITHOUT_OPTOUT)
     mode.caching_override = True
     return OK
+
+
+ROWS = (
+    Row("CLIENT|CACHING <YES | NO>",
+        caching, 3, "noscript loading stale @connection", None,
+        "connection", "6.0.0", "O(1)",
+        "Says of the next command whether the client keeps what it reads."),
+    Row("CLIENT|GETREDIR",
+        getredir, 2, "noscript loading stale @connection", None,
+        "connection", "6.0.0", "O(1)", "Which connection gets the invalidations."),
+    Row("CLIENT|TRACKING <ON | OFF> [REDIRECT client-id] [PREFIX prefix"
+        " [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
+        tracking, -3, "noscript loading stale @connection", None,
+        "connection", "6.0.0", "O(1)",
+        "Tells the client when what it has read changes."),
+    Row("CLIENT|TRACKINGINFO",
+        trackinginfo, 2, "noscript loading stale @connection", None,
+        "connection", "6.2.0", "O(1)", "The connection's tracking mode."),
+)  # fmt: skip

@@ -47,6 +47,7 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.lookup import database, refuse_in_cluster
 from felixresp.commands.ports import PortKind
+from felixresp.commands.row import Row, container
 from felixresp.commands.users.permission import log_refusal
 from felixresp.commands.users.user import DEFAULT_USER
 from felixresp.protocol.reply import OK, PONG, Map, Reply, Simple, Verbatim
@@ -124,23 +125,19 @@ NAME_BYTES_MAX = 64 * 1024
 
 
 def id_(ctx: Context, _args: Args) -> Reply:
-    """CLIENT ID"""
     return ctx.client.id
 
 
 def getname(ctx: Context, _args: Args) -> Reply:
-    """CLIENT GETNAME"""
     return ctx.client.name or None
 
 
 def setname(ctx: Context, args: Args) -> Reply:
-    """CLIENT SETNAME connection-name"""
     ctx.client.name = client_name(args.bytes())
     return OK
 
 
 def setinfo(ctx: Context, args: Args) -> Reply:
-    """CLIENT SETINFO <LIB-NAME libname | LIB-VER libver>"""
     arg, value = args.bytes(), args.bytes()
     option = arg.upper()
     if option not in (b"LIB-NAME", b"LIB-VER"):
@@ -155,12 +152,10 @@ def setinfo(ctx: Context, args: Args) -> Reply:
 
 
 def info(ctx: Context, args: Args) -> Reply:
-    """CLIENT INFO"""
     return Verbatim(_line(ctx, ctx.client, args))
 
 
 def list_(ctx: Context, args: Args) -> Reply:
-    """CLIENT LIST [TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]"""  # noqa: E501
     clients = ctx.server.clients()
     if args:
         option = args.token()
@@ -180,20 +175,17 @@ def _line(ctx: Context, client: Client, args: Args) -> bytes:
 
 
 def no_evict(ctx: Context, args: Args) -> Reply:
-    """CLIENT NO-EVICT <ON | OFF>"""
     ctx.client.no_evict = _is_on(args)
     return OK
 
 
 def no_touch(ctx: Context, args: Args) -> Reply:
-    """CLIENT NO-TOUCH <ON | OFF>"""
     ctx.client.no_touch = _is_on(args)
     ctx.client.choose_path()
     return OK
 
 
 def unblock(ctx: Context, args: Args) -> Reply:
-    """CLIENT UNBLOCK client-id [TIMEOUT | ERROR]"""
     if args.remaining() > 2:
         raise bad_subcommand(b"client", args.argv[1])  # noqa: EM101
     arg = args.bytes()
@@ -204,7 +196,6 @@ def unblock(ctx: Context, args: Args) -> Reply:
 
 
 def kill(ctx: Context, args: Args) -> Answer:
-    """CLIENT KILL <ip:port | [ID client-id] [TYPE type] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME yes/no] [MAXAGE maxage]>"""  # noqa: E501
     if args.remaining() == 1:
         address = args.bytes()
         targets = [c for c in ctx.server.clients() if c.address == address]
@@ -230,7 +221,6 @@ def kill(ctx: Context, args: Args) -> Answer:
 
 
 def pause(ctx: Context, args: Args) -> Answer:
-    """CLIENT PAUSE timeout [WRITE | ALL]"""
     if args.remaining() > 2:
         raise bad_subcommand(b"client", args.argv[1])  # noqa: EM101
     arg = args.argv[args.position + 1].upper() if args.remaining() > 1 else b"ALL"
@@ -241,12 +231,10 @@ def pause(ctx: Context, args: Args) -> Answer:
 
 
 def unpause(_ctx: Context, _args: Args) -> Answer:
-    """CLIENT UNPAUSE"""
     return Outcome(OK, (ResumeClients(),))
 
 
 def reply(ctx: Context, args: Args) -> Reply:
-    """CLIENT REPLY <ON | OFF | SKIP>"""
     client = ctx.client
     match args.token():
         case b"ON":
@@ -262,7 +250,6 @@ def reply(ctx: Context, args: Args) -> Reply:
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """CLIENT HELP"""
     return [Simple(line) for line in _HELP]
 
 
@@ -317,7 +304,6 @@ def _is_yes(args: Args) -> bool:
 
 
 def hello(ctx: Context, args: Args) -> Reply:
-    """HELLO [protover [AUTH username password] [SETNAME clientname]]"""
     client = ctx.client
     protocol = client.resp
     if args:
@@ -359,7 +345,6 @@ def hello(ctx: Context, args: Args) -> Reply:
 
 
 def auth(ctx: Context, args: Args) -> Reply:
-    """AUTH [username] password"""
     if args.remaining() > 2:
         raise CommandError(SYNTAX)
     if args.remaining() == 2:
@@ -372,7 +357,6 @@ def auth(ctx: Context, args: Args) -> Reply:
 
 
 def ping(ctx: Context, args: Args) -> Reply:
-    """PING [message]"""
     if args.remaining() > 1:
         raise wrong_arity(b"ping")  # noqa: EM101
     if ctx.client.subscriptions is not None and ctx.client.resp == 2:
@@ -381,17 +365,14 @@ def ping(ctx: Context, args: Args) -> Reply:
 
 
 def echo(_ctx: Context, args: Args) -> Reply:
-    """ECHO message"""
     return args.bytes()
 
 
 def quit_(_ctx: Context, _args: Args) -> Answer:
-    """QUIT"""
     return Outcome(OK, (Close(),))
 
 
 def reset(ctx: Context, _args: Args) -> Answer:
-    """RESET"""
     client = ctx.client
     end_multi(ctx)
     client.db = 0
@@ -407,7 +388,6 @@ def reset(ctx: Context, _args: Args) -> Answer:
 
 
 def select(ctx: Context, args: Args) -> Reply:
-    """SELECT index"""
     index = args.int()
     if index:
         refuse_in_cluster(ctx, b"SELECT")
@@ -434,3 +414,90 @@ def _authenticate(ctx: Context, args: Args, name: bytes, password: bytes) -> Non
     # The connection's claims stay with its previous user.
     ctx.keyspace.detach(ctx.client.id, ctx.now_ms)
     ctx.client.user = user
+
+
+ROWS = (
+    Row("AUTH [username] password",
+        auth, -2, "noscript loading stale fast no_auth allow_busy @connection", None,
+        "connection", "1.0.0", "O(N) where N is the number of passwords",
+        "Signs the connection in."),
+    container("CLIENT", "connection", "2.4.0", "Commands on connections."),
+    Row("CLIENT|GETNAME",
+        getname, 2, "noscript loading stale @connection", None,
+        "connection", "2.6.9", "O(1)", "The connection's name."),
+    Row("CLIENT|HELP",
+        help_, 2, "loading stale @connection", None,
+        "connection", "5.0.0", "O(1)", "What CLIENT can do."),
+    Row("CLIENT|ID",
+        id_, 2, "noscript loading stale @connection", None,
+        "connection", "5.0.0", "O(1)", "The connection's number."),
+    Row("CLIENT|INFO",
+        info, 2, "noscript loading stale @connection", None,
+        "connection", "6.2.0", "O(1)", "What is known of this connection.",
+        tips="nondeterministic_output"),
+    Row("CLIENT|KILL <ip:port | [ID client-id] [TYPE type] [USER username]"
+        " [ADDR ip:port] [LADDR ip:port] [SKIPME yes/no] [MAXAGE maxage]>",
+        kill, -3, "admin noscript loading stale @connection", None,
+        "connection", "2.4.0", "O(N) where N is the number of connections",
+        "Closes connections."),
+    Row("CLIENT|LIST [TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id"
+        " [client-id ...]]",
+        list_, -2, "admin noscript loading stale @connection", None,
+        "connection", "2.4.0", "O(N) where N is the number of connections",
+        "One line for each connection.",
+        tips="nondeterministic_output"),
+    Row("CLIENT|NO-EVICT <ON | OFF>",
+        no_evict, 3, "admin noscript loading stale @connection", None,
+        "connection", "7.0.0", "O(1)", "Sets the connection's no-evict mark."),
+    Row("CLIENT|NO-TOUCH <ON | OFF>",
+        no_touch, 3, "noscript loading stale @connection", None,
+        "connection", "7.2.0", "O(1)", "Sets the connection's no-touch mark."),
+    Row("CLIENT|PAUSE timeout [WRITE | ALL]",
+        pause, -3, "admin noscript loading stale @connection", None,
+        "connection", "3.0.0", "O(N) where N is the number of connections",
+        "Lets requests, or those that write, wait for some time."),
+    Row("CLIENT|REPLY <ON | OFF | SKIP>",
+        reply, 3, "noscript loading stale @connection", None,
+        "connection", "3.2.0", "O(1)",
+        "Turns replies off, on, or off for one command."),
+    Row("CLIENT|SETINFO <LIB-NAME libname | LIB-VER libver>",
+        setinfo, 4, "noscript loading stale @connection", None,
+        "connection", "7.2.0", "O(1)", "Notes the client library's name or version.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+    Row("CLIENT|SETNAME connection-name",
+        setname, 3, "noscript loading stale @connection", None,
+        "connection", "2.6.9", "O(1)", "Names the connection.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+    Row("CLIENT|UNBLOCK client-id [TIMEOUT | ERROR]",
+        unblock, -3, "admin noscript loading stale @connection", None,
+        "connection", "5.0.0", "O(log N) where N is the number of connections",
+        "Ends another connection's blocked wait."),
+    Row("CLIENT|UNPAUSE",
+        unpause, 2, "admin noscript loading stale @connection", None,
+        "connection", "6.2.0", "O(N) where N is the number of connections",
+        "Ends CLIENT PAUSE."),
+    Row("ECHO message",
+        echo, 2, "loading stale fast @connection", None,
+        "connection", "1.0.0", "O(1)", "Answers what it is given."),
+    Row("HELLO [protover [AUTH username password] [SETNAME clientname]]",
+        hello, -1, "noscript loading stale fast no_auth allow_busy @connection", None,
+        "connection", "6.0.0", "O(1)",
+        "Chooses the protocol, signs in and names the connection."),
+    Row("PING [message]",
+        ping, -1, "fast @connection", None,
+        "connection", "1.0.0", "O(1)", "Answers PONG, or what it is given.",
+        tips="request_policy:all_shards response_policy:all_succeeded"),
+    Row("QUIT",
+        quit_, -1,
+        "noscript loading stale fast no_auth allow_busy immediate @connection", None,
+        "connection", "1.0.0", "O(1)", "Closes the connection.",
+        deprecated=("7.2.0", "just closing the connection")),
+    Row("RESET",
+        reset, 1,
+        "noscript loading stale fast no_auth allow_busy immediate @connection", None,
+        "connection", "6.2.0", "O(1)",
+        "Puts the connection into the state of a new one."),
+    Row("SELECT index",
+        select, 2, "loading stale fast @connection", None,
+        "connection", "1.0.0", "O(1)", "Chooses the database."),
+)  # fmt: skip

@@ -19,6 +19,7 @@ from felixresp.commands.error_texts import (
     bad_subcommand,
 )
 from felixresp.commands.glob import matcher
+from felixresp.commands.row import Row, container, key_range, one_key
 from felixresp.config import MiB
 from felixresp.protocol.reply import Push, Replies, Reply, Simple
 
@@ -47,74 +48,60 @@ _HELP = (
 
 
 def publish(ctx: Context, args: Args) -> Reply:
-    """PUBLISH channel message"""
     position = len(ctx.keyspace.ledger.changes)
     return ctx.server.channels.publish(args.bytes(), args.bytes(), position)
 
 
 def spublish(ctx: Context, args: Args) -> Reply:
-    """SPUBLISH shardchannel message"""
     position = len(ctx.keyspace.ledger.changes)
     return ctx.server.channels.publish_shard(args.bytes(), args.bytes(), position)
 
 
 def subscribe(ctx: Context, args: Args) -> Reply:
-    """SUBSCRIBE channel [channel ...]"""
     return _subscribe(ctx, Kind.CHANNEL, args.rest())
 
 
 def psubscribe(ctx: Context, args: Args) -> Reply:
-    """PSUBSCRIBE pattern [pattern ...]"""
     return _subscribe(ctx, Kind.PATTERN, args.rest())
 
 
 def ssubscribe(ctx: Context, args: Args) -> Reply:
-    """SSUBSCRIBE shardchannel [shardchannel ...]"""
     return _subscribe(ctx, Kind.SHARD, args.rest())
 
 
 def unsubscribe(ctx: Context, args: Args) -> Reply:
-    """UNSUBSCRIBE [channel [channel ...]]"""
     return _unsubscribe(ctx, Kind.CHANNEL, args.rest())
 
 
 def punsubscribe(ctx: Context, args: Args) -> Reply:
-    """PUNSUBSCRIBE [pattern [pattern ...]]"""
     return _unsubscribe(ctx, Kind.PATTERN, args.rest())
 
 
 def sunsubscribe(ctx: Context, args: Args) -> Reply:
-    """SUNSUBSCRIBE [shardchannel [shardchannel ...]]"""
     return _unsubscribe(ctx, Kind.SHARD, args.rest())
 
 
 def channels(ctx: Context, args: Args) -> Reply:
-    """PUBSUB CHANNELS [pattern]"""
     return _active(ctx, args, Kind.CHANNEL)
 
 
 def shardchannels(ctx: Context, args: Args) -> Reply:
-    """PUBSUB SHARDCHANNELS [pattern]"""
     return _active(ctx, args, Kind.SHARD)
 
 
 def numsub(ctx: Context, args: Args) -> Reply:
-    """PUBSUB NUMSUB [channel [channel ...]]"""
     return _subscriber_counts(ctx, args, Kind.CHANNEL)
 
 
 def shardnumsub(ctx: Context, args: Args) -> Reply:
-    """PUBSUB SHARDNUMSUB [shardchannel [shardchannel ...]]"""
     return _subscriber_counts(ctx, args, Kind.SHARD)
 
 
 def numpat(ctx: Context, _args: Args) -> Reply:
-    """PUBSUB NUMPAT"""
     return len(ctx.server.channels.names(Kind.PATTERN))
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """PUBSUB HELP"""
     return [Simple(line) for line in _HELP]
 
 
@@ -180,3 +167,65 @@ def _subscriber_counts(ctx: Context, args: Args, kind: Kind) -> Reply:
     for name in args.rest():
         found += name, ctx.server.channels.count(kind, name)
     return found
+
+
+ROWS = (
+    Row("PUBLISH channel message",
+        publish, 3, "pubsub loading stale fast", None,
+        "pubsub", "2.0.0",
+        "O(N + M) where N is the number of its listeners and M that of all patterns",
+        "Sends a message to who listens to a channel."),
+    Row("PSUBSCRIBE pattern [pattern ...]",
+        psubscribe, -2, "denyoom pubsub noscript loading stale", None,
+        "pubsub", "2.0.0", "O(N) where N is the number of patterns",
+        "Listens to the channels that match patterns."),
+    container("PUBSUB", "pubsub", "2.8.0", "Facts about channels and their listeners."),
+    Row("PUBSUB|CHANNELS [pattern]",
+        channels, -2, "pubsub loading stale", None,
+        "pubsub", "2.8.0", "O(N) where N is the number of channels",
+        "The channels that someone listens to."),
+    Row("PUBSUB|HELP",
+        help_, 2, "loading stale", None,
+        "pubsub", "6.2.0", "O(1)", "What PUBSUB can do."),
+    Row("PUBSUB|NUMPAT",
+        numpat, 2, "pubsub loading stale", None,
+        "pubsub", "2.8.0", "O(1)", "How many patterns are listened to."),
+    Row("PUBSUB|NUMSUB [channel [channel ...]]",
+        numsub, -2, "pubsub loading stale", None,
+        "pubsub", "2.8.0", "O(N) where N is the number of channels asked for",
+        "How many listen to each of some channels."),
+    Row("PUBSUB|SHARDCHANNELS [pattern]",
+        shardchannels, -2, "pubsub loading stale", None,
+        "pubsub", "7.0.0", "O(N) where N is the number of shard channels",
+        "The shard channels that someone listens to."),
+    Row("PUBSUB|SHARDNUMSUB [shardchannel [shardchannel ...]]",
+        shardnumsub, -2, "pubsub loading stale", None,
+        "pubsub", "7.0.0", "O(N) where N is the number of channels asked for",
+        "How many listen to each of some shard channels."),
+    Row("PUNSUBSCRIBE [pattern [pattern ...]]",
+        punsubscribe, -1, "pubsub noscript loading stale", None,
+        "pubsub", "2.0.0", "O(N) where N is the number of patterns",
+        "Listens to patterns no more: to some, or to any."),
+    Row("SPUBLISH shardchannel message",
+        spublish, 3, "pubsub loading stale fast", one_key("not_key"),
+        "pubsub", "7.0.0", "O(N) where N is the number of its listeners",
+        "Sends a message to who listens to a shard channel."),
+    Row("SSUBSCRIBE shardchannel [shardchannel ...]",
+        ssubscribe, -2, "denyoom pubsub noscript loading stale",
+        key_range(1, -1, 1, "not_key"),
+        "pubsub", "7.0.0", "O(N) where N is the number of channels",
+        "Listens to shard channels."),
+    Row("SUBSCRIBE channel [channel ...]",
+        subscribe, -2, "denyoom pubsub noscript loading stale", None,
+        "pubsub", "2.0.0", "O(N) where N is the number of channels",
+        "Listens to channels."),
+    Row("SUNSUBSCRIBE [shardchannel [shardchannel ...]]",
+        sunsubscribe, -1, "pubsub noscript loading stale",
+        key_range(1, -1, 1, "not_key"),
+        "pubsub", "7.0.0", "O(N) where N is the number of channels",
+        "Listens to shard channels no more: to some, or to any."),
+    Row("UNSUBSCRIBE [channel [channel ...]]",
+        unsubscribe, -1, "pubsub noscript loading stale", None,
+        "pubsub", "2.0.0", "O(N) where N is the number of channels",
+        "Listens to channels no more: to some, or to any."),
+)  # fmt: skip

@@ -18,11 +18,11 @@ from felixresp.commands.error_texts import (
     CommandError,
     exec_abort,
 )
+from felixresp.commands.row import Row, key_range
 from felixresp.protocol.reply import NIL_ARRAY, OK, Reply
 
 
 def multi(ctx: Context, _args: Args) -> Reply:
-    """MULTI"""
     client = ctx.client
     if client.queued is not None:
         raise CommandError(MULTI_NESTED)
@@ -33,7 +33,6 @@ def multi(ctx: Context, _args: Args) -> Reply:
 
 
 def exec_(ctx: Context, _args: Args) -> Answer:
-    """EXEC"""
     client = ctx.client
     queued, failed = client.queued, client.queue_failed
     if queued is None:
@@ -62,7 +61,6 @@ def exec_(ctx: Context, _args: Args) -> Answer:
 
 
 def discard(ctx: Context, _args: Args) -> Reply:
-    """DISCARD"""
     if ctx.client.queued is None:
         raise CommandError(DISCARD_WITHOUT_MULTI)
     end_multi(ctx)
@@ -70,7 +68,6 @@ def discard(ctx: Context, _args: Args) -> Reply:
 
 
 def watch(ctx: Context, args: Args) -> Reply:
-    """WATCH key [key ...]"""
     client = ctx.client
     if client.queued is not None:
         raise CommandError(WATCH_IN_MULTI)
@@ -82,7 +79,6 @@ def watch(ctx: Context, args: Args) -> Reply:
 
 
 def unwatch(ctx: Context, _args: Args) -> Reply:
-    """UNWATCH"""
     forget_watched(ctx)
     return OK
 
@@ -101,3 +97,28 @@ def forget_watched(ctx: Context) -> None:
     for db, key in watched:
         ctx.keyspace.watches.unwatch(db, key)
     watched.clear()
+
+
+ROWS = (
+    Row("DISCARD",
+        discard, 1, "noscript loading stale fast allow_busy immediate @transaction",
+        None,
+        "transactions", "2.0.0", "O(N) where N is the number of queued commands",
+        "Forgets the queued commands."),
+    Row("EXEC",
+        exec_, 1, "noscript loading stale skip_slowlog immediate @transaction", None,
+        "transactions", "1.2.0", "Depends on the queued commands",
+        "Runs the queued commands."),
+    Row("MULTI",
+        multi, 1, "noscript loading stale fast allow_busy immediate @transaction",
+        None,
+        "transactions", "1.2.0", "O(1)", "Queues the commands that follow until EXEC."),
+    Row("UNWATCH",
+        unwatch, 1, "noscript loading stale fast allow_busy @transaction", None,
+        "transactions", "2.2.0", "O(1)", "Forgets the watched keys."),
+    Row("WATCH key [key ...]",
+        watch, -2, "noscript loading stale fast allow_busy immediate @transaction",
+        key_range(1, -1, 1, "RO"),
+        "transactions", "2.2.0", "O(1) for every key",
+        "Lets EXEC run only if these keys stay untouched."),
+)  # fmt: skip

@@ -39,6 +39,7 @@ from felixresp.commands.lookup import (
     settled_mark,
     standing_ids,
 )
+from felixresp.commands.row import Row, one_key
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.consumers.liveness import learn
 from felixresp.engine.groups.consumers.members import member_named
@@ -68,7 +69,6 @@ _OWN_OPTIONS = (b"CONSUMER", b"DELAY", b"REASON")
 
 
 def xack(ctx: Context, args: Args) -> Reply:
-    """XACK key group <id | receipt> [<id | receipt> ...]"""
     argv = args.argv
     group = find_group(ctx, argv[1], argv[2])
     if group is None:
@@ -78,7 +78,6 @@ def xack(ctx: Context, args: Args) -> Reply:
 
 
 def xpending(ctx: Context, args: Args) -> Reply:
-    """XPENDING key group [[IDLE min-idle-time] start end count [consumer]]"""
     key, name = args.bytes(), args.bytes()
     if not args:
         return _summary(existing_group(ctx, key, name))
@@ -109,7 +108,6 @@ def xpending(ctx: Context, args: Args) -> Reply:
 
 
 def xclaim(ctx: Context, args: Args) -> Reply:
-    """XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID last-id]"""  # noqa: E501
     key, group_name, name = args.bytes(), args.bytes(), args.bytes()
     group = existing_group(ctx, key, group_name)
     min_idle_ms = max(args.int(error=bad_min_idle(b"XCLAIM")), 0)
@@ -142,7 +140,6 @@ def xclaim(ctx: Context, args: Args) -> Reply:
 
 
 def xautoclaim(ctx: Context, args: Args) -> Reply:
-    """XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]"""
     key, group_name, name = args.bytes(), args.bytes(), args.bytes()
     min_idle_ms = max(args.int(error=bad_min_idle(b"XAUTOCLAIM")), 0)
     start = start_id(args.bytes())
@@ -283,7 +280,6 @@ class _NackOptions:
 
 
 def xnack(ctx: Context, args: Args) -> Reply:
-    """XNACK key group <SILENT | FAIL | FATAL> IDS numids <id | receipt> [<id | receipt> ...] [RETRYCOUNT count] [FORCE] [CONSUMER name] [DELAY ms] [REASON text]"""  # noqa: E501
     key, name, mode = args.bytes(), args.bytes(), args.token()
     group = find_group(ctx, key, name)
     if group is None:
@@ -309,7 +305,6 @@ def xnack(ctx: Context, args: Args) -> Reply:
 
 
 def xextend(ctx: Context, args: Args) -> Reply:
-    """XEXTEND key group ms IDS numids <id | receipt> [<id | receipt> ...] [CONSUMER name]"""  # noqa: E501
     key, name = args.bytes(), args.bytes()
     ms = args.int()
     group = find_group(ctx, key, name)
@@ -411,3 +406,38 @@ def _counted_ids(args: Args) -> Sequence[bytes]:
     if count > args.remaining():
         raise CommandError(NUMIDS_MISMATCH)
     return [args.bytes() for _ in range(count)]
+
+
+ROWS = (
+    Row("XACK key group <id | receipt> [<id | receipt> ...]",
+        xack, -4, "write fast @stream @consume", one_key("RW update"),
+        "stream", "5.0.0", "O(1) for every ID",
+        "Finishes entries: they are not handed out again."),
+    Row("XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]",
+        xautoclaim, -6, "write fast @stream @consume", one_key("RW delete"),
+        "stream", "6.2.0", "O(log N + M) where M is the number of entries taken",
+        "Takes over claims that have been idle for some time.",
+        tips="nondeterministic_output"),
+    Row("XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms]"
+        " [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID]"
+        " [LASTID last-id]",
+        xclaim, -6, "write fast @stream @consume", one_key("RW update"),
+        "stream", "5.0.0", "O(log N) for every ID",
+        "Takes over claims, or renews one's own.",
+        tips="nondeterministic_output"),
+    Row("XPENDING key group [[IDLE min-idle-time] start end count [consumer]]",
+        xpending, -3, "readonly @stream @consume", one_key("RO access"),
+        "stream", "5.0.0", "O(N) where N is the number of entries listed",
+        "The entries of a group that are not finished.",
+        tips="nondeterministic_output"),
+    Row("XNACK key group <SILENT | FAIL | FATAL> IDS numids <id | receipt>"
+        " [<id | receipt> ...] [RETRYCOUNT count] [FORCE] [CONSUMER name] [DELAY ms]"
+        " [REASON text]",
+        xnack, -7, "write fast @stream @consume", one_key("RW update"),
+        "stream", "8.8.0", "O(log N) for every ID",
+        "Gives claims back, or gives up on their entries."),
+    Row("XEXTEND key group ms IDS numids <id | receipt> [<id | receipt> ...]"
+        " [CONSUMER name]",
+        xextend, -7, "write fast @stream @consume", one_key("RW update"),
+        "stream", "0.1.0", "O(log N) for every ID", "Gives claims more time."),
+)  # fmt: skip

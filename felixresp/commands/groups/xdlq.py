@@ -25,6 +25,7 @@ from felixresp.commands.groups.xdlq_scan import (
 )
 from felixresp.commands.incremental import step_by_step
 from felixresp.commands.lookup import existing_group
+from felixresp.commands.row import Row, container, one_key
 from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS, DeadLetter, ids_of
 from felixresp.engine.groups.dlq.dead_letters import discard as discard_letters
 from felixresp.engine.groups.dlq.dead_letters import redrive as redrive_letters
@@ -69,7 +70,6 @@ _Action = Callable[[Group, Iterable[EntryID]], int]
 
 
 def list_(ctx: Context, args: Args) -> Answer | Unfinished:
-    """XDLQ LIST key group [start end] [COUNT count] [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]"""  # noqa: E501
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
@@ -95,7 +95,6 @@ def list_(ctx: Context, args: Args) -> Answer | Unfinished:
 
 
 def scan(ctx: Context, args: Args) -> Answer | Unfinished:
-    """XDLQ SCAN key group cursor [COUNT count] [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]"""  # noqa: E501
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name, cursor = args.bytes(), args.bytes(), args.bytes()
@@ -122,7 +121,6 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
 
 
 def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
-    """XDLQ REASONS key group [COUNT count] [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]"""  # noqa: E501
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
@@ -140,22 +138,18 @@ def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
 
 
 def len_(ctx: Context, args: Args) -> Reply:
-    """XDLQ LEN key group"""
     return len(existing_group(ctx, args.bytes(), args.bytes()).dead_letters.listed)
 
 
 def redrive(ctx: Context, args: Args) -> Answer | Unfinished:
-    """XDLQ REDRIVE key group <id [id ...] | ALL [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>"""  # noqa: E501
     return _for_letters(ctx, args, redrive_letters, Need.PRESENCE)
 
 
 def discard(ctx: Context, args: Args) -> Answer | Unfinished:
-    """XDLQ DISCARD key group <id [id ...] | ALL [REASON prefix] [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>"""  # noqa: E501
     return _for_letters(ctx, args, discard_letters, Need.NONE)
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """XDLQ HELP"""
     return [Simple(line) for line in _HELP]
 
 
@@ -272,3 +266,40 @@ def _parse_all(args: Args) -> tuple[Filters, int, bool]:
         else:
             filters.read(option, args)
     return filters, limit, dry_run
+
+
+ROWS = (
+    container("XDLQ", "stream", "0.1.0",
+              "Commands on dead letters: entries a group gave up on."),
+    Row("XDLQ|DISCARD key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>",
+        discard, -5, "write @stream @manage", one_key("RW delete", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of dead letters",
+        "Takes dead letters off the list for good."),
+    Row("XDLQ|HELP",
+        help_, 2, "loading stale @stream", None,
+        "stream", "0.1.0", "O(1)", "What XDLQ can do."),
+    Row("XDLQ|LEN key group",
+        len_, 4, "readonly @stream @consume", one_key("RO", at=2),
+        "stream", "0.1.0", "O(1)", "How many dead letters a group has."),
+    Row("XDLQ|LIST key group [start end] [COUNT count] [REASON prefix]"
+        " [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
+        list_, -4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of dead letters",
+        "A group's dead letters, with their causes."),
+    Row("XDLQ|REASONS key group [COUNT count] [REASON prefix] [REASONIS text]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
+        reasons, -4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of dead letters",
+        "Counts a group's dead letters by why they died."),
+    Row("XDLQ|REDRIVE key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>",
+        redrive, -5, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of dead letters",
+        "Puts dead letters back in play."),
+    Row("XDLQ|SCAN key group cursor [COUNT count] [REASON prefix] [REASONIS text]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
+        scan, -5, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of letters looked at",
+        "Goes over a group's dead letters and their entries, newest death first."),
+)  # fmt: skip

@@ -23,6 +23,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.glob import matches
 from felixresp.commands.groups.allowed import allowed
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
+from felixresp.commands.row import Row, container, one_key
 from felixresp.config import SETTINGS, InvalidSetting, Setting
 from felixresp.engine.errors import WrongMode
 from felixresp.engine.groups import admin
@@ -96,7 +97,6 @@ _SETTINGS = {
 
 
 def create(ctx: Context, args: Args) -> Reply:
-    """XGROUP CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]"""
     argv = args.argv
     key, name, position = args.bytes(), args.bytes(), args.bytes()
     make_stream, entries_read = False, None
@@ -126,7 +126,6 @@ def create(ctx: Context, args: Args) -> Reply:
 
 
 def setid(ctx: Context, args: Args) -> Reply:
-    """XGROUP SETID key group <id | $> [ENTRIESREAD entries-read]"""
     argv = args.argv
     key, name, position = args.bytes(), args.bytes(), args.bytes()
     entries_read = None
@@ -146,7 +145,6 @@ def setid(ctx: Context, args: Args) -> Reply:
 
 
 def destroy(ctx: Context, args: Args) -> Reply:
-    """XGROUP DESTROY key group"""
     stream = managed_stream(ctx, args.bytes())
     group = stream.group(args.bytes())
     if group is None:
@@ -156,7 +154,6 @@ def destroy(ctx: Context, args: Args) -> Reply:
 
 
 def createconsumer(ctx: Context, args: Args) -> Reply:
-    """XGROUP CREATECONSUMER key group consumer"""
     group = managed_group(ctx, args.bytes(), args.bytes())
     name = args.bytes()
     if name in group.consumers:
@@ -166,7 +163,6 @@ def createconsumer(ctx: Context, args: Args) -> Reply:
 
 
 def delconsumer(ctx: Context, args: Args) -> Reply:
-    """XGROUP DELCONSUMER key group consumer"""
     key, name = args.bytes(), args.bytes()
     group = managed_group(ctx, key, name)
     consumer = group.consumers.get(args.bytes())
@@ -177,7 +173,6 @@ def delconsumer(ctx: Context, args: Args) -> Reply:
 
 
 def help_(ctx: Context, _args: Args) -> Reply:
-    """XGROUP HELP"""
     own = _OWN_HELP if ctx.settings.group_mode == LEASE.name else ()
     return [Simple(line) for line in (*_HELP[:-2], *own, *_HELP[-2:])]
 
@@ -198,7 +193,6 @@ _Pair = tuple[bytes, Reply]
 
 
 def seek(ctx: Context, args: Args) -> Reply:
-    """XGROUP SEEK key group <EARLIEST | LATEST | id | TIME unix-time-milliseconds>"""
     group = managed_group(ctx, args.bytes(), args.bytes())
     head = _position(group.stream, args)
     if args:
@@ -211,14 +205,12 @@ def seek(ctx: Context, args: Args) -> Reply:
 
 
 def pause(ctx: Context, args: Args) -> Reply:
-    """XGROUP PAUSE key group"""
     group = managed_group(ctx, args.bytes(), args.bytes())
     admin.pause(group, ctx.now_ms, paused=True)
     return OK
 
 
 def resume(ctx: Context, args: Args) -> Reply:
-    """XGROUP RESUME key group"""
     admin.pause(
         managed_group(ctx, args.bytes(), args.bytes()), ctx.now_ms, paused=False
     )
@@ -226,7 +218,6 @@ def resume(ctx: Context, args: Args) -> Reply:
 
 
 def config(ctx: Context, args: Args) -> Reply:
-    """XGROUP CONFIG <GET | SET> key group [pattern [pattern ...] | name value [name value ...]]"""  # noqa: E501
     action = args.token()
     if args.remaining() < 2 or action not in (b"GET", b"SET"):
         raise CommandError(SYNTAX)
@@ -248,7 +239,6 @@ def config(ctx: Context, args: Args) -> Reply:
 
 
 def describe(ctx: Context, args: Args) -> Reply:
-    """XGROUP DESCRIBE key group"""
     group = managed_group(ctx, args.bytes(), args.bytes())
     ctx.at_once(partial(expire_due, group, ctx.now_ms))
     lag = ctx.at_once(lambda: group.lag)
@@ -296,7 +286,6 @@ def _status_pairs(ctx: Context, group: Group) -> Iterator[_Pair]:
 
 
 def xexplain(ctx: Context, args: Args) -> Reply:
-    """XEXPLAIN key group [id]"""
     if args.remaining() > 3:
         raise CommandError(SYNTAX)
     key, name = args.bytes(), args.bytes()
@@ -427,3 +416,51 @@ def _attempt(attempt: Attempt) -> list[_Pair]:
         (b"ended", attempt.how),
         (b"reason", attempt.reason),
     ]
+
+
+ROWS = (
+    Row("XEXPLAIN key group [id]",
+        xexplain, -3, "readonly @stream @consume", one_key("RO access"),
+        "stream", "0.1.0", "O(log N)",
+        "Why a group's cursor stands where it does, or what happened to an entry."),
+    container("XGROUP", "stream", "5.0.0", "Commands on consumer groups."),
+    Row("XGROUP|CONFIG <GET | SET> key group [pattern [pattern ...] | name value"
+        " [name value ...]]",
+        config, -5, "write @stream @manage", one_key("RW update", at=3),
+        "stream", "0.1.0", "O(N) where N is the number of settings",
+        "A group's own settings: shows or changes them."),
+    Row("XGROUP|CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
+        create, -5, "write denyoom @stream @manage", one_key("RW insert", at=2),
+        "stream", "5.0.0", "O(log N)", "Creates a group."),
+    Row("XGROUP|CREATECONSUMER key group consumer",
+        createconsumer, 5, "write denyoom @stream @consume",
+        one_key("RW insert", at=2),
+        "stream", "6.2.0", "O(1)", "Creates a consumer."),
+    Row("XGROUP|DELCONSUMER key group consumer",
+        delconsumer, 5, "write @stream @consume", one_key("RW delete", at=2),
+        "stream", "5.0.0", "O(N) where N is the number of its claims",
+        "Deletes a consumer; what it held is handed out again."),
+    Row("XGROUP|DESCRIBE key group",
+        describe, 4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(log N)",
+        "Where a group stands, what it holds and what stands in its way."),
+    Row("XGROUP|DESTROY key group",
+        destroy, 4, "write @stream @manage", one_key("RW delete", at=2),
+        "stream", "5.0.0", "O(1)", "Deletes a group, its claims and dead letters."),
+    Row("XGROUP|HELP",
+        help_, 2, "loading stale @stream", None,
+        "stream", "5.0.0", "O(1)", "What XGROUP can do."),
+    Row("XGROUP|PAUSE key group",
+        pause, 4, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.1.0", "O(1)", "Holds a group's polls back."),
+    Row("XGROUP|RESUME key group",
+        resume, 4, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.1.0", "O(1)", "Lets a paused group's polls go on."),
+    Row("XGROUP|SEEK key group <EARLIEST | LATEST | id | TIME unix-time-milliseconds>",
+        seek, -5, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of pending entries",
+        "Moves a group to an ID or a time; every claim is void."),
+    Row("XGROUP|SETID key group <id | $> [ENTRIESREAD entries-read]",
+        setid, -5, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "5.0.0", "O(log N)", "Moves a group's place in the stream."),
+)  # fmt: skip

@@ -13,6 +13,7 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.lookup import managed_group
+from felixresp.commands.row import Row, one_key
 from felixresp.engine.groups.admin import expire_due
 from felixresp.engine.groups.claims import still_claimed
 from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
@@ -41,7 +42,6 @@ class _Worker(NamedTuple):
 
 
 def workers(ctx: Context, args: Args) -> Answer | Unfinished:
-    """XGROUP WORKERS key group [SKIP count] [COUNT count]"""
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
@@ -59,7 +59,6 @@ def workers(ctx: Context, args: Args) -> Answer | Unfinished:
 
 
 def claims(ctx: Context, args: Args) -> Reply:
-    """XGROUP CLAIMS key group consumer [COUNT count]"""
     key, name, consumer_name = args.bytes(), args.bytes(), args.bytes()
     count = _COUNT
     if args:
@@ -81,7 +80,6 @@ def claims(ctx: Context, args: Args) -> Reply:
 
 
 def hour(ctx: Context, args: Args) -> Reply:
-    """XGROUP HOUR key group"""
     group = managed_group(ctx, args.bytes(), args.bytes())
     rates = group.ledger.rates
     return Map(
@@ -156,3 +154,19 @@ def _claim(ctx: Context, group: Group, handout: HandOut, id_: EntryID) -> Reply:
 def _until(ctx: Context, handout: HandOut) -> int:
     """The claim's deadline; 0 in mode redis, where claims do not expire."""
     return handout.deadline_ms and ctx.on_the_wall(handout.deadline_ms)
+
+
+ROWS = (
+    Row("XGROUP|CLAIMS key group consumer [COUNT count]",
+        claims, -5, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of the consumer's claims",
+        "What a consumer holds, and until when."),
+    Row("XGROUP|HOUR key group",
+        hour, 4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(1)",
+        "How much came in and got done in each minute of the last hour."),
+    Row("XGROUP|WORKERS key group [SKIP count] [COUNT count]",
+        workers, -4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of claims",
+        "A group's consumers, and what each holds for longest."),
+)  # fmt: skip

@@ -17,8 +17,9 @@ from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.glob import Match, matcher, only_match
 from felixresp.commands.groups.paging import read_count, read_skip
-from felixresp.commands.groups.xoverview_totals import Hours, Row, Sums
+from felixresp.commands.groups.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.incremental import Steps, run_incrementally
+from felixresp.commands.row import Row
 from felixresp.engine.groups.stats.overview import STATES, GroupStatus
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
@@ -39,7 +40,7 @@ _Ranked = tuple[tuple[float, ...], bytes, Stream]
 
 
 # The sort key of each SORT column, ascending. The stream's key breaks ties.
-_ORDERS: dict[bytes, Callable[[Row], tuple[float, ...]]] = {
+_ORDERS: dict[bytes, Callable[[StreamRow], tuple[float, ...]]] = {
     b"state": lambda row: (row.state, -row.waiting),
     b"key": lambda _: (),
     b"waiting": lambda row: (-row.waiting,),
@@ -81,7 +82,7 @@ class _Options:
         else:
             raise CommandError(SYNTAX)
 
-    def accepts(self, row: Row) -> bool:
+    def accepts(self, row: StreamRow) -> bool:
         """Whether the row passes the STATE filter."""
         if self.state == _ATTENTION:
             return row.needs_attention
@@ -98,7 +99,6 @@ def _one_of(choices: Container[bytes], args: Args) -> bytes:
 
 
 def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
-    """XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count] [COUNT count] [WORST count] [HOUR]"""  # noqa: E501
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     options = _Options()
@@ -115,7 +115,7 @@ class _TopK:
         self._runs: list[list[_Ranked]] = []  # Sorted runs of at most ``count`` items.
         self._new: list[_Ranked] = []
 
-    def add(self, row: Row) -> None:
+    def add(self, row: StreamRow) -> None:
         self._new.append((self._order(row), row.stream.key, row.stream))
 
     def compact(self) -> Iterator[int]:
@@ -159,7 +159,7 @@ class _Overview:
             more = cursor > 0
             yield _KEYS // 10
             for stream in self._visible_streams(keys):
-                row = Row(stream, self._now_ms)
+                row = StreamRow(stream, self._now_ms)
                 yield from self._fill(row)
                 self._count(row)
                 if options.accepts(row):
@@ -181,7 +181,7 @@ class _Overview:
         rows: list[bytes] = []  # Encoded right away, as there may be many.
         for _, _, stream in (yield from top.ranked())[skip:]:
             if stream.ledger.holds(stream):
-                row = Row(stream, self._now_ms)
+                row = StreamRow(stream, self._now_ms)
                 yield from self._fill(row, in_full=True)
                 rows.append(encode(Map(tuple(self._show(row))), self._ctx.client.resp))
         return Entries(len(rows), rows)
@@ -202,7 +202,7 @@ class _Overview:
                 if isinstance(value, Stream) and user and user.may_see(_NAME, key):
                     yield value
 
-    def _fill(self, row: Row, *, in_full: bool = False) -> Iterator[int]:
+    def _fill(self, row: StreamRow, *, in_full: bool = False) -> Iterator[int]:
         """Add the groups that the user may see to the row."""
         stream, hour = row.stream, self._options.hour
         user = self._ctx.server.users.effective_user(self._ctx.client)
@@ -217,7 +217,7 @@ class _Overview:
             yield 1
         yield 1
 
-    def _count(self, row: Row) -> None:
+    def _count(self, row: StreamRow) -> None:
         self._sums.add(row)
         if self._options.hour:
             self._added.add(row.stream.ledger.rates.hour(row.stream.number))
@@ -244,7 +244,7 @@ class _Overview:
             yield b"added-hour", self._added.total()
             yield b"finished-hour", self._finished.total()
 
-    def _show(self, row: Row) -> Iterator[_Pair]:
+    def _show(self, row: StreamRow) -> Iterator[_Pair]:
         stream = row.stream
         yield b"key", stream.key
         yield b"state", STATES[row.state]
@@ -281,3 +281,12 @@ class _Overview:
         yield b"workers", status.workers
         last_poll_ms = group.activity.last_poll_ms
         yield b"last-poll", last_poll_ms and ctx.on_the_wall(last_poll_ms)
+
+
+ROWS = (
+    Row("XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
+        " [COUNT count] [WORST count] [HOUR]",
+        xoverview, -1, "readonly @stream @consume", None,
+        "stream", "0.1.0", "O(N) where N is the number of keys and groups",
+        "Every stream with its groups, those that need a look first."),
+)  # fmt: skip

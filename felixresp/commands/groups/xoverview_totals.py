@@ -13,7 +13,7 @@ _GROUPS_MAX: Final = 20  # Most groups shown per row.
 _HOURS_MAX: Final = 100
 
 
-class Row:
+class StreamRow:
     """A stream and the aggregate of its groups."""
 
     __slots__ = (
@@ -73,7 +73,7 @@ class Sums:
         self.waiting = self.in_progress = self.dead_letters = self.oldest_ms = 0
         self.added_rate = self.finished_rate = 0.0
 
-    def add(self, row: Row) -> None:
+    def add(self, row: StreamRow) -> None:
         self.streams += 1
         self.states[row.state] += 1
         self.needing_attention += row.needs_attention

@@ -21,6 +21,7 @@ from felixresp.commands.error_texts import (
     no_group,
 )
 from felixresp.commands.lookup import member_of, receipt
+from felixresp.commands.row import Row, one_key
 from felixresp.commands.streams.delivery import fair_share
 from felixresp.engine.groups.consumers.members import reclaim
 from felixresp.engine.groups.group import Group
@@ -43,7 +44,6 @@ class _Request:
 
 
 def xpoll(ctx: Context, args: Args) -> Answer:
-    """XPOLL key group consumer [COUNT count] [BLOCK ms] [VISIBILITY ms] [RECLAIM]"""
     key, group_name, name = args.bytes(), args.bytes(), args.bytes()
     for arg in (group_name, name):
         if not 1 <= len(arg) <= _NAME_BYTES_MAX:
@@ -130,3 +130,11 @@ def _parse(args: Args) -> _Request:
         else:
             raise CommandError(SYNTAX)
     return request
+
+
+ROWS = (
+    Row("XPOLL key group consumer [COUNT count] [BLOCK ms] [VISIBILITY ms] [RECLAIM]",
+        xpoll, -4, "write blocking @stream @consume", one_key("RO access"),
+        "stream", "0.1.0", "O(log N + M) where M is the number of entries handed out",
+        "Claims entries and says of each its attempt, receipt and deadline; can wait."),
+)  # fmt: skip

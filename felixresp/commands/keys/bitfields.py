@@ -21,6 +21,7 @@ from felixresp.commands.error_texts import (
     SYNTAX,
     CommandError,
 )
+from felixresp.commands.row import Row, one_key
 from felixresp.engine.keys.string_value import String
 from felixresp.protocol.reply import Reply
 
@@ -28,6 +29,8 @@ _TYPE: Final = re.compile(rb"([iu])([1-9][0-9]?)")
 _WIDEST: Final = {b"i": 64, b"u": 63}
 _ARG_COUNTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
 _OVERFLOWS: Final = frozenset((b"WRAP", b"SAT", b"FAIL"))
+# BITFIELD's read-only operations, and their lengths in arguments.
+_READ_ONLY_ARGC = {b"GET": 3, b"OVERFLOW": 2}
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +93,6 @@ class _Step:
 
 
 def setbit(ctx: Context, args: Args) -> Reply:
-    """SETBIT key offset value"""
     key, field = args.bytes(), _Field(_offset(ctx, args.bytes()), 1)
     bit = args.int(error=BAD_BIT)
     if bit not in (0, 1):
@@ -99,18 +101,15 @@ def setbit(ctx: Context, args: Args) -> Reply:
 
 
 def getbit(ctx: Context, args: Args) -> Reply:
-    """GETBIT key offset"""
     key, field = args.bytes(), _Field(_offset(ctx, args.bytes()), 1)
     return field.read(ctx.keyspace.read_string(ctx.client.db, key))
 
 
 def bitfield(ctx: Context, args: Args) -> Reply:
-    """BITFIELD key [<GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment>> [<GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment>> ...]]"""  # noqa: E501
     return _run(ctx, args.bytes(), _steps(ctx, args))
 
 
 def bitfield_ro(ctx: Context, args: Args) -> Reply:
-    """BITFIELD_RO key [GET encoding offset [GET encoding offset ...]]"""
     key, steps = args.bytes(), _steps(ctx, args)
     if any(step.verb != b"GET" for step in steps):
         raise CommandError(FIELDS_READ_ONLY)
@@ -176,3 +175,34 @@ def _run(ctx: Context, key: bytes, steps: Sequence[_Step]) -> list[Reply]:
             keyspace.write_string(string, *field.write(string, new), event)
             event = b""
     return replies
+
+
+def _use_of_bitfield(request: Sequence[bytes]) -> str:
+    at = 2
+    while at < len(request):
+        at += _READ_ONLY_ARGC.get(request[at].upper(), len(request))
+    return "RO access" if at == len(request) else "RW access update"
+
+
+ROWS = (
+    Row("BITFIELD key [<GET encoding offset |"
+        " [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding"
+        " offset increment>> [<GET encoding offset |"
+        " [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding"
+        " offset increment>> ...]]",
+        bitfield, -2, "write denyoom @bitmap",
+        one_key("RW access update variable_flags", use_in=_use_of_bitfield),
+        "bitmap", "3.2.0", "O(1) for each operation",
+        "Reads and changes numbers of any width in a string key's value.",
+        note="This command allows both access and modification of the key"),
+    Row("BITFIELD_RO key [GET encoding offset [GET encoding offset ...]]",
+        bitfield_ro, -2, "readonly fast @bitmap", one_key("RO access"),
+        "bitmap", "6.0.0", "O(1) for each operation",
+        "Reads numbers of any width in a string key's value."),
+    Row("GETBIT key offset",
+        getbit, 3, "readonly fast @bitmap", one_key("RO access"),
+        "bitmap", "2.2.0", "O(1)", "One bit of a string key's value."),
+    Row("SETBIT key offset value",
+        setbit, 4, "write denyoom @bitmap", one_key("RW access update"),
+        "bitmap", "2.2.0", "O(1)", "Sets one bit of a string key's value."),
+)  # fmt: skip

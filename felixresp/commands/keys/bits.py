@@ -20,6 +20,7 @@ from felixresp.commands.error_texts import (
     too_few_sources,
 )
 from felixresp.commands.keys.strings import store
+from felixresp.commands.row import Row, key_range, one_key
 from felixresp.engine.keys.string_value import String
 from felixresp.protocol.reply import Reply
 
@@ -28,7 +29,6 @@ _UNITS: Final = {b"BYTE": 8, b"BIT": 1}
 
 
 def bitcount(ctx: Context, args: Args) -> Reply:
-    """BITCOUNT key [start end [BYTE | BIT]]"""
     key, rest = args.bytes(), args.rest()
     if len(rest) not in (0, 2, 3):
         raise CommandError(SYNTAX)
@@ -44,7 +44,6 @@ def bitcount(ctx: Context, args: Args) -> Reply:
 
 
 def bitpos(ctx: Context, args: Args) -> Reply:
-    """BITPOS key bit [start [end [BYTE | BIT]]]"""
     key, bit, rest = args.bytes(), args.int(), args.rest()
     if bit not in (0, 1):
         raise CommandError(BIT_IS_NEITHER)
@@ -122,7 +121,6 @@ _OPERATIONS: Final[Mapping[bytes, _Operation]] = {
 
 
 def bitop(ctx: Context, args: Args) -> Reply:
-    """BITOP <AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]"""  # noqa: E501
     name, destination, sources = args.token(), args.bytes(), args.rest()
     operation = _OPERATIONS.get(name)
     if operation is None:
@@ -151,3 +149,21 @@ def _combine(operation: _Operation, strings: Sequence[String | None]) -> bytes:
         whole = bits & ((1 << (end - at) * 8) - 1)
         parts.append(whole.to_bytes(end - at, "little"))
     return b"".join(parts)
+
+
+ROWS = (
+    Row("BITCOUNT key [start end [BYTE | BIT]]",
+        bitcount, -2, "readonly @bitmap", one_key("RO access"),
+        "bitmap", "2.6.0", "O(N) where N is the number of bytes looked at",
+        "How many bits of a string key's value are 1."),
+    Row("BITOP <AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key"
+        " [key ...]",
+        bitop, -4, "write denyoom @bitmap",
+        key_range(2, -1, 1, "OW update", "RO access"),
+        "bitmap", "2.6.0", "O(N) where N is the length of the longest value",
+        "Combines the bits of string keys and stores the result."),
+    Row("BITPOS key bit [start [end [BYTE | BIT]]]",
+        bitpos, -3, "readonly @bitmap", one_key("RO access"),
+        "bitmap", "2.8.7", "O(N) where N is the number of bytes looked at",
+        "The place of the first bit that is 1, or 0."),
+)  # fmt: skip

@@ -5,6 +5,7 @@ IFDEQ and IFDNE compare digests: 64-bit XXH3 hashes, written as 16 hexadecimal d
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import xxhash
@@ -18,6 +19,7 @@ from felixresp.commands.error_texts import (
     CommandError,
     wrong_arity,
 )
+from felixresp.commands.row import Row, one_key
 from felixresp.engine.keys.string_value import String
 from felixresp.protocol.reply import Reply
 
@@ -28,7 +30,6 @@ _DIGEST_DIGITS: Final = 16
 
 
 def delex(ctx: Context, args: Args) -> Reply:
-    """DELEX key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]"""  # noqa: E501
     value = ctx.keyspace.use(ctx.client.db, args.bytes())
     if args.remaining() not in (0, 2):
         raise wrong_arity(b"delex")  # noqa: EM101
@@ -47,7 +48,6 @@ def delex(ctx: Context, args: Args) -> Reply:
 
 
 def digest(ctx: Context, args: Args) -> Reply:
-    """DIGEST key"""
     string = ctx.keyspace.read_string(ctx.client.db, args.bytes())
     return _digest(string) if string else None
 
@@ -69,3 +69,22 @@ def holds(comparison: bytes, expected: bytes, string: String | None) -> bool:
 def _digest(string: String) -> bytes:
     digits: str = xxhash.xxh3_64_hexdigest(string.data)
     return digits.encode()
+
+
+def _use_of_delex(request: Sequence[bytes]) -> str:
+    options = {arg.upper() for arg in request[2:]}
+    return "RM delete" if options.isdisjoint(COMPARISONS) else "RW delete"
+
+
+ROWS = (
+    Row("DELEX key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE"
+        " ifdne-digest]",
+        delex, -2, "write fast @string",
+        one_key("RW delete variable_flags", use_in=_use_of_delex),
+        "string", "8.4.0", "O(N) where N is the length of the value",
+        "Deletes a key, if its value is as expected."),
+    Row("DIGEST key",
+        digest, 2, "readonly fast @string", one_key("RO access"),
+        "string", "8.4.0", "O(N) where N is the length of the value",
+        "The digest of a string key's value, which IFDEQ and IFDNE compare."),
+)  # fmt: skip

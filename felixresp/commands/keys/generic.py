@@ -29,6 +29,7 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.glob import matcher
 from felixresp.commands.lookup import database, refuse_in_cluster
+from felixresp.commands.row import Row, key_range, one_key
 from felixresp.engine.errors import BadPayload, TooLarge
 from felixresp.engine.keys import payload
 from felixresp.engine.keys.databases import swap
@@ -43,13 +44,11 @@ _FREQ_MAX = 255
 
 
 def exists(ctx: Context, args: Args) -> Reply:
-    """EXISTS key [key ...]"""
     db = ctx.client.db
     return sum(ctx.keyspace.read(db, key) is not None for key in args.rest())
 
 
 def touch(ctx: Context, args: Args) -> Reply:
-    """TOUCH key [key ...]"""
     keyspace, db = ctx.keyspace, ctx.client.db
     found = [value for key in args.rest() if (value := keyspace.read(db, key))]
     for value in found:  # Unlike keyspace.use(), TOUCH ignores CLIENT NO-TOUCH.
@@ -58,23 +57,19 @@ def touch(ctx: Context, args: Args) -> Reply:
 
 
 def delete(ctx: Context, args: Args) -> Reply:
-    """DEL key [key ...]"""
     return _delete(ctx, args)
 
 
 def unlink(ctx: Context, args: Args) -> Reply:
-    """UNLINK key [key ...]"""
     return _delete(ctx, args)
 
 
 def type_(ctx: Context, args: Args) -> Reply:
-    """TYPE key"""
     value = ctx.keyspace.read(ctx.client.db, args.bytes())
     return Simple(type_name(value))
 
 
 def keys(ctx: Context, args: Args) -> Reply:
-    """KEYS pattern"""
     pattern = args.bytes()
     names = ctx.keyspace.keys(ctx.client.db)
     if pattern == b"*":
@@ -84,12 +79,10 @@ def keys(ctx: Context, args: Args) -> Reply:
 
 
 def randomkey(ctx: Context, _args: Args) -> Reply:
-    """RANDOMKEY"""
     return ctx.keyspace.random_key(ctx.client.db)
 
 
 def scan(ctx: Context, args: Args) -> Reply:
-    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]"""
     cursor = _cursor(args.bytes())
     pattern, count, wanted = b"*", 10, b""
     while args:
@@ -116,18 +109,15 @@ def scan(ctx: Context, args: Args) -> Reply:
 
 
 def rename(ctx: Context, args: Args) -> Reply:
-    """RENAME key newkey"""
     _rename(ctx, args.bytes(), args.bytes(), replace=True)
     return OK
 
 
 def renamenx(ctx: Context, args: Args) -> Reply:
-    """RENAMENX key newkey"""
     return int(_rename(ctx, args.bytes(), args.bytes(), replace=False))
 
 
 def move(ctx: Context, args: Args) -> Reply:
-    """MOVE key db"""
     refuse_in_cluster(ctx, b"MOVE")
     keyspace, db = ctx.keyspace, ctx.client.db
     key, new_db = args.bytes(), database(ctx, args.int())
@@ -141,7 +131,6 @@ def move(ctx: Context, args: Args) -> Reply:
 
 
 def swapdb(ctx: Context, args: Args) -> Reply:
-    """SWAPDB index1 index2"""
     refuse_in_cluster(ctx, b"SWAPDB")
     first, second = _index(args, INVALID_FIRST_DB), _index(args, INVALID_SECOND_DB)
     first, second = database(ctx, first), database(ctx, second)
@@ -151,47 +140,38 @@ def swapdb(ctx: Context, args: Args) -> Reply:
 
 
 def ttl(ctx: Context, args: Args) -> Reply:
-    """TTL key"""
     return _time_left(ctx, args, ms_per_unit=1000, since_ms=ctx.wall_ms)
 
 
 def pttl(ctx: Context, args: Args) -> Reply:
-    """PTTL key"""
     return _time_left(ctx, args, ms_per_unit=1, since_ms=ctx.wall_ms)
 
 
 def expiretime(ctx: Context, args: Args) -> Reply:
-    """EXPIRETIME key"""
     return _time_left(ctx, args, ms_per_unit=1000, since_ms=0)
 
 
 def pexpiretime(ctx: Context, args: Args) -> Reply:
-    """PEXPIRETIME key"""
     return _time_left(ctx, args, ms_per_unit=1, since_ms=0)
 
 
 def expire(ctx: Context, args: Args) -> Reply:
-    """EXPIRE key seconds [NX | XX | GT | LT]"""
     return _expire(ctx, args, b"expire", ms_per_unit=1000, since_ms=ctx.wall_ms)
 
 
 def pexpire(ctx: Context, args: Args) -> Reply:
-    """PEXPIRE key milliseconds [NX | XX | GT | LT]"""
     return _expire(ctx, args, b"pexpire", ms_per_unit=1, since_ms=ctx.wall_ms)
 
 
 def expireat(ctx: Context, args: Args) -> Reply:
-    """EXPIREAT key unix-time-seconds [NX | XX | GT | LT]"""
     return _expire(ctx, args, b"expireat", ms_per_unit=1000, since_ms=0)
 
 
 def pexpireat(ctx: Context, args: Args) -> Reply:
-    """PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT]"""
     return _expire(ctx, args, b"pexpireat", ms_per_unit=1, since_ms=0)
 
 
 def persist(ctx: Context, args: Args) -> Reply:
-    """PERSIST key"""
     value = ctx.keyspace.use(ctx.client.db, args.bytes())
     if value is None or value.expire_ms is None:
         return 0
@@ -200,14 +180,12 @@ def persist(ctx: Context, args: Args) -> Reply:
 
 
 def flushdb(ctx: Context, args: Args) -> Reply:
-    """FLUSHDB [ASYNC | SYNC]"""
     _flush_options(args)
     ctx.keyspace.flush(ctx.client.db)
     return OK
 
 
 def flushall(ctx: Context, args: Args) -> Reply:
-    """FLUSHALL [ASYNC | SYNC]"""
     _flush_options(args)
     ctx.keyspace.flush(None)
     return OK
@@ -324,7 +302,6 @@ class _Options:
 
 
 def copy(ctx: Context, args: Args) -> Reply:
-    """COPY source destination [DB destination-db] [REPLACE]"""
     keyspace, db = ctx.keyspace, ctx.client.db
     source, destination = args.bytes(), args.bytes()
     new_db, replace = db, False
@@ -353,7 +330,6 @@ def copy(ctx: Context, args: Args) -> Reply:
 
 
 def dump(ctx: Context, args: Args) -> Reply:
-    """DUMP key"""
     keyspace = ctx.keyspace
     value = keyspace.count_read(keyspace.use(ctx.client.db, args.bytes()))
     if value is None:
@@ -365,7 +341,6 @@ def dump(ctx: Context, args: Args) -> Reply:
 
 
 def restore(ctx: Context, args: Args) -> Reply:
-    """RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"""  # noqa: E501
     keyspace, db = ctx.keyspace, ctx.client.db
     key, ttl, data = args.bytes(), args.bytes(), args.bytes()
     options = _options(args)
@@ -418,3 +393,116 @@ def _expire_ms(ctx: Context, ttl: bytes, *, absolute: bool) -> int | None:
     if not ttl_ms:
         return None
     return ttl_ms if absolute else min(ttl_ms + ctx.wall_ms, INT64_MAX)
+
+
+ROWS = (
+    Row("COPY source destination [DB destination-db] [REPLACE]",
+        copy, -3, "write denyoom @keyspace",
+        key_range(1, 2, 1, "RO access", "OW update"),
+        "generic", "6.2.0", "O(N) where N is the number of bytes of the value",
+        "Copies a key's value to another key."),
+    Row("DEL key [key ...]",
+        delete, -2, "write @keyspace", key_range(1, -1, 1, "RM delete"),
+        "generic", "1.0.0", "O(N) where N is the number of keys", "Deletes keys.",
+        tips="request_policy:multi_shard response_policy:agg_sum"),
+    Row("DUMP key",
+        dump, 2, "readonly @keyspace", one_key("RO access"),
+        "generic", "2.6.0", "O(N) where N is the number of bytes of the value",
+        "A key's value as bytes that RESTORE takes.",
+        tips="nondeterministic_output"),
+    Row("EXISTS key [key ...]",
+        exists, -2, "readonly fast @keyspace", key_range(1, -1, 1, "RO"),
+        "generic", "1.0.0", "O(N) where N is the number of keys",
+        "How many of the keys exist.",
+        tips="request_policy:multi_shard response_policy:agg_sum"),
+    Row("EXPIRE key seconds [NX | XX | GT | LT]",
+        expire, -3, "write fast @keyspace", one_key("RW update"),
+        "generic", "1.0.0", "O(1)", "Lets a key expire after some seconds."),
+    Row("EXPIREAT key unix-time-seconds [NX | XX | GT | LT]",
+        expireat, -3, "write fast @keyspace", one_key("RW update"),
+        "generic", "1.2.0", "O(1)", "Lets a key expire at a unix time."),
+    Row("EXPIRETIME key",
+        expiretime, 2, "readonly fast @keyspace", one_key("RO access"),
+        "generic", "7.0.0", "O(1)", "The unix time at which a key expires."),
+    Row("FLUSHALL [ASYNC | SYNC]",
+        flushall, -1, "write @keyspace @dangerous", None,
+        "server", "1.0.0", "O(N) where N is the number of keys in all databases",
+        "Deletes every key of every database.",
+        tips="request_policy:all_shards response_policy:all_succeeded"),
+    Row("FLUSHDB [ASYNC | SYNC]",
+        flushdb, -1, "write @keyspace @dangerous", None,
+        "server", "1.0.0", "O(N) where N is the number of keys in the database",
+        "Deletes every key of the database.",
+        tips="request_policy:all_shards response_policy:all_succeeded"),
+    Row("KEYS pattern",
+        keys, 2, "readonly @keyspace @dangerous", None,
+        "generic", "1.0.0", "O(N) where N is the number of keys in the database",
+        "The keys that match a pattern.",
+        tips="request_policy:all_shards nondeterministic_output_order"),
+    Row("MOVE key db",
+        move, 3, "write fast @keyspace", one_key("RW access update"),
+        "generic", "1.0.0", "O(1)",
+        "Moves a key to another database, unless it exists there."),
+    Row("PERSIST key",
+        persist, 2, "write fast @keyspace", one_key("RW update"),
+        "generic", "2.2.0", "O(1)", "Takes a key's expiry away."),
+    Row("PEXPIRE key milliseconds [NX | XX | GT | LT]",
+        pexpire, -3, "write fast @keyspace", one_key("RW update"),
+        "generic", "2.6.0", "O(1)", "Lets a key expire after some milliseconds."),
+    Row("PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT]",
+        pexpireat, -3, "write fast @keyspace", one_key("RW update"),
+        "generic", "2.6.0", "O(1)",
+        "Lets a key expire at a unix time in milliseconds."),
+    Row("PEXPIRETIME key",
+        pexpiretime, 2, "readonly fast @keyspace", one_key("RO access"),
+        "generic", "7.0.0", "O(1)",
+        "The unix time in milliseconds at which a key expires."),
+    Row("PTTL key",
+        pttl, 2, "readonly fast @keyspace", one_key("RO access"),
+        "generic", "2.6.0", "O(1)", "The milliseconds until a key expires.",
+        tips="nondeterministic_output"),
+    Row("RANDOMKEY",
+        randomkey, 1, "readonly @keyspace", None,
+        "generic", "1.0.0", "O(1)", "The name of any one key of the database.",
+        tips="request_policy:all_shards response_policy:special"
+        " nondeterministic_output"),
+    Row("RENAME key newkey",
+        rename, 3, "write @keyspace",
+        key_range(1, 2, 1, "RW access delete", "OW update"),
+        "generic", "1.0.0", "O(1)",
+        "Gives a key another name, in place of what has it."),
+    Row("RENAMENX key newkey",
+        renamenx, 3, "write fast @keyspace",
+        key_range(1, 2, 1, "RW access delete", "OW insert"),
+        "generic", "1.0.0", "O(1)", "Gives a key another name, unless that exists."),
+    Row("RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds]"
+        " [FREQ frequency]",
+        restore, -4, "write denyoom @keyspace @dangerous", one_key("OW update"),
+        "generic", "2.6.0", "O(N) where N is the number of bytes of the value",
+        "Creates a key from what DUMP gave."),
+    Row("SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]",
+        scan, -2, "readonly @keyspace", None,
+        "generic", "2.8.0", "O(1) for every call",
+        "Some of the keys, and the cursor for the next ones.",
+        tips="nondeterministic_output request_policy:special response_policy:special"),
+    Row("SWAPDB index1 index2",
+        swapdb, 3, "write fast @keyspace @dangerous", None,
+        "server", "4.0.0", "O(N) where N is the number of keys in both databases",
+        "Gives each of two databases the other one's keys."),
+    Row("TOUCH key [key ...]",
+        touch, -2, "readonly fast @keyspace", key_range(1, -1, 1, "RO"),
+        "generic", "3.2.1", "O(N) where N is the number of keys",
+        "Counts keys that exist; for OBJECT IDLETIME they are used now.",
+        tips="request_policy:multi_shard response_policy:agg_sum"),
+    Row("TTL key",
+        ttl, 2, "readonly fast @keyspace", one_key("RO access"),
+        "generic", "1.0.0", "O(1)", "The seconds until a key expires.",
+        tips="nondeterministic_output"),
+    Row("TYPE key",
+        type_, 2, "readonly fast @keyspace", one_key("RO"),
+        "generic", "1.0.0", "O(1)", "The type of a key's value."),
+    Row("UNLINK key [key ...]",
+        unlink, -2, "write fast @keyspace", key_range(1, -1, 1, "RM delete"),
+        "generic", "4.0.0", "O(N) where N is the number of keys", "Deletes keys.",
+        tips="request_policy:multi_shard response_policy:agg_sum"),
+)  # fmt: skip

@@ -33,6 +33,7 @@ from felixresp.commands.keys.strings import (
     rounded,
     store,
 )
+from felixresp.commands.row import Row, one_key
 from felixresp.protocol.reply import Double, Reply
 
 _INFINITY: Final = Fraction(2 * LARGEST_FLOAT)  # Any value out of range would do.
@@ -68,7 +69,6 @@ class _Kind:
 
 
 def increx(ctx: Context, args: Args) -> Reply:
-    """INCREX key [BYFLOAT increment | BYINT increment] [SATURATE] [LBOUND lowerbound] [UBOUND upperbound] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]"""  # noqa: E501
     key = args.bytes()
     kind, increment, options = _options(args)
     lowest, highest = _bounds(kind, options)
@@ -171,3 +171,14 @@ _FLOAT: Final = _Kind(
     event=b"incrbyfloat",
     overflow_error=APPLIED_INFINITE,
 )
+
+
+ROWS = (
+    Row("INCREX key [BYFLOAT increment | BYINT increment] [SATURATE]"
+        " [LBOUND lowerbound] [UBOUND upperbound]"
+        " [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT"
+        " unix-time-milliseconds | PERSIST] [ENX]",
+        increx, -2, "write denyoom fast @string", one_key("RW access update"),
+        "string", "8.8.0", "O(1)",
+        "Adds to a number within bounds, and sets its expiry."),
+)  # fmt: skip

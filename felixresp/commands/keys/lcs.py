@@ -20,6 +20,7 @@ from felixresp.commands.error_texts import (
     SYNTAX,
     CommandError,
 )
+from felixresp.commands.row import Row, key_range
 from felixresp.engine.keys.string_value import String
 from felixresp.protocol.reply import Map, Reply
 
@@ -40,7 +41,6 @@ class _Run:
 
 
 def lcs(ctx: Context, args: Args) -> Reply:
-    """LCS key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]"""
     a, b = _data(ctx, args.bytes()), _data(ctx, args.bytes())
     flags = set[bytes]()
     shortest = 0
@@ -134,3 +134,12 @@ def _byte_mask(byte: int, data: bytes) -> int:
     digits = bytearray(b"0" * 256)
     digits[byte] = ord("1")
     return int(data[::-1].translate(digits) or b"0", 2)
+
+
+ROWS = (
+    Row("LCS key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
+        lcs, -3, "readonly @string", key_range(1, 2, 1, "RO access"),
+        "string", "7.0.0", "O(N*M) where N and M are the lengths of the values",
+        "The longest bytes that two string keys have in common, in order but with"
+        " gaps."),
+)  # fmt: skip

@@ -31,6 +31,7 @@ from felixresp.commands.error_texts import (
     wrong_arity,
 )
 from felixresp.commands.keys.comparisons import COMPARISONS, holds
+from felixresp.commands.row import Row, key_range, keys_counted, one_key
 from felixresp.engine.keys.string_value import String
 from felixresp.protocol.reply import OK, Reply
 
@@ -70,7 +71,6 @@ class _Options:
 
 
 def set_(ctx: Context, args: Args) -> Reply:
-    """SET key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]"""  # noqa: E501
     keyspace, db = ctx.keyspace, ctx.client.db
     key, data = args.bytes(), args.bytes()
     if not args:  # The common case.
@@ -97,17 +97,14 @@ def set_(ctx: Context, args: Args) -> Reply:
 
 
 def setex(ctx: Context, args: Args) -> Reply:
-    """SETEX key seconds value"""
     return _set_for(ctx, args, b"setex", b"EX")
 
 
 def psetex(ctx: Context, args: Args) -> Reply:
-    """PSETEX key milliseconds value"""
     return _set_for(ctx, args, b"psetex", b"PX")
 
 
 def setnx(ctx: Context, args: Args) -> Reply:
-    """SETNX key value"""
     key, data = args.bytes(), args.bytes()
     if ctx.keyspace.get(ctx.client.db, key) is not None:
         return 0
@@ -116,7 +113,6 @@ def setnx(ctx: Context, args: Args) -> Reply:
 
 
 def getset(ctx: Context, args: Args) -> Reply:
-    """GETSET key value"""
     key, data = args.bytes(), args.bytes()
     string = ctx.keyspace.read_string(ctx.client.db, key)
     old = string.data if string else None
@@ -125,14 +121,12 @@ def getset(ctx: Context, args: Args) -> Reply:
 
 
 def mset(ctx: Context, args: Args) -> Reply:
-    """MSET key value [key value ...]"""
     for key, data in _pairs(args, b"mset"):
         store(ctx, key, data)
     return OK
 
 
 def msetnx(ctx: Context, args: Args) -> Reply:
-    """MSETNX key value [key value ...]"""
     pairs = _pairs(args, b"msetnx")
     if any(ctx.keyspace.get(ctx.client.db, key) is not None for key, _ in pairs):
         return 0
@@ -142,7 +136,6 @@ def msetnx(ctx: Context, args: Args) -> Reply:
 
 
 def msetex(ctx: Context, args: Args) -> Reply:
-    """MSETEX numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]"""  # noqa: E501
     keyspace, db = ctx.keyspace, ctx.client.db
     numkeys = args.int(error=BAD_NUMKEYS)
     if not 0 < numkeys < 2**31:
@@ -162,20 +155,17 @@ def msetex(ctx: Context, args: Args) -> Reply:
 
 
 def get(ctx: Context, args: Args) -> Reply:
-    """GET key"""
     string = ctx.keyspace.read_string(ctx.client.db, args.bytes())
     return string.data if string else None
 
 
 def mget(ctx: Context, args: Args) -> Reply:
-    """MGET key [key ...]"""
     keyspace, db = ctx.keyspace, ctx.client.db
     values = (keyspace.count_read(keyspace.use(db, key)) for key in args.rest())
     return [value.data if isinstance(value, String) else None for value in values]
 
 
 def getdel(ctx: Context, args: Args) -> Reply:
-    """GETDEL key"""
     string = ctx.keyspace.read_string(ctx.client.db, args.bytes())
     if string is None:
         return None
@@ -184,7 +174,6 @@ def getdel(ctx: Context, args: Args) -> Reply:
 
 
 def getex(ctx: Context, args: Args) -> Reply:
-    """GETEX key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]"""  # noqa: E501
     keyspace = ctx.keyspace
     key, options = args.bytes(), _options(args, b"PERSIST")
     string = keyspace.read_string(ctx.client.db, key)
@@ -201,23 +190,19 @@ def getex(ctx: Context, args: Args) -> Reply:
 
 
 def strlen(ctx: Context, args: Args) -> Reply:
-    """STRLEN key"""
     string = ctx.keyspace.read_string(ctx.client.db, args.bytes())
     return string.size_bytes if string else 0
 
 
 def getrange(ctx: Context, args: Args) -> Reply:
-    """GETRANGE key start end"""
     return _range(ctx, args)
 
 
 def substr(ctx: Context, args: Args) -> Reply:
-    """SUBSTR key start end"""
     return _range(ctx, args)
 
 
 def append(ctx: Context, args: Args) -> Reply:
-    """APPEND key value"""
     key, data = args.bytes(), args.bytes()
     string = ctx.keyspace.string(ctx.client.db, key)
     end = string.size_bytes if string else 0
@@ -225,7 +210,6 @@ def append(ctx: Context, args: Args) -> Reply:
 
 
 def setrange(ctx: Context, args: Args) -> Reply:
-    """SETRANGE key offset value"""
     key, offset, data = args.bytes(), args.int(), args.bytes()
     if offset < 0:
         raise CommandError(OFFSET_OUT_OF_RANGE)
@@ -335,22 +319,18 @@ def _write(ctx: Context, key: bytes, offset: int, data: bytes, event: bytes) -> 
 
 
 def incr(ctx: Context, args: Args) -> Reply:
-    """INCR key"""
     return _add(ctx, args.bytes(), 1)
 
 
 def decr(ctx: Context, args: Args) -> Reply:
-    """DECR key"""
     return _add(ctx, args.bytes(), -1)
 
 
 def incrby(ctx: Context, args: Args) -> Reply:
-    """INCRBY key increment"""
     return _add(ctx, args.bytes(), args.int())
 
 
 def decrby(ctx: Context, args: Args) -> Reply:
-    """DECRBY key decrement"""
     key, decrement = args.bytes(), args.int()
     if decrement == INT64_MIN:
         raise CommandError(DECREMENT_OVERFLOW)
@@ -358,7 +338,6 @@ def decrby(ctx: Context, args: Args) -> Reply:
 
 
 def incrbyfloat(ctx: Context, args: Args) -> Reply:
-    """INCRBYFLOAT key increment"""
     key, arg = args.bytes(), args.bytes()
     string = ctx.keyspace.string(ctx.client.db, key)
     before = read_number(string.slice(0, READ_BYTES) if string else b"0")
@@ -442,3 +421,104 @@ def rounded(number: Fraction) -> Fraction | None:
         unit *= 2
     rounded = round(number / unit) * unit
     return None if abs(rounded) >= 2**_EXPONENT_MAX else rounded
+
+
+def _use_of_set(request: Sequence[bytes]) -> str:
+    options = {arg.upper() for arg in request[3:]}
+    if b"GET" in options:
+        return "RW access update"
+    return "OW update" if options.isdisjoint(COMPARISONS) else "RW update"
+
+
+ROWS = (
+    Row("APPEND key value",
+        append, 3, "write denyoom fast @string", one_key("RW insert"),
+        "string", "2.0.0", "O(1)", "Appends to a string key's value."),
+    Row("DECR key",
+        decr, 2, "write denyoom fast @string", one_key("RW access update"),
+        "string", "1.0.0", "O(1)", "Takes one from a number."),
+    Row("DECRBY key decrement",
+        decrby, 3, "write denyoom fast @string", one_key("RW access update"),
+        "string", "1.0.0", "O(1)", "Takes a whole number from a number."),
+    Row("GET key",
+        get, 2, "readonly fast @string", one_key("RO access"),
+        "string", "1.0.0", "O(1)", "The value of a string key."),
+    Row("GETDEL key",
+        getdel, 2, "write fast @string", one_key("RW access delete"),
+        "string", "6.2.0", "O(1)", "The value of a string key, which is deleted."),
+    Row("GETEX key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT"
+        " unix-time-milliseconds | PERSIST]",
+        getex, -2, "write fast @string", one_key("RW access update"),
+        "string", "6.2.0", "O(1)",
+        "The value of a string key, whose expiry is changed.",
+        note="RW and UPDATE because it changes the TTL"),
+    Row("GETRANGE key start end",
+        getrange, 4, "readonly @string", one_key("RO access"),
+        "string", "2.4.0", "O(N) where N is the number of bytes returned",
+        "A part of a string key's value."),
+    Row("GETSET key value",
+        getset, 3, "write denyoom fast @string", one_key("RW access update"),
+        "string", "1.0.0", "O(1)", "Sets a string key and answers its old value.",
+        deprecated=("6.2.0", "`SET` with the `!GET` argument")),
+    Row("INCR key",
+        incr, 2, "write denyoom fast @string", one_key("RW access update"),
+        "string", "1.0.0", "O(1)", "Adds one to a number."),
+    Row("INCRBY key increment",
+        incrby, 3, "write denyoom fast @string", one_key("RW access update"),
+        "string", "1.0.0", "O(1)", "Adds a whole number to a number."),
+    Row("INCRBYFLOAT key increment",
+        incrbyfloat, 3, "write denyoom fast @string", one_key("RW access update"),
+        "string", "2.6.0", "O(1)", "Adds a number to a number."),
+    Row("MGET key [key ...]",
+        mget, -2, "readonly fast @string", key_range(1, -1, 1, "RO access"),
+        "string", "1.0.0", "O(N) where N is the number of keys",
+        "The values of string keys.",
+        tips="request_policy:multi_shard"),
+    Row("MSET key value [key value ...]",
+        mset, -3, "write denyoom @string", key_range(1, -1, 2, "OW update"),
+        "string", "1.0.1", "O(N) where N is the number of keys", "Sets string keys.",
+        tips="request_policy:multi_shard response_policy:all_succeeded"),
+    Row("MSETEX numkeys key value [key value ...] [NX | XX]"
+        " [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT"
+        " unix-time-milliseconds | KEEPTTL]",
+        msetex, -4, "write denyoom @string", keys_counted(1, "OW update", 2),
+        "string", "8.4.0", "O(N) where N is the number of keys",
+        "Sets string keys with one expiry, if all of them exist, or none.",
+        tips="request_policy:multi_shard response_policy:all_succeeded"),
+    Row("MSETNX key value [key value ...]",
+        msetnx, -3, "write denyoom @string", key_range(1, -1, 2, "OW insert"),
+        "string", "1.0.1", "O(N) where N is the number of keys",
+        "Sets string keys, unless one of them exists."),
+    Row("PSETEX key milliseconds value",
+        psetex, 4, "write denyoom @string", one_key("OW update"),
+        "string", "2.6.0", "O(1)", "Sets a string key and its expiry in milliseconds.",
+        deprecated=("2.6.12", "`SET` with the `PX` argument")),
+    Row("SET key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ"
+        " ifdeq-digest | IFDNE ifdne-digest] [GET]"
+        " [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT"
+        " unix-time-milliseconds | KEEPTTL]",
+        set_, -3, "write denyoom @string",
+        one_key("RW access update variable_flags", use_in=_use_of_set),
+        "string", "1.0.0", "O(1)", "Sets a string key, whatever its type was.",
+        note="RW and ACCESS due to the optional `GET` argument"),
+    Row("SETEX key seconds value",
+        setex, 4, "write denyoom @string", one_key("OW update"),
+        "string", "2.0.0", "O(1)", "Sets a string key and its expiry in seconds.",
+        deprecated=("2.6.12", "`SET` with the `EX` argument")),
+    Row("SETNX key value",
+        setnx, 3, "write denyoom fast @string", one_key("OW insert"),
+        "string", "1.0.0", "O(1)", "Sets a string key, unless it exists.",
+        deprecated=("2.6.12", "`SET` with the `NX` argument")),
+    Row("SETRANGE key offset value",
+        setrange, 4, "write denyoom @string", one_key("RW update"),
+        "string", "2.2.0", "O(N) where N is the number of bytes written",
+        "Writes over a part of a string key's value."),
+    Row("STRLEN key",
+        strlen, 2, "readonly fast @string", one_key("RO"),
+        "string", "2.2.0", "O(1)", "The length of a string key's value."),
+    Row("SUBSTR key start end",
+        substr, 4, "readonly @string", one_key("RO access"),
+        "string", "1.0.0", "O(N) where N is the number of bytes returned",
+        "A part of a string key's value; GETRANGE's old name.",
+        deprecated=("2.0.0", "`GETRANGE`")),
+)  # fmt: skip

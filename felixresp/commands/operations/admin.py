@@ -52,6 +52,7 @@ from felixresp.commands.error_texts import (
     bad_subcommand,
 )
 from felixresp.commands.ports import is_local
+from felixresp.commands.row import Row, container, one_key
 from felixresp.protocol.reply import OK, Error, Reply, Simple, Verbatim
 
 _ON_REQUEST = ("commandstats", "latencystats")  # Not in a plain INFO.
@@ -106,7 +107,6 @@ _DEBUG_HELP = (
 
 
 def info(ctx: Context, args: Args) -> Reply:
-    """INFO [section [section ...]]"""
     return show_sections(ctx.server.info(ctx.client.port_kind), args)
 
 
@@ -128,54 +128,45 @@ def show_sections(
 
 
 def time(ctx: Context, _args: Args) -> Reply:
-    """TIME"""
     seconds, us = divmod(ctx.wall_us, 1_000_000)
     return [b"%d" % seconds, b"%d" % us]
 
 
 def dbsize(ctx: Context, _args: Args) -> Reply:
-    """DBSIZE"""
     return ctx.keyspace.size(ctx.client.db)
 
 
 def object_encoding(ctx: Context, args: Args) -> Reply:
-    """OBJECT ENCODING key"""
     value = ctx.keyspace.read(ctx.client.db, args.bytes())
     return None if value is None else value.encoding()
 
 
 def object_freq(ctx: Context, args: Args) -> Reply:
-    """OBJECT FREQ key"""
     if ctx.keyspace.read(ctx.client.db, args.bytes()) is None:
         return None
     raise CommandError(NOT_LFU)
 
 
 def object_idletime(ctx: Context, args: Args) -> Reply:
-    """OBJECT IDLETIME key"""
     value = ctx.keyspace.read(ctx.client.db, args.bytes())
     return None if value is None else max(ctx.now_ms - value.used_ms, 0) // 1000
 
 
 def object_refcount(ctx: Context, args: Args) -> Reply:
-    """OBJECT REFCOUNT key"""
     return None if ctx.keyspace.read(ctx.client.db, args.bytes()) is None else 1
 
 
 def object_help(_ctx: Context, _args: Args) -> Reply:
-    """OBJECT HELP"""
     return _lines(_OBJECT_HELP)
 
 
 def monitor(ctx: Context, _args: Args) -> Answer:
-    """MONITOR"""
     if ctx.in_multi:
         raise CommandError(MONITOR_IN_MULTI)
     return Outcome(OK, (Monitor(),))
 
 
 def shutdown(_ctx: Context, args: Args) -> Answer:
-    """SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]"""
     options = {arg.upper() for arg in args.rest()}
     if options == {b"ABORT"}:
         raise CommandError(NO_SHUTDOWN)
@@ -185,23 +176,15 @@ def shutdown(_ctx: Context, args: Args) -> Answer:
 
 
 def lolwut(ctx: Context, _args: Args) -> Reply:
-    """LOLWUT [VERSION version]"""
     version = ctx.server.info(ctx.client.port_kind)["Server"]()["redis_version"]
     return Verbatim(f"Redis ver. {version}\n".encode())
 
 
-def container(_ctx: Context, _args: Args) -> Reply:
-    """The handler of a command with only subcommands; its arity prevents calls."""
-    raise CommandError(SYNTAX)
-
-
 def module_help(_ctx: Context, _args: Args) -> Reply:
-    """MODULE HELP"""
     return _lines(_MODULE_HELP)
 
 
 def module_list(_ctx: Context, _args: Args) -> Reply:
-    """MODULE LIST"""
     return []
 
 
@@ -210,12 +193,10 @@ def _lines(text: Sequence[bytes]) -> Reply:
 
 
 def save(_ctx: Context, _args: Args) -> Answer:
-    """SAVE"""
     return Outcome(OK, (After(Save()),))
 
 
 def backup(ctx: Context, args: Args) -> Answer:
-    """BACKUP <START | READ>"""
     arg = args.token()
     if arg == b"READ":
         return ctx.server.backups.read(ctx.client.id, ctx.now_ms)
@@ -226,7 +207,6 @@ def backup(ctx: Context, args: Args) -> Answer:
 
 
 def bgsave(ctx: Context, args: Args) -> Answer:
-    """BGSAVE [SCHEDULE]"""
     if args and (args.token() != b"SCHEDULE" or args):
         raise CommandError(SYNTAX)
     if ctx.server.saving:
@@ -235,18 +215,15 @@ def bgsave(ctx: Context, args: Args) -> Answer:
 
 
 def bgrewriteaof(ctx: Context, _args: Args) -> Answer:
-    """BGREWRITEAOF"""
     later = ctx.in_multi or ctx.server.saving
     return Outcome(_REWRITING_LATER if later else _REWRITING, (Checkpoint(),))
 
 
 def lastsave(ctx: Context, _args: Args) -> Reply:
-    """LASTSAVE"""
     return ctx.server.saved_s
 
 
 def debug(ctx: Context, args: Args) -> Answer:
-    """DEBUG <ERROR text | LOADAOF | RELOAD [option [option ...]] | SET-ACTIVE-EXPIRE active | SLEEP seconds | HELP>"""  # noqa: E501
     if not _is_allowed(ctx):
         raise CommandError(DEBUG_NOT_ALLOWED)
     arg = args.bytes()
@@ -283,19 +260,16 @@ def _seconds(arg: bytes) -> float:
 
 
 def replicaof(_ctx: Context, args: Args) -> Reply:
-    """REPLICAOF <host port | NO ONE>"""
     if [args.token(), args.token()] != [b"NO", b"ONE"]:
         raise CommandError(NO_REPLICATION)
     return OK
 
 
 def role(_ctx: Context, _args: Args) -> Reply:
-    """ROLE"""
     return [b"master", 0, []]
 
 
 def wait(ctx: Context, args: Args) -> Answer:
-    """WAIT numreplicas timeout"""
     args.int()
     timeout_ms = timeout(args, ctx.now_ms)
     if not timeout_ms or ctx.in_multi:
@@ -304,7 +278,6 @@ def wait(ctx: Context, args: Args) -> Answer:
 
 
 def waitaof(ctx: Context, args: Args) -> Answer:
-    """WAITAOF numlocal numreplicas timeout"""
     local = args.int()
     if local not in (0, 1):
         raise CommandError(NUMLOCAL_OUT_OF_RANGE)
@@ -321,7 +294,6 @@ def waitaof(ctx: Context, args: Args) -> Answer:
 
 
 def failover(_ctx: Context, args: Args) -> Reply:
-    """FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"""
     while args:
         match args.token():
             case b"TO":
@@ -336,3 +308,105 @@ def failover(_ctx: Context, args: Args) -> Reply:
             case _:
                 raise CommandError(SYNTAX)
     raise CommandError(NO_REPLICAS)
+
+
+ROWS = (
+    Row("BACKUP <START | READ>",
+        backup, 2, "admin noscript no_async_loading", None,
+        "server", "0.1.0",
+        "O(N) where N is the number of changed keys, and O(1) for each piece",
+        "Gives all data of one moment, piece by piece."),
+    Row("BGREWRITEAOF",
+        bgrewriteaof, 1, "admin noscript no_async_loading", None,
+        "server", "1.0.0", "O(N) where N is the number of changed keys",
+        "Starts a checkpoint."),
+    Row("BGSAVE [SCHEDULE]",
+        bgsave, -1, "admin noscript no_async_loading", None,
+        "server", "1.0.0", "O(N) where N is the number of changed keys",
+        "Starts a checkpoint."),
+    Row("DBSIZE",
+        dbsize, 1, "readonly fast @keyspace", None,
+        "server", "1.0.0", "O(1)", "The number of keys in the database.",
+        tips="request_policy:all_shards response_policy:agg_sum"),
+    Row("DEBUG <ERROR text | LOADAOF | RELOAD [option"
+        " [option ...]] | SET-ACTIVE-EXPIRE active | SLEEP seconds | HELP>",
+        debug, -2, "admin noscript loading stale", None,
+        "server", "1.0.0", "Depends on the subcommand",
+        "For test suites: RELOAD, SLEEP, SET-ACTIVE-EXPIRE, ERROR."),
+    Row("FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
+        failover, -1, "admin noscript stale", None,
+        "server", "6.2.0", "O(1)", "Refused: there are no replicas."),
+    Row("INFO [section [section ...]]",
+        info, -1, "loading stale @dangerous", None,
+        "server", "1.0.0", "O(1)", "Facts and counters of the server.",
+        tips="nondeterministic_output request_policy:all_shards"
+        " response_policy:special"),
+    Row("LASTSAVE",
+        lastsave, 1, "loading stale fast @admin @dangerous", None,
+        "server", "1.0.0", "O(1)", "The unix time of the last checkpoint.",
+        tips="nondeterministic_output"),
+    Row("LOLWUT [VERSION version]",
+        lolwut, -1, "readonly fast", None,
+        "server", "5.0.0", "O(1)", "The version."),
+    container("MODULE", "server", "4.0.0", "Commands on modules; there are none."),
+    Row("MODULE|HELP",
+        module_help, 2, "loading stale", None,
+        "server", "5.0.0", "O(1)", "What MODULE can do."),
+    Row("MODULE|LIST",
+        module_list, 2, "admin noscript", None,
+        "server", "4.0.0", "O(1)", "The loaded modules: none.",
+        tips="nondeterministic_output_order"),
+    Row("MONITOR",
+        monitor, 1, "admin noscript loading stale", None,
+        "server", "1.0.0", "O(1)", "Shows every command as it comes."),
+    container("OBJECT", "generic", "2.2.3", "Commands on a key's representation."),
+    Row("OBJECT|ENCODING key",
+        object_encoding, 3, "readonly @keyspace", one_key("RO", at=2),
+        "generic", "2.2.3", "O(1)", "How a key's value is encoded.",
+        tips="nondeterministic_output"),
+    Row("OBJECT|FREQ key",
+        object_freq, 3, "readonly @keyspace", one_key("RO", at=2),
+        "generic", "4.0.0", "O(1)", "Refused: use of keys is not counted.",
+        tips="nondeterministic_output"),
+    Row("OBJECT|HELP",
+        object_help, 2, "loading stale @keyspace", None,
+        "generic", "6.2.0", "O(1)", "What OBJECT can do."),
+    Row("OBJECT|IDLETIME key",
+        object_idletime, 3, "readonly @keyspace", one_key("RO", at=2),
+        "generic", "2.2.3", "O(1)", "The seconds since a key was used last.",
+        tips="nondeterministic_output"),
+    Row("OBJECT|REFCOUNT key",
+        object_refcount, 3, "readonly @keyspace", one_key("RO", at=2),
+        "generic", "2.2.3", "O(1)", "The references to a key's value: always one.",
+        tips="nondeterministic_output"),
+    Row("REPLICAOF <host port | NO ONE>",
+        replicaof, 3, "admin noscript stale no_async_loading", None,
+        "server", "5.0.0", "O(1)", "Only NO ONE: this server is nobody's replica."),
+    Row("ROLE",
+        role, 1, "noscript loading stale fast @admin @dangerous", None,
+        "server", "2.8.12", "O(1)", "Master, without replicas."),
+    Row("SAVE",
+        save, 1, "admin noscript no_async_loading no_multi", None,
+        "server", "1.0.0", "O(N) where N is the number of changed keys",
+        "Makes a checkpoint, and answers when it is on disk."),
+    Row("SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
+        shutdown, -1, "admin noscript loading stale no_multi allow_busy", None,
+        "server", "1.0.0", "O(1)", "Stops the server."),
+    Row("SLAVEOF",
+        replicaof, 3, "admin noscript stale no_async_loading", None,
+        "server", "1.0.0", "O(1)", "As REPLICAOF.",
+        deprecated=("5.0.0", "`REPLICAOF`")),
+    Row("TIME",
+        time, 1, "loading stale fast", None,
+        "server", "2.6.0", "O(1)", "The server's unix time: seconds and microseconds.",
+        tips="nondeterministic_output"),
+    Row("WAIT numreplicas timeout",
+        wait, 3, "blocking @connection", None,
+        "generic", "3.0.0", "O(1)", "How many replicas have it: none, at once.",
+        tips="request_policy:all_shards response_policy:agg_min"),
+    Row("WAITAOF numlocal numreplicas timeout",
+        waitaof, 4, "blocking @connection", None,
+        "generic", "7.2.0", "O(1)",
+        "Answers when every change is on disk, or at the timeout.",
+        tips="request_policy:all_shards response_policy:agg_min"),
+)  # fmt: skip

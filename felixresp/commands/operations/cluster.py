@@ -24,6 +24,7 @@ from felixresp.commands.error_texts import (
     unknown_node,
 )
 from felixresp.commands.ports import PortKind, own_host
+from felixresp.commands.row import Row, container
 from felixresp.engine.slots import SLOT_COUNT, hash_slot
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
 
@@ -134,14 +135,12 @@ def _require_cluster(ctx: Context) -> None:
 
 
 def slots(ctx: Context, _args: Args) -> Reply:
-    """CLUSTER SLOTS"""
     primary, standbys = _nodes(ctx)
     nodes = [(node.host, node.port, node.id, Map(())) for node in (primary, *standbys)]
     return [(0, SLOT_COUNT - 1, *nodes)]
 
 
 def shards(ctx: Context, _args: Args) -> Reply:
-    """CLUSTER SHARDS"""
     primary, standbys = _nodes(ctx)
     port = b"tls-port" if ctx.settings.tls_port else b"port"
     nodes = [
@@ -162,14 +161,12 @@ def shards(ctx: Context, _args: Args) -> Reply:
 
 
 def nodes(ctx: Context, _args: Args) -> Reply:
-    """CLUSTER NODES"""
     primary, standbys = _nodes(ctx)
     lines = [_line(ctx, node, primary) + b"\n" for node in (primary, *standbys)]
     return Verbatim(b"".join(lines))
 
 
 def replicas(ctx: Context, args: Args) -> Reply:
-    """CLUSTER REPLICAS node-id"""
     primary, standbys = _nodes(ctx)
     wanted = args.bytes()
     if wanted in {node.id for node in standbys}:
@@ -189,7 +186,6 @@ def _line(ctx: Context, node: Node, primary: Node) -> bytes:
 
 
 def myid(ctx: Context, _args: Args) -> Reply:
-    """CLUSTER MYID"""
     _require_cluster(ctx)
     return _own_id(ctx)
 
@@ -200,19 +196,16 @@ def _own_id(ctx: Context) -> bytes:
 
 
 def info(ctx: Context, _args: Args) -> Reply:
-    """CLUSTER INFO"""
     _, standbys = _nodes(ctx)
     return Verbatim((_INFO % (1 + len(standbys))).replace("\n", "\r\n").encode())
 
 
 def keyslot(ctx: Context, args: Args) -> Reply:
-    """CLUSTER KEYSLOT key"""
     _require_cluster(ctx)
     return hash_slot(args.bytes())
 
 
 def countkeysinslot(ctx: Context, args: Args) -> Reply:
-    """CLUSTER COUNTKEYSINSLOT slot"""
     _require_cluster(ctx)
     slot = args.int()
     if not 0 <= slot < SLOT_COUNT:
@@ -221,7 +214,6 @@ def countkeysinslot(ctx: Context, args: Args) -> Reply:
 
 
 def getkeysinslot(ctx: Context, args: Args) -> Reply:
-    """CLUSTER GETKEYSINSLOT slot count"""
     _require_cluster(ctx)
     slot, count = args.int(), args.int()
     if not 0 <= slot < SLOT_COUNT or count < 0:
@@ -234,31 +226,103 @@ def _keys_in(ctx: Context, slot: int) -> Sequence[bytes]:
 
 
 def links(ctx: Context, _args: Args) -> Reply:
-    """CLUSTER LINKS"""
     _require_cluster(ctx)
     return []
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """CLUSTER HELP"""
     return [Simple(line) for line in _HELP]
 
 
 def readonly(ctx: Context, _args: Args) -> Reply:
-    """READONLY"""
     _require_cluster(ctx)
     ctx.client.reads_anywhere = True
     return OK
 
 
 def readwrite(ctx: Context, _args: Args) -> Reply:
-    """READWRITE"""
     _require_cluster(ctx)
     ctx.client.reads_anywhere = False
     return OK
 
 
 def asking(ctx: Context, _args: Args) -> Reply:
-    """ASKING"""
     _require_cluster(ctx)
     return OK
+
+
+ROWS = (
+    Row("ASKING",
+        asking, 1, "fast @connection", None,
+        "cluster", "3.0.0", "O(1)",
+        "At `redirect-port`: changes nothing, for no slot is ever on its way."),
+    container("CLUSTER", "cluster", "3.0.0",
+              "Who serves which keys, for clients at `redirect-port`."),
+    Row("CLUSTER|COUNTKEYSINSLOT slot",
+        countkeysinslot, 3, "stale", None,
+        "cluster", "3.0.0", "O(N) where N is the number of keys",
+        "At `redirect-port`: how many keys have a slot."),
+    Row("CLUSTER|GETKEYSINSLOT slot count",
+        getkeysinslot, 4, "stale", None,
+        "cluster", "3.0.0", "O(N) where N is the number of keys",
+        "At `redirect-port`: some of the keys that have a slot.",
+        tips="nondeterministic_output"),
+    Row("CLUSTER|HELP",
+        help_, 2, "loading stale", None,
+        "cluster", "5.0.0", "O(1)", "What CLUSTER can do."),
+    Row("CLUSTER|INFO",
+        info, 2, "loading stale", None,
+        "cluster", "3.0.0", "O(1)",
+        "At `redirect-port`: that all slots are served, and how many servers there"
+        " are.",
+        tips="nondeterministic_output"),
+    Row("CLUSTER|KEYSLOT key",
+        keyslot, 3, "loading stale", None,
+        "cluster", "3.0.0", "O(N) where N is the number of bytes of the key",
+        "At `redirect-port`: the slot of a key."),
+    Row("CLUSTER|LINKS",
+        links, 2, "loading stale", None,
+        "cluster", "7.0.0", "O(1)",
+        "At `redirect-port`: the links of Redis's cluster bus: none.",
+        tips="nondeterministic_output"),
+    Row("CLUSTER|MYID",
+        myid, 2, "loading stale", None,
+        "cluster", "3.0.0", "O(1)",
+        "At `redirect-port`: the ID of the server that the client came to."),
+    Row("CLUSTER|NODES",
+        nodes, 2, "loading stale", None,
+        "cluster", "3.0.0", "O(N) where N is the number of servers",
+        "At `redirect-port`: a line for each server; the owner is the master, the"
+        " others are its replicas.",
+        tips="nondeterministic_output"),
+    Row("CLUSTER|REPLICAS node-id",
+        replicas, 3, "admin loading stale", None,
+        "cluster", "5.0.0", "O(N) where N is the number of servers",
+        "At `redirect-port`: a line for each server that stands by.",
+        tips="nondeterministic_output"),
+    Row("CLUSTER|SHARDS",
+        shards, 2, "loading stale", None,
+        "cluster", "7.0.0", "O(N) where N is the number of servers",
+        "At `redirect-port`: all servers, the owner first.",
+        tips="nondeterministic_output"),
+    Row("CLUSTER|SLAVES",
+        replicas, 3, "admin loading stale", None,
+        "cluster", "3.0.0", "O(N) where N is the number of servers",
+        "At `redirect-port`: a line for each server that stands by.",
+        tips="nondeterministic_output",
+        deprecated=("5.0.0", "`CLUSTER REPLICAS`")),
+    Row("CLUSTER|SLOTS",
+        slots, 2, "loading stale", None,
+        "cluster", "3.0.0", "O(N) where N is the number of servers",
+        "At `redirect-port`: where the owner listens, then the others.",
+        tips="nondeterministic_output",
+        deprecated=("7.0.0", "`CLUSTER SHARDS`")),
+    Row("READONLY",
+        readonly, 1, "loading stale fast @connection", None,
+        "cluster", "3.0.0", "O(1)",
+        "At `redirect-port`: a server that stands by passes reads on, in place of"
+        " MOVED."),
+    Row("READWRITE",
+        readwrite, 1, "loading stale fast @connection", None,
+        "cluster", "3.0.0", "O(1)", "At `redirect-port`: ends READONLY."),
+)  # fmt: skip

@@ -1,21 +1,18 @@
 """The COMMAND command: introspection of the command table.
 
 The handlers are methods because they read the table that lists them. COMMAND DOCS
-combines a row of command_docs with arguments parsed from the handler's docstring, which
-is its grammar: ``[optional]``, ``<one | of | these>``, and ``arg [arg ...]`` for
-repetition. Upper-case words are tokens; the others name values.
+parses the arguments from the grammar in a command's row.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from functools import partial
+from dataclasses import dataclass, field
 from itertools import zip_longest
 
 from felixresp.commands.args import Args
-from felixresp.commands.command import Command, Flags, Keys
+from felixresp.commands.command import Command
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
     INVALID_ARGUMENT_COUNT,
@@ -26,9 +23,7 @@ from felixresp.commands.error_texts import (
     CommandError,
 )
 from felixresp.commands.glob import matches
-from felixresp.commands.key_uses import uses_of
-from felixresp.commands.operations.command_docs import DEPRECATED, FACTS
-from felixresp.commands.operations.command_tips import NOTES, TIPS
+from felixresp.commands.row import Flags, Keys, Row
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply, Set, Simple
 
@@ -100,24 +95,13 @@ class Introspection:
         self._commands = commands
         self._documents: dict[bytes, Reply] = {}  # COMMAND DOCS replies, built lazily.
 
-    def take_over(self, command: Command) -> Command:
-        """Return another table's COMMAND, rebound to describe this table."""
-        return replace(
-            command,
-            handler=getattr(self, command.handler.__name__),
-            subcommands={n: self.take_over(c) for n, c in command.subcommands.items()},
-        )
-
     def command(self, _ctx: Context, _args: Args) -> Reply:
-        """COMMAND"""
         return [_info(command) for command in self._commands.values()]
 
     def count(self, _ctx: Context, _args: Args) -> Reply:
-        """COMMAND COUNT"""
         return len(self._commands)
 
     def list_(self, _ctx: Context, args: Args) -> Reply:
-        """COMMAND LIST [FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]"""  # noqa: E501
         if not args:
             return [command.name for command in self._all()]
         if args.remaining() != 3 or args.token() != b"FILTERBY":
@@ -135,7 +119,6 @@ class Introspection:
                 raise CommandError(SYNTAX)
 
     def info(self, ctx: Context, args: Args) -> Reply:
-        """COMMAND INFO [command-name [command-name ...]]"""
         if not args:
             return [_info(command) for command in self._commands.values()]
         names, shown = args.rest(), dict[bytes, bytes]()
@@ -146,7 +129,6 @@ class Introspection:
         return Entries(len(names), [shown[name] for name in names])
 
     def docs(self, _ctx: Context, args: Args) -> Reply:
-        """COMMAND DOCS [command-name [command-name ...]]"""
         if not args:
             return self._describe(self._commands.values())
         found = [self._find(name) for name in args.rest()]
@@ -160,11 +142,9 @@ class Introspection:
         return Map([(command.name, known[command.name]) for command in commands])
 
     def getkeys(self, _ctx: Context, args: Args) -> Reply:
-        """COMMAND GETKEYS command [arg [arg ...]]"""
         return self._keys(args.rest())[0]
 
     def getkeysandflags(self, _ctx: Context, args: Args) -> Reply:
-        """COMMAND GETKEYSANDFLAGS command [arg [arg ...]]"""
         found, uses = self._keys(args.rest())
         return [
             (key, Set([Simple(flag.encode()) for flag in use.split()]))
@@ -185,10 +165,9 @@ class Introspection:
         keys = command.keys.find(request)
         if not keys and Flags.NO_MANDATORY_KEYS not in command.flags:
             raise CommandError(INVALID_ARGUMENTS)
-        return keys, uses_of(command, request)
+        return keys, command.keys.uses_in(request)
 
     def help_(self, _ctx: Context, _args: Args) -> Reply:
-        """COMMAND HELP"""
         return [Simple(line) for line in _HELP]
 
     def _all(self) -> Iterator[Command]:
@@ -207,12 +186,10 @@ class Introspection:
 
 def _info(command: Command) -> Reply:
     keys = command.keys
-    first, last, step = (keys.first, keys.last, keys.step) if keys else (0, 0, 0)
-    if keys and (keys.keyword or keys.counted):
-        first = last = step = 0
+    first, last, step = keys.positions if keys else (0, 0, 0)
     specs = _key_specs(keys) if keys else ()
-    if command.name in NOTES:  # Such a command has one key spec.
-        specs = (Map(((b"notes", NOTES[command.name]), *specs[0].pairs)),)
+    if command.row.note:  # Such a command has one key spec.
+        specs = (Map(((b"notes", command.row.note.encode()), *specs[0].pairs)),)
     shown = [flag for flag in command.flags if flag is not Flags.IMMEDIATE]
     return (
         command.name,
@@ -222,7 +199,7 @@ def _info(command: Command) -> Reply:
         last,
         step,
         Set([Simple(b"@" + name.encode()) for name in command.categories]),
-        Set(TIPS.get(command.name, ())),
+        Set(command.row.tips.encode().split()),
         Set(specs),
         Set([_info(subcommand) for subcommand in command.subcommands.values()]),
     )
@@ -231,13 +208,19 @@ def _info(command: Command) -> Reply:
 def _key_specs(keys: Keys) -> Sequence[Map]:
     if keys.keyword:
         return (_key_spec(keys, keys.uses[0], keys.first, -1, 2),)
-    *single, rest = keys.uses
+    *single, rest = keys.uses[:1] if keys.unknown else keys.uses
     start = keys.first + len(single)
     last = keys.last if keys.last < 0 else keys.last - start
     return [
         *(_key_spec(keys, use, keys.first + at, 0, 0) for at, use in enumerate(single)),
         _key_spec(keys, rest, start, last, 0),
+        *(_unknown_key_spec(note, use) for note, use in keys.unknown),
     ]
+
+
+def _unknown_key_spec(note: str, use: str) -> Map:
+    unknown = _typed(b"unknown", ())
+    return Map(((b"notes", note.encode()), *_spec(use, unknown, unknown).pairs))
 
 
 def _key_spec(keys: Keys, use: str, start: int, last: int, limit: int) -> Map:
@@ -245,12 +228,16 @@ def _key_spec(keys: Keys, use: str, start: int, last: int, limit: int) -> Map:
         begin = _typed(b"keyword", ((b"keyword", keys.keyword), (b"startfrom", start)))
     else:
         begin = _typed(b"index", ((b"index", start),))
-    if keys.counted:
+    if keys.counted == start:
         count = ((b"keynumidx", 0), (b"firstkey", 1), (b"keystep", keys.step))
         find = _typed(b"keynum", count)
     else:
         span = ((b"lastkey", last), (b"keystep", keys.step), (b"limit", limit))
         find = _typed(b"range", span)
+    return _spec(use, begin, find)
+
+
+def _spec(use: str, begin: Reply, find: Reply) -> Map:
     return Map(
         (
             (b"flags", Set([Simple(flag.encode()) for flag in use.split()])),
@@ -294,35 +281,27 @@ class Argument:
 
 def describe(command: Command) -> Reply:
     """The command's map in COMMAND DOCS."""
-    since, group, complexity, summary = FACTS[command.name.decode()]
+    row = command.row
     pairs: list[tuple[Reply, Reply]] = [
-        (b"summary", summary.encode()),
-        (b"since", since.encode()),
-        (b"group", group.encode()),
-        (b"complexity", complexity.encode()),
+        (b"summary", row.summary.encode()),
+        (b"since", row.since.encode()),
+        (b"group", row.group.encode()),
+        (b"complexity", row.complexity.encode()),
     ]
-    if command.name in DEPRECATED:
-        since, replacement = DEPRECATED[command.name]
+    if row.deprecated:
+        since, replacement = row.deprecated
         pairs += [
             (b"doc_flags", Set([Simple(b"deprecated")])),
             (b"deprecated_since", since.encode()),
             (b"replaced_by", replacement.encode()),
         ]
-    arguments = [argument.reply() for argument in read_grammar(grammar(command))]
+    arguments = [argument.reply() for argument in read_grammar(row.grammar)]
     if arguments:
         pairs.append((b"arguments", arguments))
     if command.subcommands:
         subcommands = [(c.name, describe(c)) for c in command.subcommands.values()]
         pairs.append((b"subcommands", Map(subcommands)))
     return Map(pairs)
-
-
-def grammar(command: Command) -> str:
-    """Return the grammar of the arguments from the handler's docstring, if any."""
-    handler = command.handler
-    text = handler.func.__doc__ if isinstance(handler, partial) else handler.__doc__
-    name = command.name.decode().replace("|", " ").upper()
-    return text.removeprefix(name) if text and text.startswith(name) else ""
 
 
 def read_grammar(text: str) -> list[Argument]:
@@ -411,6 +390,9 @@ def _one(arguments: Sequence[Argument]) -> Argument:
 def _plain(lexeme: str) -> Argument:
     if lexeme.upper() == lexeme and not lexeme.isdigit():
         return Argument(lexeme.lower(), "pure-token", lexeme)
+    name, _, kind = lexeme.partition(":")
+    if kind in ("double", "integer", "key", "string"):
+        return Argument(name, kind)
     if lexeme in _KEYS:
         return Argument(lexeme, "key")
     if lexeme == "pattern":
@@ -418,3 +400,43 @@ def _plain(lexeme: str) -> Argument:
     if lexeme.startswith("unix-time"):
         return Argument(lexeme, "unix-time")
     return Argument(lexeme, "integer" if lexeme in _INTEGERS else "string")
+
+
+def rows(handlers: Introspection) -> Sequence[Row]:
+    return (
+        Row("COMMAND",
+            handlers.command, -1, "loading stale @connection", None,
+            "server", "2.8.13", "O(N) where N is the number of commands",
+            "Facts about every command.",
+            tips="nondeterministic_output_order"),
+        Row("COMMAND|COUNT",
+            handlers.count, 2, "loading stale @connection", None,
+            "server", "2.8.13", "O(1)", "How many commands there are."),
+        Row("COMMAND|DOCS [command-name [command-name ...]]",
+            handlers.docs, -2, "loading stale @connection", None,
+            "server", "7.0.0", "O(N) where N is the number of commands",
+            "Documentation of commands.",
+            tips="nondeterministic_output_order"),
+        Row("COMMAND|GETKEYS command [arg [arg ...]]",
+            handlers.getkeys, -3, "loading stale @connection", None,
+            "server", "2.8.13", "O(N) where N is the number of arguments",
+            "The keys in a command line."),
+        Row("COMMAND|GETKEYSANDFLAGS command [arg [arg ...]]",
+            handlers.getkeysandflags, -3, "loading stale @connection", None,
+            "server", "7.0.0", "O(N) where N is the number of arguments",
+            "The keys in a command line, and what is done with each."),
+        Row("COMMAND|HELP",
+            handlers.help_, 2, "loading stale @connection", None,
+            "server", "5.0.0", "O(1)", "What COMMAND can do."),
+        Row("COMMAND|INFO [command-name [command-name ...]]",
+            handlers.info, -2, "loading stale @connection", None,
+            "server", "2.8.13", "O(N) where N is the number of commands",
+            "Facts about some commands.",
+            tips="nondeterministic_output_order"),
+        Row("COMMAND|LIST [FILTERBY <MODULE module-name | ACLCAT category | PATTERN"
+            " pattern>]",
+            handlers.list_, -2, "loading stale @connection", None,
+            "server", "7.0.0", "O(N) where N is the number of commands",
+            "The names of commands.",
+            tips="nondeterministic_output_order"),
+    )  # fmt: skip

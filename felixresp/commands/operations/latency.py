@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import no_latency_samples
+from felixresp.commands.row import Row, container
 from felixresp.protocol.reply import Map, Reply, Simple, Verbatim
 
 _SAMPLES_MAX = 160
@@ -70,24 +71,20 @@ class LatencyEvents:
 
 
 def latest(ctx: Context, _args: Args) -> Reply:
-    """LATENCY LATEST"""
     return list(ctx.server.statistics.latency.latest())
 
 
 def history(ctx: Context, args: Args) -> Reply:
-    """LATENCY HISTORY event"""
     return ctx.server.statistics.latency.samples(args.bytes())
 
 
 def reset(ctx: Context, args: Args) -> Reply:
-    """LATENCY RESET [event [event ...]]"""
     events = ctx.server.statistics.latency
     names = args.rest() if args else [name for name, *_ in events.latest()]
     return sum(events.forget(name) for name in names)
 
 
 def histogram(ctx: Context, args: Args) -> Reply:
-    """LATENCY HISTOGRAM [command [command ...]]"""
     statistics = ctx.server.statistics
     found = (
         [calls for name in args.rest() for calls in statistics.of_command(name.lower())]
@@ -111,7 +108,6 @@ def histogram(ctx: Context, args: Args) -> Reply:
 
 
 def graph(ctx: Context, args: Args) -> Reply:
-    """LATENCY GRAPH event"""
     event = args.bytes()
     events = ctx.server.statistics.latency
     samples = events.samples(event)
@@ -133,7 +129,6 @@ def graph(ctx: Context, args: Args) -> Reply:
 
 
 def doctor(ctx: Context, _args: Args) -> Reply:
-    """LATENCY DOCTOR"""
     threshold_ms = ctx.settings.latency_monitor_threshold
     events = list(ctx.server.statistics.latency.latest())
     lines = [
@@ -153,5 +148,42 @@ def doctor(ctx: Context, _args: Args) -> Reply:
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """LATENCY HELP"""
     return [Simple(line) for line in _HELP]
+
+
+ROWS = (
+    container("LATENCY", "server", "2.8.13", "Commands on slow events."),
+    Row("LATENCY|DOCTOR",
+        doctor, 2, "admin noscript loading stale", None,
+        "server", "2.8.13", "O(1)", "What was slow, in words.",
+        tips="nondeterministic_output request_policy:all_nodes"
+        " response_policy:special"),
+    Row("LATENCY|GRAPH event",
+        graph, 3, "admin noscript loading stale", None,
+        "server", "2.8.13", "O(1)", "One event's samples, drawn.",
+        tips="nondeterministic_output request_policy:all_nodes"
+        " response_policy:special"),
+    Row("LATENCY|HELP",
+        help_, 2, "loading stale", None,
+        "server", "2.8.13", "O(1)", "What LATENCY can do."),
+    Row("LATENCY|HISTOGRAM [command [command ...]]",
+        histogram, -2, "admin noscript loading stale", None,
+        "server", "7.0.0", "O(N) where N is the number of commands",
+        "How long the calls of commands took.",
+        tips="nondeterministic_output request_policy:all_nodes"
+        " response_policy:special"),
+    Row("LATENCY|HISTORY event",
+        history, 3, "admin noscript loading stale", None,
+        "server", "2.8.13", "O(1)", "The times of one kind of slow event.",
+        tips="nondeterministic_output request_policy:all_nodes"
+        " response_policy:special"),
+    Row("LATENCY|LATEST",
+        latest, 2, "admin noscript loading stale", None,
+        "server", "2.8.13", "O(1)", "The latest slow event of each kind.",
+        tips="nondeterministic_output request_policy:all_nodes"
+        " response_policy:special"),
+    Row("LATENCY|RESET [event [event ...]]",
+        reset, -2, "admin noscript loading stale", None,
+        "server", "2.8.13", "O(1)", "Forgets slow events.",
+        tips="request_policy:all_nodes response_policy:agg_sum"),
+)  # fmt: skip

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
+from felixresp.commands.row import Row, container, one_key
 from felixresp.config import MiB
 from felixresp.engine.keys.databases import Database
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
@@ -50,7 +51,6 @@ def index_bytes(database: Database) -> tuple[int, int]:
 
 
 def usage(ctx: Context, args: Args) -> Reply:
-    """MEMORY USAGE key [SAMPLES count]"""
     key, samples = args.bytes(), _SAMPLES
     while args:
         if args.token() != b"SAMPLES" or not args:
@@ -65,7 +65,6 @@ def usage(ctx: Context, args: Args) -> Reply:
 
 
 def stats(ctx: Context, _args: Args) -> Reply:
-    """MEMORY STATS"""
     info = _numbers(ctx)
     used, startup = info["used_memory"], info["used_memory_startup"]
     since_start = max(used - startup, 0)
@@ -112,7 +111,6 @@ def stats(ctx: Context, _args: Args) -> Reply:
 
 
 def doctor(ctx: Context, _args: Args) -> Reply:
-    """MEMORY DOCTOR"""
     info = _numbers(ctx)
     used, peak = info["used_memory"], info["used_memory_peak"]
     system, clients = info["total_system_memory"], info["mem_clients_normal"]
@@ -138,18 +136,15 @@ def doctor(ctx: Context, _args: Args) -> Reply:
 
 
 def malloc_stats(_ctx: Context, _args: Args) -> Reply:
-    """MEMORY MALLOC-STATS"""
     return Verbatim(b"Stats not supported for the current allocator")
 
 
 def purge(_ctx: Context, _args: Args) -> Reply:
-    """MEMORY PURGE"""
     memory.trim_heap()
     return OK
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """MEMORY HELP"""
     return [Simple(line) for line in _HELP]
 
 
@@ -165,3 +160,36 @@ def _percent(part: int, whole: int) -> float:
 
 def _mib(size_bytes: int) -> str:
     return f"{size_bytes / MiB:.0f} MiB"
+
+
+ROWS = (
+    container("MEMORY", "server", "4.0.0", "Commands on memory."),
+    Row("MEMORY|DOCTOR",
+        doctor, 2, "", None,
+        "server", "4.0.0", "O(1)",
+        "What is unusual about the server's memory, in words.",
+        tips="nondeterministic_output request_policy:all_shards"
+        " response_policy:special"),
+    Row("MEMORY|HELP",
+        help_, 2, "loading stale", None,
+        "server", "4.0.0", "O(1)", "What MEMORY can do."),
+    Row("MEMORY|MALLOC-STATS",
+        malloc_stats, 2, "", None,
+        "server", "4.0.0", "O(1)", "Says that there are none.",
+        tips="nondeterministic_output request_policy:all_shards"
+        " response_policy:special"),
+    Row("MEMORY|PURGE",
+        purge, 2, "", None,
+        "server", "4.0.0", "Depends on how much memory is taken",
+        "Gives memory that is no longer needed back to the system.",
+        tips="request_policy:all_shards response_policy:all_succeeded"),
+    Row("MEMORY|STATS",
+        stats, 2, "", None,
+        "server", "4.0.0", "O(1)", "What takes how much of the server's memory.",
+        tips="nondeterministic_output request_policy:all_shards"
+        " response_policy:special"),
+    Row("MEMORY|USAGE key [SAMPLES count]",
+        usage, -3, "readonly", one_key("RO", at=2),
+        "server", "4.0.0", "O(N) where N is the number of nodes",
+        "An estimate of the memory a key takes."),
+)  # fmt: skip

@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import wraps
 from hashlib import sha1
 from typing import Final
 
 from felixresp.commands.args import Args
-from felixresp.commands.command import Command, Flags
-from felixresp.commands.context import Answer, Context, Handler, Unfinished
+from felixresp.commands.command import Command, table_of
+from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import NO_AUTH, CommandError
-from felixresp.commands.operations.admin import container, show_sections
-from felixresp.commands.operations.introspection import Introspection
+from felixresp.commands.operations.admin import show_sections
+from felixresp.commands.operations.introspection import Introspection, rows
 from felixresp.commands.ports import own_host
+from felixresp.commands.row import Row, container
 from felixresp.protocol.reply import NIL_ARRAY, Error, Map, Reply, Simple
 
 # There is one master, named as in Sentinel's examples. Other names are rejected,
@@ -134,48 +134,40 @@ def _require_master(args: Args) -> None:
 
 
 def ckquorum(ctx: Context, args: Args) -> Reply:
-    """SENTINEL CKQUORUM master"""
     _require_master(args)
     count = len(_sentinels(ctx))
     return Simple(_ENOUGH % count) if count > 1 else Error(_ALONE)
 
 
 def get_master_addr_by_name(ctx: Context, args: Args) -> Reply:
-    """SENTINEL GET-MASTER-ADDR-BY-NAME master"""
     if args.bytes() != MASTER_NAME:
         return NIL_ARRAY
     return [_own_host(ctx), b"%d" % ctx.server.port]
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """SENTINEL HELP"""
     return [Simple(line) for line in _HELP]
 
 
 def master(ctx: Context, args: Args) -> Reply:
-    """SENTINEL MASTER master"""
     _require_master(args)
     return _master(ctx)
 
 
 def masters(ctx: Context, _args: Args) -> Reply:
-    """SENTINEL MASTERS"""
     return [_master(ctx)]
 
 
 def myid(ctx: Context, _args: Args) -> Reply:
-    """SENTINEL MYID"""
     return _id(_connected_sentinel(ctx))
 
 
 def replicas(_ctx: Context, args: Args) -> Reply:
-    """SENTINEL REPLICAS master"""
     _require_master(args)
     return ()
 
 
 def sentinels(ctx: Context, args: Args) -> Reply:
-    """SENTINEL SENTINELS master"""
     _require_master(args)
     return [_sentinel(address) for address in _sentinels(ctx)]
 
@@ -219,39 +211,59 @@ def _sentinel_section(ctx: Context) -> Mapping[str, object]:
     }
 
 
-_SUBCOMMANDS: Mapping[bytes, tuple[int, Handler]] = {
-    b"ckquorum": (3, ckquorum),
-    b"get-master-addr-by-name": (3, get_master_addr_by_name),
-    b"help": (2, help_),
-    b"master": (3, master),
-    b"masters": (2, masters),
-    b"myid": (2, myid),
-    b"replicas": (3, replicas),
-    b"sentinels": (3, sentinels),
-    b"slaves": (3, replicas),
-}
-
-
-def _subcommand(name: bytes, arity: int, handler: Handler) -> Command:
+def _authenticated(row: Row) -> Row:
     """Any authenticated user may run it: ACL rules cannot name SENTINEL."""
 
-    @wraps(handler)
     def run(ctx: Context, args: Args) -> Answer | Unfinished:
         if ctx.server.users.effective_user(ctx.client) is None:
             raise CommandError(NO_AUTH)
-        return handler(ctx, args)
+        return row.handler(ctx, args)
 
-    return Command(b"sentinel|" + name, arity, Flags.NO_AUTH, None, (), run)
+    return replace(row, handler=run, traits="no_auth")
 
 
 def sentinel_commands(plain: Mapping[bytes, Command]) -> Mapping[bytes, Command]:
     """Build the Sentinel port's command table from that of the plain port."""
     table = {name: plain[name] for name in _SHARED}
     for name, handler in ((b"info", info), (b"publish", publish), (b"role", role)):
-        table[name] = replace(plain[name], handler=handler)
-    verbs = {name: _subcommand(name, *row) for name, row in _SUBCOMMANDS.items()}
-    table[b"sentinel"] = Command(
-        b"sentinel", -2, Flags.NO_AUTH, None, (), container, verbs
-    )
-    table[b"command"] = Introspection(table).take_over(plain[b"command"])
+        table[name] = Command(replace(plain[name].row, handler=handler))
+    own = table_of([*map(_authenticated, ROWS), *rows(Introspection(table))])
+    for command in (own[b"sentinel"], *own[b"sentinel"].subcommands.values()):
+        command.categories = ()
+    table.update(own)
     return table
+
+
+ROWS = (
+    container("SENTINEL", "sentinel", "2.8.4",
+              "Commands for clients of Redis Sentinel, at sentinel-port."),
+    Row("SENTINEL|CKQUORUM master",
+        ckquorum, 3, "", None,
+        "sentinel", "2.8.4", "O(1)", "Whether a standby could take over."),
+    Row("SENTINEL|GET-MASTER-ADDR-BY-NAME master",
+        get_master_addr_by_name, 3, "", None,
+        "sentinel", "2.8.4", "O(1)", "The primary's address and port."),
+    Row("SENTINEL|HELP",
+        help_, 2, "", None,
+        "sentinel", "6.2.0", "O(1)", "What SENTINEL can do."),
+    Row("SENTINEL|MASTER master",
+        master, 3, "", None,
+        "sentinel", "2.8.4", "O(1)", "The primary's state."),
+    Row("SENTINEL|MASTERS",
+        masters, 2, "", None,
+        "sentinel", "2.8.4", "O(1)", "The primary's state, in a list."),
+    Row("SENTINEL|MYID",
+        myid, 2, "", None,
+        "sentinel", "6.2.0", "O(1)", "The ID of the server that was asked."),
+    Row("SENTINEL|REPLICAS master",
+        replicas, 3, "", None,
+        "sentinel", "5.0.0", "O(1)",
+        "An empty list: standbys serve no reads of their own."),
+    Row("SENTINEL|SENTINELS master",
+        sentinels, 3, "", None,
+        "sentinel", "2.8.4", "O(N) where N is the number of servers",
+        "The servers that have a sentinel-port."),
+    Row("SENTINEL|SLAVES",
+        replicas, 3, "", None,
+        "sentinel", "2.8.0", "O(1)", "The same as SENTINEL REPLICAS."),
+)  # fmt: skip

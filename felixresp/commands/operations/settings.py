@@ -19,6 +19,7 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.glob import matches
 from felixresp.commands.ports import PortKind
+from felixresp.commands.row import Row, container
 from felixresp.config import SETTINGS, InvalidSetting
 from felixresp.protocol.reply import OK, Map, Reply, Simple
 from felixresp.system.file_limit import raise_file_limit
@@ -57,7 +58,6 @@ _HELP = (
 
 
 def get(ctx: Context, args: Args) -> Reply:
-    """CONFIG GET parameter [parameter ...]"""
     found: dict[bytes, Reply] = {}
     patterns = args.rest()
     constants = _constants(ctx)
@@ -74,7 +74,6 @@ def get(ctx: Context, args: Args) -> Reply:
 
 
 def set_(ctx: Context, args: Args) -> Reply:
-    """CONFIG SET parameter value [parameter value ...]"""
     if args.remaining() % 2:
         raise CommandError(SYNTAX)
     constants = _constants(ctx)
@@ -119,19 +118,16 @@ def set_(ctx: Context, args: Args) -> Reply:
 
 
 def resetstat(ctx: Context, _args: Args) -> Reply:
-    """CONFIG RESETSTAT"""
     ctx.server.reset_statistics()
     return OK
 
 
 def rewrite(ctx: Context, _args: Args) -> Reply:
-    """CONFIG REWRITE"""
     ctx.server.rewrite_settings()
     return OK
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """CONFIG HELP"""
     return [Simple(line) for line in _HELP]
 
 
@@ -177,3 +173,29 @@ def _constants(ctx: Context) -> Mapping[str, str]:
         "cluster-enabled": enabled,
         **dict.fromkeys(_TLS_LINKS, "yes" if ctx.settings.tls_port else "no"),
     }
+
+
+ROWS = (
+    container("CONFIG", "server", "2.0.0", "Commands on settings."),
+    Row("CONFIG|GET parameter [parameter ...]",
+        get, -3, "admin noscript loading stale", None,
+        "server", "2.0.0", "O(N) where N is the number of settings",
+        "The values of settings."),
+    Row("CONFIG|HELP",
+        help_, 2, "loading stale", None,
+        "server", "5.0.0", "O(1)", "What CONFIG can do."),
+    Row("CONFIG|RESETSTAT",
+        resetstat, 2, "admin noscript loading stale", None,
+        "server", "2.0.0", "O(1)", "Sets the counters of INFO back.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+    Row("CONFIG|REWRITE",
+        rewrite, 2, "admin noscript loading stale", None,
+        "server", "2.8.0", "O(1)",
+        "Writes what CONFIG SET has changed into the settings file.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+    Row("CONFIG|SET parameter value [parameter value ...]",
+        set_, -4, "admin noscript loading stale", None,
+        "server", "2.0.0", "O(N) where N is the number of settings",
+        "Changes settings: all of the given ones, or none.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+)  # fmt: skip

@@ -14,6 +14,7 @@ from itertools import islice
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import BAD_SLOWLOG_COUNT, CommandError
+from felixresp.commands.row import Row, container
 from felixresp.config import Settings
 from felixresp.protocol.reply import OK, Reply, Simple
 
@@ -97,7 +98,6 @@ class Slowlog:
 
 
 def get(ctx: Context, args: Args) -> Reply:
-    """SLOWLOG GET [count]"""
     log = ctx.server.statistics.slowlog
     count = args.int(error=BAD_SLOWLOG_COUNT) if args else _DEFAULT_COUNT
     if count < -1:
@@ -116,18 +116,15 @@ def get(ctx: Context, args: Args) -> Reply:
 
 
 def len_(ctx: Context, _args: Args) -> Reply:
-    """SLOWLOG LEN"""
     return len(ctx.server.statistics.slowlog)
 
 
 def reset(ctx: Context, _args: Args) -> Reply:
-    """SLOWLOG RESET"""
     ctx.server.statistics.slowlog.clear()
     return OK
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """SLOWLOG HELP"""
     return [Simple(line) for line in _HELP]
 
 
@@ -173,3 +170,25 @@ def cut(arg: bytes, bytes_max: int) -> bytes:
 def _hide(argv: list[bytes], first: int, end: int) -> None:
     for index in range(first, min(end, len(argv))):
         argv[index] = _REDACTED
+
+
+ROWS = (
+    container("SLOWLOG", "server", "2.2.12", "Commands on slow commands."),
+    Row("SLOWLOG|GET [count]",
+        get, -2, "admin loading stale", None,
+        "server", "2.2.12", "O(N) where N is the number of entries",
+        "The last slow commands.",
+        tips="request_policy:all_nodes nondeterministic_output"),
+    Row("SLOWLOG|HELP",
+        help_, 2, "loading stale", None,
+        "server", "6.2.0", "O(1)", "What SLOWLOG can do."),
+    Row("SLOWLOG|LEN",
+        len_, 2, "admin loading stale", None,
+        "server", "2.2.12", "O(1)", "How many slow commands are recorded.",
+        tips="request_policy:all_nodes response_policy:agg_sum"
+        " nondeterministic_output"),
+    Row("SLOWLOG|RESET",
+        reset, 2, "admin loading stale", None,
+        "server", "2.2.12", "O(1)", "Forgets slow commands.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+)  # fmt: skip

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from felixresp.commands.command import Command, Flags
+from felixresp.commands.command import Command
 from felixresp.commands.context import After, Answer, Context, Outcome, Unfinished
 from felixresp.commands.operations.latency import LatencyEvents
 from felixresp.commands.operations.slowlog import Slowlog
+from felixresp.commands.row import Flags
 from felixresp.config import Settings
 from felixresp.engine.due import NEVER
 from felixresp.protocol.reply import Error

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from felixresp.commands.command import Command, Flags
+from felixresp.commands.command import Command
 from felixresp.commands.context import Block, Context, Outcome, Unfinished
 from felixresp.commands.error_texts import (
     SCRIPT_ARGUMENT_MISSING,
@@ -18,6 +18,7 @@ from felixresp.commands.error_texts import (
     lua_failure,
     script_failure,
 )
+from felixresp.commands.row import Flags
 from felixresp.commands.users.permission import check_permissions
 from felixresp.protocol.reply import Error, Reply
 

@@ -7,7 +7,7 @@ finds only scripts that SCRIPT LOAD or EVAL has loaded since the server started.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from felixresp.commands.args import Args
 from felixresp.commands.command import Command
@@ -25,6 +25,7 @@ from felixresp.commands.error_texts import (
     bad_subcommand,
     unknown_argument,
 )
+from felixresp.commands.row import Row, container, keys_counted
 from felixresp.commands.scripts.lock_scripts import SCRIPTS
 from felixresp.commands.scripts.script_run import ScriptRun
 from felixresp.protocol.reply import OK, Reply, Simple
@@ -61,19 +62,15 @@ class Scripting:
         self._commands = commands
 
     def eval_(self, ctx: Context, args: Args) -> Reply:
-        """EVAL script numkeys [key [key ...]] [arg [arg ...]]"""
         return self._eval(ctx, args, read_only=False)
 
     def eval_ro(self, ctx: Context, args: Args) -> Reply:
-        """EVAL_RO script numkeys [key [key ...]] [arg [arg ...]]"""
         return self._eval(ctx, args, read_only=True)
 
     def evalsha(self, ctx: Context, args: Args) -> Reply:
-        """EVALSHA sha1 numkeys [key [key ...]] [arg [arg ...]]"""
         return self._evalsha(ctx, args, read_only=False)
 
     def evalsha_ro(self, ctx: Context, args: Args) -> Reply:
-        """EVALSHA_RO sha1 numkeys [key [key ...]] [arg [arg ...]]"""
         return self._evalsha(ctx, args, read_only=True)
 
     def _eval(self, ctx: Context, args: Args, *, read_only: bool) -> Reply:
@@ -106,17 +103,14 @@ class Scripting:
 
 
 def load(ctx: Context, args: Args) -> Reply:
-    """SCRIPT LOAD script"""
     return _load(ctx, args.bytes())
 
 
 def exists(ctx: Context, args: Args) -> Reply:
-    """SCRIPT EXISTS sha1 [sha1 ...]"""
     return [int(sha1.lower() in ctx.server.scripts) for sha1 in args.rest()]
 
 
 def flush(ctx: Context, args: Args) -> Reply:
-    """SCRIPT FLUSH [ASYNC | SYNC]"""
     if not _is_flush_option(args):
         raise CommandError(BAD_SCRIPT_FLUSH)
     ctx.server.scripts.clear()
@@ -124,17 +118,14 @@ def flush(ctx: Context, args: Args) -> Reply:
 
 
 def kill(_ctx: Context, _args: Args) -> Reply:
-    """SCRIPT KILL"""
     raise CommandError(NO_SCRIPT_RUNS)
 
 
 def script_help(_ctx: Context, _args: Args) -> Reply:
-    """SCRIPT HELP"""
     return [Simple(line) for line in _SCRIPT_HELP]
 
 
 def function_flush(_ctx: Context, args: Args) -> Reply:
-    """FUNCTION FLUSH [ASYNC | SYNC]"""
     if args.remaining() > 1:
         raise bad_subcommand(b"function", args.argv[1])  # noqa: EM101
     if not _is_flush_option(args):
@@ -143,7 +134,6 @@ def function_flush(_ctx: Context, args: Args) -> Reply:
 
 
 def function_list(_ctx: Context, args: Args) -> Reply:
-    """FUNCTION LIST [LIBRARYNAME library-name-pattern] [WITHCODE]"""
     seen = set()
     while args:
         option, arg = args.peek().upper(), args.bytes()
@@ -158,7 +148,6 @@ def function_list(_ctx: Context, args: Args) -> Reply:
 
 
 def function_help(_ctx: Context, _args: Args) -> Reply:
-    """FUNCTION HELP"""
     return [Simple(line) for line in _FUNCTION_HELP]
 
 
@@ -184,3 +173,75 @@ def _is_flush_option(args: Args) -> bool:
     """Whether the rest is empty, SYNC or ASYNC, which are all equivalent here."""
     rest = [arg.upper() for arg in args.rest()]
     return rest in ([], [b"SYNC"], [b"ASYNC"])
+
+
+def rows(handlers: Scripting) -> Sequence[Row]:
+    return (
+        Row("EVAL script numkeys [key [key ...]] [arg [arg ...]]",
+            handlers.eval_, -3,
+            "noscript stale skip_monitor no_mandatory_keys @scripting",
+            keys_counted(2, "RW access update"),
+            "scripting", "2.6.0", "Depends on the script",
+            "Runs a script: one of redis-py's Lock.",
+            note="We cannot tell how the keys will be used so we assume the worst, RW"
+            " and UPDATE"),
+        Row("EVALSHA sha1 numkeys [key [key ...]] [arg [arg ...]]",
+            handlers.evalsha, -3,
+            "noscript stale skip_monitor no_mandatory_keys @scripting",
+            keys_counted(2, "RW access update"),
+            "scripting", "2.6.0", "Depends on the script",
+            "Runs a script that was loaded."),
+        Row("EVALSHA_RO sha1 numkeys [key [key ...]] [arg [arg ...]]",
+            handlers.evalsha_ro, -3,
+            "readonly noscript stale skip_monitor no_mandatory_keys @scripting",
+            keys_counted(2, "RO access"),
+            "scripting", "7.0.0", "Depends on the script",
+            "Runs a script that was loaded, without its writes."),
+        Row("EVAL_RO script numkeys [key [key ...]] [arg [arg ...]]",
+            handlers.eval_ro, -3,
+            "readonly noscript stale skip_monitor no_mandatory_keys @scripting",
+            keys_counted(2, "RO access"),
+            "scripting", "7.0.0", "Depends on the script",
+            "Runs a script, without its writes.",
+            note="We cannot tell how the keys will be used so we assume the worst, RO"
+            " and ACCESS"),
+    )  # fmt: skip
+
+
+ROWS = (
+    container("FUNCTION", "scripting", "7.0.0",
+              "Commands on function libraries; there are none."),
+    Row("FUNCTION|FLUSH [ASYNC | SYNC]",
+        function_flush, -2, "write noscript @scripting", None,
+        "scripting", "7.0.0", "O(1)", "Deletes all function libraries.",
+        tips="request_policy:all_shards response_policy:all_succeeded"),
+    Row("FUNCTION|HELP",
+        function_help, 2, "loading stale @scripting", None,
+        "scripting", "7.0.0", "O(1)", "What FUNCTION can do."),
+    Row("FUNCTION|LIST [LIBRARYNAME library-name-pattern] [WITHCODE]",
+        function_list, -2, "noscript @scripting", None,
+        "scripting", "7.0.0", "O(1)", "The function libraries: none.",
+        tips="nondeterministic_output_order"),
+    container("SCRIPT", "scripting", "2.6.0", "Commands on scripts."),
+    Row("SCRIPT|EXISTS sha1 [sha1 ...]",
+        exists, -3, "noscript @scripting", None,
+        "scripting", "2.6.0", "O(N) where N is the number of scripts",
+        "Whether scripts are loaded.",
+        tips="request_policy:all_shards response_policy:agg_logical_and"),
+    Row("SCRIPT|FLUSH [ASYNC | SYNC]",
+        flush, -2, "noscript @scripting", None,
+        "scripting", "2.6.0", "O(1)", "Forgets the loaded scripts.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+    Row("SCRIPT|HELP",
+        script_help, 2, "loading stale @scripting", None,
+        "scripting", "5.0.0", "O(1)", "What SCRIPT can do."),
+    Row("SCRIPT|KILL",
+        kill, 2, "noscript allow_busy @scripting", None,
+        "scripting", "2.6.0", "O(1)", "Ends the script that runs: there is never one.",
+        tips="request_policy:all_shards response_policy:one_succeeded"),
+    Row("SCRIPT|LOAD script",
+        load, 3, "noscript stale @scripting", None,
+        "scripting", "2.6.0", "O(N) where N is the length of the script",
+        "Loads a script for EVALSHA.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+)  # fmt: skip

@@ -37,6 +37,7 @@ from felixresp.commands.error_texts import (
     wrong_arity,
 )
 from felixresp.commands.lookup import Mark, placed_ids, settled_mark
+from felixresp.commands.row import Row, one_key
 from felixresp.commands.streams.idempotence import Producer, take_producer
 from felixresp.config import Settings
 from felixresp.engine.errors import IDTooSmall
@@ -73,7 +74,6 @@ _LIMIT_MAX = 1_000_000
 
 
 def xadd(ctx: Context, args: Args) -> Reply:
-    """XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]"""  # noqa: E501
     argv = args.argv
     key, db = argv[1], ctx.client.db
     if argv[2] == b"*":  # Fast path: no options.
@@ -110,25 +110,21 @@ def xadd(ctx: Context, args: Args) -> Reply:
 
 
 def xlen(ctx: Context, args: Args) -> Reply:
-    """XLEN key"""
     stream = ctx.keyspace.read_stream(ctx.client.db, args.bytes())
     return stream.length if stream else 0
 
 
 def xrange(ctx: Context, args: Args) -> Reply:
-    """XRANGE key start end [COUNT count]"""
     key, start, end = args.bytes(), args.bytes(), args.bytes()
     return _range(ctx, args, key, start, end, reverse=False)
 
 
 def xrevrange(ctx: Context, args: Args) -> Reply:
-    """XREVRANGE key end start [COUNT count]"""
     key, end, start = args.bytes(), args.bytes(), args.bytes()
     return _range(ctx, args, key, start, end, reverse=True)
 
 
 def xdel(ctx: Context, args: Args) -> Reply:
-    """XDEL key id [id ...]"""
     stream = ctx.keyspace.stream(ctx.client.db, args.bytes())
     if stream is None:
         return 0
@@ -137,7 +133,6 @@ def xdel(ctx: Context, args: Args) -> Reply:
 
 
 def xtrim(ctx: Context, args: Args) -> Reply:
-    """XTRIM key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]"""  # noqa: E501
     key = args.bytes()
     options = TrimOptions()
     while args:
@@ -150,7 +145,6 @@ def xtrim(ctx: Context, args: Args) -> Reply:
 
 
 def xsetid(ctx: Context, args: Args) -> Reply:
-    """XSETID key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]"""
     key, last_id = args.bytes(), args.id()
     entries_added: int | None = None
     max_deleted_id = 0
@@ -371,7 +365,6 @@ class TrimOptions:
 
 
 def xdelex(ctx: Context, args: Args) -> Reply:
-    """XDELEX key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"""
     stream = ctx.keyspace.stream(ctx.client.db, args.bytes())
     policy, raw_ids = _policy_and_ids(args)
     if stream is None:
@@ -382,7 +375,6 @@ def xdelex(ctx: Context, args: Args) -> Reply:
 
 
 def xackdel(ctx: Context, args: Args) -> Reply:
-    """XACKDEL key group [KEEPREF | DELREF | ACKED] IDS numids <id | receipt> [<id | receipt> ...]"""  # noqa: E501
     stream = ctx.keyspace.read_stream(ctx.client.db, args.bytes())
     name = args.bytes()
     policy, raw_ids = _policy_and_ids(args)
@@ -414,3 +406,48 @@ def _policy_and_ids(args: Args) -> tuple[bytes, Sequence[bytes]]:
         else:
             raise CommandError(SYNTAX)
     return policy or KEEPREF, raw_ids
+
+
+ROWS = (
+    Row("XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED]"
+        " [IDMPAUTO pid | IDMP pid iid] [<MAXLEN | MINID> [= | ~] threshold"
+        " [LIMIT count]] <* | id> field value [field value ...]",
+        xadd, -5, "write denyoom fast @stream", one_key("RW update"),
+        "stream", "5.0.0", "O(1), or O(N) when N entries are trimmed",
+        "Appends an entry.",
+        tips="nondeterministic_output",
+        note="UPDATE instead of INSERT because of the optional trimming feature"),
+    Row("XDELEX key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
+        xdelex, -5, "write fast @stream", one_key("RW delete"),
+        "stream", "8.2.0", "O(log N + G) for every ID, of G groups",
+        "Deletes entries, with regard to the groups that need them."),
+    Row("XDEL key id [id ...]",
+        xdel, -3, "write fast @stream", one_key("RW delete"),
+        "stream", "5.0.0", "O(log N) for every ID", "Deletes entries."),
+    Row("XLEN key",
+        xlen, 2, "readonly fast @stream", one_key("RO"),
+        "stream", "5.0.0", "O(1)", "The number of entries in a stream."),
+    Row("XRANGE key start end [COUNT count]",
+        xrange, -4, "readonly @stream", one_key("RO access"),
+        "stream", "5.0.0", "O(log N + M) where M is the number of entries read",
+        "Entries in a range of IDs."),
+    Row("XREVRANGE key end start [COUNT count]",
+        xrevrange, -4, "readonly @stream", one_key("RO access"),
+        "stream", "5.0.0", "O(log N + M) where M is the number of entries read",
+        "Entries in a range of IDs, from the last one back."),
+    Row("XSETID key last-id [ENTRIESADDED entries-added]"
+        " [MAXDELETEDID max-deleted-id]",
+        xsetid, -3, "write denyoom fast @stream", one_key("RW update"),
+        "stream", "5.0.0", "O(1)", "Sets a stream's last ID and counters."),
+    Row("XTRIM key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]"
+        " [KEEPREF | DELREF | ACKED]",
+        xtrim, -4, "write @stream", one_key("RW delete"),
+        "stream", "5.0.0", "O(N) where N is the number of entries deleted",
+        "Deletes a stream's oldest entries.",
+        tips="nondeterministic_output"),
+    Row("XACKDEL key group [KEEPREF | DELREF | ACKED] IDS numids <id | receipt>"
+        " [<id | receipt> ...]",
+        xackdel, -6, "write fast @stream @manage", one_key("RW update delete"),
+        "stream", "8.2.0", "O(log N + G) for every ID, of G groups",
+        "Finishes entries and deletes them."),
+)  # fmt: skip

@@ -22,6 +22,7 @@ from felixresp.commands.error_texts import (
     given_twice,
     without_producer,
 )
+from felixresp.commands.row import Row, one_key
 from felixresp.engine.streams.producers import History, Tracked, configure, remember
 from felixresp.protocol.reply import OK, Reply
 
@@ -61,7 +62,6 @@ def take_producer(args: Args, before: Producer | None) -> Producer | None:
 
 
 def xcfgset(ctx: Context, args: Args) -> Reply:
-    """XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]"""
     stream = ctx.keyspace.stream(ctx.client.db, args.bytes())
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
@@ -89,7 +89,6 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
 
 
 def xidmprecord(ctx: Context, args: Args) -> Reply:
-    """XIDMPRECORD key pid iid id"""
     key, pid, iid = args.bytes(), args.bytes(), args.bytes()
     if not pid:
         raise CommandError(PID_EMPTY)
@@ -109,3 +108,15 @@ def xidmprecord(ctx: Context, args: Args) -> Reply:
     elif known != id_:
         raise CommandError(IID_OF_ANOTHER_ENTRY)
     return OK
+
+
+ROWS = (
+    Row("XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]",
+        xcfgset, -2, "write fast @stream", one_key("RW update"),
+        "stream", "8.6.0", "O(1)",
+        "Sets how long, and how many, idempotent IDs are remembered."),
+    Row("XIDMPRECORD key pid iid id",
+        xidmprecord, 5, "write denyoom fast @stream", one_key("RW update"),
+        "stream", "8.6.2", "O(1)",
+        "Remembers an idempotent ID of an entry that is there."),
+)  # fmt: skip

@@ -30,6 +30,7 @@ from felixresp.commands.error_texts import (
     only_xreadgroup,
 )
 from felixresp.commands.lookup import member_of
+from felixresp.commands.row import Row, keys_after
 from felixresp.commands.streams.delivery import hand_out, read_after, wait
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.poll import idle_since
@@ -43,7 +44,6 @@ _SIZED_BYTES_MAX = 64 * 1024 * 1024  # XREAD with MAXSIZE builds its reply in me
 
 
 def xread(ctx: Context, args: Args) -> Answer:
-    """XREAD [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] STREAMS key [key ...] <id | $ | +> [<id | $ | +> ...]"""  # noqa: E501
     request = parse(ctx, args, for_group=False)
     _count_reads(ctx, request)
     wanted = _streams_after(ctx, request)
@@ -98,7 +98,6 @@ def _streams_after(
 
 
 def xreadgroup(ctx: Context, args: Args) -> Answer:
-    """XREADGROUP GROUP group consumer [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]"""  # noqa: E501
     request = parse(ctx, args, for_group=True)
     _count_reads(ctx, request)
     keys, name = request.keys, request.group
@@ -317,3 +316,19 @@ def _positive(args: Args, error: bytes) -> int:
     if value <= 0:
         raise CommandError(error)
     return value
+
+
+ROWS = (
+    Row("XREAD [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize]"
+        " [BLOCK milliseconds] STREAMS key [key ...] <id | $ | +> [<id | $ | +> ...]",
+        xread, -4, "readonly blocking @stream", keys_after(b"STREAMS", 1, "RO access"),
+        "stream", "5.0.0", "O(log N + M) where M is the number of entries read",
+        "Entries after an ID, of several streams; can wait for them."),
+    Row("XREADGROUP GROUP group consumer [COUNT count] [MAXCOUNT maxcount]"
+        " [MAXSIZE maxsize] [BLOCK milliseconds] [CLAIM min-idle-time]"
+        " [NOACK] STREAMS key [key ...] id [id ...]",
+        xreadgroup, -7, "write blocking @stream @consume",
+        keys_after(b"STREAMS", 4, "RO access"),
+        "stream", "5.0.0", "O(log N + M) where M is the number of entries handed out",
+        "Claims entries for a consumer of a group; can wait for them."),
+)  # fmt: skip

@@ -13,6 +13,7 @@ from felixresp.commands.error_texts import (
     bad_subcommand,
     no_group_for_key,
 )
+from felixresp.commands.row import Row, container, one_key
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Consumer
 from felixresp.engine.groups.group import Group
@@ -47,7 +48,6 @@ _Pair = tuple[Reply, Reply]
 
 
 def stream(ctx: Context, args: Args) -> Reply:
-    """XINFO STREAM key [FULL [COUNT count]]"""
     argv = args.argv
     found = _stream(ctx, args.bytes())
     if not args:
@@ -72,7 +72,6 @@ def stream(ctx: Context, args: Args) -> Reply:
 
 
 def groups(ctx: Context, args: Args) -> Reply:
-    """XINFO GROUPS key"""
     return [
         Map(
             (
@@ -89,7 +88,6 @@ def groups(ctx: Context, args: Args) -> Reply:
 
 
 def consumers(ctx: Context, args: Args) -> Reply:
-    """XINFO CONSUMERS key group"""
     key, name = args.bytes(), args.bytes()
     group = _stream(ctx, key).group(name)
     if group is None:
@@ -109,7 +107,6 @@ def consumers(ctx: Context, args: Args) -> Reply:
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """XINFO HELP"""
     return [Simple(line) for line in _HELP]
 
 
@@ -250,3 +247,23 @@ def _full_consumer(
         pending,
         encode(rows, resp) if rows else b"*0\r\n",
     )
+
+
+ROWS = (
+    container("XINFO", "stream", "5.0.0", "Facts about streams and groups."),
+    Row("XINFO|CONSUMERS key group",
+        consumers, 4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "5.0.0", "O(N) where N is the number of consumers",
+        "Facts about a group's consumers.",
+        tips="nondeterministic_output"),
+    Row("XINFO|GROUPS key",
+        groups, 3, "readonly @stream", one_key("RO access", at=2),
+        "stream", "5.0.0", "O(N) where N is the number of groups",
+        "Facts about a stream's groups."),
+    Row("XINFO|HELP",
+        help_, 2, "loading stale @stream", None,
+        "stream", "5.0.0", "O(1)", "What XINFO can do."),
+    Row("XINFO|STREAM key [FULL [COUNT count]]",
+        stream, -3, "readonly @stream", one_key("RO access", at=2),
+        "stream", "5.0.0", "O(1), or O(N) with FULL", "Facts about a stream."),
+)  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Client, Context, Outcome, disconnect
 from felixresp.commands.error_texts import CommandError, bad_subcommand, wrong_arity
+from felixresp.commands.row import Row, container
 from felixresp.commands.users.acl_texts import (
     BAD_PASSWORD_BITS,
     BAD_USER_NAME,
@@ -74,7 +75,6 @@ _HELP = (
 
 
 def cat(ctx: Context, args: Args) -> Reply:
-    """ACL CAT [category]"""
     if args.remaining() > 1:
         raise bad_subcommand(b"acl", args.argv[1])  # noqa: EM101
     if not args:
@@ -87,7 +87,6 @@ def cat(ctx: Context, args: Args) -> Reply:
 
 
 def deluser(ctx: Context, args: Args) -> Answer:
-    """ACL DELUSER username [username ...]"""
     names = args.rest()
     if DEFAULT_USER in names:
         raise CommandError(DEFAULT_USER_STAYS)
@@ -97,7 +96,6 @@ def deluser(ctx: Context, args: Args) -> Answer:
 
 
 def dryrun(ctx: Context, args: Args) -> Reply:
-    """ACL DRYRUN username command [arg [arg ...]]"""
     name, request = args.bytes(), args.rest()
     users = ctx.server.users
     user = users.get(name)
@@ -122,7 +120,6 @@ def dryrun(ctx: Context, args: Args) -> Reply:
 
 
 def genpass(ctx: Context, args: Args) -> Reply:
-    """ACL GENPASS [bits]"""
     if args.remaining() > 1:
         raise bad_subcommand(b"acl", args.argv[1])  # noqa: EM101
     bits = args.int() if args else _BITS
@@ -133,7 +130,6 @@ def genpass(ctx: Context, args: Args) -> Reply:
 
 
 def getuser(ctx: Context, args: Args) -> Reply:
-    """ACL GETUSER username"""
     user = ctx.server.users.get(args.bytes())
     if user is None:
         return None
@@ -149,17 +145,14 @@ def getuser(ctx: Context, args: Args) -> Reply:
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    """ACL HELP"""
     return [Simple(line) for line in _HELP]
 
 
 def list_(ctx: Context, _args: Args) -> Reply:
-    """ACL LIST"""
     return [bytes(user) for user in ctx.server.users.all()]
 
 
 def load(ctx: Context, _args: Args) -> Answer:
-    """ACL LOAD"""
     file = _users_file(ctx)
     try:
         removed = ctx.server.users.load(ctx.server.users_file.read(), file)
@@ -177,7 +170,6 @@ def load(ctx: Context, _args: Args) -> Answer:
 
 
 def log(ctx: Context, args: Args) -> Reply:
-    """ACL LOG [count | RESET]"""
     if args.remaining() > 1:
         raise bad_subcommand(b"acl", args.argv[1])  # noqa: EM101
     refusals = ctx.server.users.refusals
@@ -189,7 +181,6 @@ def log(ctx: Context, args: Args) -> Reply:
 
 
 def save(ctx: Context, _args: Args) -> Reply:
-    """ACL SAVE"""
     _users_file(ctx)
     try:
         ctx.server.users_file.write(ctx.server.users.dump())
@@ -199,7 +190,6 @@ def save(ctx: Context, _args: Args) -> Reply:
 
 
 def setuser(ctx: Context, args: Args) -> Answer:
-    """ACL SETUSER username [rule [rule ...]]"""
     name = args.bytes()
     if not is_user_name(name):
         raise CommandError(BAD_USER_NAME)
@@ -218,12 +208,10 @@ def setuser(ctx: Context, args: Args) -> Answer:
 
 
 def users(ctx: Context, _args: Args) -> Reply:
-    """ACL USERS"""
     return list(ctx.server.users.names())
 
 
 def whoami(ctx: Context, _args: Args) -> Reply:
-    """ACL WHOAMI"""
     return ctx.user
 
 
@@ -270,3 +258,60 @@ def _users_file(ctx: Context) -> bytes:
     if not file:
         raise CommandError(NO_USERS_FILE)
     return file.encode("utf-8", "surrogateescape")
+
+
+ROWS = (
+    container("ACL", "server", "6.0.0", "Users and their rights."),
+    Row("ACL|CAT [category]",
+        cat, -2, "noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of commands",
+        "The categories, or the commands of one."),
+    Row("ACL|DELUSER username [username ...]",
+        deluser, -3, "admin noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of connections",
+        "Deletes users and closes their connections.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+    Row("ACL|DRYRUN username command [arg [arg ...]]",
+        dryrun, -4, "admin noscript loading stale", None,
+        "server", "7.0.0", "O(1)",
+        "Whether a user may run a command, without running it."),
+    Row("ACL|GENPASS [bits]",
+        genpass, -2, "noscript loading stale", None,
+        "server", "6.0.0", "O(1)", "A random password."),
+    Row("ACL|GETUSER username",
+        getuser, 3, "admin noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of the user's rules",
+        "What a user may do."),
+    Row("ACL|HELP",
+        help_, 2, "loading stale", None,
+        "server", "6.0.0", "O(1)", "What ACL can do."),
+    Row("ACL|LIST",
+        list_, 2, "admin noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of users",
+        "Every user, as in the ACL file."),
+    Row("ACL|LOAD",
+        load, 2, "admin noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of users",
+        "Takes the users of the ACL file."),
+    Row("ACL|LOG [count | RESET]",
+        log, -2, "admin noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of entries shown",
+        "What was refused to whom."),
+    Row("ACL|SAVE",
+        save, 2, "admin noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of users",
+        "Writes the ACL file.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+    Row("ACL|SETUSER username [rule [rule ...]]",
+        setuser, -3, "admin noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of rules",
+        "Creates or changes a user.",
+        tips="request_policy:all_nodes response_policy:all_succeeded"),
+    Row("ACL|USERS",
+        users, 2, "admin noscript loading stale", None,
+        "server", "6.0.0", "O(N) where N is the number of users",
+        "The names of all users."),
+    Row("ACL|WHOAMI",
+        whoami, 2, "noscript loading stale", None,
+        "server", "6.0.0", "O(1)", "The connection's user."),
+)  # fmt: skip

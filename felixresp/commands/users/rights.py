@@ -16,7 +16,6 @@ from functools import lru_cache
 
 from felixresp.commands.command import READ_OPTIONS, Command
 from felixresp.commands.glob import Match
-from felixresp.commands.key_uses import uses_of
 
 
 class Reason(IntEnum):
@@ -222,7 +221,7 @@ def _keys(
         for index, key in _stream_keys(request):
             yield index, key, read, write
         return
-    uses = uses_of(command, request)
+    uses = keys.uses_in(request)
     for at, index in enumerate(keys.indexes(request)):
         read, write = _needs(uses[min(at, len(uses) - 1)])
         yield index, request[index], read, write

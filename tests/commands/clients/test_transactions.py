@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from felixresp.commands.args import Args
+from felixresp.commands.command import Command
 from felixresp.commands.context import Answer, Block, Context, Monitor, Outcome
 from felixresp.commands.fast_path import FAST_PATHS
 from felixresp.commands.table import COMMANDS
@@ -27,7 +28,7 @@ def run(driver: Driver, *lines: str) -> list[Answer]:
 def queue(driver: Driver, handler: Callable[[Context, Args], Answer]) -> None:
     """Let EXEC run GET with another handler."""
     driver.run("MULTI")
-    command = replace(COMMANDS[b"get"], handler=handler)
+    command = Command(replace(COMMANDS[b"get"].row, handler=handler))
     driver.client.queued = [(command, [b"GET", b"a"])]
 
 

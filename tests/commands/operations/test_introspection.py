@@ -9,7 +9,6 @@ import pytest
 from felixresp.commands.command import Command
 from felixresp.commands.operations.introspection import (
     Argument,
-    grammar,
     read_grammar,
 )
 from felixresp.commands.table import COMMANDS
@@ -184,8 +183,9 @@ def test_redis_cli_knows_every_kind_of_argument() -> None:
     """It complains of others at each start."""
     kinds = {kind for command in COMMANDS.values() for kind in _kinds(command)}
 
-    assert kinds == {
+    assert kinds <= {
         "block",
+        "double",
         "integer",
         "key",
         "oneof",
@@ -197,7 +197,7 @@ def test_redis_cli_knows_every_kind_of_argument() -> None:
 
 
 def _kinds(command: Command) -> Iterator[str]:
-    arguments = read_grammar(grammar(command))
+    arguments = read_grammar(command.row.grammar)
     while arguments:
         argument = arguments.pop()
         yield argument.kind

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from felixresp.commands.command import Command
-from felixresp.commands.operations.introspection import grammar
 from felixresp.commands.table import COMMANDS
 from felixresp.protocol.reply import OK, Error
 from tests.commands.driver import Driver
@@ -294,7 +293,7 @@ def test_who_has_not_signed_in_manages_nothing(driver: Driver) -> None:
 
 def test_a_command_is_in_consume_or_manage_where_it_names_a_group() -> None:
     for command in every_command():
-        words = grammar(command).split()
+        words = command.row.grammar.split()
 
         assert command.names_group == ("group" in words), command.name
         if command.names_group and command.name != b"xreadgroup":
