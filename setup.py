@@ -57,6 +57,7 @@ HOT = {
     "engine": [
         "due",
         "errors",
+        "evictable",
         "ids",
         "ledger",
         "message_changes",

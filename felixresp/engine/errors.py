@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from felixresp.engine.evictable import Evictable
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.streams.nodes import Node
-    from felixresp.engine.streams.stream import Stream
+    from felixresp.engine.value import Value
 
 
 class EngineError(Exception):
@@ -40,12 +40,12 @@ class IDsExhausted(EngineError):
 
 
 class NotResident(Exception):
-    """The verb needs evicted nodes or groups: load them and call it again."""
+    """The verb needs evicted nodes, chunks or groups: load them and call it again."""
 
     def __init__(
-        self, stream: Stream, nodes: Sequence[Node], groups: Sequence[Group] = ()
+        self, stream: Value, nodes: Sequence[Evictable], groups: Sequence[Group] = ()
     ) -> None:
-        super().__init__(f"stream {stream.number}: {len(nodes)} nodes")
+        super().__init__(f"value {stream.number}: {len(nodes)} nodes")
         self.stream = stream
         self.nodes = nodes
         self.groups = groups

@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import gc
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final
 
 from felixresp.clock import SystemClock
@@ -25,11 +26,13 @@ from felixresp.config import Settings
 from felixresp.engine.changes import Change
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.ids import format_id
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, Slice
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import lose
+from felixresp.engine.value import Value
 from felixresp.log import log_line, restart_process
 from felixresp.protocol.reply import Error
 from felixresp.server.backups import Backups
@@ -234,6 +237,9 @@ class Partition:
     def read_slice(self, part: Slice) -> bytes:
         """Read a deferred part of a reply and release it, even on Unreadable."""
         try:
+            if ahead := [node for node in part.ahead if not node.resident]:
+                with suppress(Unreadable):  # Its own slice reports a damaged node.
+                    self._read(part.stream, ahead)
             if not part.node.resident:
                 self._read(part.stream, [part.node])
             return part.bytes()
@@ -244,15 +250,16 @@ class Partition:
         finally:
             part.release()
 
-    def _read(self, stream: Stream, nodes: Iterable[Node]) -> None:
+    def _read(self, stream: Value, nodes: Iterable[Evictable]) -> None:
         """Load nodes, and schedule a tick that shrinks the cache to its limit again."""
         self.store.read(stream, nodes)
         self.tick_soon()
 
-    def _drop_damaged(self, stream: Stream, damage: Unreadable) -> None:
+    def _drop_damaged(self, stream: Value, damage: Unreadable) -> None:
         node, key = damage.node, stream.key.decode("latin-1")
         line = str(damage)
         is_current = self.keyspace.get(stream.db, stream.key) is stream
+        assert isinstance(stream, Stream) and isinstance(node, Node)  # noqa: PT018
         if is_current and lose(stream, node):
             self.entries_lost += node.live
             first, last = format_id(node.first), format_id(node.last)

@@ -16,10 +16,11 @@ from typing import Protocol
 
 from felixresp.config import Settings
 from felixresp.engine.changes import Change
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
 
 
 class StoreError(Exception):
@@ -33,7 +34,7 @@ class Corrupt(StoreError):
 class Unreadable(Corrupt):
     """A node's payload is damaged or missing."""
 
-    def __init__(self, message: str, node: Node) -> None:
+    def __init__(self, message: str, node: Evictable) -> None:
         super().__init__(message)
         self.node = node
 
@@ -153,7 +154,7 @@ class Store(Protocol):
         """
         ...
 
-    def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
+    def read(self, stream: Value, nodes: Iterable[Evictable]) -> None:
         """Load the payload and index of evicted nodes.
 
         Raises Unreadable for the first damaged node; those before it are loaded.

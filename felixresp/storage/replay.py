@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from felixresp.engine.errors import NotResident
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.streams.nodes import Node
-from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
 from felixresp.storage.base import Recovered
 from felixresp.storage.formats.codec import Decoder, Undecodable
 
@@ -20,7 +20,7 @@ class Replay:
     """Applies commits to a keyspace. ``read`` loads the nodes that a change needs."""
 
     def __init__(
-        self, keyspace: Keyspace, read: Callable[[Stream, Iterable[Node]], None]
+        self, keyspace: Keyspace, read: Callable[[Value, Iterable[Evictable]], None]
     ) -> None:
         self.changes = 0
         self._keyspace = keyspace

@@ -1,4 +1,4 @@
-"""The cache of sealed nodes: eviction, and which nodes a verb asks to load.
+"""The cache of sealed nodes and list chunks: eviction, and which nodes to load.
 
 Only nodes whose payload is in the store can be evicted, oldest first. Between
 checkpoints the total may exceed the limit by what is not stored yet.
@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from felixresp.engine.errors import NotResident
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.nodes import Node
 
@@ -35,19 +36,19 @@ class NodeCache:
     def __init__(self) -> None:
         self.bytes = 0
         # A plain dict would scan all its deleted slots to find the first key.
-        self._stored: OrderedDict[Node, None] = OrderedDict()
+        self._stored: OrderedDict[Evictable, None] = OrderedDict()
 
-    def sealed(self, node: Node) -> None:
+    def sealed(self, node: Evictable) -> None:
         self.bytes += node.kept_bytes
 
-    def stored(self, nodes: Iterable[Node]) -> None:
+    def stored(self, nodes: Iterable[Evictable]) -> None:
         """Mark the nodes as stored, which makes them evictable."""
         for node in nodes:
             node.stored = True
             if node.payload is not None:
                 self._stored[node] = None
 
-    def load(self, node: Node, payload: bytes, index: bytes) -> None:
+    def load(self, node: Evictable, payload: bytes, index: bytes) -> None:
         """Reload an evicted node. One that was dropped is not counted."""
         if node.payload is None:
             node.payload, node.index = payload, index
@@ -55,8 +56,8 @@ class NodeCache:
                 self.bytes += node.kept_bytes
                 self._stored[node] = None
 
-    def forget(self, node: Node) -> None:
-        """Release a node that its stream dropped. A pinned one keeps its payload."""
+    def forget(self, node: Evictable) -> None:
+        """Release a node that its value dropped. A pinned one keeps its payload."""
         self.bytes -= node.kept_bytes
         node.stored = False
         self._stored.pop(node, None)

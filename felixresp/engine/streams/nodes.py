@@ -16,17 +16,16 @@ import struct
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from felixresp.build_info import COMPILED
 from felixresp.config import Settings
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.ids import SEQ_MAX, EntryID
+from felixresp.engine.value import Value
 
 if COMPILED:
     from felixresp import native
-
-if TYPE_CHECKING:
-    from felixresp.engine.streams.stream import Stream
 
 
 INDEX_BYTES = 20  # Per entry; see encode_index().
@@ -87,57 +86,43 @@ def decode_fields(entry: bytes) -> list[bytes]:
     return fields
 
 
-class Node:
+class Node(Evictable):
     """One run of entries. Open while ``ids`` and ``entries`` are lists."""
 
     __slots__ = (
-        "count",
-        "dead",
         "entries",
         "field_names",
-        "first",
         "first_ms",
         "first_seq",
         "ids",
-        "index",
         "last",
         "listpack_bytes",
-        "live",
-        "payload",
-        "pins",
         "raw_bytes",
-        "stored",
     )
 
     def __init__(self, first: EntryID) -> None:
-        self.first = first
+        super().__init__(first)
         self.first_ms = first >> 64
         self.first_seq = first & SEQ_MAX
         self.last = first
-        self.count = 0  # Includes deleted entries.
-        self.live = 0
-        self.dead = 0  # Bit i is set where entry i is deleted.
         self.listpack_bytes = _LISTPACK_EMPTY_BYTES
         # The first entry's field names, decoded on demand.
         self.field_names: list[bytes] | None = None
         self.ids: list[EntryID] | None = []
         self.entries: list[bytes] | None = []
         self.raw_bytes = 0  # Maintained only while the node is open.
-        self.payload: bytes | None = None
-        self.index: bytes | None = None
-        self.pins = 0  # Unsent slices that still need the payload.
-        self.stored = False  # Payload and index are in the store.
 
     @property
     def resident(self) -> bool:
         return self.entries is not None or self.payload is not None
 
     @property
-    def kept_bytes(self) -> int:
-        """Bytes that evicting the node would free."""
-        if self.payload is None or self.index is None:
-            return 0
-        return len(self.payload) + len(self.index)
+    def index_bytes(self) -> int:
+        return self.count * INDEX_BYTES
+
+    def encoded(self, positions: Sequence[int]) -> bytes:
+        view = View(self)
+        return b"".join([view.entry(i) for i in positions])
 
     def append(self, id_: EntryID, entry: bytes, size: int) -> None:
         assert self.ids is not None and self.entries is not None  # noqa: PT018
@@ -193,9 +178,6 @@ class Node:
         """Return the IDs and end offsets of a resident sealed node."""
         assert self.index is not None
         return decode_index(self.index, self.count)
-
-    def evict(self) -> None:
-        self.payload = self.index = None
 
 
 class View:
@@ -254,15 +236,19 @@ class View:
 
 
 class Slice:
-    """Live entries of one node, read lazily when the socket can take them.
+    """Live items of one node or chunk, read lazily when the socket can take them.
 
     A slice remembers the deletions as they were when the command ran, and pins the
     node: a pinned node's payload is not deleted from the store before it is read.
+    ``ahead`` has the nodes of this and later slices, to be loaded together.
     """
 
-    __slots__ = ("_dead", "_positions", "node", "stream")
+    __slots__ = ("_dead", "_positions", "ahead", "node", "stream")
 
-    def __init__(self, stream: Stream, node: Node, positions: Sequence[int]) -> None:
+    def __init__(
+        self, stream: Value, node: Evictable, positions: Sequence[int]
+    ) -> None:
+        self.ahead: Sequence[Evictable] = ()
         self.stream = stream
         self.node = node
         self._positions = positions
@@ -278,9 +264,8 @@ class Slice:
 
     def bytes(self) -> bytes:
         """Return the raw entries. The node must be resident."""
-        view = View(self.node)
         live = [i for i in self._positions if not self._dead >> i & 1]
-        return b"".join([view.entry(i) for i in live])
+        return self.node.encoded(live)
 
     def release(self) -> None:
         """Unpin the node. Call once, when the slice is sent or dropped."""

@@ -13,12 +13,14 @@ from contextlib import AbstractContextManager, suppress
 from threading import Event, Thread
 from typing import Protocol
 
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import StreamSnapshot
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.image import Reader, WriteFailed
 from felixresp.storage.formats.records import State, ValueSnapshot
@@ -32,7 +34,7 @@ _PAUSE_S = 0.001
 class Image(Protocol):
     """The database that holds the last checkpoint's records."""
 
-    def read(self, stream: int, nodes: Iterable[Node], cache: NodeCache) -> None:
+    def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:
         """Load the nodes' payloads and indexes. Raises Unreadable."""
         ...
 
@@ -194,7 +196,7 @@ class Checkpoint:
                 ledger.unsaved[original] = None
         return self._dropped
 
-    def _load_pinned(self, stream: Stream, nodes: Iterable[Node]) -> None:
+    def _load_pinned(self, stream: Value, nodes: Iterable[Evictable]) -> None:
         """Load nodes that unsent replies still need, before their records are
         deleted."""
         for node in nodes:

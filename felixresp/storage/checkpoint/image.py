@@ -10,6 +10,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol
 
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.keyspace import Keyspace
@@ -135,7 +136,7 @@ def load_node(
     place: str,
     key: bytes,
     data: bytes | memoryview | None,
-    node: Node,
+    node: Evictable,
     cache: NodeCache,
 ) -> None:
     """Load a node's payload and index from its record. Raises Unreadable."""

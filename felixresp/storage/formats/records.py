@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 from felixresp.engine.changes import Tally
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.consumers.handouts import Attempt, Consumer
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
@@ -21,7 +22,7 @@ from felixresp.engine.ids import SEQ_MAX, EntryID
 from felixresp.engine.keys.packing import ID_BYTES, pack_id, unpack_id
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.ledger import Ledger
-from felixresp.engine.streams.nodes import INDEX_BYTES, Node
+from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.producers import History, Producers, Tracked
 from felixresp.engine.streams.snapshots import (
     CLAIMED,
@@ -254,9 +255,9 @@ def encode_payload(index: bytes, payload: bytes) -> bytes:
     return b"".join((_VERSION, index, payload))
 
 
-def decode_payload(node: Node, data: bytes | memoryview) -> tuple[bytes, bytes]:
+def decode_payload(node: Evictable, data: bytes | memoryview) -> tuple[bytes, bytes]:
     """Return (payload, index) of a verified record."""
-    split = 1 + node.count * INDEX_BYTES
+    split = 1 + node.index_bytes
     if len(data) < split + CHECK_BYTES or not is_known(data[0]):
         raise ValueError(len(data))
     return bytes(data[split:-CHECK_BYTES]), bytes(data[1:split])

@@ -18,10 +18,10 @@ from typing import Any
 import lmdb
 
 from felixresp.config import MiB
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.cache import NodeCache
-from felixresp.engine.streams.nodes import Node
 from felixresp.storage.base import Corrupt, StoreError
 from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
@@ -245,7 +245,7 @@ class CheckpointFile:
             return None
         return records.decode_state(open_record(str(self._path), _STATE, data))
 
-    def read(self, stream: int, nodes: Iterable[Node], cache: NodeCache) -> None:
+    def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:
         """Load the nodes' payloads and indexes. Raises Unreadable."""
         try:
             with self._begin(buffers=True) as txn:

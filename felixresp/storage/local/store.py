@@ -15,11 +15,12 @@ from struct import Struct
 from typing import Final
 
 from felixresp.config import MiB, Settings
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.recovery import evict_idle_groups
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
 from felixresp.storage.base import (
     Batch,
     Corrupt,
@@ -318,7 +319,7 @@ class JournalStore:
         if self._space.short and not was_short:
             self._hurry = True
 
-    def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
+    def read(self, stream: Value, nodes: Iterable[Evictable]) -> None:
         self._database.read(stream.number, nodes, self._keyspace.ledger.cache)
 
     def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:

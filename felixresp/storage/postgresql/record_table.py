@@ -15,10 +15,10 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from felixresp.config import MiB
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.cache import NodeCache
-from felixresp.engine.streams.nodes import Node
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
@@ -140,7 +140,7 @@ class RecordTable:
         """Load evicted groups. Raises Corrupt, StoreError."""
         image.read_groups(self._reader(), groups)
 
-    def read(self, stream: int, nodes: Iterable[Node], cache: NodeCache) -> None:
+    def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:
         """Bring the nodes' payloads and indexes into memory. Raises Unreadable."""
         wanted = {records.node_key(stream, node.first): node for node in nodes}
         if wanted:

@@ -11,9 +11,9 @@ from contextlib import suppress
 from threading import Thread
 from typing import Final
 
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.streams.nodes import Node
-from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
 from felixresp.storage.base import Corrupt, Recovered, StoreError
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import Position
@@ -85,7 +85,7 @@ class Recovery:
         place = self._table.place
         return Corrupt(f"{place}: frame {self._seq} {why}: restore a backup")
 
-    def _read(self, stream: Stream, nodes: Iterable[Node]) -> None:
+    def _read(self, stream: Value, nodes: Iterable[Evictable]) -> None:
         self._table.read(stream.number, nodes, self.keyspace.ledger.cache)
 
 

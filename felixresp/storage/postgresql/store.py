@@ -17,11 +17,12 @@ from typing import Final
 
 from felixresp.clock import boot_seconds
 from felixresp.config import MiB, Settings
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.recovery import evict_idle_groups
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
 from felixresp.storage.base import (
     Batch,
     Corrupt,
@@ -376,7 +377,7 @@ class PostgresStore(SharedStore):
     def after_commit(self) -> None:
         self._checkpointer.throttle()
 
-    def read(self, stream: Stream, nodes: Iterable[Node]) -> None:
+    def read(self, stream: Value, nodes: Iterable[Evictable]) -> None:
         self._records.read(stream.number, nodes, self._keyspace.ledger.cache)
 
     def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
