@@ -33,17 +33,21 @@ if TYPE_CHECKING:
     from mypy_extensions import i64
 
 
-INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
+INT64_MIN: Final = -(2**63)
+INT64_MAX: Final = 2**63 - 1
 
 NO_LIMIT: Final = 2**63
 _SHORT_DIGITS: Final = 15  # A number this short is never out of range.
 
 # int() alone would accept b"1_0", b"+1", b" 1" and b"01".
-_INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+_INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
 def integer(arg: bytes, error: bytes = NOT_AN_INTEGER) -> int:
     """Parse a signed 64-bit integer in canonical form."""
+    short = short_number(arg)
+    if short >= 0:
+        return short
     if _INTEGER.fullmatch(arg):
         value = int(arg)
         if INT64_MIN <= value <= INT64_MAX:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
+from felixresp.protocol.doubles import format_double
 from felixresp.protocol.reply import (
     OK,
     Double,
@@ -34,7 +35,6 @@ _BULK_HEADERS: Final = [b"$%d\r\n" % size for size in range(256)]
 _ARRAY_HEADERS: Final = [b"*%d\r\n" % count for count in range(256)]
 _OK: Final = b"+OK\r\n"  # Shared: an EXEC reply may contain it thousands of times.
 _LINE_ENDS = bytes.maketrans(b"\r\n", b"  ")
-_INTEGRAL_MAX = 1e17  # From here on Redis 7.0 writes an exponent.
 
 
 class LargeBulk(NamedTuple):
@@ -115,7 +115,8 @@ def _bool(reply: bool, resp: int, parts: Parts) -> None:
 
 
 def _float(reply: float, resp: int, parts: Parts) -> None:
-    _double(Double(_format_float(reply)), resp, parts)
+    text = format_double(reply)
+    parts.append(encode_short(text) if resp == 2 else b",%b\r\n" % text)
 
 
 def _double(reply: Double, resp: int, parts: Parts) -> None:
@@ -123,12 +124,6 @@ def _double(reply: Double, resp: int, parts: Parts) -> None:
         _bulk(reply.text, resp, parts)
     else:
         parts.append(b",%b\r\n" % reply.text)
-
-
-def _format_float(number: float) -> bytes:
-    if number.is_integer() and abs(number) < _INTEGRAL_MAX:
-        return b"%d" % number
-    return repr(number).encode()
 
 
 def _simple(reply: Simple, _resp: int, parts: Parts) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from felixresp.commands.args import INT64_MAX, INT64_MIN, Args
+from felixresp.commands.args import INT64_MAX, INT64_MIN, Args, integer
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
     BAD_DATA_FORMAT,
@@ -45,7 +45,7 @@ _FREQ_MAX = 255
 
 def exists(ctx: Context, args: Args) -> Reply:
     db = ctx.client.db
-    return sum(ctx.keyspace.read(db, key) is not None for key in args.rest())
+    return len([key for key in args.rest() if ctx.keyspace.read(db, key) is not None])
 
 
 def touch(ctx: Context, args: Args) -> Reply:
@@ -246,7 +246,7 @@ def _expire(
 ) -> int:
     key, when = args.bytes(), args.bytes()
     options = _expire_options(args)
-    time_ms = Args((when,), 0).int() * ms_per_unit
+    time_ms = integer(when) * ms_per_unit
     expire_ms = time_ms + since_ms
     if time_ms < INT64_MIN or expire_ms > INT64_MAX:
         raise invalid_expire(command)
@@ -387,7 +387,7 @@ def _options(args: Args) -> _Options:
 
 
 def _expire_ms(ctx: Context, ttl: bytes, *, absolute: bool) -> int | None:
-    ttl_ms = Args((ttl,), 0).int()
+    ttl_ms = integer(ttl)
     if ttl_ms < 0:
         raise CommandError(BAD_TTL)
     if not ttl_ms:

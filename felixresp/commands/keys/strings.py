@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
 from decimal import Decimal, InvalidOperation
 from fractions import Fraction
+from typing import Final
 
 from felixresp.commands.args import INT64_MAX, INT64_MIN, Args, integer
 from felixresp.commands.context import Context
@@ -44,7 +44,7 @@ EXPIRIES = {
 }
 _CONDITIONS = frozenset((b"NX", b"XX"))
 _SET_OPTIONS = _CONDITIONS | COMPARISONS | {b"GET"}
-READ_BYTES = 8192  # Longer than any number, so no more of a value needs to be read.
+READ_BYTES: Final = 8192  # Longer than any number: no more of a value is read.
 _BYTES_MAX = 5 * 1024  # A number's text must be shorter than this.
 _DECIMAL = re.compile(rb"[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
 _HEXADECIMAL = re.compile(
@@ -59,15 +59,15 @@ _POWER_DIGITS_MAX = 6  # A longer binary exponent is out of range.
 _PLACES = 17
 
 
-@dataclass(slots=True)
 class _Options:
-    condition: bytes = b""
-    comparison: bytes = b""
-    expected: bytes = b""  # The operand of the comparison.
-    get: bool = False
-    no_expiry: bool = False  # KEEPTTL, or GETEX's PERSIST.
-    expiry: bytes = b""
-    expiry_arg: bytes = b""
+    def __init__(self) -> None:
+        self.condition = b""
+        self.comparison = b""
+        self.expected = b""  # The operand of the comparison.
+        self.get = False
+        self.no_expiry = False  # KEEPTTL, or GETEX's PERSIST.
+        self.expiry = b""
+        self.expiry_arg = b""
 
 
 def set_(ctx: Context, args: Args) -> Reply:
@@ -419,8 +419,8 @@ def rounded(number: Fraction) -> Fraction | None:
     unit = Fraction(2) ** max(exponent, _EXPONENT_MIN)
     if size >= unit * 2**_DIGITS:  # The estimate can be one too low.
         unit *= 2
-    rounded = round(number / unit) * unit
-    return None if abs(rounded) >= 2**_EXPONENT_MAX else rounded
+    nearest = round(number / unit) * unit
+    return None if abs(nearest) >= 2**_EXPONENT_MAX else nearest
 
 
 def _use_of_set(request: Sequence[bytes]) -> str:

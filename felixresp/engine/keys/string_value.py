@@ -60,7 +60,8 @@ class String(Value):
         return len(self._data)
 
     def slice(self, start: int, end: int) -> bytes:
-        return bytes(self._data[start:end])
+        data = self._data
+        return data[start:end] if isinstance(data, bytes) else bytes(data[start:end])
 
     def apply(self, change: StringSet | StringWritten) -> None:
         if isinstance(change, StringSet):
