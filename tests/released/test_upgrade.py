@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 import sys
 import time
@@ -11,18 +12,23 @@ from pathlib import Path
 
 import pytest
 
+from felixresp.storage.postgresql.schema import FORMAT
 from tests.crash.history import Event
 from tests.crash.load import Client, Load, read_final
 from tests.crash.owners import FLAGS, VISIBILITY_MS
 from tests.crash.report import Report
 from tests.needs import require
-from tests.postgresql import store_flags
-from tests.server_process import ServerProcess, free_port
+from tests.postgresql import execute, query, store_flags
+from tests.server_process import DidNotStart, ServerProcess, free_port
+from tests.waiting import until
 
 LAST_RELEASE = "fbdb3e1934ca429b25f64cb1857f998a9551872b"  # 0.2.0
 ROOT = Path(__file__).parents[2]
 NEW = ()  # no wrapper: the code under test
 ANSWERS = 200  # that the clients get between two steps
+ROLLBACKS = """
+select xact_rollback from pg_stat_database where datname = current_database()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -95,7 +101,12 @@ def servers(database: str, tmp_path: Path) -> Iterator[Deployment]:
         yield Deployment(stack, tmp_path, database)
 
 
-def test_a_rolling_upgrade_loses_nothing(old, servers):
+def stored_format(url: str) -> int:
+    return query(url, "select format from felixresp.cluster")[0][0]
+
+
+@pytest.mark.parametrize("kill", [False, True], ids=["stopped", "killed"])
+def test_a_rolling_upgrade_loses_nothing(old, servers, database, kill):
     first, second = servers.ports
     servers.begin(old, old)
     with Client(second).redis as client:
@@ -104,8 +115,9 @@ def test_a_rolling_upgrade_loses_nothing(old, servers):
         user = client.acl_getuser("worker")
 
     servers.replace(second, NEW)  # new relays to old
-    servers.replace(first, old)  # old relays to new
-    servers.replace(first, NEW)
+    assert stored_format(database) == 1
+    servers.replace(first, NEW, kill=kill)
+    assert stored_format(database) == FORMAT
 
     assert servers.violations() == []
     with Client(first).redis as client:
@@ -113,11 +125,57 @@ def test_a_rolling_upgrade_loses_nothing(old, servers):
         assert client.acl_getuser("worker") == user
 
 
-def test_each_release_takes_over_from_a_killed_primary_of_the_other(old, servers):
+def test_a_new_standby_can_be_rolled_back(old, servers, database):
     first, second = servers.ports
     servers.begin(old, NEW)
 
-    servers.replace(first, old, kill=True)
-    servers.replace(second, old, kill=True)  # a rollback
+    servers.replace(second, old)
+    assert query(database, "select count(*) from felixresp.node") == [(2,)]
+    servers.replace(first, old)
 
+    assert stored_format(database) == 1
     assert servers.violations() == []
+
+
+def test_an_old_standby_never_takes_over_upgraded_data(old, database, tmp_path):
+    """The wrong order: the old standby proxies, and tries in vain when it is alone."""
+    with ExitStack() as stack:
+
+        def start(release) -> ServerProcess:
+            flags = store_flags(database)
+            server = ServerProcess.start(tmp_path, *flags, wrapper=release)
+            return stack.enter_context(server)
+
+        def call(server: ServerProcess, *words):
+            with Client(server.port).redis as client:
+                return client.execute_command(*words)
+
+        first, forgotten = start(old), start(old)
+        call(first, "SET", "k", "old")
+        forgotten.process.send_signal(signal.SIGSTOP)
+        first.kill()
+        new = start(NEW)
+        call(new, "APPEND", "k", " new")
+        forgotten.process.send_signal(signal.SIGCONT)
+        assert call(forgotten, "GET", "k") == b"old new"
+        assert call(new, "INFO", "replication")["servers_standing_by"] == 0
+
+        assert new.terminate() == 0
+        ((before,),) = query(database, ROLLBACKS)
+        until(lambda: query(database, ROLLBACKS)[0][0] > before + 5)
+        assert query(database, "select node from felixresp.partition") == [(None,)]
+        assert call(start(NEW), "GET", "k") == b"old new"
+
+    with pytest.raises(DidNotStart, match=f"format version {FORMAT} is unknown"):
+        ServerProcess.start(tmp_path, *store_flags(database), wrapper=old)
+
+
+def test_a_role_that_could_not_upgrade_the_tables_is_told_as_a_standby(
+    old, database, tmp_path
+):
+    with ServerProcess.start(tmp_path, *store_flags(database), wrapper=old):
+        execute(database, "create role guest login in role pg_read_all_data")
+        flags = store_flags(database.replace("//postgres@", "//guest@"))
+
+        with pytest.raises(DidNotStart, match="only their owner may"):
+            ServerProcess.start(tmp_path, *flags)

@@ -289,7 +289,7 @@ def test_a_store_that_refused_to_open_can_be_tried_again(
 
 @pytest.mark.parametrize(
     ("what", "version"),
-    [("SEGMENT", 7), ("FRAME", 7), ("FRAME", 1), ("RECORD", 7), ("RECORD", 2)],
+    [("SEGMENT", 7), ("FRAME", 7), ("FRAME", 2), ("RECORD", 99), ("RECORD", 4)],
 )
 def test_an_unknown_version_is_refused_by_name(
     what: str, version: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

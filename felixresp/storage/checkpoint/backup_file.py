@@ -20,7 +20,7 @@ from felixresp.storage.checkpoint.image import NAMES, Reader, Rows, open_record
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 
-VERSION = 1
+VERSION = 2  # Version 1 has fewer tables.
 _MAGIC = b"felixbak"
 _HEAD = Struct("<8sB")  # Magic, version.
 _TABLE = Struct("<BB")  # Tag, length of the table name that follows.

@@ -92,7 +92,7 @@ def open_record(place: str, key: bytes, data: bytes) -> bytes:
     """
     if data and not records.is_known(data[0]):
         where = f"{place}, key {key.hex()}"
-        refuse_unknown(data[0], records.RECORD_VERSION, where)
+        refuse_unknown(data[0], records.RECORD_VERSION, where, records.OLDEST_VERSION)
     if not records.checksum_ok(key, data):
         raise records.damaged(place, key)
     return data[: -records.CHECK_BYTES]

@@ -18,7 +18,8 @@ from zlib import crc32
 from felixresp.storage.base import Corrupt, StoreError
 
 SEGMENT_VERSION = 1
-FRAME_VERSION = 3  # Also covers the encoding of changes; see codec.py.
+FRAME_VERSION = 4  # Also covers the encoding of changes; see codec.py.
+_OLDEST_FRAME_VERSION = 3  # The same frames, with fewer kinds of change.
 BLOCK_BYTES: Final = 512
 
 _NAME = re.compile(r"journal-(\d{16})")
@@ -85,8 +86,8 @@ def read_salt(data: mmap, path: Path, number: int) -> bytes:
     raise Corrupt(msg)
 
 
-def refuse_unknown(version: int, known: int, location: str) -> None:
-    if version != known:
+def refuse_unknown(version: int, known: int, location: str, oldest: int = 1) -> None:
+    if not oldest <= version <= known:
         msg = (
             f"{location}: format version {version} is unknown to this felixresp,"
             f" which reads version {known}; use the release that wrote it"
@@ -121,7 +122,8 @@ def read_frame(data: mmap, offset: int, salt: bytes, seq_min: int) -> Frame | No
     sealed = salt + _SEALED.pack(version, flags, seq, length)
     if crc32(payload, crc32(sealed)) != check:
         return None
-    refuse_unknown(version, FRAME_VERSION, f"frame {seq} at offset {offset}")
+    location = f"frame {seq} at offset {offset}"
+    refuse_unknown(version, FRAME_VERSION, location, _OLDEST_FRAME_VERSION)
     return Frame(seq, payload, align(start + length), not flags & _UNSYNCED)
 
 

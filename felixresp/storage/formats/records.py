@@ -52,8 +52,8 @@ from felixresp.storage.formats.stream_codec import (
     encode_tracked,
 )
 
-RECORD_VERSION = 6
-OLDEST_VERSION = 5  # Same records, but LMDB held each payload in one piece.
+RECORD_VERSION = 7
+OLDEST_VERSION = 5  # Later versions only add to it, so one reader serves them all.
 _VERSION = bytes((RECORD_VERSION,))
 CHECK_BYTES = 4
 _CRC_RESIDUE = 0x2144DF1C  # The crc32 of any data followed by its own crc32.

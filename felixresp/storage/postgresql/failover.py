@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from felixresp.clock import boot_seconds
 from felixresp.storage.postgresql.connecting import MISCONFIGURED
 from felixresp.storage.postgresql.link import Link, Links
-from felixresp.storage.postgresql.schema import read_secret
+from felixresp.storage.postgresql.schema import begin_upgrade, is_outdated, read_secret
 from felixresp.storage.shared import Owner, Peer
 
 _LOG = logging.getLogger(__name__)
@@ -62,17 +62,21 @@ _OWNER: Final = "select node, epoch, seq from felixresp.partition where id = 0"
 _TAKE: Final = """
 with deposed as (delete from felixresp.node where id = $2 and beat = $3 returning id),
 old as (
-    select clean from felixresp.partition
+    select stopped_cleanly from felixresp.partition
     where id = 0 and node is not distinct from $2
         and ($3 is null or exists(select from deposed))
     for update)
-update felixresp.partition p set node = $1, epoch = epoch + 1, clean = false
-from old where id = 0 returning epoch, seq, old.clean, p.ctid
+update felixresp.partition p set node = $1, epoch = epoch + 1, stopped_cleanly = false
+from old where id = 0 returning epoch, seq, old.stopped_cleanly, p.ctid
 """
 _GIVE_BACK: Final = """
-with given as (update felixresp.partition set node = null, clean = $2 where node = $1)
+with given as
+    (update felixresp.partition set node = null, stopped_cleanly = $2 where node = $1)
 delete from felixresp.node where id = $1
 """
+_LEAVE: Final = "delete from felixresp.node where id = $1"
+# Standbys of this release join again. Older ones do not, and so no longer count.
+_DISMISS_OTHERS: Final = "delete from felixresp.node where id <> $1"
 
 
 class Owned(NamedTuple):
@@ -98,8 +102,14 @@ async def take(
     link: Link, node: str, owner: str | None, beat: int | None = None
 ) -> Owned | None:
     """Own the data under the next epoch. None unless ``owner`` still has it, and its
-    heartbeat is still ``beat``."""
+    heartbeat is still ``beat``. Older tables are upgraded in the same transaction."""
+    if upgrading := await is_outdated(link):
+        await begin_upgrade(link)
     rows = await link.fetch(_TAKE, node, owner, beat)
+    if upgrading:
+        if rows:
+            await link.execute(_DISMISS_OTHERS, node)
+        await link.execute("commit" if rows else "rollback")
     return Owned(*rows[0]) if rows else None
 
 
@@ -182,9 +192,15 @@ class Ownership:
     async def leave(self, *, clean: bool) -> None:
         """If this server owns the data, a standby may take over at once; ``clean`` as
         Owned has it. Raises one of TROUBLE."""
+
+        async def give_back() -> None:
+            if await is_outdated(link):  # Then this server was only a standby.
+                await link.execute(_LEAVE, self._node)
+            else:
+                await link.execute(_GIVE_BACK, self._node, clean)
+
         self._stop_heartbeat()
         with self._links.temporary(_SILENCE_S / 2) as link:
-            give_back = partial(link.execute, _GIVE_BACK, self._node, clean)
             await link.retry(give_back, _SILENCE_S, MISCONFIGURED)
 
     async def _watch(

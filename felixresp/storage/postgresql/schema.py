@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from secrets import token_hex
 
+from felixresp.storage.base import StoreError
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.postgresql.link import Link
 
-FORMAT = 1
+FORMAT = 2
 _EXISTS = """
 select to_regnamespace('felixresp') is not null,
     to_regclass('felixresp.cluster') is not null
@@ -21,7 +22,7 @@ _TABLES = """
 create table felixresp.cluster (format int not null, secret text not null);
 create table felixresp.partition (
     id int primary key, epoch bigint not null, node text, seq bigint not null,
-    clean bool not null);
+    stopped_cleanly bool not null);
 create table felixresp.node (
     id text primary key, host text not null, port int not null,
     redirect_port int not null, sentinel_port int not null,
@@ -46,8 +47,20 @@ select format, secret,
     (select substring(value for 1) from felixresp.record
      where partition = 0 and part = 'state' and key = 'state'),
     (select bool_and(to_regclass('felixresp.' || name || '_pkey') is not null)
-     from unnest(array['partition', 'node', 'frame', 'record', 'setting']) as name)
+     from unnest(array['partition', 'node', 'frame', 'record', 'setting']) as name),
+    (select pg_has_role(relowner, 'usage') from pg_class
+     where oid = to_regclass('felixresp.partition'))
 from felixresp.cluster
+"""
+_IS_OUTDATED = f"select from felixresp.cluster where format < {FORMAT}"
+_RAISE_FORMAT = (
+    f"update felixresp.cluster set format = {FORMAT} where format < {FORMAT}"
+)
+# A running standby of format 1 never reads the format again. Its takeover needs this
+# column, and so fails from now on. An autovacuum yields within the timeout.
+_UPGRADE = """
+set local lock_timeout = '1500ms';
+alter table felixresp.partition rename clean to stopped_cleanly
 """
 
 
@@ -68,12 +81,31 @@ async def make_tables(link: Link) -> None:
 async def read_secret(link: Link) -> str:
     """What only the servers of this store know. Raises StoreError for data that this
     release cannot read, and Incomplete during a restore."""
-    for format_, secret, version, complete in await link.fetch(_IDENTITY):
+    for format_, secret, version, complete, is_owner in await link.fetch(_IDENTITY):
         refuse_unknown(format_, FORMAT, "the tables in PostgreSQL")
         if version and not records.is_known(version[0]):
             where = "the checkpoint in PostgreSQL"
-            refuse_unknown(version[0], records.RECORD_VERSION, where)
+            known, oldest = records.RECORD_VERSION, records.OLDEST_VERSION
+            refuse_unknown(version[0], known, where, oldest)
+        if complete and format_ < FORMAT and not is_owner:
+            msg = (
+                "the tables in PostgreSQL need an upgrade, which only their owner may"
+                " make: connect as that role, or make this role the owner"
+            )
+            raise StoreError(msg)
         if complete:
             return str(secret)
     msg = "the tables lack rows or primary keys, as during a restore"
     raise Incomplete(msg)
+
+
+async def is_outdated(link: Link) -> bool:
+    """Whether the tables still have the format of an earlier release."""
+    return bool(await link.fetch(_IS_OUTDATED))
+
+
+async def begin_upgrade(link: Link) -> None:
+    """Raise the format in a transaction, which the caller ends."""
+    await link.execute("begin")
+    if await link.execute(_RAISE_FORMAT) == "UPDATE 1":  # Or another server did.
+        await link.execute(_UPGRADE)
