@@ -50,11 +50,15 @@ HOT = {
     ".": ["build_info", "clock", "config"],
     "commands": ["args", "context", "dispatch", "fast_path", "lookup"],
     "commands/clients": ["exec_loop"],
+    "commands/collections": [
+        "lookup",
+    ],
     "commands/groups": ["xdlq_filters", "xdlq_reasons", "xoverview_totals"],
     "commands/operations": ["statistics"],
     "commands/streams": ["delivery"],
     "commands/users": ["user"],
     "engine": [
+        "collection_changes",
         "due",
         "errors",
         "evictable",
@@ -63,7 +67,17 @@ HOT = {
         "message_changes",
         "rates",
         "string_changes",
+        "upkeep",
         "value",
+    ],
+    "engine/collections": [
+        "collection",
+        "deltas",
+        "hash_value",
+        "member_collection",
+        "members",
+        "set_value",
+        "words",
     ],
     "engine/groups": [
         "applying",

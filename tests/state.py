@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import dropwhile
 from typing import Any
 
+from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
@@ -37,6 +38,10 @@ def _describe_value(value: Value, now_ms: int) -> dict[str, Any]:
     common = {"number": value.number, "expire_ms": value.expire_ms}
     if isinstance(value, Stream):
         return common | describe_stream(value, now_ms)
+    if isinstance(value, MemberCollection):
+        pages = value.members().pages
+        members = {member: held for page in pages for member, held in page.items()}
+        return common | {"type": value.TYPE, "members": members}
     assert isinstance(value, String)
     return common | {"data": value.data}
 

@@ -19,7 +19,8 @@ The class attributes are the change table:
 ``event``      the name of its keyspace event, empty where it has none; a field
                where the verb gives the name, which is not stored
 
-The busiest rows of the table are in message_changes.py and string_changes.py.
+The busiest rows of the table are in message_changes.py, string_changes.py and
+collection_changes.py.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
+from felixresp.engine.collection_changes import Edited as Edited
 from felixresp.engine.ids import EntryID
 from felixresp.engine.message_changes import Appended as Appended
 from felixresp.engine.message_changes import Claimed as Claimed
@@ -525,6 +527,7 @@ class Ready:
 
 Change = (
     Created | Dropped | Renamed | Restored | Swapped | Flushed | ExpirySet | StringSet
+    | Edited
     | StringWritten | Appended | Deleted | Trimmed | Thinned | Lost | StreamSet
     | Remembered | Repeated | ProducersSet | GroupCreated | GroupDestroyed | GroupMoved
     | ConsumerCreated | ConsumerDeleted | Delivered | Claimed | Extended | Forced

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from felixresp.config import Settings
 from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.rates import Rates
+from felixresp.engine.upkeep import Upkeep
 
 if TYPE_CHECKING:
     from felixresp.engine.changes import Change
@@ -70,6 +71,10 @@ class Ledger:
         self.rates = Rates()
         self.unsaved: dict[Value, None] = {}  # Dirty since the last snapshot.
         self.dropped: list[Value] = []
+        # Values from this number on were created after the last snapshot began, so no
+        # checkpoint has them. Before the first snapshot another server's may.
+        self._unstored_from = NEVER
+        self.upkeep = Upkeep()
         self._saving: dict[Value, None] = {}  # In the snapshot, but not read yet.
         self._read_early: list[Any] = []
 
@@ -145,7 +150,8 @@ class Ledger:
         self.read_before(value)  # Journal frames after the snapshot may refer to it.
         self.unsaved.pop(value, None)
         self.rates.moved.pop(value, None)
-        self.dropped.append(value)
+        if value.number < self._unstored_from:
+            self.dropped.append(value)
 
     def drop_all(self, values: Collection[Value], db: int | None) -> None:
         """Record that all values of ``db`` (None: of all databases) were removed.
@@ -170,6 +176,7 @@ class Ledger:
         """
         assert not self._saving and not self._read_early  # noqa: PT018
         self._saving, self.unsaved = self.unsaved, {}
+        self._unstored_from = self.next_number
         self.epoch += 1
         dropped, self.dropped = self.dropped, []
         return dropped

@@ -37,6 +37,10 @@ class Value:
         """Estimate the size without the key, from ``samples`` parts (0: from all)."""
         raise NotImplementedError
 
+    def has_parts(self) -> bool:
+        """Whether a checkpoint has records of it besides the one in ``values``."""
+        return False
+
     def snapshot(self) -> Any:
         """Return a copy that a checkpoint can write while the value keeps changing."""
         raise NotImplementedError

@@ -29,6 +29,7 @@ from felixresp.engine.changes import (
     Renamed,
     Swapped,
 )
+from felixresp.engine.collection_changes import Edited
 from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.group import Group
@@ -207,7 +208,9 @@ class Waiters:
     def note(self, changes: list[Change], touched: dict[BlockedKey, None]) -> None:
         """Add to ``touched`` the keys whose waiters these changes may unblock."""
         for change in changes:
-            if type(change) is Appended:  # Fast path for the most common type.
+            if (
+                type(change) is Appended or type(change) is Edited
+            ):  # Fast path for the most common type.
                 self._touch(change.target.db, change.target.key, touched)
             elif change.WAKES:
                 self._wake(change, touched)

@@ -26,6 +26,7 @@ from felixresp.engine.changes import (
     Change,
     Created,
     Delivered,
+    Edited,
     Finished,
     Flushed,
     Restored,
@@ -123,6 +124,9 @@ class Committer:
                 waits = change.target.durable_claims
             elif type(change) is StringSet:
                 data_bytes = len(change.data)
+            elif type(change) is Edited:
+                for word in change.words:
+                    data_bytes += len(word) + 1
             elif type(change) is not Finished and type(change) is not Created:
                 if not change.DURABLE:
                     continue

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from felixresp.config import Settings
 from felixresp.engine import changes
 from felixresp.engine.changes import Change, Tally
+from felixresp.engine.collections.hash_value import Hash
 from felixresp.engine.groups.applying import GROUP_CHANGES
 from felixresp.engine.groups.consumers.handouts import Consumer, Member
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
@@ -76,6 +77,7 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     },
     changes.Swapped: {"first": dbs, "second": dbs},
     changes.ExpirySet: {"expire_ms": st.none() | times},
+    changes.Edited: {"op": st.integers(0, 255), "words": st.lists(texts, max_size=5)},
     changes.StringSet: {"data": texts},
     changes.StringWritten: {"offset": counts, "data": texts},
     changes.Appended: {
@@ -157,6 +159,8 @@ class Targets:
     def __init__(self) -> None:
         self.keyspace = Keyspace(Settings())
         self.string = self.keyspace.set_string(0, b"string", b"")
+        self.hash = Hash(self.keyspace.ledger, self.keyspace.ledger.number(), 0, b"h")
+        self.keyspace.add(self.hash)
         self.stream = self.keyspace.create_stream(0, b"stream")
         self.group = self.keyspace.create_group(self.stream, b"group", 0, None)
         self.consumer = Consumer(1, b"alice")
@@ -165,6 +169,7 @@ class Targets:
     def change(self, kind: type[Change], fields: dict[str, Any]) -> Change:
         fields_of = signature(kind).parameters
         others: dict[type[Change], Any] = {
+            changes.Edited: self.hash,
             changes.StringSet: self.string,
             changes.StringWritten: self.string,
             changes.Swapped: self.keyspace,

@@ -61,6 +61,9 @@ def apply_flushed(change: Flushed) -> None:
             if isinstance(value, Stream):
                 ledger.read_before(value)
                 forget_stream(value)
+    for large in [value for value in ledger.upkeep.large if value.db == db]:
+        ledger.read_before(large)
+        large.release()
     ledger.drop_all(values, db if any(keyspace.databases) else None)
 
 

@@ -20,6 +20,7 @@ from felixresp.engine.changes import (
     Created,
     Deleted,
     Dropped,
+    Edited,
     ExpirySet,
     Flushed,
     GroupCreated,
@@ -34,6 +35,7 @@ from felixresp.engine.changes import (
     Thinned,
     Trimmed,
 )
+from felixresp.engine.collections.collection import Collection
 from felixresp.engine.due import DeadlineQueue
 from felixresp.engine.errors import NotResident, WrongType
 from felixresp.engine.groups.admin import follow_settings
@@ -332,6 +334,31 @@ class Keyspace:
         """Overwrite part of a string. Only that part is journaled."""
         self._record(StringWritten(string, offset, data, event))
 
+    def add(self, value: Value) -> None:
+        """Insert a new, empty value under its key, which must be free."""
+        created = Created(value, value.db, value.key)
+        self._apply_created(created)
+        self.ledger.changes.append(created)
+
+    def edit(
+        self,
+        target: Collection,
+        op: int,
+        words: list[bytes],
+        event: bytes,
+        keep_empty: bool = False,
+    ) -> int:
+        """Change a collection, and drop it if that leaves it empty.
+
+        Returns the count of its ``apply``. ``event`` is the name of the keyspace event.
+        """
+        target.touch()
+        count = target.apply(op, words)
+        self.ledger.changes.append(Edited(target, op, words, event))
+        if not keep_empty and not target.length():
+            self.drop(target)
+        return count
+
     def drop(self, value: Value, event: bytes = b"del") -> None:
         """Remove a value. ``event`` is the name of its keyspace event."""
         self._record(Dropped(value, event))
@@ -544,6 +571,8 @@ class Keyspace:
         self._remove(value)
         if isinstance(value, Stream):
             forget_stream(value)
+        elif isinstance(value, Collection):
+            value.release()
 
     def _apply_renamed(self, change: Renamed) -> None:
         value = change.target
@@ -565,6 +594,10 @@ class Keyspace:
             database.expiring_ms += value.expire_ms
             self.expiries.push(value.expire_ms, value)
 
+    def _apply_edited(self, change: Edited) -> None:
+        change.target.touch()
+        change.target.apply(change.op, change.words)
+
     def _apply_string(self, change: StringSet | StringWritten) -> None:
         change.target.touch()
         change.target.apply(change)
@@ -579,6 +612,7 @@ _APPLY: dict[type[Change], Callable[[Keyspace, Any], object]] = {
     Swapped: lambda _, change: apply_swapped(change),
     Flushed: lambda _, change: apply_flushed(change),
     ExpirySet: Keyspace._apply_expiry,
+    Edited: Keyspace._apply_edited,
     StringSet: Keyspace._apply_string,
     StringWritten: Keyspace._apply_string,
     Appended: lambda _, change: change.target.apply_appended(change),

@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
 from felixresp.engine.changes import COUNT_MAX, OVERWRITTEN, Restored
+from felixresp.engine.collections.collection import Collection
+from felixresp.engine.collections.types import COLLECTION_TYPES
 from felixresp.engine.errors import BadPayload, NotResident, TooLarge
 from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.ids import format_id
@@ -106,6 +108,14 @@ def _write_string(string: String, _now_ms: int) -> Iterable[bytes]:
 
 def _read_string(string: String, reader: Reader, _now_ms: int) -> None:
     string.data = reader.rest()
+
+
+def _write_collection(value: Collection, _now_ms: int) -> Iterable[bytes]:
+    return value.dump()
+
+
+def _read_collection(value: Collection, reader: Reader, _now_ms: int) -> None:
+    value.restore(reader.rest())
 
 
 def _prepare_stream(stream: Stream, bytes_max: int) -> None:
@@ -275,6 +285,12 @@ class PayloadFormat(NamedTuple):
 PAYLOAD_FORMATS: dict[type[Value], PayloadFormat] = {
     Stream: PayloadFormat(1, _prepare_stream, _write_stream, _read_stream),
     String: PayloadFormat(2, _prepare_string, _write_string, _read_string),
+    **{
+        cls: PayloadFormat(
+            cls.TAG + 1, cls.prepare_dump, _write_collection, _read_collection
+        )
+        for cls in COLLECTION_TYPES
+    },
 }
 _READERS = {row.tag: (cls, row.read) for cls, row in PAYLOAD_FORMATS.items()}
 
@@ -321,6 +337,8 @@ def apply_restored(keyspace: Keyspace, change: Restored) -> None:
     value = change.target
     keyspace.restore(value)
     value.touch()
+    if isinstance(value, Collection):
+        value.restored()
     if not isinstance(value, Stream):
         return
     for group in value.groups.values():

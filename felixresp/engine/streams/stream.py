@@ -103,6 +103,9 @@ class Stream(Value):
         self.dropped_nodes: list[Node] = []
         self._dropped_groups: list[int] = []
 
+    def has_parts(self) -> bool:
+        return True
+
     def encoding(self) -> bytes:
         return b"stream"
 

@@ -13,6 +13,7 @@ from contextlib import AbstractContextManager, suppress
 from threading import Event, Thread
 from typing import Protocol
 
+from felixresp.engine.collections.collection import CollectionSnapshot
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
@@ -27,6 +28,7 @@ from felixresp.storage.formats.records import State, ValueSnapshot
 
 _SLICE = 400  # Records per slice: about a millisecond of work.
 _DROPPED = 4000  # Dropped values handled in the same time.
+_RECORD_BYTES = 512  # Packing so much of a collection counts as one record.
 _SLICES = 10  # Slices read at once when the checkpoint is behind.
 _PAUSE_S = 0.001
 
@@ -45,7 +47,7 @@ class Image(Protocol):
         dropped: Iterable[tuple[int, bool]],
         pause: Callable[[], None],
     ) -> bool:
-        """Write a checkpoint; ``dropped`` has (number, is a stream) pairs.
+        """Write a checkpoint; ``dropped`` has (number, has parts) pairs.
 
         Returns True if garbage remains for the next one. Raises WriteFailed.
         """
@@ -88,7 +90,7 @@ class Checkpoint:
         self._hurry = Event()
         self._thread: Thread | None = None
         self._dropped_values = keyspace.ledger.begin_snapshot()
-        self._dropped = [*dropped]  # (number, is a stream)
+        self._dropped = [*dropped]  # (number, has parts)
 
     @property
     def started(self) -> bool:
@@ -123,13 +125,15 @@ class Checkpoint:
                 left -= len(value.nodes) + len(value.dropped_nodes)
                 left -= sum(len(group.pending) for group in value.groups)
                 self._unread += [g.rest for g in value.groups if g.rest is not None]
+            elif isinstance(value, CollectionSnapshot):
+                left -= len(value.body) // _RECORD_BYTES
         return self._complete
 
     def _note_dropped(self) -> None:
         """Record a slice of the dropped values, and release the references to them."""
         for _ in range(min(_DROPPED, len(self._dropped_values))):
             value = self._dropped_values.pop()
-            self._dropped.append((value.number, isinstance(value, Stream)))
+            self._dropped.append((value.number, value.has_parts()))
             if isinstance(value, Stream):
                 self._load_pinned(value, [*value.nodes, *value.dropped_nodes])
 
@@ -165,7 +169,9 @@ class Checkpoint:
         """After a successful write, make the stored nodes evictable."""
         stored: list[Node] = []
         for value in self._values:
-            if isinstance(value, StreamSnapshot) and self._exists(value.stream):
+            if isinstance(value, CollectionSnapshot):
+                value.stored()
+            elif isinstance(value, StreamSnapshot) and self._exists(value.stream):
                 dropped = set(value.stream.dropped_nodes)  # Dropped since the snapshot.
                 stored += [
                     snapshot.node
@@ -190,6 +196,8 @@ class Checkpoint:
                 if ledger.holds(value.stream):
                     value.stream.take_back(value)
                 continue
+            if isinstance(value, CollectionSnapshot):
+                value.give_back()
             # A renamed value has changed, and so is dirty already.
             original = self._keyspace.databases[value.db].get(value.key)
             if original is not None and original.number == value.number:

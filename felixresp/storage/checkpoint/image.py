@@ -10,6 +10,8 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol
 
+from felixresp.engine.collections.collection import Collection, CollectionSnapshot
+from felixresp.engine.errors import BadPayload
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
@@ -31,15 +33,16 @@ from felixresp.storage.formats.records import ValueSnapshot
 
 _GROUP_TABLES = ("consumers", "pending", "dead")
 _STREAM_TABLES = ("nodes", "payloads", "producers", "iids", "groups", *_GROUP_TABLES)
+_COLLECTION_TABLES = ("deltas",)
 # The tables that every checkpoint database has.
-NAMES = ("state", "values", *_STREAM_TABLES, "garbage")
+NAMES = ("state", "values", *_STREAM_TABLES, *_COLLECTION_TABLES, "garbage")
 
 Rows = Iterator[tuple[bytes, bytes]]
 
 
 def names_under(prefix: bytes) -> Sequence[str]:
-    """Return the tables that have records under a stream's or group's prefix."""
-    return _STREAM_TABLES if len(prefix) == 8 else _GROUP_TABLES
+    """Return the tables that have records under a value's or group's prefix."""
+    return (*_STREAM_TABLES, *_COLLECTION_TABLES) if len(prefix) == 8 else _GROUP_TABLES
 
 
 class WriteFailed(Exception):
@@ -108,15 +111,19 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
     """
     try:
         streams: dict[bytes, Stream] = {}
+        collections: dict[bytes, Collection] = {}
         for key, data in reader.rows("values"):
             value = records.decode_value(keyspace.ledger, key, data)
             keyspace.restore(value)
             if isinstance(value, Stream):
                 streams[key] = value
+            elif isinstance(value, Collection) and value.has_parts():
+                collections[key] = value
+        _load_collections(reader, collections)
         _load_nodes(reader, streams)
         _load_producers(reader, streams)
         _fill_groups(reader, _load_groups(reader, streams), b"")
-    except (struct.error, LookupError, TypeError, ValueError) as exc:
+    except (struct.error, BadPayload, LookupError, TypeError, ValueError) as exc:
         raise records.damaged(reader.place, reader.key) from exc
 
 
@@ -147,6 +154,16 @@ def load_node(
     except ValueError:
         raise Unreadable(records.describe_damage(place, key), node) from None
     cache.load(node, payload, index)
+
+
+def _load_collections(reader: Reader, collections: dict[bytes, Collection]) -> None:
+    for name in _COLLECTION_TABLES:
+        for key, data in reader.rows(name):
+            if (value := collections.get(key[:8])) is not None:
+                value.load_row(name, key[8:], data[1:])
+    for key, value in collections.items():
+        reader.key = key
+        value.loaded()
 
 
 def _load_nodes(reader: Reader, streams: dict[bytes, Stream]) -> None:
@@ -211,16 +228,18 @@ def write(
     values: Iterable[ValueSnapshot],
     dropped: Iterable[tuple[int, bool]],
 ) -> None:
-    """Write snapshots and deletions; ``dropped`` has (number, is a stream) pairs."""
-    for number, is_stream in dropped:
+    """Write snapshots and deletions; ``dropped`` has (number, has parts) pairs."""
+    for number, has_parts in dropped:
         writer.delete("values", records.stream_key(number))
-        if is_stream:
+        if has_parts:
             writer.mark_garbage(records.stream_key(number))
     for value in values:
         if isinstance(value, StreamSnapshot):
             _write_stream(writer, value)
         else:
             key = records.stream_key(value.number)
+            if isinstance(value, CollectionSnapshot):
+                _write_rows(writer, key, value)
             writer.put("values", key, records.encode_value(value))
 
 
@@ -230,6 +249,14 @@ def copy(reader: Reader, writer: Writer) -> None:
         if name != "state":
             for key, data in reader.rows(name):
                 writer.put(name, key, data)
+
+
+def _write_rows(writer: Writer, prefix: bytes, value: CollectionSnapshot) -> None:
+    for name, key, data in value.rows():
+        if data is None:
+            writer.delete(name, prefix + key)
+        else:
+            writer.put(name, prefix + key, records.encode_row(data))
 
 
 def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:

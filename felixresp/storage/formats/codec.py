@@ -14,6 +14,7 @@ from felixresp.engine.changes import (
     Change,
     Created,
     Delivered,
+    Edited,
     Finished,
     StringSet,
 )
@@ -27,6 +28,7 @@ from felixresp.storage.formats.group_codec import (
 from felixresp.storage.formats.key_codec import (
     KEY_FORMATS,
     write_created,
+    write_edited,
     write_string_set,
 )
 from felixresp.storage.formats.stream_codec import STREAM_FORMATS, write_appended
@@ -48,6 +50,8 @@ def encode_changes(changes: Iterable[Change], before: Sequence[bytes] = ()) -> b
             parts.append(write_appended(change))
         elif type(change) is StringSet:  # A transaction may have thousands.
             parts.append(write_string_set(change))
+        elif type(change) is Edited:
+            parts.append(write_edited(change))
         elif type(change) is Created:
             parts.append(write_created(change))
         elif type(change) is Delivered:

@@ -1,4 +1,4 @@
-"""Journal encoding of key changes: create, drop, rename, expiry, strings."""
+"""Journal encoding of key changes: create, drop, rename, expiry, and edits."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from felixresp.engine.changes import (
     Change,
     Created,
     Dropped,
+    Edited,
     ExpirySet,
     Flushed,
     Renamed,
@@ -19,6 +20,9 @@ from felixresp.engine.changes import (
     StringWritten,
     Swapped,
 )
+from felixresp.engine.collections.collection import Collection
+from felixresp.engine.collections.types import COLLECTION_TYPES
+from felixresp.engine.collections.words import pack_words, unpack_edit
 from felixresp.engine.keys.payload import read_value
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.stream import Stream
@@ -34,7 +38,11 @@ from felixresp.storage.formats.fields import (
 
 # The tag of each value type in a Created change. A tag is never reused.
 _STRING_TAG: Final = 0
-JOURNAL_TAGS: Final[dict[type[Value], int]] = {String: _STRING_TAG, Stream: 1}
+JOURNAL_TAGS: Final[dict[type[Value], int]] = {
+    String: _STRING_TAG,
+    Stream: 1,
+    **{cls: cls.TAG for cls in COLLECTION_TYPES},
+}
 _TYPES_BY_TAG: Final = {tag: cls for cls, tag in JOURNAL_TAGS.items()}
 
 _CREATED: Final = Struct("<BQBIQ")  # Fields: kind, number, type tag, db, key length.
@@ -175,6 +183,25 @@ def _read_string_written(targets: Targets, data: bytes, at: int) -> tuple[Change
     return StringWritten(targets.string(number), offset, part), at + length
 
 
+# Fields: kind, number, operation and the length of the packed words.
+_EDITED: Final = Struct("<BQBQ")
+_pack_edited: Final = _EDITED.pack
+
+
+def write_edited(c: Edited) -> bytes:
+    words = pack_words(c.words)
+    return _pack_edited(c.KIND, c.target.number, c.op, len(words)) + words
+
+
+def _read_edited(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number = TARGET.unpack_from(data, at)
+    target = targets.values[number]
+    if not isinstance(target, Collection):
+        raise TypeError(number)
+    op, words, end = unpack_edit(data, at + TARGET.size)
+    return Edited(target, op, words), end
+
+
 KEY_FORMATS: Formats = {
     Created: (write_created, _read_created),
     Dropped: (write_target, _read_dropped),
@@ -183,6 +210,7 @@ KEY_FORMATS: Formats = {
     Swapped: (_write_swapped, _read_swapped),
     Flushed: (_write_flushed, _read_dropped),
     ExpirySet: (_write_expiry_set, _read_expiry_set),
+    Edited: (write_edited, _read_edited),
     StringSet: (write_string_set, _read_string_set),
     StringWritten: (_write_string_written, _read_string_written),
 }

@@ -14,6 +14,8 @@ from typing import Any, NamedTuple
 from zlib import crc32
 
 from felixresp.engine.changes import Tally
+from felixresp.engine.collections.collection import CollectionSnapshot
+from felixresp.engine.collections.types import COLLECTION_TYPES
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.consumers.handouts import Attempt, Consumer
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
@@ -89,7 +91,8 @@ _ATTEMPT = Struct("<qqIII")
 _STORY_BYTES_MAX = 1024 * 1024  # Consumer names can be long; LMDB's values cannot.
 _LISTED, _REDRIVEN = 1, 2
 
-ValueSnapshot = StreamSnapshot | String  # What Value.snapshot() returns.
+# What Value.snapshot() returns.
+ValueSnapshot = StreamSnapshot | String | CollectionSnapshot
 
 
 class State(NamedTuple):
@@ -154,7 +157,6 @@ class RecordFormat(NamedTuple):
     """How one value type is stored in the ``values`` table, after the common header."""
 
     tag: int
-    snapshot_type: type
     write: Callable[[Any], bytes]  # Takes the snapshot.
     read: Callable[[Any, bytes], None]  # Fills an empty value.
 
@@ -174,15 +176,23 @@ def _read_string(string: String, body: bytes) -> None:
 
 
 RECORD_FORMATS: dict[type[Value], RecordFormat] = {
-    Stream: RecordFormat(1, StreamSnapshot, _write_stream, _read_stream),
-    String: RecordFormat(2, String, attrgetter("data"), _read_string),
+    Stream: RecordFormat(1, _write_stream, _read_stream),
+    String: RecordFormat(2, attrgetter("data"), _read_string),
+    **{
+        cls: RecordFormat(cls.TAG + 1, attrgetter("body"), cls.load)
+        for cls in COLLECTION_TYPES
+    },
 }
-_WRITERS = {row.snapshot_type: (row.tag, row.write) for row in RECORD_FORMATS.values()}
 _READERS = {row.tag: (cls, row.read) for cls, row in RECORD_FORMATS.items()}
 
 
 def encode_value(value: ValueSnapshot) -> bytes:
-    tag, write = _WRITERS[type(value)]
+    cls: type[Value] = String
+    if isinstance(value, CollectionSnapshot):
+        cls = type(value.value)
+    elif isinstance(value, StreamSnapshot):
+        cls = Stream
+    tag, write, _ = RECORD_FORMATS[cls]
     expire_ms = value.expire_ms
     expires = expire_ms is not None
     key = value.key
@@ -200,6 +210,11 @@ def decode_value(ledger: Ledger, key: bytes, data: bytes) -> Value:
     read(value, data[key_end:])
     value.expire_ms = expire_ms if expires else None
     return value
+
+
+def encode_row(data: bytes) -> bytes:
+    """Encode a record under a collection's number."""
+    return _VERSION + data
 
 
 # --- idempotent producers

@@ -4,6 +4,7 @@ import pytest
 
 from felixresp.config import Settings
 from felixresp.engine.changes import Created
+from felixresp.engine.collections.collection import Collection
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.payload import PAYLOAD_FORMATS, dump, read_value
 from felixresp.engine.value import Value
@@ -11,7 +12,12 @@ from felixresp.storage.formats import records
 from felixresp.storage.formats.codec import Decoder, encode_changes
 from felixresp.storage.formats.key_codec import JOURNAL_TAGS
 
-each_type = pytest.mark.parametrize("cls", Value.__subclasses__())
+
+def leaves(cls):
+    return [leaf for sub in cls.__subclasses__() for leaf in leaves(sub)] or [cls]
+
+
+each_type = pytest.mark.parametrize("cls", leaves(Value))
 
 
 @each_type
@@ -19,6 +25,8 @@ def test_a_type_comes_back_from_journal_checkpoint_and_payload(cls):
     keyspace = Keyspace(Settings())
     ledger = keyspace.ledger
     value = cls(ledger, 1, 0, b"k")
+    if isinstance(value, Collection):  # None is empty. Each type's first edit adds.
+        value.apply(1, [bytes(8), bytes(8)])
 
     (created,) = Decoder(keyspace).changes(encode_changes([Created(value, 0, b"k")]))
     record = records.encode_value(value.snapshot())
@@ -38,7 +46,7 @@ def test_a_type_describes_itself(cls):
 
 
 def test_no_two_types_share_a_tag():
-    types = Value.__subclasses__()
+    types = leaves(Value)
 
     assert len({JOURNAL_TAGS[cls] for cls in types}) == len(types)
     assert len({records.RECORD_FORMATS[cls].tag for cls in types}) == len(types)

@@ -1,0 +1,88 @@
+"""The base class of hashes, lists, sets and sorted sets, and of their snapshots."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import ClassVar
+
+from felixresp.engine.value import Value
+
+# A record under the value's number: its part, the rest of its key, and its data (None:
+# delete the record).
+Row = tuple[str, bytes, bytes | None]
+
+
+class Collection(Value):
+    """A value that changes by ``Edited``, and whose key goes when it is empty."""
+
+    TAG: ClassVar[int]  # Its type in the journal. In records and DUMP it is one higher.
+    __slots__ = ()
+
+    def length(self) -> int:
+        raise NotImplementedError
+
+    def apply(self, op: int, words: list[bytes]) -> int:
+        """Apply an edit, live or in recovery. Return a count for the reply."""
+        raise NotImplementedError
+
+    def release(self) -> None:
+        """Let go of the contents, as the key was removed.
+
+        FLUSHDB calls this only for the collections in ``Upkeep.large``.
+        """
+        raise NotImplementedError
+
+    # --- checkpoints
+
+    def load(self, body: bytes) -> None:
+        """Fill an empty value from its snapshot's ``body``."""
+        raise NotImplementedError
+
+    def load_row(self, part: str, key: bytes, data: bytes) -> None:
+        """Add one of the records under the value's number, in the order of keys."""
+        raise NotImplementedError
+
+    def loaded(self) -> None:
+        """Finish loading a value with parts. Raises ValueError if one is missing."""
+
+    # --- DUMP, RESTORE and COPY
+
+    def prepare_dump(self, bytes_max: int) -> None:
+        """Raise TooLarge or NotResident if ``dump`` cannot run."""
+        raise NotImplementedError
+
+    def dump(self) -> list[bytes]:
+        """Return the contents, in pieces."""
+        raise NotImplementedError
+
+    def restore(self, data: bytes) -> None:
+        """Fill an empty value from a client's bytes. Raises BadPayload."""
+        raise NotImplementedError
+
+    def restored(self) -> None:
+        """Register whatever ``restore`` left out while it could still fail."""
+
+
+class CollectionSnapshot:
+    """A collection as a checkpoint stores it. ``body`` ends its own record."""
+
+    def __init__(self, value: Collection, body: bytes) -> None:
+        self.value = value
+        self.number = value.number
+        self.db = value.db
+        self.key = value.key
+        self.expire_ms = value.expire_ms
+        self.body = body
+
+    def rows(self) -> Iterable[Row]:
+        """Yield the other records to write and delete, and update ``body``.
+
+        The checkpoint's thread calls this, and may do so again after a failure.
+        """
+        return ()
+
+    def stored(self) -> None:
+        """The checkpoint was committed. The value may have been dropped since."""
+
+    def give_back(self) -> None:
+        """The checkpoint failed: leave what it did not store to the next one."""

@@ -1,0 +1,218 @@
+"""The base class of hashes, sets and sorted sets: members, each with a value.
+
+A small collection rests packed, as the words of one PUT, and these are its record too.
+It is unpacked when a command needs it, until ``Upkeep`` packs it again. A collection
+that has once been large stays unpacked, and is stored as deltas.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from felixresp.engine.collections.collection import Collection, CollectionSnapshot
+from felixresp.engine.collections.deltas import BODY, LOGGED, PUT, REMOVED, DeltaLog
+from felixresp.engine.collections.members import Members, Page
+from felixresp.engine.collections.words import (
+    Edit,
+    pack_edit,
+    pack_words,
+    unpack_edit,
+    unpack_words,
+)
+from felixresp.engine.errors import BadPayload, TooLarge
+from felixresp.engine.ledger import Ledger
+
+SMALL_MEMBERS_MAX: Final = 128
+_SMALL_BYTES_MAX: Final = 64 * 1024
+_PACKED: Final = b"\0"  # The first byte of a packed collection's body.
+_MEMBER_BYTES: Final = 80  # A slot in a page and the member's object, without its text.
+
+
+class MemberCollection(Collection):
+    """A subclass defines ``apply`` with PUT and REMOVE, by ``put`` and ``remove``."""
+
+    __slots__ = ("_log", "_members", "_packed")
+
+    def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
+        super().__init__(ledger, number, db, key)
+        self._packed = b""
+        self._members: Members | None = None  # None while packed.
+        self._log: DeltaLog | None = None  # None while small.
+
+    # --- what each type defines
+
+    def words(self, page: Page) -> list[bytes]:
+        """Return the words of the PUT that adds these members. Any thread may call."""
+        raise NotImplementedError
+
+    def edits(self, page: Page) -> list[Edit]:
+        """Return the edits that add these members. Any thread may call."""
+        return [(PUT, self.words(page))]
+
+    def weigh(self, value: Any) -> int:
+        """Return the size of a member's value in bytes."""
+        raise NotImplementedError
+
+    def is_valid(self, op: int, words: list[bytes]) -> bool:
+        """Tell whether ``edits`` could have returned this edit of a payload."""
+        raise NotImplementedError
+
+    def drop_index(self) -> None:
+        """Forget whatever ``apply`` keeps beside the members, which are going."""
+
+    # --- members
+
+    def members(self) -> Members:
+        """Return the members, to be read until another collection is opened."""
+        members = self._members
+        return self._unpack() if members is None else members
+
+    def length(self) -> int:
+        return self.members().count
+
+    def put(self, member: bytes, value: object) -> Any:
+        """For ``apply``: set a member's value. Return the one before, or None."""
+        members = self.members()
+        old = members.put(member, value)
+        if old is None:
+            members.size_bytes += len(member) + self.weigh(value)
+        else:
+            members.size_bytes += self.weigh(value) - self.weigh(old)
+        log = self._log
+        if log is not None:
+            log.note(member, value)
+        elif members.count > SMALL_MEMBERS_MAX or members.size_bytes > _SMALL_BYTES_MAX:
+            self.make_large()
+        return old
+
+    def remove(self, member: bytes) -> Any:
+        """For ``apply``: remove a member. Return its value, or None."""
+        members = self.members()
+        old = members.remove(member)
+        if old is not None:
+            members.size_bytes -= len(member) + self.weigh(old)
+            log = self._log
+            if log is not None:
+                log.note(member, REMOVED)
+        return old
+
+    def make_large(self) -> None:
+        if self._log is not None:
+            return
+        members = self.members()
+        self._log = log = DeltaLog(self, members)
+        for page in members.pages:
+            for member, value in page.items():
+                log.unsaved.members.put(member, value)
+        if self.ledger.holds(self):
+            self.ledger.upkeep.large[self] = None
+
+    def _unpack(self) -> Members:
+        packed = self._packed
+        self._packed = b""
+        self._members = members = Members()
+        self.ledger.upkeep.note_unpacked(self)
+        if packed:
+            self.apply(PUT, unpack_words(packed))
+        return members
+
+    def pack(self) -> None:
+        if self._members is not None and self._log is None:
+            self._packed = self._packed_words()
+            self.drop_index()
+            self._members = None
+
+    def _packed_words(self) -> bytes:
+        members = self._members
+        if members is None:
+            return self._packed
+        return pack_words(self.words(members.pages[0]))
+
+    def memory_bytes(self, samples: int) -> int:  # noqa: ARG002
+        members = self._members
+        if members is None or self._log is None:
+            return len(self._packed_words())
+        return members.size_bytes + _MEMBER_BYTES * members.count
+
+    def release(self) -> None:
+        log = self._log
+        if log is not None:
+            upkeep = self.ledger.upkeep
+            upkeep.large.pop(self, None)
+            upkeep.discard(log.members.pages)
+            log.members = Members()
+            log.release()
+        self.drop_index()
+        self._members, self._packed = None, b""
+
+    # --- checkpoints
+
+    def has_parts(self) -> bool:
+        return self._log is not None
+
+    def snapshot(self) -> CollectionSnapshot:
+        if self._log is not None:
+            return self._log.snapshot()
+        return CollectionSnapshot(self, _PACKED + self._packed_words())
+
+    def load(self, body: bytes) -> None:
+        if body[0] != LOGGED:
+            self._packed = body[1:]
+            return
+        self._members = members = Members()
+        self._log = log = DeltaLog(self, members)
+        _, log.extent.first, log.extent.following = BODY.unpack(body)
+        log.loading, log.next_to_load = True, log.extent.first
+
+    def load_row(self, part: str, key: bytes, data: bytes) -> None:
+        log = self._log
+        if log is None:
+            raise ValueError(part)
+        number = int.from_bytes(key, "big")
+        # A checkpoint that was never confirmed may have left records beyond the end.
+        if number != log.next_to_load or number >= log.extent.following:
+            return
+        log.next_to_load += 1
+        log.extent.size_bytes += len(data)
+        at = 0
+        while at < len(data):
+            op, words, at = unpack_edit(data, at)
+            self.apply(op, words)
+
+    def loaded(self) -> None:
+        log = self._log
+        if log is None or log.next_to_load != log.extent.following:
+            raise ValueError(self.number)
+        log.loading = False
+        log.compact_if_due()
+        self.restored()
+
+    # --- DUMP, RESTORE and COPY
+
+    def prepare_dump(self, bytes_max: int) -> None:
+        if self.members().size_bytes > bytes_max:
+            raise TooLarge
+
+    def dump(self) -> list[bytes]:
+        return [
+            pack_edit(op, words)
+            for page in self.members().pages
+            for op, words in self.edits(page)
+            if words
+        ]
+
+    def restore(self, data: bytes) -> None:
+        self._members = Members()
+        at = 0
+        while at < len(data):
+            op, words, at = unpack_edit(data, at)
+            if not self.is_valid(op, words):
+                raise BadPayload
+            self.apply(op, words)
+        if not self.length():
+            raise BadPayload
+        self.pack()
+
+    def restored(self) -> None:
+        if self._log is not None:
+            self.ledger.upkeep.large[self] = None

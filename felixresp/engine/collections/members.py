@@ -1,0 +1,139 @@
+"""A hash table of small dicts, so that no step takes long however large it is.
+
+A single dict is resized and freed as a whole, which stalls every client. Linear hashing
+splits or merges one page at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+
+Page = dict[bytes, Any]
+
+_PAGE: Final = 64  # Members of a page on average; the last to be split has twice that.
+_HASH_BITS: Final = (1 << 40) - 1
+
+
+class Members:
+    """Maps members to values other than None. Up to 128 members keep their order."""
+
+    __slots__ = ("_mask", "count", "pages", "size_bytes")
+
+    def __init__(self) -> None:
+        self.pages: list[Page] = [{}]
+        self.count: i64 = 0
+        self.size_bytes: i64 = 0  # Of members and values; the owner counts it.
+        self._mask: i64 = 0
+
+    def page(self, member: bytes) -> Page:
+        if not self._mask:
+            return self.pages[0]
+        at: i64 = _spread(member) & self._mask
+        return self.pages[at if at < len(self.pages) else at & (self._mask >> 1)]
+
+    def get(self, member: bytes) -> Any:
+        return self.page(member).get(member)
+
+    def put(self, member: bytes, value: object) -> Any:
+        """Return the value before; None if the member is new."""
+        page = self.page(member)
+        old = page.get(member)
+        page[member] = value
+        if old is None:
+            self.count += 1
+            if self.count > _PAGE * (len(self.pages) + 1):
+                self._split()
+        return old
+
+    def remove(self, member: bytes) -> Any:
+        """Return the member's value; None if it was not there."""
+        page = self.page(member)
+        old = page.get(member)
+        if old is not None:
+            del page[member]
+            self.count -= 1
+            if self._mask and self.count * 4 < _PAGE * len(self.pages):
+                self._merge()
+        return old
+
+    def names(self) -> list[bytes]:
+        found: list[bytes] = []
+        for page in self.pages:
+            found.extend(page)
+        return found
+
+    def scan(self, cursor: int) -> tuple[int, Page]:
+        """Return the next cursor (0 at the end) and one page.
+
+        The cursor counts with its bits reversed. So the halves of a page follow each
+        other, and no split or merge moves a member from ahead of it to behind it.
+        """
+        mask = int(self._mask)
+        if (cursor & mask) | ((mask + 1) >> 1) >= len(self.pages):  # Not split yet.
+            mask >>= 1
+        cursor &= mask
+        page = self.pages[cursor]
+        bit = (mask + 1) >> 1
+        while cursor & bit:
+            cursor ^= bit
+            bit >>= 1
+        return cursor | bit, page
+
+    def pick(self, random64: Callable[[], int]) -> bytes:
+        """Return a random member; there must be one.
+
+        A draw names a page and a slot, and is repeated if the slot is empty. So the
+        members of full and of sparse pages have about the same chance.
+        """
+        pages, count = self.pages, int(self.count)
+        slots = count if len(pages) == 1 else 3 * count // len(pages)
+        while True:
+            draw = random64()
+            page = pages[draw % len(pages)]
+            slot = draw // len(pages) % max(slots, len(page))
+            if slot < len(page):
+                return next(islice(page, slot, None))
+
+    def sample(self, count: int, random64: Callable[[], int]) -> list[bytes]:
+        """Return up to ``count`` different members at random."""
+        if count >= self.count:
+            return self.names()
+        if count * 3 < self.count:
+            picked: dict[bytes, None] = {}
+            while len(picked) < count:
+                picked[self.pick(random64)] = None
+            return list(picked)
+        names = self.names()
+        for at in range(count):
+            other = at + random64() % (len(names) - at)
+            names[at], names[other] = names[other], names[at]
+        return names[:count]
+
+    def _split(self) -> None:
+        new: i64 = len(self.pages)
+        if new > self._mask:
+            self._mask = self._mask * 2 + 1
+        old = new & (self._mask >> 1)
+        stays: Page = {}
+        moves: Page = {}
+        for member, value in self.pages[old].items():
+            (moves if _spread(member) & self._mask == new else stays)[member] = value
+        self.pages[old] = stays
+        self.pages.append(moves)
+
+    def _merge(self) -> None:
+        last = self.pages.pop()
+        at = len(self.pages) & int(self._mask >> 1)
+        self.pages[at] = {**self.pages[at], **last}  # A dict never shrinks by itself.
+        if len(self.pages) <= (self._mask + 1) >> 1:
+            self._mask >>= 1
+
+
+def _spread(member: bytes) -> i64:
+    """Return bits of the hash that the page's own dict does not use."""
+    return hash(member) >> 16 & _HASH_BITS

@@ -1,0 +1,12 @@
+"""The collection types. The journal, records and DUMP find them here."""
+
+from __future__ import annotations
+
+from felixresp.engine.collections.collection import Collection
+from felixresp.engine.collections.hash_value import Hash
+from felixresp.engine.collections.set_value import SetValue
+
+COLLECTION_TYPES: tuple[type[Collection], ...] = (
+    Hash,
+    SetValue,
+)

@@ -1,0 +1,66 @@
+"""The packed form of a list of byte strings, in the journal, in records and in DUMP.
+
+Each word follows its length: one byte, or the byte 255 and a u32. An edit is its
+operation u8, the length u64 of its packed words, and these.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.errors import BadPayload
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+
+Edit = tuple[int, list[bytes]]  # An operation and its words.
+
+_LONG: Final = 255
+_LENGTHS: Final = [bytes((size,)) for size in range(_LONG)]
+_LONG_LENGTH: Final = Struct("<BI")
+_EDIT: Final = Struct("<BQ")
+
+
+def pack_words(words: list[bytes]) -> bytes:
+    parts: list[bytes] = []
+    for word in words:
+        size = len(word)
+        parts.append(_LENGTHS[size] if size < _LONG else _LONG_LENGTH.pack(_LONG, size))
+        parts.append(word)
+    return b"".join(parts)
+
+
+def unpack_words(data: bytes) -> list[bytes]:
+    """Raises BadPayload."""
+    words: list[bytes] = []
+    at: i64 = 0
+    end: i64 = len(data)
+    while at < end:
+        size: i64 = data[at]
+        at += 1
+        if size == _LONG:
+            size = int.from_bytes(data[at : at + 4], "little")
+            at += 4
+        if at + size > end:
+            raise BadPayload
+        words.append(data[at : at + size])
+        at += size
+    return words
+
+
+def pack_edit(op: int, words: list[bytes]) -> bytes:
+    packed = pack_words(words)
+    return _EDIT.pack(op, len(packed)) + packed
+
+
+def unpack_edit(data: bytes, at: int) -> tuple[int, list[bytes], int]:
+    """Return the operation and the words at ``at``, and their end. Raises
+    BadPayload."""
+    start = at + _EDIT.size
+    if start > len(data):
+        raise BadPayload
+    op, size = _EDIT.unpack_from(data, at)
+    if start + size > len(data):
+        raise BadPayload
+    return op, unpack_words(data[start : start + size]), start + size

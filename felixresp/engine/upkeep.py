@@ -1,0 +1,53 @@
+"""What the collections of one keyspace share, and their work in the background."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from felixresp.engine.collections.collection import Collection
+    from felixresp.engine.collections.deltas import DeltaLog
+    from felixresp.engine.collections.member_collection import MemberCollection
+
+UNPACKED_MAX: Final = 10_000
+
+
+class Upkeep:
+    def __init__(self) -> None:
+        self.unpacked_max = UNPACKED_MAX
+        self._unpacked: list[MemberCollection] = []  # A ring; the oldest is at _oldest.
+        self._oldest = 0
+        # Collections that FLUSHDB must release one by one.
+        self.large: dict[Collection, None] = {}
+        self.compacting: dict[DeltaLog, None] = {}
+        self.trash: list[list[Any]] = []
+
+    def note_unpacked(self, value: MemberCollection) -> None:
+        """Add a value to the ring of unpacked ones, and pack the one that leaves it."""
+        ring = self._unpacked
+        if len(ring) < self.unpacked_max:
+            ring.append(value)
+            return
+        at = self._oldest
+        leaving = ring[at]
+        ring[at] = value
+        self._oldest = (at + 1) % len(ring)
+        if leaving is not value:
+            leaving.pack()
+
+    def discard(self, parts: list[Any]) -> None:
+        """Take over a list, to free its items one at a time."""
+        if len(parts) > 1:
+            self.trash.append(parts)
+
+    def free_part(self) -> None:
+        """Free one item of the trash, which must not be empty."""
+        parts = self.trash[-1]
+        if parts:
+            parts.pop()
+        else:
+            self.trash.pop()
+
+    def compact_page(self) -> int:
+        """Advance a compaction by one page, and return the bytes copied."""
+        return next(iter(self.compacting)).copy_page()
