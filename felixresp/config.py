@@ -27,6 +27,8 @@ _BACKOFF = re.compile(
 KEY_EVENTS = "g$lshzxetd"  # The keyspace event classes that the flag A includes.
 _EVENT_FLAGS = f"A{KEY_EVENTS}nocKEm"  # In CONFIG GET's order.
 TLS_PROTOCOLS = ("TLSv1.2", "TLSv1.3")
+RETENTIONS = ("limits", "acked", "queue")  # The stores keep the index.
+FIELD_NAME_BYTES_MAX = 128  # Of a field that a setting names.
 _PERMISSIONS = re.compile(r"0*[0-7]{1,3}")
 _UNITS = {
     "": 1,
@@ -157,6 +159,10 @@ _ROWS = (
     Setting("stream-node-max-entries", "int", 100, 0, 65535),
     Setting("stream-idmp-duration", "int", 100, 1, 86400),
     Setting("stream-idmp-maxsize", "int", 100, 1, 10000),
+    Setting("stream-due-field", "field name", ""),
+    Setting("stream-unique-field", "field name", ""),
+    Setting("stream-retention", "enum", "limits", choices=RETENTIONS),
+    Setting("stream-max-backlog", "int", 0),
     Setting("group-mode", "enum", "lease", choices=("lease", "redis")),
     Setting("group-auto-create", "bool", "no"),
     Setting("group-visibility-timeout-ms", "int", 30_000, 1, 10**12),
@@ -241,6 +247,10 @@ class Settings:
     stream_node_max_entries: int
     stream_idmp_duration: int
     stream_idmp_maxsize: int
+    stream_due_field: str
+    stream_unique_field: str
+    stream_retention: str
+    stream_max_backlog: int
     group_mode: str
     group_visibility_timeout_ms: int
     group_max_visibility_ms: int
@@ -403,6 +413,13 @@ def _key_events(text: str) -> str:
     return "".join(flag for flag in _EVENT_FLAGS if flag in chosen)
 
 
+def _field_name(text: str) -> str:
+    if len(text.encode("utf-8", "surrogateescape")) > FIELD_NAME_BYTES_MAX:
+        msg = f"argument must have at most {FIELD_NAME_BYTES_MAX} bytes"
+        raise InvalidSetting(msg)
+    return text
+
+
 def _octal(text: str) -> str:
     if not _PERMISSIONS.fullmatch(text):
         msg = "argument must be an octal number up to 777"
@@ -426,6 +443,7 @@ _TEXTS: Mapping[str, Callable[[str], str]] = {
     "backoff": _backoff,
     "output limits": _output_limits,
     "octal": _octal,
+    "field name": _field_name,
     "tls protocols": _tls_protocols,
     "text": str,
 }

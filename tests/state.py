@@ -63,6 +63,8 @@ def describe_stream(stream: Stream, now_ms: int = 0) -> dict[str, Any]:
         "length": stream.length,
         "nodes": nodes,
         "entries": entries,
+        "settings": stream.settings,
+        "unique": dict(stream.unique.ids) if stream.unique else {},
         "producers": describe_producers(stream.producers, now_ms),
         "groups": {
             name: describe_group(group, now_ms) for name, group in stream.groups.items()

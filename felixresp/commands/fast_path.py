@@ -64,7 +64,7 @@ def xadd(ctx: Context, argv: list[bytes]) -> Reply | Fallback:
     if size > _ADD_ARGC_MIN:
         entry_bytes = total_bytes(argv)
     stream = _stream(ctx, argv[1])
-    if stream is None or entry_bytes > _SHORT_BYTES:
+    if stream is None or stream.screens or entry_bytes > _SHORT_BYTES:
         return FALLBACK
     try:
         return stream.append_next(ctx.wall_ms, argv[3:])

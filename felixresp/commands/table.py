@@ -31,7 +31,13 @@ from felixresp.commands.operations import (
     slowlog,
 )
 from felixresp.commands.scripts import scripts
-from felixresp.commands.streams import entries, idempotence, reading, xinfo
+from felixresp.commands.streams import (
+    configuration,
+    entries,
+    idempotence,
+    reading,
+    xinfo,
+)
 from felixresp.commands.users import acl
 
 COMMANDS: dict[bytes, Command] = {}
@@ -48,6 +54,7 @@ _ROWS = (
     *entries.ROWS,
     *generic.ROWS,
     *idempotence.ROWS,
+    *configuration.ROWS,
     *increx.ROWS,
     *latency.ROWS,
     *lcs.ROWS,

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from felixresp.engine.keys.string_value import String
     from felixresp.engine.streams.producers import History, Tracked
     from felixresp.engine.streams.stream import Stream
+    from felixresp.engine.streams.stream_settings import StreamSettings
     from felixresp.engine.value import Value
 
 
@@ -295,6 +296,34 @@ class ProducersSet:
 
 
 @dataclass(slots=True)
+class StreamConfigured:
+    """XCFGSET, or a new stream: replaces all of the stream's own settings."""
+    target: Stream
+    settings: StreamSettings
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = True
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 41
+    event: ClassVar[bytes] = b""
+
+
+@dataclass(slots=True)
+class UniqueSet:
+    """A unique value now belongs to this entry; the ``stale`` values are forgotten."""
+    target: Stream
+    digest: bytes
+    id: EntryID
+    stale: tuple[bytes, ...]
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = True
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 42
+    event: ClassVar[bytes] = b""
+
+
+@dataclass(slots=True)
 class GroupCreated:
     """A group was created.
 
@@ -529,6 +558,7 @@ Change = (
     Created | Dropped | Renamed | Restored | Swapped | Flushed | ExpirySet | StringSet
     | Edited
     | StringWritten | Appended | Deleted | Trimmed | Thinned | Lost | StreamSet
+    | StreamConfigured | UniqueSet
     | Remembered | Repeated | ProducersSet | GroupCreated | GroupDestroyed | GroupMoved
     | ConsumerCreated | ConsumerDeleted | Delivered | Claimed | Extended | Forced
     | Passed | Finished | Died | Redriven | Discarded | Lapsed | HandedBack | Due

@@ -39,6 +39,10 @@ class IDsExhausted(EngineError):
     """The stream holds the last possible ID."""
 
 
+class BacklogFull(EngineError):
+    """The stream has reached its MAX-BACKLOG."""
+
+
 class NotResident(Exception):
     """The verb needs evicted nodes, chunks or groups: load them and call it again."""
 

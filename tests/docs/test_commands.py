@@ -24,7 +24,7 @@ NAMES = re.compile(r'# "([a-z-]+)" =>|^([a-z_]+):\d+$', re.MULTILINE)
 
 @pytest.mark.parametrize("command", OWN)
 def test_a_command_that_redis_lacks_has_its_syntax(command: str) -> None:
-    assert re.search(rf"^{command}( [A-Z]+)? (key group|<|\[)", TEXT, re.MULTILINE)
+    assert re.search(rf"^{command}( [A-Z]+)? (key|<|\[)", TEXT, re.MULTILINE)
 
 
 @pytest.mark.parametrize("command", [*OWN, "INFO groups"])

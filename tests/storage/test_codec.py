@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from felixresp.config import Settings
+from felixresp.config import RETENTIONS, Settings
 from felixresp.engine import changes
 from felixresp.engine.changes import Change, Tally
 from felixresp.engine.collections.hash_value import Hash
@@ -24,6 +24,7 @@ from felixresp.engine.keys.payload import write_value
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.producers import History, Tracked
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import StreamSettings
 from felixresp.storage.formats.codec import (
     FORMATS,
     Decoder,
@@ -43,6 +44,7 @@ reads = st.none() | counts
 times = st.integers(-(2**63), 2**63 - 1)
 texts = st.binary(max_size=40)
 words = texts.map(lambda text: text.decode(errors="surrogateescape"))
+digests = st.binary(min_size=16, max_size=16)
 dbs = st.integers(0, 15)
 nonces = st.integers(0, 2**64 - 1)
 tallies = st.builds(Tally, counts, counts, times)
@@ -97,6 +99,16 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     },
     changes.Remembered: {"tracked": tracked},
     changes.Repeated: {},
+    changes.StreamConfigured: {
+        "settings": st.builds(
+            StreamSettings, texts, texts, st.sampled_from(RETENTIONS), counts
+        )
+    },
+    changes.UniqueSet: {
+        "digest": digests,
+        "id": ids,
+        "stale": st.lists(digests, max_size=2).map(tuple),
+    },
     changes.ProducersSet: {"history": histories},
     changes.GroupCreated: {"head": ids, "entries_read": reads, "passed": counts},
     changes.GroupDestroyed: {},

@@ -13,6 +13,7 @@ from itertools import chain
 from felixresp.commands.args import Args, end_id, entry_id, start_id
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
+    BACKLOG_FULL,
     ENTRIES_ADDED_NEGATIVE,
     ENTRIES_ADDED_TOO_SMALL,
     EXHAUSTED,
@@ -40,7 +41,7 @@ from felixresp.commands.lookup import Mark, placed_ids, settled_mark
 from felixresp.commands.row import Row, one_key
 from felixresp.commands.streams.idempotence import Producer, take_producer
 from felixresp.config import Settings
-from felixresp.engine.errors import IDTooSmall
+from felixresp.engine.errors import BacklogFull, IDTooSmall
 from felixresp.engine.groups.references import (
     ABSENT,
     ACKED,
@@ -56,6 +57,7 @@ from felixresp.engine.groups.references import (
     trim_unneeded,
 )
 from felixresp.engine.ids import MAX_ID, EntryID, format_id
+from felixresp.engine.streams.admission import Admission, admit, enter
 from felixresp.engine.streams.producers import (
     Tracked,
     content_iid,
@@ -63,6 +65,7 @@ from felixresp.engine.streams.producers import (
     remember,
 )
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import server_defaults
 from felixresp.engine.streams.trimming import Trim, reach, trim
 from felixresp.protocol.reply import NIL_ARRAY, OK, Entries, Reply
 
@@ -73,7 +76,8 @@ _LIMIT_DEFAULT = 10_000  # Used if stream-node-max-entries is 0.
 _LIMIT_MAX = 1_000_000
 
 
-def xadd(ctx: Context, args: Args) -> Reply:
+def xadd(ctx: Context, args: Args, *, limited: bool = True) -> Reply:  # noqa: PLR0912
+    """Without ``limited``, MAX-BACKLOG does not apply."""
     argv = args.argv
     key, db = argv[1], ctx.client.db
     if argv[2] == b"*":  # Fast path: no options.
@@ -98,15 +102,39 @@ def xadd(ctx: Context, args: Args) -> Reply:
     id_ = _new_id(stream, options, ctx.wall_ms)
     if sum(map(len, fields)) > _ENTRY_BYTES_MAX:
         raise CommandError(TOO_LARGE)
-    if stream is None:
-        stream = ctx.keyspace.create_stream(db, key)
-    text = stream.append(id_, list(fields))
+    trim = options.trim
+    if stream is not None and not stream.screens:
+        text = stream.append(id_, list(fields))
+    else:
+        admission = _admit(ctx, stream, fields, options, limited=limited)
+        stream = stream or ctx.keyspace.create_stream(db, key)
+        text = enter(stream, id_, list(fields), admission, ctx.wall_ms)
+        if admission.twin:  # A trim might remove the entry that absorbed this one.
+            id_, trim = admission.twin, None
     if producer is not None:
         remember(stream, Tracked(pid, iid, id_, ctx.now_ms), ctx.now_ms)
-    if options.trim is not None:
-        trim, target = options.trim, stream
-        ctx.at_once(lambda: trim.apply(ctx, target))
+    if trim is not None:
+        ctx.at_once(partial(trim.apply, ctx, stream))
     return text
+
+
+def _admit(
+    ctx: Context,
+    stream: Stream | None,
+    fields: Sequence[bytes],
+    options: _AddOptions,
+    *,
+    limited: bool,
+) -> Admission:
+    """Decide on an entry; a missing stream has the server's defaults."""
+    settings = stream.settings if stream else server_defaults(ctx.settings)
+    own_id = options.id is not None or options.ms is not None
+    try:
+        return admit(
+            stream, settings, fields, ctx.wall_ms, own_id=own_id, limited=limited
+        )
+    except BacklogFull:
+        raise CommandError(BACKLOG_FULL) from None
 
 
 def xlen(ctx: Context, args: Args) -> Reply:

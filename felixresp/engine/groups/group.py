@@ -20,6 +20,7 @@ from itertools import groupby, repeat
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Change, Ready, Tally
+from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import GROUP_CHANGES
 from felixresp.engine.groups.consumers.handouts import (
     Attempt,
@@ -202,6 +203,25 @@ class Group:
         taken = self.pending.keys() | self.ahead | self.dead_letters.listed.keys()
         taken = {id_ for id_ in taken if id_ > self.head}
         return above - len(taken) + len(gone_among(self.stream, taken))
+
+    @property
+    def backlog(self) -> int:
+        """The number of new and pending entries. Raises NotResident."""
+        return self.unread + len(self.pending)
+
+    def is_new(self, id_: EntryID) -> bool:
+        """Whether the group has yet to hand out the entry, provided that it exists.
+
+        Raises NotResident.
+        """
+        if id_ <= self.head:
+            return False
+        if id_ > self.out_of_turn or not self.mode.leases:
+            return True  # In Redis, everything above the head is new.
+        if not self.resident:
+            raise NotResident(self.stream, (), (self,))
+        letters = self.dead_letters.listed
+        return not (id_ in self.pending or id_ in self.ahead or id_ in letters)
 
     @property
     def lag(self) -> int:
@@ -806,8 +826,15 @@ class Group:
         self.armed_ms = self.sweep_ms = None
 
     def accept_lost_deliveries(self) -> None:
-        """Accept acks up to the stream's last ID: a crash may have lost deliveries."""
-        self.recovered_tail = self.stream.last_id
+        """Accept acks up to the stream's last ID: a crash may have lost deliveries.
+
+        Not with a unique field: a new entry may have absorbed a newer job by then.
+        """
+        if not self.stream.settings.unique_field:
+            self.recovered_tail = self.stream.last_id
+
+    def refuse_lost_deliveries(self) -> None:
+        self.recovered_tail = 0
 
     def evict(self, evicted_counts: EvictedCounts) -> None:
         """Free everything that the store holds in separate records."""

@@ -12,7 +12,6 @@ from collections.abc import Container, Iterable, Sequence, Set
 from operator import attrgetter
 
 from felixresp.engine.changes import Discarded, Thinned
-from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.dlq.dead_letters import record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import acked
@@ -32,7 +31,7 @@ _last, _live = attrgetter("last"), attrgetter("live")
 
 def delete(stream: Stream, ids: Sequence[EntryID], policy: bytes) -> Sequence[int]:
     """XDELEX: return a result code for each ID. Raises NotResident."""
-    groups = _groups(stream) if policy != KEEPREF else ()
+    groups = stream.resident_groups() if policy != KEEPREF else ()
     need(stream, ids)
     kept = _needed(groups, ids) if policy == ACKED else frozenset[EntryID]()
     unneeded = (id_ for id_ in dict.fromkeys(ids) if id_ not in kept)
@@ -50,7 +49,7 @@ def ack_and_delete(
     and DELETED even if the entry was already gone. Raises NotResident."""
     stream = group.stream
     if policy != KEEPREF:
-        _groups(stream)
+        stream.resident_groups()
     need(stream, ids)  # NotResident must not be raised after the ack.
     settled = acked(group, list(ids))
     codes = delete(stream, settled, policy)
@@ -77,7 +76,7 @@ def referenced_below(stream: Stream, before: EntryID) -> Sequence[EntryID]:
     Raises NotResident.
     """
     first, found = stream.first_id(), set[EntryID]()
-    for group in _groups(stream):
+    for group in stream.resident_groups():
         for id_ in group.pending_from(first):
             if id_ >= before:
                 break
@@ -99,7 +98,7 @@ def trim_unneeded(stream: Stream, trim: Trim) -> tuple[int, EntryID | None]:
 
     Raises NotResident.
     """
-    needed = min(map(_lowest_needed, _groups(stream)), default=MAX_ID)
+    needed = min(map(_lowest_needed, stream.resident_groups()), default=MAX_ID)
     at = bisect_left(stream.nodes, needed, key=_last)  # thin() continues in this node.
     while at < len(stream.nodes) and not stream.nodes[at].live:
         at += 1
@@ -117,7 +116,7 @@ def thin(
     Returns the number removed and where to continue, or None at the end. Raises
     NotResident.
     """
-    groups = _groups(stream)
+    groups = stream.resident_groups()
     node = _node_to_thin(stream, trim, start, gone)
     reached = min((max(g.head, g.out_of_turn) for g in groups), default=MAX_ID)
     if node is None or node.first > reached:
@@ -156,17 +155,6 @@ def _node_to_thin(stream: Stream, trim: Trim, start: EntryID, gone: int) -> Node
     if at == len(nodes) or not trim.touches(nodes[at], length, gone):
         return None
     return nodes[at]
-
-
-def _groups(stream: Stream) -> Sequence[Group]:
-    """All of the stream's groups. Raises NotResident if any is evicted."""
-    groups = list(stream.groups.values())
-    missing = [group for group in groups if not group.resident]
-    if missing:
-        raise NotResident(stream, (), missing)
-    for group in groups:
-        group.use()
-    return groups
 
 
 def _needed(groups: Sequence[Group], ids: Sequence[EntryID]) -> Set[EntryID]:

@@ -28,12 +28,14 @@ from felixresp.engine.changes import (
     Lost,
     Renamed,
     Restored,
+    StreamConfigured,
     StreamSet,
     StringSet,
     StringWritten,
     Swapped,
     Thinned,
     Trimmed,
+    UniqueSet,
 )
 from felixresp.engine.collections.collection import Collection
 from felixresp.engine.due import DeadlineQueue
@@ -65,7 +67,9 @@ from felixresp.engine.streams.producers import (
     configure,
 )
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import server_defaults
 from felixresp.engine.streams.trimming import apply_lost
+from felixresp.engine.streams.unique import apply_unique_set
 from felixresp.engine.value import Value
 
 if TYPE_CHECKING:
@@ -298,6 +302,7 @@ class Keyspace:
         self._record(Created(stream, db, key))
         settings = self.settings
         configure(stream, settings.stream_idmp_duration, settings.stream_idmp_maxsize)
+        stream.configure(server_defaults(settings))
         return stream
 
     def set_string(
@@ -621,6 +626,8 @@ _APPLY: dict[type[Change], Callable[[Keyspace, Any], object]] = {
     Thinned: lambda _, change: change.target.apply_thinned(change),
     Lost: lambda _, change: apply_lost(change),
     StreamSet: lambda _, change: change.target.apply_stream_set(change),
+    StreamConfigured: lambda _, change: change.target.apply_configured(change),
+    UniqueSet: lambda _, change: apply_unique_set(change),
     **dict.fromkeys(PRODUCER_CHANGES, lambda _, change: change_producers(change)),
 }
 # fmt: on

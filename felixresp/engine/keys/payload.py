@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
+from felixresp.config import RETENTIONS
 from felixresp.engine.changes import COUNT_MAX, OVERWRITTEN, Restored
 from felixresp.engine.collections.collection import Collection
 from felixresp.engine.collections.types import COLLECTION_TYPES
@@ -36,6 +37,8 @@ from felixresp.engine.streams.nodes import (
 )
 from felixresp.engine.streams.producers import History, Producers, Tracked
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import PLAIN, StreamSettings
+from felixresp.engine.streams.unique import VALUES_MAX, UniqueValues
 from felixresp.engine.value import Value
 
 if TYPE_CHECKING:
@@ -50,6 +53,8 @@ _CRC_RESIDUE = 0x2144DF1C  # The crc32 of any data followed by its own crc32.
 
 _HEAD = Layout("9sBB")  # Magic, version, type tag.
 HEAD_BYTES = _HEAD.struct.size
+# Later sections are left out when empty, so that older releases read a plain stream.
+_ALWAYS_WRITTEN = 4
 _SECTION = Layout("BQ")  # Tag, length in bytes.
 _COUNTERS = Layout("16sQ16s")  # Last ID, entries added, max deleted ID.
 # First ID, last ID, listpack bytes, mask of deleted entries, index, raw entries.
@@ -58,6 +63,8 @@ _NODE = Layout("16s16sQ", 3)
 # entry ID, since ms, producer ID, idempotent ID.
 _PRODUCERS = Layout("IIQQ")
 _TRACKED = Layout("16sq", 2)
+_SETTINGS = Layout("BQ", 2)  # Retention, max backlog, due field, unique field.
+_UNIQUE = Layout("16s16s")  # Digest, ID or ticket.
 _ENTRY_BYTES = 40  # Roughly the least that an entry adds to its listpack size.
 
 
@@ -132,6 +139,8 @@ def _prepare_stream(stream: Stream, bytes_max: int) -> None:
 def _write_stream(stream: Stream, now_ms: int) -> Iterator[bytes]:
     for tag, (write, _) in _SECTIONS.items():
         section = list(write(stream, now_ms))
+        if not section and tag > _ALWAYS_WRITTEN:
+            continue
         yield _SECTION.pack(tag, sum(map(len, section)))
         yield from section
 
@@ -261,6 +270,37 @@ def _read_producers(stream: Stream, reader: Reader, _now_ms: int) -> None:
     stream.producers.changed = True
 
 
+def _write_settings(stream: Stream, _now_ms: int) -> Iterator[bytes]:
+    if stream.settings != PLAIN:
+        due, unique, retention, backlog = stream.settings
+        yield _SETTINGS.pack(RETENTIONS.index(retention), backlog, due, unique)
+
+
+def _read_settings(stream: Stream, reader: Reader, _now_ms: int) -> None:
+    retention, backlog, due, unique = reader.read(_SETTINGS)
+    settings = StreamSettings(due, unique, RETENTIONS[retention], backlog)
+    if reader or not settings.is_valid:
+        raise BadPayload
+    stream.adopt(settings)
+
+
+def _write_unique(stream: Stream, _now_ms: int) -> Iterator[bytes]:
+    if stream.unique is not None:
+        for digest, id_ in stream.unique.ids.items():
+            yield digest + pack_id(id_)
+
+
+def _read_unique(stream: Stream, reader: Reader, _now_ms: int) -> None:
+    values = stream.unique = UniqueValues()
+    for digest, packed in _UNIQUE.struct.iter_unpack(reader.rest()):
+        id_ = unpack_id(packed)
+        if not 0 < id_ <= stream.last_id or len(values.ids) == VALUES_MAX:
+            raise BadPayload
+        values.put(digest, id_)
+    if not stream.settings.unique_field:
+        raise BadPayload
+
+
 _Write = Callable[[Stream, int], Iterable[bytes]]
 _Read = Callable[[Stream, Reader, int], None]
 
@@ -270,6 +310,8 @@ _SECTIONS: dict[int, tuple[_Write, _Read]] = {
     2: (_write_nodes, _read_nodes),
     3: (write_groups, read_groups),
     4: (_write_producers, _read_producers),
+    5: (_write_settings, _read_settings),
+    6: (_write_unique, _read_unique),
 }
 
 

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
     from felixresp.engine.streams.producers import History, Tracked
     from felixresp.engine.streams.stream import Stream
+    from felixresp.engine.streams.stream_settings import StreamSettings
 
 
 @dataclass(slots=True)
@@ -133,6 +134,13 @@ class ProducersSnapshot:
     dropped: Sequence[int]
 
 
+class UniqueSnapshot(NamedTuple):
+    """The unique values that changed, by digest. Deletions are written first."""
+
+    new: dict[bytes, EntryID]
+    deleted: Sequence[bytes]
+
+
 @dataclass(slots=True)
 class StreamSnapshot:
     """A stream's record, with its changed and its dropped nodes and groups."""
@@ -150,3 +158,5 @@ class StreamSnapshot:
     groups: Sequence[GroupSnapshot]
     dropped_groups: Sequence[int]
     producers: ProducersSnapshot | None  # None means no change.
+    settings: StreamSettings
+    unique: UniqueSnapshot | None

@@ -10,7 +10,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, ClassVar
 
-from felixresp.engine.changes import Appended, Deleted, StreamSet, Thinned, Trimmed
+from felixresp.engine.changes import (
+    Appended,
+    Deleted,
+    StreamConfigured,
+    StreamSet,
+    Thinned,
+    Trimmed,
+)
 from felixresp.engine.errors import IDTooSmall, NotResident
 from felixresp.engine.ids import (
     MAX_ID,
@@ -37,6 +44,8 @@ from felixresp.engine.streams.nodes import (
     total_bytes,
 )
 from felixresp.engine.streams.snapshots import NodeSnapshot, StreamSnapshot
+from felixresp.engine.streams.stream_settings import PLAIN, StreamSettings
+from felixresp.engine.streams.unique import VALUE_BYTES, UniqueValues
 from felixresp.engine.value import Value
 
 if TYPE_CHECKING:
@@ -79,6 +88,7 @@ class Stream(Value):
         "_dropped_groups", "_found", "_newest", "_sealed", "_view", "changed_nodes",
         "dropped_nodes", "entries_added", "groups", "heads_max", "last_id", "length",
         "max_deleted_id", "needed_until", "nodes", "producers",
+        "screens", "settings", "unique",
     )  # fmt: skip
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -92,6 +102,9 @@ class Stream(Value):
         self.groups: dict[bytes, Group] = {}
         self.heads_max: EntryID = MAX_ID  # See note_added().
         self.producers: Producers | None = None  # State of idempotent XADD.
+        self.settings = PLAIN
+        self.screens = False  # A copy of settings.screens, for the fast path.
+        self.unique: UniqueValues | None = None
         # Groups still need every entry below this, so XTRIM ACKED starts here.
         self.needed_until: EntryID = 0
         # Cached views of the sealed node read last, and of the node sealed last.
@@ -113,6 +126,8 @@ class Stream(Value):
         sampled = self.nodes[:samples] if samples else self.nodes
         sampled_bytes = sum(node.listpack_bytes for node in sampled)
         size = sampled_bytes * len(self.nodes) // max(len(sampled), 1)
+        if self.unique is not None:
+            size += VALUE_BYTES * len(self.unique.ids)
         return size if self.producers is None else size + self.producers.bytes
 
     # --- verbs
@@ -198,7 +213,27 @@ class Stream(Value):
         self.apply_stream_set(change)
         self.ledger.changes.append(change)
 
+    def configure(self, settings: StreamSettings) -> None:
+        if settings != self.settings:
+            change = StreamConfigured(self, settings)
+            self.apply_configured(change)
+            self.ledger.changes.append(change)
+
+    def adopt(self, settings: StreamSettings) -> None:
+        """Take on settings without recording a change, as when loading."""
+        self.settings, self.screens = settings, settings.screens
+
     # --- reading
+
+    def resident_groups(self) -> list[Group]:
+        """Return all groups and mark them as used. Raises NotResident."""
+        groups = list(self.groups.values())
+        missing = [group for group in groups if not group.resident]
+        if missing:
+            raise NotResident(self, (), missing)
+        for group in groups:
+            group.use()
+        return groups
 
     def group(self, name: bytes) -> Group | None:
         """Look up a group and mark it as used. Raises NotResident."""
@@ -424,6 +459,8 @@ class Stream(Value):
     def apply_stream_set(self, change: StreamSet) -> None:
         self.touch()
         self._lower(change.last_id)
+        if self.unique is not None and change.last_id < self.last_id:
+            self.unique.forget_above(change.last_id)
         self.last_id = change.last_id
         # Keep the counter's jump out of this minute's rate.
         moved = self.ledger.rates.moved
@@ -434,6 +471,15 @@ class Stream(Value):
         for group in self.groups.values():
             group.order_by_idle(None)  # A deleted ID may be added again.
             group.forget_vanished()
+
+    def apply_configured(self, change: StreamConfigured) -> None:
+        self.touch()
+        if change.settings.unique_field != self.settings.unique_field:
+            if self.unique is not None:
+                self.unique.clear()
+            for group in self.groups.values():
+                group.refuse_lost_deliveries()
+        self.adopt(change.settings)
 
     # --- checkpoints
 
@@ -467,6 +513,8 @@ class Stream(Value):
             ),
             dropped_groups=tuple(self._dropped_groups),
             producers=self.producers.snapshot() if self.producers else None,
+            settings=self.settings,
+            unique=self.unique.snapshot() if self.unique else None,
         )
         self.changed_nodes.clear()
         self.dropped_nodes.clear()
@@ -491,6 +539,8 @@ class Stream(Value):
             group.group.take_back(group)
         if self.producers is not None and unstored.producers is not None:
             self.producers.take_back(unstored.producers)
+        if self.unique is not None and unstored.unique is not None:
+            self.unique.take_back(unstored.unique)
         self.ledger.unsaved[self] = None
 
     def open_tail(self) -> None:

@@ -26,14 +26,23 @@ from felixresp.engine.streams.snapshots import (
     StreamSnapshot,
 )
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.unique import UniqueValues
 from felixresp.storage.base import Unreadable
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.formats.records import ValueSnapshot
 
 _GROUP_TABLES = ("consumers", "pending", "dead")
-_STREAM_TABLES = ("nodes", "payloads", "producers", "iids", "groups", *_GROUP_TABLES)
 _COLLECTION_TABLES = ("deltas",)
+_STREAM_TABLES = (
+    "nodes",
+    "payloads",
+    "producers",
+    "iids",
+    "unique",
+    "groups",
+    *_GROUP_TABLES,
+)
 # The tables that every checkpoint database has.
 NAMES = ("state", "values", *_STREAM_TABLES, *_COLLECTION_TABLES, "garbage")
 
@@ -122,6 +131,7 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
         _load_collections(reader, collections)
         _load_nodes(reader, streams)
         _load_producers(reader, streams)
+        _load_unique(reader, streams)
         _fill_groups(reader, _load_groups(reader, streams), b"")
     except (struct.error, BadPayload, LookupError, TypeError, ValueError) as exc:
         raise records.damaged(reader.place, reader.key) from exc
@@ -189,6 +199,13 @@ def _load_producers(reader: Reader, streams: dict[bytes, Stream]) -> None:
         stream = streams.get(key[:8])
         if stream is not None and stream.producers is not None:
             stream.producers.load(*records.decode_iid(key[8:], data))
+
+
+def _load_unique(reader: Reader, streams: dict[bytes, Stream]) -> None:
+    for key, data in reader.rows("unique"):
+        if (stream := streams.get(key[:8])) is not None:
+            stream.unique = stream.unique or UniqueValues()
+            stream.unique.ids[key[8:]] = records.decode_unique(data)
 
 
 def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Group]:
@@ -278,6 +295,11 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
             writer.put("payloads", key, data, grows=node.ids is not None)
     if stream.producers is not None:
         _write_producers(writer, number, stream.producers)
+    if stream.unique is not None:
+        for digest in stream.unique.deleted:
+            writer.delete("unique", own_key + digest)
+        for digest, id_ in stream.unique.new.items():
+            writer.put("unique", own_key + digest, records.encode_unique(id_))
     for dropped_number in stream.dropped_groups:
         key = records.group_key(number, dropped_number)
         writer.delete("groups", key)

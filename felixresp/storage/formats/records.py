@@ -36,6 +36,7 @@ from felixresp.engine.streams.snapshots import (
     StreamSnapshot,
 )
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import PLAIN
 from felixresp.engine.value import Value
 from felixresp.storage.base import Corrupt
 from felixresp.storage.formats.fields import clamp_time, read_texts
@@ -49,8 +50,10 @@ from felixresp.storage.formats.group_codec import (
 )
 from felixresp.storage.formats.stream_codec import (
     decode_history,
+    decode_stream_settings,
     decode_tracked,
     encode_history,
+    encode_stream_settings,
     encode_tracked,
 )
 
@@ -71,7 +74,7 @@ _CONSUMER_KEY = Struct(">QQQ")  # Fields: stream, group and consumer.
 _STATE = Struct("<BQQQQQ?")
 # Fields: version, kind, db, whether it expires, when, and key length.
 _VALUE = Struct("<BBI?qI")
-# Fields: last id, entries added and max deleted id.
+# Fields: last id, entries added and max deleted id; own settings may follow.
 _STREAM = Struct("<16sQ16s")
 # Fields: version, last id, entries and listpack bytes; the dead mask follows.
 _NODE = Struct("<B16sIQ")
@@ -163,12 +166,15 @@ class RecordFormat(NamedTuple):
 
 def _write_stream(stream: StreamSnapshot) -> bytes:
     last, deleted = pack_id(stream.last_id), pack_id(stream.max_deleted_id)
-    return _STREAM.pack(last, stream.entries_added, deleted)
+    own = b"" if stream.settings == PLAIN else encode_stream_settings(stream.settings)
+    return _STREAM.pack(last, stream.entries_added, deleted) + own
 
 
 def _read_stream(stream: Stream, body: bytes) -> None:
     last, stream.entries_added, deleted = _STREAM.unpack_from(body)
     stream.last_id, stream.max_deleted_id = unpack_id(last), unpack_id(deleted)
+    if len(body) > _STREAM.size:
+        stream.adopt(decode_stream_settings(body, _STREAM.size)[0])
 
 
 def _read_string(string: String, body: bytes) -> None:
@@ -238,6 +244,17 @@ def encode_iid(tracked: Tracked) -> bytes:
 
 def decode_iid(number: bytes, data: bytes) -> tuple[int, Tracked]:
     return _NUMBER.unpack(number)[0], decode_tracked(data, 1)[0]
+
+
+# --- unique values; the key is the stream's, then the digest
+
+
+def encode_unique(id_: EntryID) -> bytes:
+    return _VERSION + pack_id(id_)
+
+
+def decode_unique(data: bytes) -> EntryID:
+    return unpack_id(data[1:])
 
 
 # --- nodes

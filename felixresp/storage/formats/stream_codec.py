@@ -7,6 +7,7 @@ from struct import Struct
 from typing import Final
 
 from felixresp.build_info import COMPILED
+from felixresp.config import RETENTIONS
 from felixresp.engine.changes import (
     Appended,
     Change,
@@ -15,13 +16,17 @@ from felixresp.engine.changes import (
     ProducersSet,
     Remembered,
     Repeated,
+    StreamConfigured,
     StreamSet,
     Thinned,
     Trimmed,
+    UniqueSet,
 )
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.packing import pack_id, unpack_id
 from felixresp.engine.streams.producers import History, Tracked
+from felixresp.engine.streams.stream_settings import StreamSettings
+from felixresp.engine.streams.unique import DIGEST_BYTES
 from felixresp.storage.formats.fields import (
     TARGET,
     Formats,
@@ -112,6 +117,49 @@ def _read_stream_set(targets: Targets, data: bytes, at: int) -> tuple[Change, in
     return change, at + _STREAM_SET.size
 
 
+# --- settings, which records.py writes too, and unique values
+
+# Fields: retention, max backlog, and the lengths of due field and unique field.
+_SETTINGS: Final = Struct("<BQBB")
+# Fields: kind, stream, digest, id, and how many stale digests follow.
+_UNIQUE_SET: Final = Struct("<BQ16s16sB")
+
+
+def encode_stream_settings(settings: StreamSettings) -> bytes:
+    due, unique, retention, backlog = settings
+    fixed = _SETTINGS.pack(RETENTIONS.index(retention), backlog, len(due), len(unique))
+    return fixed + due + unique
+
+
+def decode_stream_settings(data: bytes, at: int) -> tuple[StreamSettings, int]:
+    """Return the settings that start at ``at``, and the end offset."""
+    retention, backlog, *lengths = _SETTINGS.unpack_from(data, at)
+    (due, unique), end = read_texts(data, at + _SETTINGS.size, lengths)
+    return StreamSettings(due, unique, RETENTIONS[retention], backlog), end
+
+
+def _write_configured(c: StreamConfigured) -> bytes:
+    return TARGET.pack(c.KIND, c.target.number) + encode_stream_settings(c.settings)
+
+
+def _read_configured(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number = TARGET.unpack_from(data, at)
+    settings, end = decode_stream_settings(data, at + TARGET.size)
+    return StreamConfigured(targets.stream(number), settings), end
+
+
+def _write_unique_set(c: UniqueSet) -> bytes:
+    number, id_ = c.target.number, pack_id(c.id)
+    fixed = _UNIQUE_SET.pack(c.KIND, number, c.digest, id_, len(c.stale))
+    return fixed + b"".join(c.stale)
+
+
+def _read_unique_set(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, digest, id_, count = _UNIQUE_SET.unpack_from(data, at)
+    stale, end = read_texts(data, at + _UNIQUE_SET.size, [DIGEST_BYTES] * count)
+    return UniqueSet(targets.stream(number), digest, unpack_id(id_), tuple(stale)), end
+
+
 # --- idempotent producers; records.py writes these parts too
 
 # Fields: id, since ms, and the lengths of producer and ID.
@@ -182,6 +230,8 @@ STREAM_FORMATS: Formats = {
     Trimmed: (_write_trimmed, _read_trimmed),
     Lost: (_write_lost, _read_lost),
     StreamSet: (_write_stream_set, _read_stream_set),
+    StreamConfigured: (_write_configured, _read_configured),
+    UniqueSet: (_write_unique_set, _read_unique_set),
     Remembered: (_write_remembered, _read_remembered),
     Repeated: (write_target, _read_repeated),
     ProducersSet: (_write_producers_set, _read_producers_set),

@@ -1,0 +1,57 @@
+"""A stream's own settings: which fields XADD looks at, retention, backlog limit."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from felixresp.config import FIELD_NAME_BYTES_MAX, RETENTIONS, Settings
+from felixresp.engine.changes import COUNT_MAX
+
+LIMITS: Final = RETENTIONS[0]
+ACKED: Final = RETENTIONS[1]
+QUEUE: Final = RETENTIONS[2]
+
+
+class StreamSettings(NamedTuple):
+    """An empty field name means no such field, and a ``max_backlog`` of 0 no limit."""
+
+    due_field: bytes = b""
+    unique_field: bytes = b""
+    retention: str = LIMITS
+    max_backlog: int = 0
+
+    @property
+    def screens(self) -> bool:
+        """Whether XADD must pass admission."""
+        return bool(self.due_field or self.unique_field or self.max_backlog)
+
+    @property
+    def is_valid(self) -> bool:
+        longest = max(len(self.due_field), len(self.unique_field))
+        return longest <= FIELD_NAME_BYTES_MAX and self.max_backlog <= COUNT_MAX
+
+
+PLAIN: Final = StreamSettings()
+
+
+def server_defaults(settings: Settings) -> StreamSettings:
+    """Return the settings that a new stream gets."""
+    return StreamSettings(
+        settings.stream_due_field.encode("utf-8", "surrogateescape"),
+        settings.stream_unique_field.encode("utf-8", "surrogateescape"),
+        settings.stream_retention,
+        settings.stream_max_backlog,
+    )
+
+
+def field_value(fields: Sequence[bytes], name: bytes) -> bytes:
+    """Return the value of the first field called ``name``.
+
+    The result is empty if the field is missing, or if ``name`` is empty.
+    """
+    if name:
+        for at in range(0, len(fields), 2):
+            if fields[at] == name:
+                return fields[at + 1]
+    return b""
