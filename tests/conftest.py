@@ -19,7 +19,7 @@ from tests.needs import require
 from tests.postgresql import Postgres, new_database
 from tests.server_process import SETTINGS
 
-pytest_plugins = ["tests.no_skips"]
+pytest_plugins = ["tests.clients.timeouts", "tests.no_skips"]
 
 settings.register_profile("any machine", settings.default, deadline=None)
 settings.load_profile("any machine")

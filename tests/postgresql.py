@@ -46,9 +46,9 @@ DISCONNECT_OTHERS = (
 class Postgres:
     """``url`` is an administrator's. Ends with the ``with`` block, and is gone then."""
 
-    def __init__(self, *settings: str) -> None:
+    def __init__(self, *settings: str, port: int = 0) -> None:
         require("initdb")
-        self._make_directory(free_port())
+        self._make_directory(port or free_port())
         self._run("initdb", "-A", "trust", "-U", _ADMIN, "--no-sync", "-D", self._data)
         self._configure(_SETTINGS, *settings)
         hba = self._data / "pg_hba.conf"
@@ -61,7 +61,7 @@ class Postgres:
         other._make_directory(port or free_port())
         source = f"host={HOST} port={self.port} user={_ADMIN} application_name={name}"
         words = "-D", other._data, "-R", "-X", "stream", "-c", "fast", "-d", source
-        other._run("pg_basebackup", *words)
+        other._run("pg_basebackup", "--no-sync", *words)
         other._configure()
         other.start()
         return other
@@ -120,24 +120,22 @@ class Postgres:
 
 
 class Pair:
-    """A primary that answers when its standby has the change too; ``url`` names both.
+    """A primary that answers when its standby has the change too.
 
-    Each may have the place of the other.
+    ``url`` names both, and a third port for the standby that a promotion needs next.
     """
 
     def __init__(self) -> None:
+        self._ports = free_port(), free_port(), free_port()
         with ExitStack() as stack:
-            self._primary = stack.enter_context(Postgres())
-            self._standby = stack.enter_context(self._primary.standby(_STANDBY))
+            self._primary = stack.enter_context(Postgres(port=self._ports[0]))
+            self._standby = self._primary.standby(_STANDBY, self._ports[1])
             stack.pop_all()
         self._primary.set(_STANDBYS, _STANDBY)
 
     @property
     def url(self) -> str:
-        hosts = ",".join(
-            f"{HOST}:{port}"
-            for port in sorted((self._primary.port, self._standby.port))
-        )
+        hosts = ",".join(f"{HOST}:{port}" for port in self._ports)
         return f"postgresql://{_ADMIN}@{hosts}/postgres?target_session_attrs=read-write"
 
     def crash(self, away_s: float = 0.0) -> None:
@@ -147,16 +145,15 @@ class Pair:
         self._primary.start()
 
     def promote(self) -> None:
-        """The primary is gone for good, and the standby takes its place. Where it was,
-        the new primary gets a standby."""
+        """The primary is gone for good, and the standby takes its place. Its own
+        standby is copied first: writes would wait for as long as the copy takes."""
         old, new = self._primary, self._standby
-        old.stop("immediate")
-        new.set(_STANDBYS, "")
-        new.promote()
+        (port,) = set(self._ports) - {old.port, new.port}
+        self._primary, self._standby = new, new.standby(_STANDBY, port)
         with old:
-            self._primary = new
-        self._standby = new.standby(_STANDBY, old.port)
-        new.set(_STANDBYS, _STANDBY)
+            new.set(_STANDBYS, _STANDBY)
+            old.stop("immediate")
+            new.promote()
 
     def __enter__(self) -> Self:
         return self

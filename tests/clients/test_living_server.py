@@ -151,7 +151,7 @@ def go_through(
     adding.go_on()
     servers.running[victim].process.send_signal(number)
     if victim == 0:
-        until(lambda: "ready on" in servers.running[1].lines[-1])
+        until(lambda: any("ready on" in line for line in servers.running[1].lines))
     adding.go_on()
     added = adding.stop()
 
@@ -162,7 +162,7 @@ def go_through(
 @pytest.mark.parametrize(
     ("way", "victim", "number"), [*ends("queue.example", "Sentinel", "proxy")]
 )
-@pytest.mark.usefixtures("name")
+@pytest.mark.usefixtures("name", "default_timeouts")
 def test_redis_py(
     way: str, victim: int, number: signal.Signals, servers: Servers, tmp_path: Path
 ) -> None:

@@ -20,7 +20,7 @@ from redis.exceptions import RedisError
 from redis.retry import Retry
 
 from tests.crash.history import Ack, Event, Final, History, Poll
-from tests.wire import entry_ids
+from tests.wire import REPLY_TIMEOUT_S, entry_ids
 
 STREAM, GROUP = "kill:stream", "kill:group"
 COUNT = 10
@@ -53,6 +53,7 @@ class Client:
             port=port,
             protocol=2,
             retry=Retry(backoff, retries),
+            socket_timeout=REPLY_TIMEOUT_S,  # The default of 5 s measures the machine.
             redis_connect_func=self._connected,
         )
 

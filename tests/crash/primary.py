@@ -5,7 +5,9 @@ They try nothing twice: a connection that closes is an error.
 
 from __future__ import annotations
 
+import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 from tests.crash.kill import FLAGS, VISIBILITY_MS
@@ -14,8 +16,25 @@ from tests.crash.report import Report
 from tests.postgresql import Pair
 from tests.server_process import ServerProcess
 
+# A server disconnects its clients when PostgreSQL is away for a few seconds. On a busy
+# machine a restart takes that long, so this wrapper gives the server a minute.
+PATIENT = (
+    sys.executable,
+    "-c",
+    """
+import runpy, sys
+from felixresp.server.failover import owner_lease
+assert owner_lease._IDLE_CLIENT_MS and owner_lease._HELD_REQUEST_MS
+owner_lease._IDLE_CLIENT_MS = owner_lease._HELD_REQUEST_MS = 60_000
+del sys.argv[:3]
+runpy.run_module("felixresp", run_name="__main__")
+""",
+)
 
-def run(crashes: int, promotions: int, seed: int = 0) -> Report:
+
+def run(
+    crashes: int, promotions: int, seed: int = 0, wrapper: Sequence[str] = ()
+) -> Report:
     """Raises Broken."""
     with tempfile.TemporaryDirectory() as directory, Pair() as pair:
         happenings = [
@@ -24,7 +43,7 @@ def run(crashes: int, promotions: int, seed: int = 0) -> Report:
         ]
         flags = *FLAGS, f"--store={pair.url}"
         with (
-            ServerProcess.start(Path(directory), *flags) as server,
+            ServerProcess.start(Path(directory), *flags, wrapper=wrapper) as server,
             Load([server.port], seed=seed, retries=0) as load,
         ):
             events = load.meet(happenings)

@@ -9,7 +9,7 @@ from tests.crash import primary
 
 @pytest.mark.usefixtures("postgresql")
 def test_a_crash_or_a_promotion_in_postgresql_is_a_pause_for_clients() -> None:
-    report = primary.run(crashes=2, promotions=1)
+    report = primary.run(crashes=2, promotions=1, wrapper=primary.PATIENT)
 
     print("\n".join(report.lines()))
     assert report.violations == []

@@ -51,11 +51,13 @@ def run() -> Report:
         add = ("XADD", STREAM, "*", "field", "value")
         added = wire.call_many([add] * ENTRIES)
         killed_ms, held_at = _killed_worker(server.port)
-        received = entry_ids(wire.call(*_poll("second"), "BLOCK", 0, *_NEW))
+        # In one write: the new claims must not expire before XPENDING runs.
+        poll = (*_poll("second"), "BLOCK", 0, *_NEW)
+        pending = ("XPENDING", STREAM, GROUP, "-", "+", 2 * ENTRIES)
+        reply, rows = wire.call_many([poll, pending])
         received_ms = (time.monotonic() - held_at) * 1000
-        rows = wire.call("XPENDING", STREAM, GROUP, "-", "+", 2 * ENTRIES)
-    pending = {row[0]: (row[1], row[3]) for row in rows}
-    return Report(added, received, pending, killed_ms, received_ms)
+    claims = {row[0]: (row[1], row[3]) for row in rows}
+    return Report(added, entry_ids(reply), claims, killed_ms, received_ms)
 
 
 _NEW = ("STREAMS", STREAM, ">")

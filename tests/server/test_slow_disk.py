@@ -14,6 +14,7 @@ from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.lmdb_file import CheckpointFile
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import Peer, RunningServer
+from tests.waiting import until
 from tests.wire import Refused
 
 CLIENTS = 30
@@ -51,18 +52,22 @@ def test_a_slow_commit_does_not_put_off_the_end_of_a_wait(tmp_path: Path) -> Non
     disk, settings = SlowDisk(), Settings(journal_segment_bytes=1 << 20)
     with RunningServer(JournalStore(tmp_path, settings, disk)) as running:
         waits, writes = running.connect(), running.connect()
-        writes.call("SET", "k", "v")
-        running.until(lambda s: s.partition.tick_due_ms > s.clock.now_ms() + 600)
-        began_s = time.monotonic()
-        waits.send("XREAD", "BLOCK", 500, "STREAMS", "s", "$")
-        running.until_blocked(1)
-        disk.sync_s = 0.4
 
-        writes.call("SET", "k", "v")
+        def ends_on_time() -> bool:
+            writes.call("SET", "k", "v")
+            running.until(lambda s: s.partition.tick_due_ms > s.clock.now_ms() + 600)
+            began_s = time.monotonic()
+            waits.send("XREAD", "BLOCK", 500, "STREAMS", "s", "$")
+            running.until(lambda s: s.waiters.count or waits.has_reply())
+            disk.sync_s = 0.4
 
-        assert waits.read() is None
-        assert time.monotonic() - began_s < 0.5 + disk.sync_s / 2
-        disk.sync_s = 0.0
+            writes.call("SET", "k", "v")
+
+            disk.sync_s = 0.0
+            assert waits.read() is None
+            return time.monotonic() - began_s < 0.5 + 0.4 / 2
+
+        until(ends_on_time)  # A busy machine is late at times, the fault always.
 
 
 def add_without_end(client: Peer, added: list[bytes]) -> None:

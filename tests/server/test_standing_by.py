@@ -38,10 +38,11 @@ def test_an_outage_of_postgresql_moves_nothing(tmp_path: Path) -> None:
         with Load([other.port]) as load:
             load.wait(20)
             postgres.stop("immediate")
-            held = redis.Redis(port=owner.port, retry=Retry(NoBackoff(), 0))
+            once = Retry(NoBackoff(), 0)
+            held = redis.Redis(port=owner.port, retry=once, socket_timeout=5)
             # It is held for longer than a dead owner is waited for.
             with held, pytest.raises((redis.ConnectionError, redis.TimeoutError)):
-                held.ping()
+                held.set("k", "v")
             postgres.start()
             load.wait(20)
             history = load.finish()
