@@ -76,7 +76,9 @@ HOT = {
         "hash_value",
         "member_collection",
         "members",
+        "ranking",
         "set_value",
+        "sorted_set",
         "words",
     ],
     "engine/groups": [

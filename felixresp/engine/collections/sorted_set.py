@@ -1,0 +1,109 @@
+"""The sorted set value type. PUT has members and their scores in turn, each score as a
+little-endian double; REMOVE has members."""
+
+from __future__ import annotations
+
+from math import isnan
+from struct import Struct
+from typing import Any, ClassVar, Final
+
+from felixresp.engine.collections.deltas import PUT
+from felixresp.engine.collections.member_collection import MemberCollection
+from felixresp.engine.collections.members import Page
+from felixresp.engine.collections.ranking import Ranking
+from felixresp.engine.ledger import Ledger
+
+_SCORE: Final = Struct("<d")
+_PACK: Final = _SCORE.pack
+_UNPACK: Final = _SCORE.unpack
+_SCORE_BYTES: Final = 8
+_LISTPACK_MEMBER_BYTES_MAX: Final = 64
+_RANKED_BYTES: Final = 60  # A score's object, and a pair's slots in the ranking.
+
+
+def pack_score(score: float) -> bytes:
+    return _PACK(score)
+
+
+def unpack_score(word: bytes) -> float:
+    score: float = _UNPACK(word)[0]
+    return score
+
+
+def put_words(members: list[bytes], scores: list[float]) -> list[bytes]:
+    words: list[bytes] = []
+    for at, member in enumerate(members):
+        words.append(member)
+        words.append(pack_score(scores[at]))
+    return words
+
+
+class SortedSet(MemberCollection):
+    TYPE: ClassVar[bytes] = b"zset"
+    EVENT_CLASS: ClassVar[str] = "z"
+    TAG: ClassVar[int] = 5
+    __slots__ = ("_ranking",)
+
+    def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
+        super().__init__(ledger, number, db, key)
+        self._ranking: Ranking | None = None  # None while packed.
+
+    def score(self, member: bytes) -> float | None:
+        score: float | None = self.members().get(member)
+        return score
+
+    def ranking(self) -> Ranking:
+        self.members()  # Unpacking fills the ranking.
+        ranking = self._ranking
+        if ranking is None:
+            self._ranking = ranking = Ranking()
+        return ranking
+
+    def apply(self, op: int, words: list[bytes]) -> int:
+        """Return how many members were added or removed."""
+        ranking = self.ranking()
+        before = ranking.count
+        if op != PUT:
+            for member in words:
+                old = self.remove(member)
+                if old is not None:
+                    ranking.remove(old, member)
+            return before - ranking.count
+        for at in range(0, len(words), 2):
+            member, score = words[at], unpack_score(words[at + 1])
+            if score == 0 and not self.has_parts():
+                score = 0.0  # Redis's listpack has no -0.
+            old = self.put(member, score)
+            if old is not None:
+                ranking.remove(old, member)
+            ranking.add(score, member)
+        return ranking.count - before
+
+    def words(self, page: Page) -> list[bytes]:
+        return put_words(list(page), list(page.values()))
+
+    def weigh(self, value: Any) -> int:  # noqa: ARG002
+        return _SCORE_BYTES
+
+    def is_valid(self, op: int, words: list[bytes]) -> bool:
+        if op != PUT or len(words) % 2:
+            return False
+        return all(
+            len(word) == _SCORE_BYTES and not isnan(unpack_score(word))
+            for word in words[1::2]
+        )
+
+    def drop_index(self) -> None:
+        if self._ranking is not None:
+            self.ledger.upkeep.discard(self._ranking.chunks)
+            self._ranking = None
+
+    def memory_bytes(self, samples: int) -> int:
+        ranked = self.length() if self.has_parts() else 0
+        return super().memory_bytes(samples) + _RANKED_BYTES * ranked
+
+    def encoding(self) -> bytes:
+        if self.has_parts():
+            return b"skiplist"
+        longest = max(map(len, self.members().names()), default=0)
+        return b"skiplist" if longest > _LISTPACK_MEMBER_BYTES_MAX else b"listpack"
