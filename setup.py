@@ -51,7 +51,11 @@ HOT = {
     "commands": ["args", "context", "dispatch", "fast_path", "lookup"],
     "commands/clients": ["exec_loop"],
     "commands/collections": [
+        "field_expiry",
+        "hashes",
         "lookup",
+        "sampling",
+        "sets",
     ],
     "commands/groups": ["xdlq_filters", "xdlq_reasons", "xoverview_totals"],
     "commands/operations": ["statistics"],

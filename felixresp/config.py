@@ -25,7 +25,7 @@ _BACKOFF = re.compile(
     .replace("JITTER", r"(0|1|0?[.][0-9]{1,6})")
 )
 KEY_EVENTS = "g$lshzxetd"  # The keyspace event classes that the flag A includes.
-_EVENT_FLAGS = f"A{KEY_EVENTS}nocKEm"  # In CONFIG GET's order.
+_EVENT_FLAGS = f"A{KEY_EVENTS}nocKEmSTIV"  # In CONFIG GET's order.
 TLS_PROTOCOLS = ("TLSv1.2", "TLSv1.3")
 RETENTIONS = ("limits", "acked", "queue")  # The stores keep the index.
 FIELD_NAME_BYTES_MAX = 128  # Of a field that a setting names.
@@ -404,7 +404,7 @@ def output_limits(text: str) -> Mapping[str, tuple[int, int, int]]:
 def _key_events(text: str) -> str:
     chosen = set(text)
     if not chosen.issubset(_EVENT_FLAGS):
-        msg = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
+        msg = "Invalid event class character. Use 'Ag$lshzxeKEtmdnocSTIV'."
         raise InvalidSetting(msg)
     if chosen.issuperset(KEY_EVENTS):
         chosen.add("A")

@@ -43,7 +43,7 @@ MAY_LOAD = {  # within a part: the rooms that each room builds on
     "engine/keys": ("engine", "engine/collections", "engine/streams", "engine/groups"),
     "commands": (),
     "commands/users": ("commands",),
-    "commands/collections": ("commands",),
+    "commands/collections": ("commands", "commands/keys"),
     "commands/keys": ("commands",),
     "commands/streams": ("commands",),
     "commands/groups": ("commands", "commands/streams"),

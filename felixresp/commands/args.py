@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from felixresp.commands.error_texts import (
+    INVALID_CURSOR,
     INVALID_END,
     INVALID_ID,
     INVALID_START,
@@ -41,6 +42,8 @@ _SHORT_DIGITS: Final = 15  # A number this short is never out of range.
 
 # int() alone would accept b"1_0", b"+1", b" 1" and b"01".
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+_CURSOR = re.compile(rb"\s*\+?(\d{1,20})")
+_CURSOR_MAX: Final = 2**64 - 1
 
 
 def integer(arg: bytes, error: bytes = NOT_AN_INTEGER) -> int:
@@ -69,6 +72,13 @@ def short_number(arg: bytes) -> int:
         number = number * 10 + digit
         at += 1
     return int(number)
+
+
+def scan_cursor(arg: bytes) -> int:
+    found = _CURSOR.fullmatch(arg)
+    if not found or int(found[1]) > _CURSOR_MAX:
+        raise CommandError(INVALID_CURSOR)
+    return int(found[1])
 
 
 def entry_id(arg: bytes, default_seq: int = 0) -> EntryID:

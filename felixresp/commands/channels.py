@@ -15,6 +15,7 @@ from felixresp.commands.glob import compiled
 from felixresp.config import KEY_EVENTS
 from felixresp.engine.changes import Change
 from felixresp.engine.keys.events import events
+from felixresp.engine.keys.subkey_events import SUBKEY_CHANNELS, subkey_messages
 from felixresp.protocol.reply import Push
 
 if TYPE_CHECKING:
@@ -135,12 +136,19 @@ class Channels:
             return
         if "A" in classes:
             classes += KEY_EVENTS
-        for position, kind, name, db, key in events(changes):
+        names_fields = not SUBKEY_CHANNELS.isdisjoint(classes)
+        for event in events(changes):
+            position, kind, name, db, key = event
             if kind in classes:
                 if "K" in classes:
                     self.publish(b"__keyspace@%d__:%b" % (db, key), name, position)
                 if "E" in classes:
                     self.publish(b"__keyevent@%d__:%b" % (db, name), key, position)
+                if names_fields:
+                    for channel, text in subkey_messages(
+                        changes[position], event, classes
+                    ):
+                        self.publish(channel, text, position)
         self.outbox.sort(key=attrgetter("position"))  # EXEC may publish in between.
 
     def _send(self, kind: Kind, name: bytes, push: Push, position: int) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from felixresp.commands.clients import caching, clients, pubsub, transactions
+from felixresp.commands.collections import field_expiry, hashes, sets
 from felixresp.commands.command import Command, table_of
 from felixresp.commands.groups import (
     pending,
@@ -52,7 +53,9 @@ _ROWS = (
     *cluster.ROWS,
     *comparisons.ROWS,
     *entries.ROWS,
+    *field_expiry.ROWS,
     *generic.ROWS,
+    *hashes.ROWS,
     *idempotence.ROWS,
     *configuration.ROWS,
     *increx.ROWS,
@@ -63,6 +66,7 @@ _ROWS = (
     *pubsub.ROWS,
     *reading.ROWS,
     *scripts.ROWS,
+    *sets.ROWS,
     *settings.ROWS,
     *slowlog.ROWS,
     *strings.ROWS,

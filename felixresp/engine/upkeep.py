@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from felixresp.engine.due import DeadlineQueue
+
 if TYPE_CHECKING:
     from felixresp.engine.collections.collection import Collection
     from felixresp.engine.collections.deltas import DeltaLog
+    from felixresp.engine.collections.hash_value import Hash
     from felixresp.engine.collections.member_collection import MemberCollection
 
 UNPACKED_MAX: Final = 10_000
@@ -21,6 +24,9 @@ class Upkeep:
         self.large: dict[Collection, None] = {}
         self.compacting: dict[DeltaLog, None] = {}
         self.trash: list[list[Any]] = []
+        # Hashes with fields that expire, and when the next field of each does.
+        self.expiring: dict[Hash, None] = {}
+        self.expiries: DeadlineQueue[Hash] = DeadlineQueue(_is_armed)
 
     def note_unpacked(self, value: MemberCollection) -> None:
         """Add a value to the ring of unpacked ones, and pack the one that leaves it."""
@@ -41,13 +47,17 @@ class Upkeep:
             self.trash.append(parts)
 
     def free_part(self) -> None:
-        """Free one item of the trash, which must not be empty."""
-        parts = self.trash[-1]
-        if parts:
-            parts.pop()
-        else:
-            self.trash.pop()
+        """Free one item of the trash, if there is any."""
+        trash = self.trash
+        if trash:
+            trash[-1].pop()
+            if not trash[-1]:
+                trash.pop()
 
     def compact_page(self) -> int:
         """Advance a compaction by one page, and return the bytes copied."""
         return next(iter(self.compacting)).copy_page()
+
+
+def _is_armed(due_ms: int, value: Hash) -> bool:
+    return value.expiries is not None and value.expiries.armed_ms == due_ms

@@ -194,6 +194,7 @@ class Partition:
         self.keyspace.keeps_expired = paused
         if active and not paused:
             self.keyspace.expire_due(wall_ms)
+            self.keyspace.expire_due_fields(wall_ms)
         else:
             self.keyspace.expire_due(wall_ms, at_most=0)
         self.take_changes(now_ms)

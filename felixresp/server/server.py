@@ -344,7 +344,7 @@ class Server:
         self.now_ms = keyspace.now_ms = self.clock.now_ms()
         self._wall_us = self.clock.wall_us()
         self.wall_ms = self._wall_us // 1000
-        if keyspace.expiries.soonest_ms <= self.wall_ms:
+        if keyspace.next_expiry_ms() <= self.wall_ms:
             partition.expire_keys(
                 self.now_ms,
                 self.wall_ms,

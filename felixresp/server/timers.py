@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 
 _IDLE_CHECK_MS: Final = 1000
+_FREEING_NS: Final = 1_000_000
+_FREED_PARTS: Final = 8  # Between two readings of the clock.
 _EVICTION_MS: Final = 60_000  # Interval of the scan for unused groups.
 
 
@@ -86,6 +88,7 @@ class Timers:
             partition.tick(now_ms)
             server.check_disk_space()
         partition.note_checkpoints()
+        self._empty_trash()
         partition.backups.enforce_limits(now_ms)
         if server.pause and server.pause.until_ms <= now_ms:
             end_pause(server)
@@ -97,6 +100,17 @@ class Timers:
         self._upkeep_ms = min(self._eviction_ms, self._sample_ms)
         if not partition.store.saving:
             self._upkeep_ms = min(self._upkeep_ms, self._heap.check(now_ms))
+
+    def _empty_trash(self) -> None:
+        """Free a slice of the collections that were dropped."""
+        upkeep, clock = (
+            self._server.partition.keyspace.ledger.upkeep,
+            self._server.clock,
+        )
+        until_ns = clock.ns() + _FREEING_NS if upkeep.trash else 0
+        while upkeep.trash and clock.ns() < until_ns:
+            for _ in range(_FREED_PARTS):
+                upkeep.free_part()
 
     def _expire(self, now_ms: int) -> None:
         """Expire claims, waits and idle clients. All input from before ``now_ms`` has
@@ -121,12 +135,14 @@ class Timers:
             return server.owner_lease.recheck_ms
         partition, waiters = server.partition, server.waiters
         keyspace = partition.keyspace
+        if keyspace.ledger.upkeep.trash:
+            return 0
         soonest_ms = min(self._upkeep_ms, partition.tick_due_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.deadlines.soonest_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.sweeps.soonest_ms)
         soonest_ms = min(soonest_ms, waiters.deadlines.soonest_ms)
         soonest_ms = min(soonest_ms, waiters.claims_due.soonest_ms)
-        expiry_ms = keyspace.expiries.soonest_ms
+        expiry_ms = keyspace.next_expiry_ms()
         # Key expiries are in wall-clock time.
         if expiry_ms != NEVER and server.active_expiry and server.pause is None:
             soonest_ms = min(soonest_ms, expiry_ms - server.wall_ms + server.now_ms)

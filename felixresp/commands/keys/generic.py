@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 
-from felixresp.commands.args import INT64_MAX, INT64_MIN, Args, integer
+from felixresp.commands.args import INT64_MAX, INT64_MIN, Args, integer, scan_cursor
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
     BAD_DATA_FORMAT,
@@ -16,7 +15,6 @@ from felixresp.commands.error_texts import (
     BUSY_KEY,
     EXPIRE_GT_WITH_LT,
     EXPIRE_NX_WITH_OTHERS,
-    INVALID_CURSOR,
     INVALID_FIRST_DB,
     INVALID_SECOND_DB,
     NO_SUCH_KEY,
@@ -37,8 +35,6 @@ from felixresp.engine.keys.payload import is_payload
 from felixresp.engine.value import Value
 from felixresp.protocol.reply import OK, Reply, Simple
 
-_CURSOR = re.compile(rb"\s*\+?(\d{1,20})")
-_CURSOR_MAX = 2**64 - 1
 _EXPIRE_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT"))
 _FREQ_MAX = 255
 
@@ -83,7 +79,7 @@ def randomkey(ctx: Context, _args: Args) -> Reply:
 
 
 def scan(ctx: Context, args: Args) -> Reply:
-    cursor = _cursor(args.bytes())
+    cursor = scan_cursor(args.bytes())
     pattern, count, wanted = b"*", 10, b""
     while args:
         match args.token():
@@ -222,13 +218,6 @@ def _index(args: Args, error: bytes) -> int:
     if not -(2**31) <= index < 2**31:
         raise CommandError(error)
     return index
-
-
-def _cursor(arg: bytes) -> int:
-    found = _CURSOR.fullmatch(arg)
-    if not found or int(found[1]) > _CURSOR_MAX:
-        raise CommandError(INVALID_CURSOR)
-    return int(found[1])
 
 
 def _time_left(ctx: Context, args: Args, *, ms_per_unit: int, since_ms: int) -> int:

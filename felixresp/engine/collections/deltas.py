@@ -81,6 +81,10 @@ class DeltaLog:
         self._changes += 1
         if self._changes >= _CHANGES_PER_PAGE:
             self._changes = 0
+            # Free faster than collections grow, however little time the timer gets.
+            upkeep = self.value.ledger.upkeep
+            upkeep.free_part()
+            upkeep.free_part()
             self.compact_if_due()
             if self._cursor >= 0:
                 self.copy_page()

@@ -1,43 +1,188 @@
-"""The hash value type. PUT has fields and their values in turn; REMOVE has fields."""
+"""The hash value type, whose fields may expire.
+
+A field holds its value, or the pair of value and expiry time. A hash with an expiry
+counts as large, as the packed form has no room for times.
+"""
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
-from felixresp.engine.collections.deltas import PUT
+from felixresp.engine.collections.deltas import PUT, REMOVE
 from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.collections.members import Page
+from felixresp.engine.collections.ranking import Ranking
+from felixresp.engine.collections.words import Edit
+from felixresp.engine.due import NEVER
+from felixresp.engine.ledger import Ledger
+
+# REMOVE has fields. The other operations have fields and values in turn.
+UPDATE: Final = 3  # Like PUT, but a field keeps its expiry.
+EXPIRE: Final = 4  # The value is a time, from pack_time(); 0 for no expiry.
+EXPIRY_MS_MAX: Final = 2**46 - 1  # As in Redis.
+_TIME_BYTES: Final = 6
+_LISTPACK_FIELDS_MAX: Final = 512  # Redis's limits, for OBJECT ENCODING.
+_LISTPACK_BYTES_MAX: Final = 64
+
+
+def pack_time(unix_ms: int) -> bytes:
+    return unix_ms.to_bytes(_TIME_BYTES, "little")
+
+
+def live_pairs(pages: list[Page], wall_ms: int) -> list[tuple[bytes, bytes]]:
+    """Return the fields that have not expired, with their values."""
+    pairs: list[tuple[bytes, bytes]] = []
+    for page in pages:
+        for field, held in page.items():
+            if type(held) is bytes:
+                pairs.append((field, held))
+            elif held[1] > wall_ms:
+                pairs.append((field, held[0]))
+    return pairs
+
+
+def _data(held: Any) -> bytes:
+    data: bytes = held if type(held) is bytes else held[0]
+    return data
+
+
+class Expiries:
+    """The fields of one hash that expire, in the order of their times."""
+
+    def __init__(self) -> None:
+        self.fields = Ranking()
+        self.armed_ms = NEVER  # In the keyspace's queue; no field expires earlier.
 
 
 class Hash(MemberCollection):
     TYPE: ClassVar[bytes] = b"hash"
     EVENT_CLASS: ClassVar[str] = "h"
     TAG: ClassVar[int] = 2
-    __slots__ = ()
+    __slots__ = ("expiries",)
+
+    def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
+        super().__init__(ledger, number, db, key)
+        self.expiries: Expiries | None = None
+
+    def get(self, field: bytes, wall_ms: int) -> bytes | None:
+        held = self.members().get(field)
+        if held is not None and type(held) is not bytes:
+            held = held[0] if held[1] > wall_ms else None
+        data: bytes | None = held
+        return data
 
     def apply(self, op: int, words: list[bytes]) -> int:
         """Return how many fields were added or removed."""
         count = 0
-        if op == PUT:
-            for at in range(0, len(words), 2):
-                count += self.put(words[at], words[at + 1]) is None
-        else:
+        if op == REMOVE:
             for field in words:
-                count += self.remove(field) is not None
+                old = self.remove(field)
+                count += old is not None
+                self._forget_expiry(field, old)
+            return count
+        for at in range(0, len(words), 2):
+            field, word = words[at], words[at + 1]
+            if op == EXPIRE:
+                self._set_expiry(field, int.from_bytes(word, "little"))
+            elif op == UPDATE and (expire_ms := self.expiry(field)) > 0:
+                self.put(field, (word, expire_ms))
+            else:
+                old = self.put(field, word)
+                count += old is None
+                self._forget_expiry(field, old)
         return count
+
+    # --- expiry
+
+    def expiry(self, field: bytes) -> int:
+        """Return when a field expires; -1 if it never does, -2 if it is missing."""
+        held = self.members().get(field)
+        if held is None:
+            return -2
+        return -1 if type(held) is bytes else int(held[1])
+
+    def has_expired(self, wall_ms: int) -> bool:
+        """Tell whether some field may have expired."""
+        return self.expiries is not None and self.expiries.armed_ms <= wall_ms
+
+    def expired(self, wall_ms: int, at_most: int) -> list[bytes]:
+        """Return the fields that have expired, earliest first."""
+        if self.expiries is None:
+            return []
+        fields = self.expiries.fields
+        count = int(fields.count_to_score(float(wall_ms), True))
+        return fields.between(0, min(count, at_most)).members
+
+    def rearm(self) -> None:
+        """Enter the keyspace's queue at the earliest expiry."""
+        expiries = self.expiries
+        if expiries is not None:
+            expiries.armed_ms = int(expiries.fields.chunks[0].scores[0])
+            self.ledger.upkeep.expiring[self] = None
+            self.ledger.upkeep.expiries.push(expiries.armed_ms, self)
+
+    def _set_expiry(self, field: bytes, expire_ms: int) -> None:
+        data = _data(self.members().get(field))
+        old = self.put(field, (data, expire_ms) if expire_ms else data)
+        self._forget_expiry(field, old)
+        if expire_ms:
+            self.make_large()
+            self.expiries = expiries = self.expiries or Expiries()
+            expiries.fields.add(float(expire_ms), field)
+            if expire_ms < expiries.armed_ms and self.ledger.holds(self):
+                self.rearm()
+
+    def _forget_expiry(self, field: bytes, old: Any) -> None:
+        expiries = self.expiries
+        if expiries is not None and type(old) is tuple:
+            expiries.fields.remove(float(old[1]), field)
+            if not expiries.fields.count:
+                self.drop_index()
+
+    def drop_index(self) -> None:
+        if self.expiries is not None:
+            self.ledger.upkeep.discard(self.expiries.fields.chunks)
+            self.ledger.upkeep.expiring.pop(self, None)
+            self.expiries = None
+
+    def restored(self) -> None:
+        super().restored()
+        self.rearm()
+
+    # --- formats
 
     def words(self, page: Page) -> list[bytes]:
         words: list[bytes] = []
-        for field, value in page.items():
+        for field, held in page.items():
             words.append(field)
-            words.append(value)
+            words.append(_data(held))
         return words
 
+    def edits(self, page: Page) -> list[Edit]:
+        times: list[bytes] = []
+        for field, held in page.items():
+            if type(held) is not bytes:
+                times += [field, pack_time(held[1])]
+        return [(PUT, self.words(page)), (EXPIRE, times)]
+
     def weigh(self, value: Any) -> int:
-        return len(value)
+        return len(_data(value))
 
     def is_valid(self, op: int, words: list[bytes]) -> bool:
-        return op == PUT and not len(words) % 2
+        if op not in (PUT, EXPIRE) or len(words) % 2:
+            return False
+        return op == PUT or all(
+            self.expiry(words[at]) == -1
+            and len(words[at + 1]) == _TIME_BYTES
+            and int.from_bytes(words[at + 1], "little") <= EXPIRY_MS_MAX
+            for at in range(0, len(words), 2)
+        )
 
     def encoding(self) -> bytes:
-        return b"hashtable" if self.has_parts() else b"listpack"
+        if self.length() > _LISTPACK_FIELDS_MAX or any(
+            len(word) > _LISTPACK_BYTES_MAX
+            for page in self.members().pages
+            for word in self.words(page)
+        ):
+            return b"hashtable"
+        return b"listpack" if self.expiries is None else b"listpackex"

@@ -2,11 +2,29 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+import re
+from typing import Any, ClassVar, Final
 
 from felixresp.engine.collections.deltas import PUT
 from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.collections.members import Page
+
+_INTSET_MAX: Final = 512  # Redis's limits, for OBJECT ENCODING.
+_LISTPACK_MEMBERS_MAX: Final = 128
+_LISTPACK_BYTES_MAX: Final = 64
+_INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+
+
+def in_order(members: list[bytes]) -> list[bytes]:
+    """Sort a few integers. Redis does not promise that order, but has it."""
+    return sorted(members, key=int) if _is_intset(members) else members
+
+
+def _is_intset(members: list[bytes]) -> bool:
+    return len(members) <= _INTSET_MAX and all(
+        _INTEGER.fullmatch(member) and -(2**63) <= int(member) < 2**63
+        for member in members
+    )
 
 
 class SetValue(MemberCollection):
@@ -35,4 +53,11 @@ class SetValue(MemberCollection):
         return op == PUT
 
     def encoding(self) -> bytes:
-        return b"hashtable" if self.has_parts() else b"listpack"
+        if self.length() > _INTSET_MAX:
+            return b"hashtable"
+        names = self.members().names()
+        if _is_intset(names):
+            return b"intset"
+        is_short = all(len(name) <= _LISTPACK_BYTES_MAX for name in names)
+        is_listpack = is_short and len(names) <= _LISTPACK_MEMBERS_MAX
+        return b"listpack" if is_listpack else b"hashtable"

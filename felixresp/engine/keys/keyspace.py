@@ -38,6 +38,8 @@ from felixresp.engine.changes import (
     UniqueSet,
 )
 from felixresp.engine.collections.collection import Collection
+from felixresp.engine.collections.deltas import REMOVE
+from felixresp.engine.collections.hash_value import Hash
 from felixresp.engine.due import DeadlineQueue
 from felixresp.engine.errors import NotResident, WrongType
 from felixresp.engine.groups.admin import follow_settings
@@ -80,6 +82,8 @@ _EXPIRIES_MAX = 1000
 _DUE_GROUPS_MAX = 200  # Due groups handled per call.
 # The ledger's counters for keys, by their names in INFO.
 KEY_COUNTS = ("expired_keys", "expired_keys_active", "expired_time_cap_reached_count")
+FIELD_COUNTS = ("expired_subkeys", "expired_subkeys_active")
+_FIELD_EXPIRIES_MAX = 300
 _PICKS_MAX = 100
 
 
@@ -424,6 +428,10 @@ class Keyspace:
 
     # --- time
 
+    def next_expiry_ms(self) -> int:
+        """Return a lower bound of when a key or a field of a hash expires."""
+        return min(self.expiries.soonest_ms, self.ledger.upkeep.expiries.soonest_ms)
+
     def expire_due(self, wall_ms: int, at_most: int = _EXPIRIES_MAX) -> None:
         """Remove up to ``at_most`` expired keys. Lookups hide the remaining ones."""
         for _ in range(at_most):
@@ -435,6 +443,21 @@ class Keyspace:
             self.ledger.counts["expired_keys_active"] += 1
         self._expired_by_ms = wall_ms
         self.ledger.counts["expired_time_cap_reached_count"] += at_most > 0
+
+    def expire_due_fields(self, wall_ms: int) -> None:
+        """Remove some expired fields of hashes. Reads hide the remaining ones."""
+        left, due = _FIELD_EXPIRIES_MAX, self.ledger.upkeep.expiries
+        while left > 0 and (value := due.pop(wall_ms)) is not None:
+            fields = value.expired(wall_ms, left)
+            left -= max(len(fields), 1)
+            if fields:
+                self.expire_fields(value, fields)
+                self.ledger.counts["expired_subkeys_active"] += len(fields)
+            value.rearm()
+
+    def expire_fields(self, value: Hash, fields: list[bytes]) -> None:
+        count = self.edit(value, REMOVE, fields, b"hexpired")
+        self.ledger.counts["expired_subkeys"] += count
 
     def expire_claims(self, now_ms: int) -> None:
         """End the due claims and delays of one group per call.
@@ -469,7 +492,7 @@ class Keyspace:
 
     def clear_counts(self) -> None:
         """Reset the key statistics. Group statistics last until the server stops."""
-        for name in KEY_COUNTS:
+        for name in KEY_COUNTS + FIELD_COUNTS:
             self.ledger.counts[name] = 0
         self.hits = self.misses = 0
 

@@ -10,6 +10,7 @@ import platform
 import resource
 import selectors
 import sys
+from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
@@ -20,7 +21,7 @@ from felixresp.commands.clients.clients import REDIS_VERSION
 from felixresp.commands.operations.memory import index_bytes
 from felixresp.commands.ports import PortKind
 from felixresp.engine.due import NEVER
-from felixresp.engine.keys.keyspace import KEY_COUNTS
+from felixresp.engine.keys.keyspace import FIELD_COUNTS, KEY_COUNTS
 from felixresp.server.net.client_info import memory_bytes, query_bytes
 from felixresp.system import memory
 
@@ -353,13 +354,12 @@ def _traffic(server: Server) -> Section:
 
 
 def _key_counts(server: Server) -> Section:
-    """Keys expire; fields do not, and nothing is evicted."""
+    """Keys and fields expire; nothing is evicted."""
     keyspace = server.partition.keyspace
     counts = keyspace.ledger.counts
     expired, actively, capped = KEY_COUNTS
     return {
-        "expired_subkeys": 0,
-        "expired_subkeys_active": 0,
+        **{name: counts[name] for name in FIELD_COUNTS},
         expired: counts[expired],
         actively: counts[actively],
         "expired_stale_perc": "0.00",  # Keys are deleted on time.
@@ -466,10 +466,12 @@ def _latency_statistics(server: Server) -> Section:
 def _keyspace(server: Server) -> Section:
     keyspace = server.partition.keyspace
     wall_ms = server.clock.wall_ms()
+    subexpiries = Counter(value.db for value in keyspace.ledger.upkeep.expiring)
     return {
         f"db{db}": (
             f"keys={size},expires={keyspace.expires(db)}"
-            f",avg_ttl={keyspace.mean_ttl_ms(db, wall_ms)},subexpiry=0"
+            f",avg_ttl={keyspace.mean_ttl_ms(db, wall_ms)}"
+            f",subexpiry={subexpiries[db]}"
         )
         for db in range(server.settings.databases)
         if (size := keyspace.size(db))

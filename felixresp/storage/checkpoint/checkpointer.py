@@ -30,6 +30,10 @@ _FAR_BEHIND: Final = 2
 _MANY_KEYS: Final = 4096
 _MOST_KEYS: Final = (LATER_MAX - 1) * _MANY_KEYS
 
+# Compactions of delta logs advance by this much for each checkpoint, in such slices.
+_COMPACTED_BYTES: Final = 4 * 1024 * 1024
+_COMPACTED_PAGES: Final = 32
+
 
 class Journal(Protocol):
     """The write-ahead log as the checkpointer sees it; checkpoints truncate it."""
@@ -109,6 +113,7 @@ class Checkpointer:
         # Carried over from a failed one.
         self._dropped: Sequence[tuple[int, bool]] = ()
         self._garbage_left = False
+        self._compacted_bytes = 0  # Copied in the background since the last snapshot.
 
     def start(self, state: State) -> None:
         """Write the first checkpoint, of the recovered state. Raises WriteFailed."""
@@ -183,7 +188,10 @@ class Checkpointer:
     def _wait(self, now_ms: int, *, all_submitted: bool) -> int | None:
         """While no checkpoint is running, start one if it is due."""
         short = self._journal.short
-        if not (self.tail_bytes or self._garbage_left or self._requested):
+        if not (short or self.failing or self.due) and self._compact():
+            return 0
+        unstored = self.tail_bytes or self._compacted_bytes
+        if not (unstored or self._garbage_left or self._requested):
             return _RETRY_MS if short or self._journal.behind else None
         if self._due_ms is None:
             wait_ms = 0 if self._garbage_left else self._limits.checkpoint_seconds
@@ -196,6 +204,15 @@ class Checkpointer:
         if self._retry_ms is not None:
             return max(self._retry_ms - now_ms, 1)
         return _POLL_MS
+
+    def _compact(self) -> bool:
+        """Advance the compaction of collections, which may get no more writes to do
+        that. Return whether there was work."""
+        upkeep, before = self._keyspace.ledger.upkeep, self._compacted_bytes
+        for _ in range(_COMPACTED_PAGES):
+            if upkeep.compacting and self._compacted_bytes < _COMPACTED_BYTES:
+                self._compacted_bytes += upkeep.compact_page() + 1
+        return self._compacted_bytes > before
 
     def throttle(self) -> None:
         """Throttle writers briefly while the journal exceeds journal-max-bytes."""
@@ -238,6 +255,7 @@ class Checkpointer:
         state = self._journal.mark(clean=clean)
         self._checkpoint = Checkpoint(self._keyspace, self._image, state, self._dropped)
         self._snapshot_bytes = self._journal.written_bytes
+        self._compacted_bytes = 0
         self._requested, self._retry_ms, self._dropped = False, None, ()
 
     def finish(self) -> None:
