@@ -155,6 +155,7 @@ _ROWS = (
     Setting("checkpoint-bytes", "bytes", 64 * MiB, 64 * 1024),
     Setting("checkpoint-seconds", "int", 30, 1, 86400),
     Setting("cache-max-bytes", "bytes", 256 * MiB, MiB),
+    Setting("pop-redelivery", "bool", "yes"),
     Setting("stream-node-max-bytes", "bytes", 4096, 0, MiB),
     Setting("stream-node-max-entries", "int", 100, 0, 65535),
     Setting("stream-idmp-duration", "int", 100, 1, 86400),
@@ -243,6 +244,7 @@ class Settings:
     checkpoint_bytes: int
     checkpoint_seconds: int
     cache_max_bytes: int
+    pop_redelivery: str
     stream_node_max_bytes: int
     stream_node_max_entries: int
     stream_idmp_duration: int

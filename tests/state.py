@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import dropwhile
 from typing import Any
 
+from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.group import Group
@@ -42,6 +43,8 @@ def _describe_value(value: Value, now_ms: int) -> dict[str, Any]:
         pages = value.members().pages
         members = {member: held for page in pages for member, held in page.items()}
         return common | {"type": value.TYPE, "members": members}
+    if isinstance(value, ListValue):
+        return common | {"elements": value.elements().between(0, value.length())}
     assert isinstance(value, String)
     return common | {"data": value.data}
 

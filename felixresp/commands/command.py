@@ -33,6 +33,8 @@ READ_OPTIONS: Mapping[bytes, int] = {
 
 _SCRIPTS = (b"eval", b"evalsha")
 _READ_SCRIPTS = (b"eval_ro", b"evalsha_ro")  # Their nested commands do the reads.
+# Redis flags them denyoom, but they add no data, and a backlog drains through them.
+_MOVES = (b"lmove", b"blmove", b"rpoplpush", b"brpoplpush")
 _NAME_CHANNELS = frozenset(b"publish spublish subscribe psubscribe ssubscribe".split())
 
 
@@ -52,7 +54,7 @@ class Command:
         self.subcommands: dict[bytes, Command] = {}
         # Precomputed for the hot path, because Flag's & is slow.
         self.first_arg = 2 if b"|" in name else 1  # Index of the first argument.
-        self.deny_oom = Flags.DENYOOM in flags
+        self.deny_oom = Flags.DENYOOM in flags and name not in _MOVES
         self.writes = Flags.WRITE in flags or name in _SCRIPTS
         # A client may cache the reply.
         self.reads = Flags.READONLY in flags and name not in _READ_SCRIPTS

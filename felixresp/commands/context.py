@@ -12,6 +12,7 @@ from felixresp.config import Settings
 from felixresp.engine.changes import Deleted
 from felixresp.engine.errors import NotResident
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.value import Value
 from felixresp.protocol.reply import NIL_ARRAY, Reply
 
 if TYPE_CHECKING:
@@ -314,7 +315,8 @@ class Block:
     ``deadline_ms`` is on the ``now_ms`` clock; None means no timeout. At the deadline
     the server replies with ``timeout``. ``group`` selects the wait queue. With CLAIM,
     the request is also dispatched again once a claim has been idle for ``min_idle_ms``;
-    ``idle_since_ms`` is when the longest-idle claim became idle.
+    ``idle_since_ms`` is when the longest-idle claim became idle. ``pops`` is the type
+    that a blocking pop waits for.
     """
 
     keys: Sequence[bytes]  # In the client's database.
@@ -325,6 +327,7 @@ class Block:
     timeout: Reply
     min_idle_ms: int | None
     idle_since_ms: int | None
+    pops: type[Value] | None
 
     def __init__(  # noqa: PLR0913, PLR0917 - what was asked for
         self,
@@ -344,6 +347,7 @@ class Block:
         self.timeout = timeout
         self.min_idle_ms = min_idle_ms
         self.idle_since_ms = None
+        self.pops = None
 
 
 @final

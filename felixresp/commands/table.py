@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from felixresp.commands.clients import caching, clients, pubsub, transactions
-from felixresp.commands.collections import field_expiry, hashes, sets
+from felixresp.commands.collections import (
+    field_expiry,
+    hashes,
+    list_pops,
+    list_search,
+    lists,
+    sets,
+)
 from felixresp.commands.command import Command, table_of
 from felixresp.commands.groups import (
     pending,
@@ -44,6 +51,9 @@ from felixresp.commands.users import acl
 COMMANDS: dict[bytes, Command] = {}
 
 _ROWS = (
+    *lists.ROWS,
+    *list_pops.ROWS,
+    *list_search.ROWS,
     *acl.ROWS,
     *admin.ROWS,
     *bitfields.ROWS,

@@ -37,6 +37,8 @@ from felixresp.engine.message_changes import Extended as Extended
 from felixresp.engine.message_changes import Finished as Finished
 from felixresp.engine.string_changes import Created as Created
 from felixresp.engine.string_changes import StringSet as StringSet
+from felixresp.engine.transit import Cleared as Cleared
+from felixresp.engine.transit import Parcel as Parcel
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -556,7 +558,7 @@ class Ready:
 
 Change = (
     Created | Dropped | Renamed | Restored | Swapped | Flushed | ExpirySet | StringSet
-    | Edited
+    | Edited | Parcel | Cleared
     | StringWritten | Appended | Deleted | Trimmed | Thinned | Lost | StreamSet
     | StreamConfigured | UniqueSet
     | Remembered | Repeated | ProducersSet | GroupCreated | GroupDestroyed | GroupMoved

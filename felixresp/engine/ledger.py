@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from felixresp.config import Settings
 from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.rates import Rates
+from felixresp.engine.transit import Parcel, Transit
 from felixresp.engine.upkeep import Upkeep
 
 if TYPE_CHECKING:
@@ -48,8 +49,8 @@ class Ledger:
         self.holds = holds
         self.changes: list[Change] = []
         self.commands_done = 0  # Recovery counts each replayed change as one.
-        # Deliveries of the last command that were charged an attempt.
-        self.handed: list[HandOut] = []
+        # Deliveries of the last command that were charged an attempt, and its parcels.
+        self.handed: list[HandOut | Parcel] = []
         self.notices: list[str] = []  # Lines for the log.
         self.counts: Counter[str] = Counter()  # Counters for INFO.
         # Estimate of released objects in reference cycles, which only the garbage
@@ -74,6 +75,7 @@ class Ledger:
         # Values from this number on were created after the last snapshot began, so no
         # checkpoint has them. Before the first snapshot another server's may.
         self._unstored_from = NEVER
+        self.transit = Transit()
         self.upkeep = Upkeep()
         self._saving: dict[Value, None] = {}  # In the snapshot, but not read yet.
         self._read_early: list[Any] = []

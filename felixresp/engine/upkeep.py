@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from felixresp.engine.due import DeadlineQueue
+from felixresp.engine.flows import Flows
 
 if TYPE_CHECKING:
     from felixresp.engine.collections.collection import Collection
     from felixresp.engine.collections.deltas import DeltaLog
     from felixresp.engine.collections.hash_value import Hash
-    from felixresp.engine.collections.member_collection import MemberCollection
 
 UNPACKED_MAX: Final = 10_000
 
@@ -18,17 +18,18 @@ UNPACKED_MAX: Final = 10_000
 class Upkeep:
     def __init__(self) -> None:
         self.unpacked_max = UNPACKED_MAX
-        self._unpacked: list[MemberCollection] = []  # A ring; the oldest is at _oldest.
+        self._unpacked: list[Collection] = []  # A ring; the oldest is at _oldest.
         self._oldest = 0
         # Collections that FLUSHDB must release one by one.
         self.large: dict[Collection, None] = {}
         self.compacting: dict[DeltaLog, None] = {}
+        self.flows = Flows()
         self.trash: list[list[Any]] = []
         # Hashes with fields that expire, and when the next field of each does.
         self.expiring: dict[Hash, None] = {}
         self.expiries: DeadlineQueue[Hash] = DeadlineQueue(_is_armed)
 
-    def note_unpacked(self, value: MemberCollection) -> None:
+    def note_unpacked(self, value: Collection) -> None:
         """Add a value to the ring of unpacked ones, and pack the one that leaves it."""
         ring = self._unpacked
         if len(ring) < self.unpacked_max:

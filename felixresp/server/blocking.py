@@ -1,4 +1,4 @@
-"""Blocked readers: clients that wait in XREAD, XREADGROUP or XPOLL, served in order.
+"""Blocked readers: clients that wait for entries or for a pop, served in order.
 
 After each command or EXEC, and before the next command from any client, the waiters of
 every touched key are served by dispatching their requests again. This repeats until
@@ -8,7 +8,8 @@ position and its original deadline.
 All XREAD waiters are tried; a group's waiters only until one gets nothing. NOACK
 waiters have their own queue, because the in-flight limit does not stop them. CLAIM
 waiters have one queue per min-idle time, which is also retried when a claim has been
-idle that long.
+idle that long. Blocking pops have one queue per type, which also stops at the first who
+gets nothing.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ class Waiter:
         self.order = order
         self.deadline_ms = NEVER if block.deadline_ms is None else block.deadline_ms
         self.frozen_ids = block.frozen_ids
-        self.must_wait = block.no_ack
+        self.must_wait = block.no_ack or block.pops is not None
         self.timeout = block.timeout
         self.parked = True
 
@@ -137,6 +138,12 @@ class Waiters:
         """The number of keys whose deletion also wakes a waiter."""
         return sum(key.queues.keys() != {None} for key in self.keys.values())
 
+    def poppers(self, db: int, key: bytes) -> int:
+        """The number of clients that wait to pop from this key."""
+        blocked_key = self.keys.get((db, key))
+        queues = blocked_key.queues.get(None, ()) if blocked_key is not None else ()
+        return sum([queue.length for queue in queues if queue.pops is not None])
+
     def park(
         self, connection: Connection, request: list[bytes], block: Block
     ) -> Waiter:
@@ -166,6 +173,8 @@ class Waiters:
         if queues is None:
             queues = blocked_key.queues[block.group] = []
         for queue in queues:
+            if queue.pops is not block.pops:
+                continue
             if queue.no_ack == block.no_ack and queue.min_idle_ms == block.min_idle_ms:
                 return queue
         queues.append(WaitQueue(blocked_key, block))
@@ -310,7 +319,7 @@ class BlockedKey:
     def __init__(self, db: int, key: bytes) -> None:
         self.db = db
         self.key = key
-        # By group name; None for XREAD.
+        # By group name; None for XREAD and pops.
         self.queues: dict[bytes | None, list[WaitQueue]] = {}
 
     def candidates(self) -> Iterable[WaitNode]:
@@ -346,13 +355,14 @@ class WaitQueue:
 
     __slots__ = (
         "blocked_key", "claim_ms", "first", "group_name", "last", "length",
-        "min_idle_ms", "no_ack",
+        "min_idle_ms", "no_ack", "pops",
     )  # fmt: skip
 
     def __init__(self, blocked_key: BlockedKey, block: Block) -> None:
         self.blocked_key = blocked_key
         self.group_name = block.group
         self.no_ack = block.no_ack
+        self.pops = block.pops
         self.min_idle_ms = block.min_idle_ms
         self.claim_ms = NEVER  # With CLAIM: when to retry.
         self.first: WaitNode | None = None
@@ -387,8 +397,8 @@ class WaitQueue:
         self.length -= 1
 
     def candidates(self) -> Iterable[WaitNode]:
-        """The waiters to try. A group's queue stops at the first that stays blocked."""
-        if self.group_name is not None and self.length > 1:
+        """The waiters to try. All but XREAD's stop at the first that stays blocked."""
+        if (self.group_name is not None or self.pops is not None) and self.length > 1:
             return self._while_served()
         found = []
         node = self.first
@@ -511,6 +521,8 @@ def _should_retry(node: WaitNode, keyspace: Keyspace, now_ms: int) -> bool:
     """Whether running the waiter's request again could unblock it."""
     queue = node.queue
     value = keyspace.get(queue.blocked_key.db, queue.blocked_key.key)
+    if queue.pops is not None:
+        return type(value) is queue.pops
     if queue.group_name is None:
         return isinstance(value, Stream)  # XREAD stays blocked on other types.
     group = queue.group_in(value)

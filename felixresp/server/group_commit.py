@@ -24,11 +24,13 @@ from felixresp.config import MiB, Settings
 from felixresp.engine.changes import (
     Appended,
     Change,
+    Cleared,
     Created,
     Delivered,
     Edited,
     Finished,
     Flushed,
+    Parcel,
     Restored,
     StringSet,
     StringWritten,
@@ -44,6 +46,7 @@ from felixresp.storage.formats.codec import encode_changes
 _BATCH_BYTES_MAX: Final = MiB
 _BATCH_MS_MAX: Final = 5
 _LAZY_MS_MAX: Final = 1000
+_CLEARED_S_MAX: Final = 0.01  # Until then a crash redelivers a pop that was answered.
 _ENCODE_CHANGES_MAX: Final = 64  # Changes encoded together ahead of their commit.
 _CHANGE_BYTES: Final = 64  # Estimated size of a change without its data.
 _UNSYNCED_MS: Final = 100  # With durability none, how long a change stays in memory.
@@ -100,6 +103,8 @@ class Committer:
         self._delayed = False  # The commit is waiting for clients expected back.
         # Ends the durability interval, or the commit delay.
         self._timer: asyncio.TimerHandle | None = None
+        self._cleared_due_s = 0.0  # When to commit the open batch for its Cleared.
+        self._checks_cleared = False  # A timer for that is set.
         self._submitting = False
         self._store_blocks = False  # submit() returns only when durable, as on a disk.
         self._begun = False  # begin() has handed the next batch to the store.
@@ -124,7 +129,7 @@ class Committer:
                 waits = change.target.durable_claims
             elif type(change) is StringSet:
                 data_bytes = len(change.data)
-            elif type(change) is Edited:
+            elif type(change) is Edited or type(change) is Parcel:
                 for word in change.words:
                     data_bytes += len(word) + 1
             elif type(change) is not Finished and type(change) is not Created:
@@ -164,6 +169,37 @@ class Committer:
 
     def _clear(self) -> None:
         self._changes, self._encoded, self._bytes = [], [], 0
+        self._cleared_due_s = 0.0
+
+    def clear_parcels(self, parcels: list[Parcel]) -> None:
+        """Take parcels out of transit, as their replies have left.
+
+        The change is lazy, but it precedes whatever their receiver does next. It joins
+        the batch directly, because replies leave between and during commits.
+        """
+        target = parcels[0].target
+        transit = target.ledger.transit
+        tickets = [parcel.ticket for parcel in parcels if transit.clear(parcel.ticket)]
+        if not tickets:
+            return
+        last = self._changes[-1] if self._changes else None
+        if type(last) is Cleared:
+            last.tickets += tickets
+        else:
+            self._changes.append(Cleared(target, tickets))
+        self._bytes += 8 * len(tickets)
+        if not self._cleared_due_s:
+            self._cleared_due_s = self._loop.time() + _CLEARED_S_MAX
+            if not self._checks_cleared:
+                self._check_cleared()
+
+    def _check_cleared(self) -> None:
+        """Commit a Cleared that no other commit has taken along in time."""
+        self._checks_cleared = self._cleared_due_s > self._loop.time()
+        if self._checks_cleared:
+            self._loop.call_at(self._cleared_due_s, self._check_cleared)
+        elif self._cleared_due_s and not self._scheduled:
+            self.commit()
 
     def hold(self, seq: int, output: Output) -> None:
         """Flush ``output`` when ``seq`` is durable."""

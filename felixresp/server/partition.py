@@ -18,12 +18,13 @@ import asyncio
 import gc
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Final, cast
 
 from felixresp.clock import SystemClock
 from felixresp.commands.error_texts import save_failed
 from felixresp.config import Settings
 from felixresp.engine.changes import Change
+from felixresp.engine.collections.list_value import ListValue, lose_chunk
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.evictable import Evictable
@@ -260,8 +261,11 @@ class Partition:
         node, key = damage.node, stream.key.decode("latin-1")
         line = str(damage)
         is_current = self.keyspace.get(stream.db, stream.key) is stream
-        assert isinstance(stream, Stream) and isinstance(node, Node)  # noqa: PT018
-        if is_current and lose(stream, node):
+        if isinstance(stream, ListValue):
+            if is_current and (lost := lose_chunk(self.keyspace, stream, node)):
+                self.entries_lost += lost
+                line += f"; {lost} elements of {key!r} in database {stream.db} are lost"
+        elif is_current and isinstance(node, Node) and lose(cast(Stream, stream), node):
             self.entries_lost += node.live
             first, last = format_id(node.first), format_id(node.last)
             line += (

@@ -41,6 +41,7 @@ from felixresp.engine.changes import Change
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import HandOut
+from felixresp.engine.transit import Parcel
 from felixresp.log import fatal_exit, log_exception, log_line, restart_process
 from felixresp.protocol.reply import QUEUED, Error, Reply
 from felixresp.server import effects, pushes
@@ -423,7 +424,7 @@ class Server:
         connection: Connection,
         request: list[bytes],
         answer: Answer | Unfinished,
-        claims: Sequence[HandOut],
+        claims: Sequence[HandOut | Parcel],
         took_ns: int,
     ) -> None:
         """Slow path for errors, blocking, continuation, effects and QUEUED."""
@@ -483,7 +484,7 @@ class Server:
         return _INTERNAL_ERROR
 
     def answer(
-        self, connection: Connection, reply: Reply, claims: Sequence[HandOut]
+        self, connection: Connection, reply: Reply, claims: Sequence[HandOut | Parcel]
     ) -> None:
         if type(reply) is Error:
             self.statistics.count_error(reply)

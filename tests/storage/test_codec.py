@@ -80,6 +80,12 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     changes.Swapped: {"first": dbs, "second": dbs},
     changes.ExpirySet: {"expire_ms": st.none() | times},
     changes.Edited: {"op": st.integers(0, 255), "words": st.lists(texts, max_size=5)},
+    changes.Parcel: {
+        "ticket": counts,
+        "op": st.integers(0, 255),
+        "words": st.lists(texts, max_size=5),
+    },
+    changes.Cleared: {"tickets": st.lists(counts, max_size=5)},
     changes.StringSet: {"data": texts},
     changes.StringWritten: {"offset": counts, "data": texts},
     changes.Appended: {
@@ -182,6 +188,8 @@ class Targets:
         fields_of = signature(kind).parameters
         others: dict[type[Change], Any] = {
             changes.Edited: self.hash,
+            changes.Parcel: self.hash,
+            changes.Cleared: self.hash,
             changes.StringSet: self.string,
             changes.StringWritten: self.string,
             changes.Swapped: self.keyspace,
@@ -199,7 +207,9 @@ class Targets:
 
 def looks(change: Change) -> list[object]:
     """A change as plain data: new objects of the same number look the same."""
-    names = signature(type(change)).parameters
+    names = list(signature(type(change)).parameters)
+    if isinstance(change, changes.Cleared):
+        names.remove("target")  # It is not stored.
     return [type(change), *(_plain(getattr(change, name)) for name in names)]
 
 

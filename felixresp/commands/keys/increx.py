@@ -25,13 +25,15 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.keys.strings import (
     EXPIRIES,
-    LARGEST_FLOAT,
     READ_BYTES,
     expiry_ms,
+    store,
+)
+from felixresp.commands.long_double import (
+    LARGEST_FLOAT,
     format_number,
     read_number,
     rounded,
-    store,
 )
 from felixresp.commands.row import Row, one_key
 from felixresp.protocol.reply import Double, Reply

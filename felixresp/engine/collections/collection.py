@@ -32,6 +32,13 @@ class Collection(Value):
         """
         raise NotImplementedError
 
+    def pack(self) -> None:
+        """Take the form in which a small collection rests; see ``Upkeep``."""
+
+    def missing(self, words: list[bytes]) -> list[bytes]:
+        """Return those words of a parcel that are to be put back; see transit.py."""
+        return words
+
     # --- checkpoints
 
     def load(self, body: bytes) -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from felixresp.engine.changes import Flushed, Swapped
 from felixresp.engine.keys.key_order import KeyOrder
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.transit import discard_database, swap_databases
 from felixresp.engine.value import Value
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ def apply_swapped(change: Swapped) -> None:
     keyspace, first, second = change.target, change.first, change.second
     databases = keyspace.databases
     databases[first], databases[second] = databases[second], databases[first]
+    swap_databases(keyspace.ledger.transit, first, second)
     for db in (first, second):
         for value in databases[db].values():
             value.touch()
@@ -44,6 +46,7 @@ def apply_swapped(change: Swapped) -> None:
 
 def flush(keyspace: Keyspace, db: int) -> None:
     """Drop every key of the database at once."""
+    discard_database(keyspace, db)
     if keyspace.databases[db]:
         change = Flushed(keyspace, db, keyspace.databases[db])
         apply_flushed(change)

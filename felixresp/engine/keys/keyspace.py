@@ -7,7 +7,7 @@ increases with every change to the key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
@@ -72,6 +72,13 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import server_defaults
 from felixresp.engine.streams.trimming import apply_lost
 from felixresp.engine.streams.unique import apply_unique_set
+from felixresp.engine.transit import (
+    Cleared,
+    Parcel,
+    apply_cleared,
+    apply_parcel,
+    put_back,
+)
 from felixresp.engine.value import Value
 
 if TYPE_CHECKING:
@@ -484,11 +491,12 @@ class Keyspace:
             swept.sweep_at(None)
             drop_unused(swept, now_ms)
 
-    def return_claims(self, handouts: Iterable[HandOut], now_ms: int) -> None:
-        """Undo deliveries whose replies were never sent; no attempt is charged."""
+    def return_claims(self, handouts: Sequence[HandOut | Parcel], now_ms: int) -> None:
+        """Undo deliveries and pops whose replies were never sent; no attempt counts."""
         for handout in handouts:
-            if handout.group.exists:
+            if isinstance(handout, HandOut) and handout.group.exists:
                 undo_delivery(handout, now_ms)
+        put_back(self, [parcel for parcel in handouts if isinstance(parcel, Parcel)])
 
     def clear_counts(self) -> None:
         """Reset the key statistics. Group statistics last until the server stops."""
@@ -535,6 +543,7 @@ class Keyspace:
     def resume(self, now_ms: int, *, crashed: bool) -> None:
         """Finish recovery: end the claims, except those that were stored durably."""
         self.ledger.start_counting(now_ms)
+        put_back(self, self.ledger.transit.parcels())
         for stream in self.streams():
             for group in stream.groups.values():
                 resume_group(group, now_ms, crashed=crashed)
@@ -640,6 +649,8 @@ _APPLY: dict[type[Change], Callable[[Keyspace, Any], object]] = {
     Swapped: lambda _, change: apply_swapped(change),
     Flushed: lambda _, change: apply_flushed(change),
     ExpirySet: Keyspace._apply_expiry,
+    Parcel: apply_parcel,
+    Cleared: apply_cleared,
     Edited: Keyspace._apply_edited,
     StringSet: Keyspace._apply_string,
     StringWritten: Keyspace._apply_string,

@@ -64,6 +64,13 @@ class NodeCache:
         if not node.pins:
             node.evict()
 
+    def evict(self, node: Evictable) -> None:
+        """Evict a node ahead of its turn, if it can be."""
+        if node in self._stored and not node.pins:
+            del self._stored[node]
+            self.bytes -= node.kept_bytes
+            node.evict()
+
     def unseal(self, node: Node) -> None:
         self.bytes -= node.kept_bytes
         self._stored.pop(node, None)

@@ -19,6 +19,7 @@ from felixresp.config import MiB
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.engine.streams.nodes import Slice
+from felixresp.engine.transit import Parcel
 from felixresp.log import log_exception, log_line
 from felixresp.protocol.encoder import LARGE_BULK_BYTES, encode_parts, encode_short
 from felixresp.protocol.parser import Parser, ProtocolError
@@ -418,7 +419,7 @@ class Connection(Client):
     def sent_bytes(self) -> int:
         return self.transport.sent_bytes()
 
-    def reply(self, reply: Reply, claims: Sequence[HandOut] = ()) -> None:
+    def reply(self, reply: Reply, claims: Sequence[HandOut | Parcel] = ()) -> None:
         """Encode a reply and queue it until the changes so far are durable."""
         if self.replies_to_skip:
             self.replies_to_skip -= self.replies_to_skip > 0
@@ -503,7 +504,7 @@ class Connection(Client):
         self._server.forget(self)
         self.transport.abort()
 
-    def drop(self) -> list[HandOut]:
+    def drop(self) -> list[HandOut | Parcel]:
         """Discard all buffers; return the deliveries that were never sent."""
         self.closing, self._idle = True, False
         self.requests.clear()

@@ -4,7 +4,7 @@ A reply may be sent once every change it could have seen is durable: when the
 committer's ``durable`` reaches the ``watermark`` at which it was encoded. There is one
 queue, so anything behind a held reply (an error, a MONITOR line, the close after QUIT)
 waits too. The claims that a reply delivers stay attached to it until its bytes are
-written to the transport.
+written to the transport, and the parcels of blocking pops until the socket has them.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from felixresp.config import MiB
+from felixresp.engine.due import NEVER
 from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.engine.streams.nodes import Slice
+from felixresp.engine.transit import Parcel
 from felixresp.log import log_exception
 from felixresp.protocol.encoder import part_data
 from felixresp.storage.base import StoreError
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
 _CHUNK_BYTES: Final = 64 * 1024  # Approximate size of one write from the queue.
 _FLUSH_BYTES: Final = MiB  # Yield to other clients after writing this much.
+_SENT_CHECK_S: Final = 0.01  # While a full socket keeps parcels in transit.
 
 Part = bytes | Slice
 
@@ -75,13 +78,23 @@ class Held:
     __slots__ = ("claims", "offset", "parts", "seq", "timer")
 
     def __init__(
-        self, seq: int, parts: Sequence[Part], claims: Sequence[HandOut]
+        self, seq: int, parts: Sequence[Part], claims: Sequence[HandOut | Parcel]
     ) -> None:
         self.seq = seq
         self.parts = deque(parts)
         self.claims = claims
         self.offset = 0
         self.timer: asyncio.TimerHandle | None = None
+
+
+class Sending:
+    """Parcels that have left once the transport has sent ``end_bytes`` in total."""
+
+    __slots__ = ("end_bytes", "parcels")
+
+    def __init__(self, parcels: list[Parcel]) -> None:
+        self.parcels = parcels
+        self.end_bytes = NEVER
 
 
 class Output:
@@ -101,6 +114,7 @@ class Output:
         "_paused",
         "_queue",
         "_read_slice",
+        "_sending",
         "_seq",
         "_transport",
         "_yielded",
@@ -126,8 +140,11 @@ class Output:
         self._seq = committer.watermark
         self._parts: list[bytes] | None = None
         self._last = b""
-        self.claims: list[HandOut] | None = None  # Delivered by the newest replies.
+        self.claims: list[HandOut | Parcel] | None = (
+            None  # Delivered by the newest replies.
+        )
         self._queue: deque[Held] | None = None
+        self._sending: list[Sending] | None = None
         self._paused = False
         self.draining = False  # Set while flushing output that was queued earlier.
         self._yielded = False  # A long flush is letting other clients run.
@@ -175,7 +192,9 @@ class Output:
         self._last = data
         self.queued_bytes += len(data)
 
-    def put_parts(self, parts: Sequence[object], claims: Sequence[HandOut]) -> None:
+    def put_parts(
+        self, parts: Sequence[object], claims: Sequence[HandOut | Parcel]
+    ) -> None:
         """Queue a reply of several parts, which may be deferred reads or large
         values."""
         try:
@@ -245,10 +264,14 @@ class Output:
             log_exception()
             self._transport.abort()
 
-    def drop(self) -> list[HandOut]:
+    def drop(self) -> list[HandOut | Parcel]:
         """Discard all output; return the deliveries that were never sent."""
         self._move_to_queue()
-        claims: list[HandOut] = []
+        self._clear_sent()
+        claims: list[HandOut | Parcel] = []
+        for sending in self._sending or ():
+            claims += sending.parcels
+        self._sending = None
         for held in self._queue or ():
             claims += held.claims
             if held.timer is not None:
@@ -297,9 +320,13 @@ class Output:
             data, self._last = self._last, b""
             if self._parts is not None:
                 data = b"".join([*self._parts, data])
+            claims = self.claims
             self._parts = self.claims = None
             self.queued_bytes -= len(data)
-            self._transport.write(data)
+            if claims is None:
+                self._transport.write(data)
+            else:
+                self._write(data, claims)
             if self.full:
                 self.on_drained()
         if self._close and self.empty and not self._transport.is_closing():
@@ -315,7 +342,8 @@ class Output:
                 asyncio.get_running_loop().call_soon(self._continue_flush)
                 return
             held = queue[0]
-            held.claims = ()  # They count as sent from here on.
+            if held.claims:  # Deliveries count as sent from here on.
+                held.claims = [c for c in held.claims if type(c) is Parcel]
             if held.timer is not None:
                 held.timer.cancel()
             chunks: list[bytes] = []
@@ -332,10 +360,40 @@ class Output:
                 queue.popleft()
                 if not queue:
                     self._queue = None
-            self._transport.write(b"".join(chunks))
+            self._write(b"".join(chunks), [] if held.parts else list(held.claims))
             sent += size
             if self.full:
                 self.on_drained()
+
+    def _write(self, data: bytes, claims: list[HandOut | Parcel]) -> None:
+        """Write the end of some replies, and follow their parcels."""
+        transport = self._transport
+        parcels = [claim for claim in claims if type(claim) is Parcel]
+        if not parcels:
+            transport.write(data)
+            return
+        sending, is_checked = Sending(parcels), self._sending is not None
+        if self._sending is None:
+            self._sending = []
+        self._sending.append(sending)  # First, as the write may drop the client.
+        transport.write(data)
+        if not transport.is_closing():
+            sending.end_bytes = transport.sent_bytes() + self.unread_bytes
+            if not is_checked:
+                self._check_sent()
+
+    def _check_sent(self) -> None:
+        self._clear_sent()
+        if self._sending is not None:
+            asyncio.get_running_loop().call_later(_SENT_CHECK_S, self._check_sent)
+
+    def _clear_sent(self) -> None:
+        while (queue := self._sending) is not None:
+            if queue[0].end_bytes > self._transport.sent_bytes():
+                return
+            self._committer.clear_parcels(queue.pop(0).parcels)
+            if not queue:
+                self._sending = None
 
     def _next_piece(self, held: Held) -> bytes:
         """The next part, or one chunk of a long part: a client that stops reading must

@@ -14,6 +14,7 @@ from threading import Event, Thread
 from typing import Protocol
 
 from felixresp.engine.collections.collection import CollectionSnapshot
+from felixresp.engine.collections.list_value import ListSnapshot, ListValue
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
@@ -21,6 +22,7 @@ from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import StreamSnapshot
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.transit import TransitSnapshot
 from felixresp.engine.value import Value
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.image import Reader, WriteFailed
@@ -83,7 +85,7 @@ class Checkpoint:
         self.garbage_left = False
         self._keyspace = keyspace
         self._image = image
-        self._values: list[ValueSnapshot] = []
+        self._values: list[ValueSnapshot] = [TransitSnapshot(keyspace.ledger.transit)]
         # Groups that take more than one slice.
         self._unread: list[SnapshotReader] = []
         self._complete = False
@@ -126,6 +128,8 @@ class Checkpoint:
                 left -= sum(len(group.pending) for group in value.groups)
                 self._unread += [g.rest for g in value.groups if g.rest is not None]
             elif isinstance(value, CollectionSnapshot):
+                if isinstance(value, ListSnapshot):
+                    self._load_pinned(value.value, value.gone)
                 left -= len(value.body) // _RECORD_BYTES
         return self._complete
 
@@ -136,6 +140,8 @@ class Checkpoint:
             self._dropped.append((value.number, value.has_parts()))
             if isinstance(value, Stream):
                 self._load_pinned(value, [*value.nodes, *value.dropped_nodes])
+            elif isinstance(value, ListValue) and value.has_parts():
+                self._load_pinned(value, value.elements().gone)
 
     def start(self) -> None:
         """Start the thread that writes the snapshot."""
@@ -169,7 +175,7 @@ class Checkpoint:
         """After a successful write, make the stored nodes evictable."""
         stored: list[Node] = []
         for value in self._values:
-            if isinstance(value, CollectionSnapshot):
+            if isinstance(value, (CollectionSnapshot, TransitSnapshot)):
                 value.stored()
             elif isinstance(value, StreamSnapshot) and self._exists(value.stream):
                 dropped = set(value.stream.dropped_nodes)  # Dropped since the snapshot.
@@ -195,6 +201,8 @@ class Checkpoint:
             if isinstance(value, StreamSnapshot):
                 if ledger.holds(value.stream):
                     value.stream.take_back(value)
+                continue
+            if isinstance(value, TransitSnapshot):
                 continue
             if isinstance(value, CollectionSnapshot):
                 value.give_back()

@@ -27,13 +27,15 @@ from felixresp.engine.streams.snapshots import (
 )
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.unique import UniqueValues
+from felixresp.engine.transit import TransitSnapshot
 from felixresp.storage.base import Unreadable
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.formats.records import ValueSnapshot
+from felixresp.storage.formats.transit_codec import decode_parcel, encode_parcel
 
 _GROUP_TABLES = ("consumers", "pending", "dead")
-_COLLECTION_TABLES = ("deltas",)
+_COLLECTION_TABLES = ("deltas", "chunks")
 _STREAM_TABLES = (
     "nodes",
     "payloads",
@@ -44,7 +46,7 @@ _STREAM_TABLES = (
     *_GROUP_TABLES,
 )
 # The tables that every checkpoint database has.
-NAMES = ("state", "values", *_STREAM_TABLES, *_COLLECTION_TABLES, "garbage")
+NAMES = ("state", "values", *_STREAM_TABLES, *_COLLECTION_TABLES, "transit", "garbage")
 
 Rows = Iterator[tuple[bytes, bytes]]
 
@@ -129,6 +131,7 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
             elif isinstance(value, Collection) and value.has_parts():
                 collections[key] = value
         _load_collections(reader, collections)
+        _load_transit(reader, keyspace)
         _load_nodes(reader, streams)
         _load_producers(reader, streams)
         _load_unique(reader, streams)
@@ -174,6 +177,14 @@ def _load_collections(reader: Reader, collections: dict[bytes, Collection]) -> N
     for key, value in collections.items():
         reader.key = key
         value.loaded()
+
+
+def _load_transit(reader: Reader, keyspace: Keyspace) -> None:
+    ledger = keyspace.ledger
+    for key, data in reader.rows("transit"):
+        ticket = int.from_bytes(key, "big")
+        ledger.transit.durable[ticket] = decode_parcel(ledger, ticket, data[1:])
+        ledger.transit.recorded.add(ticket)
 
 
 def _load_nodes(reader: Reader, streams: dict[bytes, Stream]) -> None:
@@ -253,6 +264,8 @@ def write(
     for value in values:
         if isinstance(value, StreamSnapshot):
             _write_stream(writer, value)
+        elif isinstance(value, TransitSnapshot):
+            _write_transit(writer, value)
         else:
             key = records.stream_key(value.number)
             if isinstance(value, CollectionSnapshot):
@@ -274,6 +287,14 @@ def _write_rows(writer: Writer, prefix: bytes, value: CollectionSnapshot) -> Non
             writer.delete(name, prefix + key)
         else:
             writer.put(name, prefix + key, records.encode_row(data))
+
+
+def _write_transit(writer: Writer, transit: TransitSnapshot) -> None:
+    for ticket in transit.gone:
+        writer.delete("transit", records.stream_key(ticket))
+    for db, parcel in transit.parcels:
+        data = records.encode_row(encode_parcel(db, parcel))
+        writer.put("transit", records.stream_key(parcel.ticket), data)
 
 
 def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:

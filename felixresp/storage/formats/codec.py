@@ -16,6 +16,7 @@ from felixresp.engine.changes import (
     Delivered,
     Edited,
     Finished,
+    Parcel,
     StringSet,
 )
 from felixresp.engine.keys.keyspace import Keyspace
@@ -32,8 +33,14 @@ from felixresp.storage.formats.key_codec import (
     write_string_set,
 )
 from felixresp.storage.formats.stream_codec import STREAM_FORMATS, write_appended
+from felixresp.storage.formats.transit_codec import TRANSIT_FORMATS, write_parcel
 
-FORMATS: Final[Formats] = {**KEY_FORMATS, **STREAM_FORMATS, **GROUP_FORMATS}
+FORMATS: Final[Formats] = {
+    **KEY_FORMATS,
+    **TRANSIT_FORMATS,
+    **STREAM_FORMATS,
+    **GROUP_FORMATS,
+}
 _WRITE: Final[dict[type[Change], Write]] = {cls: FORMATS[cls][0] for cls in FORMATS}
 _READ: Final[dict[int, Read]] = {cls.KIND: FORMATS[cls][1] for cls in FORMATS}
 
@@ -58,6 +65,8 @@ def encode_changes(changes: Iterable[Change], before: Sequence[bytes] = ()) -> b
             parts.append(write_delivered(change))
         elif type(change) is Finished:
             parts.append(write_finished(change))
+        elif type(change) is Parcel:
+            parts.append(write_parcel(change))
         elif change.DURABLE:
             parts.append(_WRITE[type(change)](change))
     return b"".join(parts)

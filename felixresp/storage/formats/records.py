@@ -37,6 +37,7 @@ from felixresp.engine.streams.snapshots import (
 )
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import PLAIN
+from felixresp.engine.transit import TransitSnapshot
 from felixresp.engine.value import Value
 from felixresp.storage.base import Corrupt
 from felixresp.storage.formats.fields import clamp_time, read_texts
@@ -95,7 +96,8 @@ _STORY_BYTES_MAX = 1024 * 1024  # Consumer names can be long; LMDB's values cann
 _LISTED, _REDRIVEN = 1, 2
 
 # What Value.snapshot() returns.
-ValueSnapshot = StreamSnapshot | String | CollectionSnapshot
+KeySnapshot = StreamSnapshot | String | CollectionSnapshot
+ValueSnapshot = KeySnapshot | TransitSnapshot  # What a checkpoint writes.
 
 
 class State(NamedTuple):
@@ -192,7 +194,7 @@ RECORD_FORMATS: dict[type[Value], RecordFormat] = {
 _READERS = {row.tag: (cls, row.read) for cls, row in RECORD_FORMATS.items()}
 
 
-def encode_value(value: ValueSnapshot) -> bytes:
+def encode_value(value: KeySnapshot) -> bytes:
     cls: type[Value] = String
     if isinstance(value, CollectionSnapshot):
         cls = type(value.value)

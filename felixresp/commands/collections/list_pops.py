@@ -1,0 +1,221 @@
+"""Pops and moves of lists, the blocking ones too."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from felixresp.commands.args import Args, integer
+from felixresp.commands.collections.blocking_pops import (
+    hand_over,
+    multi_pop,
+    pop_timeout,
+    wait,
+)
+from felixresp.commands.collections.lookup import create, to_write
+from felixresp.commands.context import Answer, Context
+from felixresp.commands.error_texts import SYNTAX, CommandError, wrong_arity
+from felixresp.commands.row import Row, key_range, keys_counted, one_key
+from felixresp.engine.collections.list_value import (
+    POP_LEFT,
+    POP_RIGHT,
+    PUSH_LEFT,
+    PUSH_RIGHT,
+    ListValue,
+)
+from felixresp.protocol.reply import NIL_ARRAY, Reply
+
+_NOT_POSITIVE: Final = b"ERR value is out of range, must be positive"
+_ONE: Final[list[bytes]] = []  # The words of a pop of one element.
+
+
+def lpop(ctx: Context, args: Args) -> Reply:
+    return _pop(ctx, args.argv, True)
+
+
+def rpop(ctx: Context, args: Args) -> Reply:
+    return _pop(ctx, args.argv, False)
+
+
+def _pop(ctx: Context, argv: Sequence[bytes], left: bool) -> Reply:
+    if len(argv) == 2:
+        value = to_write(ctx, argv[1], ListValue)
+        if value is None:
+            return None
+        element = value.elements().end(left)
+        _cut(ctx, value, left, _ONE)
+        return element
+    if len(argv) > 3:
+        raise wrong_arity(b"lpop" if left else b"rpop")
+    count = integer(argv[2], _NOT_POSITIVE)
+    if count < 0:
+        raise CommandError(_NOT_POSITIVE)
+    value = to_write(ctx, argv[1], ListValue)
+    if value is None:
+        return NIL_ARRAY
+    elements = value.elements().at_end(left, count)
+    if elements:
+        _cut(ctx, value, left, [b"%d" % len(elements)])
+    return elements
+
+
+def _cut(ctx: Context, value: ListValue, left: bool, words: list[bytes]) -> None:
+    if left:
+        ctx.keyspace.edit(value, POP_LEFT, words, b"lpop")
+    else:
+        ctx.keyspace.edit(value, POP_RIGHT, words, b"rpop")
+
+
+def _hand_over(ctx: Context, value: ListValue, left: bool, pushes: list[bytes]) -> None:
+    if left:
+        hand_over(ctx, value, PUSH_LEFT, pushes, b"lpush")
+    else:
+        hand_over(ctx, value, PUSH_RIGHT, pushes, b"rpush")
+
+
+def blpop(ctx: Context, args: Args) -> Answer:
+    return _blocking_pop(ctx, args.argv, True)
+
+
+def brpop(ctx: Context, args: Args) -> Answer:
+    return _blocking_pop(ctx, args.argv, False)
+
+
+def _blocking_pop(ctx: Context, argv: Sequence[bytes], left: bool) -> Answer:
+    last = len(argv) - 1
+    timeout_ms = pop_timeout(ctx, argv[last])
+    for at in range(1, last):
+        key = argv[at]
+        value = to_write(ctx, key, ListValue)
+        if value is not None:
+            element = value.elements().end(left)
+            _hand_over(ctx, value, left, [element])
+            _cut(ctx, value, left, _ONE)
+            return [key, element]
+    return wait(ctx, argv[1:last], timeout_ms, ListValue)
+
+
+def lmpop(ctx: Context, args: Args) -> Reply:
+    keys, left, count = multi_pop(args.argv, 1, b"LEFT", b"RIGHT")
+    return _pop_first(ctx, keys, left, count, blocking=False) or NIL_ARRAY
+
+
+def blmpop(ctx: Context, args: Args) -> Answer:
+    keys, left, count = multi_pop(args.argv, 2, b"LEFT", b"RIGHT")
+    timeout_ms = pop_timeout(ctx, args.argv[1])
+    reply = _pop_first(ctx, keys, left, count, blocking=True)
+    return reply or wait(ctx, keys, timeout_ms, ListValue)
+
+
+def _pop_first(
+    ctx: Context, keys: Sequence[bytes], left: bool, count: int, *, blocking: bool
+) -> list[Reply]:
+    for key in keys:
+        value = to_write(ctx, key, ListValue)
+        if value is not None:
+            elements = value.elements().at_end(left, count)
+            if blocking:
+                _hand_over(ctx, value, left, elements[::-1])
+            _cut(ctx, value, left, [b"%d" % len(elements)])
+            return [key, elements]
+    return []
+
+
+def lmove(ctx: Context, args: Args) -> Reply:
+    argv = args.argv
+    return _move(ctx, argv, _is_left(argv[3]), _is_left(argv[4]))
+
+
+def rpoplpush(ctx: Context, args: Args) -> Reply:
+    return _move(ctx, args.argv, False, True)
+
+
+def blmove(ctx: Context, args: Args) -> Answer:
+    argv = args.argv
+    return _blocking_move(ctx, argv, _is_left(argv[3]), _is_left(argv[4]))
+
+
+def brpoplpush(ctx: Context, args: Args) -> Answer:
+    return _blocking_move(ctx, args.argv, False, True)
+
+
+def _blocking_move(
+    ctx: Context, argv: Sequence[bytes], from_left: bool, to_left: bool
+) -> Answer:
+    timeout_ms = pop_timeout(ctx, argv[-1])
+    element = _move(ctx, argv, from_left, to_left)
+    if element is None:
+        return wait(ctx, argv[1:2], timeout_ms, ListValue, None)
+    return element
+
+
+def _move(
+    ctx: Context, argv: Sequence[bytes], from_left: bool, to_left: bool
+) -> bytes | None:
+    source = to_write(ctx, argv[1], ListValue)
+    if source is None:
+        return None
+    destination = to_write(ctx, argv[2], ListValue)
+    element = source.elements().end(from_left)
+    if destination is None:
+        destination = create(ctx, argv[2], ListValue)
+    # The push is first, as its event is in Redis. So a rotation never drops the key.
+    if to_left:
+        ctx.keyspace.edit(destination, PUSH_LEFT, [element], b"lpush")
+    else:
+        ctx.keyspace.edit(destination, PUSH_RIGHT, [element], b"rpush")
+    _cut(ctx, source, from_left, _ONE)
+    return element
+
+
+def _is_left(word: bytes) -> bool:
+    end = word.upper()
+    if end not in (b"LEFT", b"RIGHT"):
+        raise CommandError(SYNTAX)
+    return end == b"LEFT"
+
+
+_POPS: Final = "RW access delete"
+_MOVES: Final = key_range(1, 2, 1, _POPS, "RW insert")
+_MANY: Final = "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]"
+_ENDS: Final = "source destination <LEFT | RIGHT> <LEFT | RIGHT>"
+ROWS = (
+    Row("LPOP key [count]",
+        lpop, -2, "write fast @list", one_key(_POPS),
+        "list", "1.0.0", "O(N) for N elements", "Pops a list's first elements."),
+    Row("RPOP key [count]",
+        rpop, -2, "write fast @list", one_key(_POPS),
+        "list", "1.0.0", "O(N) for N elements", "Pops a list's last elements."),
+    Row("BLPOP key [key ...] timeout:double",
+        blpop, -3, "write blocking @list", key_range(1, -2, 1, _POPS),
+        "list", "2.0.0", "O(N) for N keys",
+        "Pops the first element of one of the lists, or waits for one."),
+    Row("BRPOP key [key ...] timeout:double",
+        brpop, -3, "write blocking @list", key_range(1, -2, 1, _POPS),
+        "list", "2.0.0", "O(N) for N keys",
+        "Pops the last element of one of the lists, or waits for one."),
+    Row(f"LMPOP {_MANY}",
+        lmpop, -4, "write @list", keys_counted(1, _POPS),
+        "list", "7.0.0", "O(N+M) for N keys and M elements",
+        "Pops elements from the first of the lists that exists."),
+    Row(f"BLMPOP timeout:double {_MANY}",
+        blmpop, -5, "write blocking @list", keys_counted(2, _POPS),
+        "list", "7.0.0", "O(N+M) for N keys and M elements",
+        "Pops elements from the first of the lists that exists, or waits for one."),
+    Row(f"LMOVE {_ENDS}",
+        lmove, 5, "write denyoom @list", _MOVES,
+        "list", "6.2.0", "O(1)", "Moves an element from one list to another."),
+    Row(f"BLMOVE {_ENDS} timeout:double",
+        blmove, 6, "write denyoom blocking @list", _MOVES,
+        "list", "6.2.0", "O(1)",
+        "Moves an element from one list to another, or waits for one."),
+    Row("RPOPLPUSH source destination",
+        rpoplpush, 3, "write denyoom @list", _MOVES,
+        "list", "1.2.0", "O(1)", "Moves a list's last element to the front of another.",
+        deprecated=("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments")),
+    Row("BRPOPLPUSH source destination timeout:double",
+        brpoplpush, 4, "write denyoom blocking @list", _MOVES,
+        "list", "2.2.0", "O(1)",
+        "Moves a list's last element to the front of another, or waits for one.",
+        deprecated=("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")),
+)  # fmt: skip

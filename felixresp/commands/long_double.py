@@ -1,0 +1,86 @@
+"""Redis's long double (64 significant bits) as exact fractions. None is infinite."""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal, InvalidOperation
+from fractions import Fraction
+
+from felixresp.commands.error_texts import NOT_A_FLOAT, CommandError
+
+_BYTES_MAX = 5 * 1024  # A number's text must be shorter than this.
+_DECIMAL = re.compile(rb"[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
+_HEXADECIMAL = re.compile(
+    rb"([+-]?)0x([0-9a-f]*)(?:\.([0-9a-f]*))?(?:p([+-]?\d+))?", re.IGNORECASE
+)
+_INFINITE = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
+_DIGITS = 64  # Bits in the significand.
+_EXPONENT_MIN, _EXPONENT_MAX = -16445, 16384
+LARGEST_FLOAT = 2**_EXPONENT_MAX - 2 ** (_EXPONENT_MAX - _DIGITS)
+_DECADES_MAX = 5000  # A decimal exponent beyond both limits.
+_POWER_DIGITS_MAX = 6  # A longer binary exponent is out of range.
+_PLACES = 17
+
+
+def read_number(arg: bytes) -> Fraction | None:
+    """Parse a float. Raises CommandError, also on overflow or underflow."""
+    found = _DECIMAL.fullmatch(arg) if len(arg) < _BYTES_MAX else None
+    if found is None:
+        if _INFINITE.fullmatch(arg):
+            return None
+        return _read_hexadecimal(arg)
+    if not found[1].strip(b"0."):
+        return Fraction(0)
+    try:
+        decimal = Decimal(arg.decode())
+    except InvalidOperation:  # The exponent is far out of range.
+        raise CommandError(NOT_A_FLOAT) from None
+    if abs(decimal.adjusted()) > _DECADES_MAX:
+        raise CommandError(NOT_A_FLOAT)
+    number = rounded(Fraction(decimal))
+    if not number:
+        raise CommandError(NOT_A_FLOAT)
+    return number
+
+
+def _read_hexadecimal(arg: bytes) -> Fraction:
+    """Parse a hexadecimal float such as 0x1.8p3, which is 12."""
+    found = _HEXADECIMAL.fullmatch(arg) if len(arg) < _BYTES_MAX else None
+    if found is None or not (found[2] or found[3]):
+        raise CommandError(NOT_A_FLOAT)
+    places = found[3] or b""
+    digits = int(found[2] + places, 16)
+    if not digits:
+        return Fraction(0)
+    power = found[4] or b"0"
+    if len(power) > _POWER_DIGITS_MAX:
+        raise CommandError(NOT_A_FLOAT)
+    size = digits * Fraction(2) ** (int(power) - 4 * len(places))
+    number = rounded(-size if found[1] == b"-" else size)
+    if not number:
+        raise CommandError(NOT_A_FLOAT)
+    return number
+
+
+def add(a: Fraction | None, b: Fraction | None) -> Fraction | None:
+    return None if a is None or b is None else rounded(a + b)
+
+
+def format_number(number: Fraction) -> bytes:
+    """Format with at most 17 decimal places and no trailing zeros."""
+    scaled = round(number * 10**_PLACES)
+    whole, part = divmod(abs(scaled), 10**_PLACES)
+    # str() of an int is limited to 4300 digits; that of a Decimal is not.
+    text = f"{Decimal(whole)}.{part:0{_PLACES}d}".rstrip("0").rstrip(".")
+    return (b"-" if scaled < 0 else b"") + text.encode()
+
+
+def rounded(number: Fraction) -> Fraction | None:
+    """Round to 64 significant bits, ties to even; None on overflow."""
+    size = abs(number)
+    exponent = size.numerator.bit_length() - size.denominator.bit_length() - _DIGITS
+    unit = Fraction(2) ** max(exponent, _EXPONENT_MIN)
+    if size >= unit * 2**_DIGITS:  # The estimate can be one too low.
+        unit *= 2
+    nearest = round(number / unit) * unit
+    return None if abs(nearest) >= 2**_EXPONENT_MAX else nearest

@@ -1,0 +1,314 @@
+"""A list's elements: a Python list at each end, and a row of chunks between them.
+
+Pushes and pops work on the ends. An end that has grown to two chunks' worth is sealed
+into chunks, and a pop that finds its end empty opens the next chunk. Changes name
+elements by index, so replay may arrive at other chunks than the live run did.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Final
+
+from felixresp.engine.collections.collection import Collection
+from felixresp.engine.collections.list_chunks import (
+    CHUNK_BYTES,
+    CHUNK_ELEMENTS,
+    Chunk,
+    encode,
+    seal,
+    split,
+)
+from felixresp.engine.errors import NotResident
+from felixresp.engine.streams.nodes import Slice, total_bytes
+
+READ_AHEAD: Final = 16  # Chunks that a reader loads at once.
+_END_ELEMENTS_MAX: Final = 2 * CHUNK_ELEMENTS
+_END_BYTES_MAX: Final = 2 * CHUNK_BYTES
+_GAP: Final = 1 << 20  # Between the positions of new chunks: room for later splits.
+
+
+class Elements:
+    """Indexes count from the left, and callers keep them in range."""
+
+    __slots__ = (
+        "chunks", "gone", "head", "head_bytes", "length", "next_chunk", "owner", "tail",
+        "tail_bytes", "unsaved",
+    )  # fmt: skip
+
+    def __init__(self, owner: Collection) -> None:
+        self.owner = owner
+        self.length = 0
+        self.head: list[bytes] = []
+        self.chunks: list[Chunk] = []
+        self.tail: list[bytes] = []
+        self.head_bytes = self.tail_bytes = 0
+        self.next_chunk = 0
+        # For the next checkpoint: the chunks that changed, and those to delete.
+        self.unsaved: dict[Chunk, None] = {}
+        self.gone: list[Chunk] = []
+
+    # --- reading
+
+    def data_bytes(self) -> int:
+        """Estimate the total length of the elements."""
+        size = self.head_bytes + self.tail_bytes
+        for chunk in self.chunks:
+            size += chunk.data_bytes * chunk.live // chunk.count
+        return size
+
+    def end(self, left: bool) -> bytes:
+        """Return the first or the last element. Raises NotResident."""
+        near = self.head if left else self.tail
+        if not near and not self.chunks:
+            near = self.tail if left else self.head
+        if near:
+            return near[0] if left else near[-1]
+        return self.at_end(left, 1)[0]
+
+    def at_end(self, left: bool, count: int) -> list[bytes]:
+        """Return up to ``count`` elements as pops would. Raises NotResident."""
+        if left:
+            return self.between(0, min(count, self.length), READ_AHEAD)
+        start = max(self.length - count, 0)
+        return self.between(start, self.length, -READ_AHEAD)[::-1]
+
+    def between(self, start: int, stop: int, ahead: int = 0) -> list[bytes]:
+        """Return a range of elements. Raises NotResident, also for ``ahead`` chunks to
+        the right, or to the left if negative."""
+        found = self.head[start:stop]
+        at, spans = self._spans(start, stop)
+        missing = [chunk for chunk, _, _ in spans if chunk.payload is None]
+        if missing:
+            if ahead < 0:
+                further = self.chunks[max(at + ahead + 1, 0) : at]
+            else:
+                further = self.chunks[at + len(spans) : at + len(spans) - 1 + ahead]
+            missing += [chunk for chunk in further if chunk.payload is None]
+            raise NotResident(self.owner, missing)
+        for chunk, first, last in spans:
+            found += chunk.elements()[first:last]
+        return found + self._of_tail(start, stop)
+
+    def deferred(self, start: int, stop: int) -> list[object]:
+        """Return a range as parts of a reply, whose chunks are read as it is sent."""
+        parts: list[object] = [encode(self.head[start:stop])]
+        batch: list[Chunk] = []
+        for chunk, first, last in self._spans(start, stop)[1]:
+            whole = not chunk.dead
+            places = range(first, last) if whole else chunk.places()[first:last]
+            part = Slice(self.owner, chunk, places)
+            if chunk.payload is None:
+                if len(batch) % READ_AHEAD == 0:
+                    batch = []
+                    part.ahead = batch
+                batch.append(chunk)
+            parts.append(part)
+        parts.append(encode(self._of_tail(start, stop)))
+        return parts
+
+    def _of_tail(self, start: int, stop: int) -> list[bytes]:
+        before = self.length - len(self.tail)
+        return self.tail[max(start - before, 0) : max(stop - before, 0)]
+
+    def _spans(self, start: int, stop: int) -> tuple[int, list[tuple[Chunk, int, int]]]:
+        """Return where a range begins in the row, and its share of each chunk."""
+        start = max(start, len(self.head))
+        count = min(stop, self.length - len(self.tail)) - start
+        spans: list[tuple[Chunk, int, int]] = []
+        if count <= 0:
+            return 0, spans
+        at, offset = self._locate(start)
+        while count > 0:
+            chunk = self.chunks[at + len(spans)]
+            taken = min(count, chunk.live - offset)
+            spans.append((chunk, offset, offset + taken))
+            count -= taken
+            offset = 0
+        return at, spans
+
+    def _locate(self, index: int) -> tuple[int, int]:
+        """Return an element's chunk and its offset there, from the nearer end."""
+        chunks = self.chunks
+        if index < self.length // 2:
+            at, index = 0, index - len(self.head)
+            while index >= chunks[at].live:
+                index -= chunks[at].live
+                at += 1
+            return at, index
+        at, index = len(chunks), index - self.length + len(self.tail)
+        while index < 0:
+            at -= 1
+            index += chunks[at].live
+        return at, index
+
+    # --- changing
+
+    def push(self, left: bool, elements: list[bytes]) -> None:
+        """Push the elements one after the other."""
+        self.length += len(elements)
+        if left:
+            if len(elements) == 1:
+                self.head.insert(0, elements[0])
+            else:
+                self.head = elements[::-1] + self.head
+            self.head_bytes += total_bytes(elements)
+            if len(self.head) > _END_ELEMENTS_MAX or self.head_bytes > _END_BYTES_MAX:
+                runs = [run[::-1] for run in split(self.head[::-1])]
+                self.set_head(runs.pop())
+                self._add_chunks(0, runs[::-1])
+        else:
+            self.tail += elements
+            self.tail_bytes += total_bytes(elements)
+            if len(self.tail) > _END_ELEMENTS_MAX or self.tail_bytes > _END_BYTES_MAX:
+                runs = split(self.tail)
+                self.set_tail(runs.pop())
+                self._add_chunks(len(self.chunks), runs)
+
+    def cut(self, left: bool, count: int) -> None:
+        """Remove ``count`` elements at an end."""
+        if count == 1:  # Fast path for a pop.
+            head, tail = self.head, self.tail
+            if head and (left or not (tail or self.chunks)):
+                self.head_bytes -= len(head.pop(0) if left else head.pop())
+                self.length -= 1
+                return
+            if tail and not (left and self.chunks):
+                self.tail_bytes -= len(tail.pop(0) if left else tail.pop())
+                self.length -= 1
+                return
+        start = 0 if left else self.length - count
+        self._remove_range(start, start + count)
+        chunks = self.chunks
+        if chunks and not (self.head if left else self.tail):
+            at = 0 if left else len(chunks) - 1
+            if chunks[at].payload is not None:
+                if left:
+                    self.set_head(chunks[at].elements())
+                else:
+                    self.set_tail(chunks[at].elements())
+                self._release(chunks.pop(at))
+
+    def _remove_range(self, start: int, stop: int) -> None:
+        before = self.length - len(self.tail)
+        at, spans = self._spans(start, stop)
+        kept: list[Chunk] = []
+        for chunk, first, last in spans:
+            if last - first == chunk.live:
+                self._release(chunk)
+            else:
+                chunk.remove(chunk.places()[first:last])
+                self.unsaved[chunk] = None
+                kept.append(chunk)
+        self.chunks[at : at + len(spans)] = kept
+        self.set_head(self.head[:start] + self.head[stop:])
+        tail = self.tail
+        self.set_tail(tail[: max(start - before, 0)] + tail[max(stop - before, 0) :])
+        self.length -= stop - start
+
+    def remove(self, indexes: Sequence[int]) -> None:
+        """Remove the elements at these ascending indexes."""
+        start = len(self.head)
+        done = bisect_left(indexes, start)
+        if done:
+            self.set_head(_without(self.head, indexes[:done], 0))
+        kept: list[Chunk] = []
+        wanted = indexes[done] if done < len(indexes) else self.length
+        for chunk in self.chunks:
+            stop = start + chunk.live
+            if wanted < stop:
+                end, places = bisect_left(indexes, stop, done), chunk.places()
+                chunk.remove([places[index - start] for index in indexes[done:end]])
+                self.unsaved[chunk] = None
+                done = end
+                wanted = indexes[done] if done < len(indexes) else self.length
+            if chunk.live:
+                kept.append(chunk)
+            else:
+                self._release(chunk)
+            start = stop
+        self.chunks = kept
+        if done < len(indexes):
+            self.set_tail(_without(self.tail, indexes[done:], start))
+        self.length -= len(indexes)
+
+    def put(self, index: int, element: bytes, replace: bool) -> None:
+        """Replace the element at an index, or insert before it. The index may be the
+        length. Raises NotResident before any change."""
+        before = self.length - len(self.tail)
+        if index >= before:
+            self.set_tail(_with(self.tail, index - before, element, replace))
+            self.push(False, [])  # Seals an end that has grown too large.
+        elif index < len(self.head):
+            self.set_head(_with(self.head, index, element, replace))
+            self.push(True, [])
+        else:
+            at, offset = self._locate(index)
+            chunk = self.chunks[at]
+            if chunk.payload is None:
+                raise NotResident(self.owner, [chunk])
+            elements = _with(chunk.elements(), offset, element, replace)
+            self._release(self.chunks.pop(at))
+            half = len(elements) // 2 if len(split(elements[:-1])) > 1 else 0
+            self._add_chunks(at, [*split(elements[:half]), *split(elements[half:])])
+        self.length += not replace
+
+    def clear(self) -> None:
+        """Release everything. The chunks that unsent replies need stay in ``gone``."""
+        for chunk in self.chunks:
+            self._release(chunk)
+        self.gone = [chunk for chunk in self.gone if chunk.pins]
+        self.head, self.chunks, self.tail = [], [], []
+        self.length = 0
+
+    def set_head(self, elements: list[bytes]) -> None:
+        self.head, self.head_bytes = elements, total_bytes(elements)
+
+    def set_tail(self, elements: list[bytes]) -> None:
+        self.tail, self.tail_bytes = elements, total_bytes(elements)
+
+    def _add_chunks(self, at: int, runs: list[list[bytes]]) -> None:
+        """Seal the runs, and insert them into the row before ``at``."""
+        chunks = self.chunks
+        new = [seal(self.next_chunk + n, run) for n, run in enumerate(runs) if run]
+        self.next_chunk += len(runs)
+        self.owner.ledger.upkeep.large[self.owner] = None
+        position, step = 0, _GAP
+        if at:
+            position = chunks[at - 1].position
+            if at < len(chunks):
+                step = max((chunks[at].position - position) // (len(new) + 1), 1)
+        elif chunks:
+            position = chunks[0].position - _GAP * (len(new) + 1)
+        for chunk in new:
+            position += step
+            chunk.position = position
+            self.unsaved[chunk] = None
+            self.owner.ledger.cache.sealed(chunk)
+        chunks[at:at] = new
+        at += len(new)
+        while at < len(chunks) and chunks[at].position <= position:  # No gap was left.
+            position += 1
+            chunks[at].position = position
+            self.unsaved[chunks[at]] = None
+            at += 1
+
+    def _release(self, chunk: Chunk) -> None:
+        """Forget a chunk that has left the row."""
+        chunk.live = 0
+        self.unsaved.pop(chunk, None)
+        if chunk.recorded:
+            self.gone.append(chunk)
+        self.owner.ledger.cache.forget(chunk)
+
+
+def _with(
+    elements: list[bytes], index: int, element: bytes, replace: bool
+) -> list[bytes]:
+    return [*elements[:index], element, *elements[index + replace :]]
+
+
+def _without(elements: list[bytes], indexes: Sequence[int], start: int) -> list[bytes]:
+    gone = set(indexes)
+    return [element for at, element in enumerate(elements, start) if at not in gone]

@@ -1,0 +1,107 @@
+"""The search for an element in a list, in steps between which the list may change.
+
+A chunk's payload never changes, so what a step found in it stays true. The steps only
+collect those findings; the result comes from one last walk over the list as it is then.
+"""
+
+from __future__ import annotations
+
+from array import array
+from typing import Final
+
+from felixresp.engine.collections.list_chunks import Chunk, indexes_of
+from felixresp.engine.collections.list_elements import READ_AHEAD, Elements
+
+_STEP_CHUNKS: Final = 64  # Examined in one step: about a millisecond.
+
+
+class Search:
+    """Finds up to ``limit`` matches among ``maxlen`` elements; 0 means all."""
+
+    def __init__(
+        self, element: bytes, backwards: bool, limit: int, maxlen: int
+    ) -> None:
+        self._element = element
+        self._backwards = backwards
+        self._limit = limit or 2**64
+        self._maxlen = maxlen or 2**64
+        self._matches: dict[Chunk, bytes] = {}  # The matching places of each chunk.
+        self._ahead: list[Chunk] = []  # Where the last walk stopped; the next is last.
+        self._walked = False
+        self._passed = self._found = 0  # Elements and matches before ``_ahead``.
+
+    def step(self, elements: Elements) -> array[int] | None:
+        """Return the indexes in the order of the search, or None if it goes on."""
+        ahead = self._ahead
+        for _ in range(_STEP_CHUNKS):
+            if not ahead or self._found >= self._limit or self._passed >= self._maxlen:
+                return self._walk(elements)
+            chunk = ahead[-1]
+            if chunk.live:
+                if chunk not in self._matches and chunk.payload is None:
+                    break
+                self._found += len(self._offsets(chunk))
+                self._passed += chunk.live
+            ahead.pop()
+        return None
+
+    def wanted(self) -> list[Chunk]:
+        """Return the evicted chunks that the next step needs."""
+        return [
+            chunk
+            for chunk in self._ahead[-READ_AHEAD:]
+            if chunk.live and chunk.payload is None and chunk not in self._matches
+        ]
+
+    def examine(self, chunk: Chunk) -> bytes:
+        places = self._matches[chunk] = bytes(chunk.matches(self._element))
+        return places
+
+    def _offsets(self, chunk: Chunk) -> list[int]:
+        """Return the offsets of the matches among the chunk's remaining elements."""
+        places, dead = self._matches.get(chunk), chunk.dead
+        if places is None:
+            places = self.examine(chunk)
+        return [
+            place - (dead & (1 << place) - 1).bit_count()
+            for place in places
+            if not dead >> place & 1
+        ]
+
+    def _walk(self, elements: Elements) -> array[int] | None:
+        """Walk the list, or as far as its chunks are known or quick to examine."""
+        backwards, chunks, length = self._backwards, elements.chunks, elements.length
+        near, far = elements.head, elements.tail
+        if backwards:
+            near, far = far, near
+        found = array("Q")
+        self._ahead, self._passed, self._found = [], 0, 0
+        self._add(found, indexes_of(near, self._element), len(near), length)
+        left = len(chunks) if self._walked else _STEP_CHUNKS
+        self._walked = True
+        for done in range(len(chunks)):
+            if self._found >= self._limit or self._passed >= self._maxlen:
+                return found
+            at = len(chunks) - 1 - done if backwards else done
+            chunk = chunks[at]
+            if chunk not in self._matches:
+                left -= 1
+                if chunk.payload is None or left < 0:
+                    self._ahead = chunks[: at + 1] if backwards else chunks[at:][::-1]
+                    return None
+            self._add(found, self._offsets(chunk), chunk.live, length)
+        self._add(found, indexes_of(far, self._element), len(far), length)
+        return found
+
+    def _add(
+        self, found: array[int], offsets: list[int], size: int, length: int
+    ) -> None:
+        """Pass a run of ``size`` elements that has matches at these offsets."""
+        if self._backwards:
+            offsets = [size - 1 - offset for offset in reversed(offsets)]
+        for offset in offsets:
+            distance = self._passed + offset
+            if distance < self._maxlen and self._found < self._limit:
+                found.append(length - 1 - distance if self._backwards else distance)
+                self._found += 1
+        self._passed += size

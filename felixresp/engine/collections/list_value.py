@@ -1,0 +1,261 @@
+"""The list value type: its edits, its records and its DUMP payload.
+
+A list that never had a chunk rests packed, as a small hash does, and the packed words
+are its record. Any other list has its two ends in that record, and two records for each
+chunk: a small one in ``chunks``, and the elements in ``payloads``.
+"""
+
+from __future__ import annotations
+
+import sys
+from array import array
+from collections.abc import Iterator
+from struct import Struct
+from typing import TYPE_CHECKING, ClassVar, Final
+
+from felixresp.engine.collections.collection import Collection, CollectionSnapshot, Row
+from felixresp.engine.collections.list_chunks import CHUNK_BYTES, Chunk
+from felixresp.engine.collections.list_elements import Elements
+from felixresp.engine.collections.words import pack_words, unpack_words
+from felixresp.engine.errors import BadPayload, NotResident, TooLarge
+from felixresp.engine.ledger import Ledger
+
+if TYPE_CHECKING:
+    from felixresp.engine.evictable import Evictable
+    from felixresp.engine.keys.keyspace import Keyspace
+
+# The operations of Edited, and their words. Numbers are decimal.
+PUSH_LEFT: Final = 1  # The elements, in the order of pushing.
+PUSH_RIGHT: Final = 2
+POP_LEFT: Final = 3  # The count, or nothing for 1.
+POP_RIGHT: Final = 4
+TRIM: Final = 5  # How many go on the left, and on the right.
+SET: Final = 6  # The index and the element.
+INSERT: Final = 7
+REMOVE: Final = 8  # One word: ascending indexes, as u64.
+
+_PACKED: Final = b"\0"  # The first byte of a packed list's body.
+_CHUNKED: Final = 1
+# Fields: _CHUNKED, length, the next chunk's number and the head's length. The words of
+# both ends follow.
+_BODY: Final = Struct("<BQQI")
+_CHUNK: Final = Struct("<qIQ")  # Fields: position, count and bytes; the mask follows.
+_ELEMENT_BYTES: Final = 41  # An unpacked element's object and slot, without its text.
+_LISTPACK_BYTES_MAX: Final = 8192  # Redis's default list-max-listpack-size.
+
+
+class ListValue(Collection):
+    TYPE: ClassVar[bytes] = b"list"
+    EVENT_CLASS: ClassVar[str] = "l"
+    TAG: ClassVar[int] = 3
+    __slots__ = ("_elements", "_packed", "popped", "pushed")
+
+    def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
+        super().__init__(ledger, number, db, key)
+        self._packed = b""
+        self._elements: Elements | None = None  # None while packed.
+        self.pushed = self.popped = 0  # Not stored; see Flows.
+
+    def elements(self) -> Elements:
+        """Return the elements, to be read until another collection is opened."""
+        elements = self._elements
+        if elements is None:
+            self.ledger.upkeep.note_unpacked(self)
+            self._elements = elements = Elements(self)
+            if self._packed:
+                elements.push(False, unpack_words(self._packed))
+                self._packed = b""
+        return elements
+
+    def pack(self) -> None:
+        if self._elements is not None and not self.has_parts():
+            self._packed = self._packed_ends()
+            self._elements = None
+
+    def _packed_ends(self) -> bytes:
+        elements = self._elements
+        if elements is None:
+            return self._packed
+        return pack_words(elements.head + elements.tail)
+
+    def length(self) -> int:
+        return self.elements().length
+
+    def apply(self, op: int, words: list[bytes]) -> int:
+        """Return the new length. SET and INSERT raise NotResident."""
+        elements = self.elements()
+        if op <= PUSH_RIGHT:
+            elements.push(op == PUSH_LEFT, words)
+            self.pushed += len(words)
+        elif op <= POP_RIGHT:
+            count = int(words[0]) if words else 1
+            elements.cut(op == POP_LEFT, count)
+            self.popped += count
+        elif op == TRIM:
+            for left, word in ((True, words[0]), (False, words[1])):
+                if word != b"0":
+                    elements.cut(left, int(word))
+        elif op == REMOVE:
+            elements.remove(_little_endian(array("Q", words[0])))
+        else:
+            elements.put(int(words[0]), words[1], op == SET)
+        return elements.length
+
+    def release(self) -> None:
+        upkeep = self.ledger.upkeep
+        upkeep.flows.add(self.db, self.key, self.pushed, self.popped)
+        self._packed = b""
+        if self._elements is not None and self.has_parts():
+            upkeep.large.pop(self, None)
+            self._elements.clear()
+        else:
+            self._elements = None
+
+    def encoding(self) -> bytes:
+        elements = self.elements()
+        size_bytes = elements.data_bytes() + 2 * elements.length
+        return b"quicklist" if size_bytes > _LISTPACK_BYTES_MAX else b"listpack"
+
+    def memory_bytes(self, samples: int) -> int:  # noqa: ARG002
+        """Count evicted chunks too, as a stream does."""
+        elements = self._elements
+        if elements is None or not self.has_parts():
+            return len(self._packed_ends())
+        unpacked = len(elements.head) + len(elements.tail)
+        return elements.data_bytes() + 12 * elements.length + _ELEMENT_BYTES * unpacked
+
+    # --- checkpoints
+
+    def has_parts(self) -> bool:
+        return self._elements is not None and self._elements.next_chunk > 0
+
+    def snapshot(self) -> CollectionSnapshot:
+        elements = self._elements
+        if elements is None or not self.has_parts():
+            return CollectionSnapshot(self, _PACKED + self._packed_ends())
+        counts = elements.length, elements.next_chunk, len(elements.head)
+        return ListSnapshot(
+            elements, _BODY.pack(_CHUNKED, *counts) + self._packed_ends()
+        )
+
+    def load(self, body: bytes) -> None:
+        if body[0] != _CHUNKED:
+            self._packed = body[1:]
+            return
+        self._elements = elements = Elements(self)
+        _, elements.length, elements.next_chunk, in_head = _BODY.unpack_from(body)
+        ends = unpack_words(body[_BODY.size :])
+        elements.set_head(ends[:in_head])
+        elements.set_tail(ends[in_head:])
+
+    def load_row(self, part: str, key: bytes, data: bytes) -> None:  # noqa: ARG002
+        position, count, data_bytes = _CHUNK.unpack_from(data)
+        chunk = Chunk(int.from_bytes(key, "big"), count, data_bytes)
+        chunk.position = position
+        chunk.dead = int.from_bytes(data[_CHUNK.size :], "little")
+        chunk.live -= chunk.dead.bit_count()
+        chunk.stored = chunk.recorded = True
+        self.elements().chunks.append(chunk)
+
+    def loaded(self) -> None:
+        elements = self.elements()
+        elements.chunks.sort(key=_position)
+        in_chunks = sum([chunk.live for chunk in elements.chunks])
+        if len(elements.head) + in_chunks + len(elements.tail) != elements.length:
+            raise ValueError(self.number)
+        self.ledger.upkeep.large[self] = None
+
+    # --- DUMP, RESTORE and COPY
+
+    def prepare_dump(self, bytes_max: int) -> None:
+        elements = self.elements()
+        if elements.data_bytes() + elements.length > bytes_max:
+            raise TooLarge
+        if missing := [chunk for chunk in elements.chunks if chunk.payload is None]:
+            raise NotResident(self, missing)
+
+    def dump(self) -> list[bytes]:
+        elements = self.elements()
+        middle = [pack_words(chunk.elements()) for chunk in elements.chunks]
+        return [pack_words(elements.head), *middle, pack_words(elements.tail)]
+
+    def restore(self, data: bytes) -> None:
+        if not unpack_words(data):
+            raise BadPayload
+        self._packed = data
+
+    def restored(self) -> None:
+        if len(self._packed) > CHUNK_BYTES:  # Only chunks can be evicted.
+            self.elements()
+
+
+class ListSnapshot(CollectionSnapshot):
+    """A list with chunks: those that changed since the last snapshot, and those that
+    are ``gone``."""
+
+    def __init__(self, elements: Elements, body: bytes) -> None:
+        super().__init__(elements.owner, body)
+        self._elements = elements
+        self.gone = elements.gone
+        # The chunk, its position and mask, and its index and payload unless stored.
+        self._changed: list[tuple[Chunk, int, int, bytes | None, bytes | None]] = []
+        for chunk in elements.unsaved:
+            chunk.recorded = True
+            payload = None if chunk.stored else chunk.payload
+            index = None if chunk.stored else chunk.index
+            self._changed.append((chunk, chunk.position, chunk.dead, index, payload))
+        elements.unsaved, elements.gone = {}, []
+
+    def rows(self) -> Iterator[Row]:
+        for chunk in self.gone:
+            yield "chunks", _key(chunk), None
+            yield "payloads", _key(chunk), None
+        for chunk, position, dead, index, payload in self._changed:
+            fixed = _CHUNK.pack(position, chunk.count, chunk.data_bytes)
+            mask = dead.to_bytes((dead.bit_length() + 7) // 8, "little")
+            yield "chunks", _key(chunk), fixed + mask
+            if index is not None and payload is not None:
+                yield "payloads", _key(chunk), index + payload
+
+    def stored(self) -> None:
+        changed = [row[0] for row in self._changed]
+        self.value.ledger.cache.stored([chunk for chunk in changed if chunk.live])
+
+    def give_back(self) -> None:
+        elements = self._elements
+        elements.gone += self.gone
+        for row in self._changed:
+            if row[0].live:
+                elements.unsaved[row[0]] = None
+
+
+def lose_chunk(keyspace: Keyspace, value: ListValue, chunk: Evictable) -> int:
+    """Remove the elements of a chunk that cannot be read, and return their number."""
+    elements, lost = value.elements(), chunk.live
+    start = len(elements.head)
+    for other in elements.chunks:
+        if other is chunk:
+            indexes = array("Q", range(start, start + lost))
+            keyspace.edit(value, REMOVE, pack_indexes(indexes), b"lrem")
+            return lost
+        start += other.live
+    return 0
+
+
+def pack_indexes(indexes: array[int]) -> list[bytes]:
+    """Return the words of a REMOVE. The array is no longer usable."""
+    return [_little_endian(indexes).tobytes()]
+
+
+def _little_endian(numbers: array[int]) -> array[int]:
+    if sys.byteorder == "big":
+        numbers.byteswap()
+    return numbers
+
+
+def _key(chunk: Chunk) -> bytes:
+    return chunk.first.to_bytes(16, "big")  # As long as a node's ID.
+
+
+def _position(chunk: Chunk) -> int:
+    return chunk.position
