@@ -20,6 +20,10 @@ from tests.commands.real_servers import authority, real_servers  # noqa: F401
 OWN_CATEGORIES = {"consume", "manage"}
 # What 7.0 has otherwise; the later one is built.
 NEWER = {
+    "blmove",
+    "blpop",
+    "brpop",
+    "brpoplpush",
     "cluster|info",
     "cluster|keyslot",
     "cluster|links",

@@ -23,7 +23,8 @@ from felixresp.commands.error_texts import (
     CommandError,
     wrong_arity,
 )
-from felixresp.commands.keys.strings import READ_BYTES, add, format_number, read_number
+from felixresp.commands.keys.strings import READ_BYTES
+from felixresp.commands.long_double import add, format_number, read_number
 from felixresp.commands.row import Row, one_key
 from felixresp.engine.collections.deltas import PUT, REMOVE
 from felixresp.engine.collections.hash_value import UPDATE, Hash, live_pairs
