@@ -77,6 +77,7 @@ HOT = {
         "string_changes",
         "transit",
         "upkeep",
+        "timetable",
         "value",
     ],
     "engine/collections": [

@@ -15,6 +15,7 @@ from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import MAX_ID
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.nodes import View
@@ -68,6 +69,10 @@ def describe_stream(stream: Stream, now_ms: int = 0) -> dict[str, Any]:
         "entries": entries,
         "settings": stream.settings,
         "unique": dict(stream.unique.ids) if stream.unique else {},
+        "scheduled": list(
+            stream.schedule.between(0, MAX_ID, 1) if stream.schedule else ()
+        ),
+        "cron": dict(stream.cron.jobs) if stream.cron else {},
         "producers": describe_producers(stream.producers, now_ms),
         "groups": {
             name: describe_group(group, now_ms) for name, group in stream.groups.items()

@@ -18,6 +18,7 @@ SOURCES = sorted(PACKAGE.rglob("*.py"))
 FUNCTION_LINES_MAX = 70
 HOMES = {
     "asyncpg": ("postgresql",),
+    "cronsim": ("streams",),
     "hiredis": ("protocol",),
     "jinja2": ("web",),
     "lmdb": ("local",),

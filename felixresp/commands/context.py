@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar, final
 
 from felixresp.commands.ports import PortKind
 from felixresp.config import Settings
-from felixresp.engine.changes import Deleted
+from felixresp.engine.changes import Deleted, Unscheduled
 from felixresp.engine.errors import NotResident
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.value import Value
@@ -302,7 +302,7 @@ class Context:
             self.at_once(partial(verb, ids[at : at + _BATCH_IDS])) for at in batches
         ]
         changes = self.keyspace.ledger.changes[before:]
-        for again in [change for change in changes if type(change) is Deleted][1:]:
+        for again in [c for c in changes if isinstance(c, Deleted | Unscheduled)][1:]:
             again.event = b""  # One keyspace event per command.
         return done
 

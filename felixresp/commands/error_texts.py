@@ -251,6 +251,14 @@ IDMP_MAXSIZE_OUT_OF_RANGE = b"ERR IDMP-MAXSIZE must be between 1 and 10000 entri
 RETENTION_UNKNOWN = b"ERR RETENTION must be LIMITS, ACKED or QUEUE"
 MAX_BACKLOG_NEGATIVE = b"ERR MAX-BACKLOG must be >= 0"
 FIELD_NAME_TOO_LONG = b"ERR A field name must have at most 128 bytes"
+DUE_INVALID = (
+    b"ERR The due field must be unix time in milliseconds,"
+    b" or + and a delay in milliseconds"
+)
+DUE_WITH_ID = b"ERR An entry for later needs the ID *"
+UNKNOWN_ZONE = b"ERR Unknown time zone"
+CRON_SECONDS_IN_ZONE = b"ERR A cron line with seconds runs in UTC only"
+CRON_LIMITS = b"ERR A stream has at most 1000 cron schedules, of 64 KiB each"
 BACKLOG_FULL = b"FULL The stream has reached its MAX-BACKLOG"
 PID_EMPTY = b"ERR producer ID must be non-empty"
 IID_EMPTY = b"ERR idempotent ID must be non-empty"

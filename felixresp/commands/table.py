@@ -44,6 +44,7 @@ from felixresp.commands.streams import (
     entries,
     idempotence,
     reading,
+    scheduling,
     xinfo,
 )
 from felixresp.commands.users import acl
@@ -67,6 +68,7 @@ _ROWS = (
     *generic.ROWS,
     *hashes.ROWS,
     *idempotence.ROWS,
+    *scheduling.ROWS,
     *configuration.ROWS,
     *increx.ROWS,
     *latency.ROWS,

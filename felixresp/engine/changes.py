@@ -35,6 +35,12 @@ from felixresp.engine.message_changes import Claimed as Claimed
 from felixresp.engine.message_changes import Delivered as Delivered
 from felixresp.engine.message_changes import Extended as Extended
 from felixresp.engine.message_changes import Finished as Finished
+from felixresp.engine.schedule_changes import CronAdvanced as CronAdvanced
+from felixresp.engine.schedule_changes import CronDeleted as CronDeleted
+from felixresp.engine.schedule_changes import CronJob as CronJob
+from felixresp.engine.schedule_changes import CronSet as CronSet
+from felixresp.engine.schedule_changes import Scheduled as Scheduled
+from felixresp.engine.schedule_changes import Unscheduled as Unscheduled
 from felixresp.engine.string_changes import Created as Created
 from felixresp.engine.string_changes import StringSet as StringSet
 from felixresp.engine.transit import Cleared as Cleared
@@ -564,6 +570,7 @@ Change = (
     | Remembered | Repeated | ProducersSet | GroupCreated | GroupDestroyed | GroupMoved
     | ConsumerCreated | ConsumerDeleted | Delivered | Claimed | Extended | Forced
     | Passed | Finished | Died | Redriven | Discarded | Lapsed | HandedBack | Due
+    | Scheduled | Unscheduled | CronSet | CronDeleted | CronAdvanced
     | Sought | Configured | Ready
 )
 # fmt: on

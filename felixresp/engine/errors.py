@@ -43,6 +43,14 @@ class BacklogFull(EngineError):
     """The stream has reached its MAX-BACKLOG."""
 
 
+class BadDueTime(EngineError):
+    """The due field is neither a time nor a delay."""
+
+
+class DueWithID(EngineError):
+    """An entry for later has an ID of its own."""
+
+
 class NotResident(Exception):
     """The verb needs evicted nodes, chunks or groups: load them and call it again."""
 

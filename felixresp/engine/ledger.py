@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from felixresp.config import Settings
 from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.rates import Rates
+from felixresp.engine.timetable import Timetable
 from felixresp.engine.transit import Parcel, Transit
 from felixresp.engine.upkeep import Upkeep
 
@@ -61,6 +62,7 @@ class Ledger:
         # idempotent IDs.
         self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed)
         self.sweeps: DeadlineQueue[Group | Producers] = DeadlineQueue(_is_swept)
+        self.timetable = Timetable()
         # Claims due after this time do not expire yet: an earlier ack may still be
         # unread in a socket. The server advances it.
         self.caught_up_ms = NEVER

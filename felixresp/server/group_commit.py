@@ -26,12 +26,14 @@ from felixresp.engine.changes import (
     Change,
     Cleared,
     Created,
+    CronSet,
     Delivered,
     Edited,
     Finished,
     Flushed,
     Parcel,
     Restored,
+    Scheduled,
     StringSet,
     StringWritten,
     Swapped,
@@ -387,6 +389,10 @@ def _data_bytes(change: Change) -> int:
     """The data size of a less common change type, if it can be large."""
     if type(change) is StringWritten:
         return len(change.data)
+    if type(change) is Scheduled:
+        return len(change.entry)
+    if type(change) is CronSet:
+        return len(change.job.entry)
     if type(change) is Restored:
         return len(change.payload)
     return 0

@@ -288,6 +288,7 @@ class Server:
                 log_line(
                     "there is room again: commands that add data are taken", "info"
                 )
+                self._timer.touch()  # Entries that came due have waited.
 
     def _schedule_turns(self) -> None:
         if self._ready and not self._turns_scheduled:

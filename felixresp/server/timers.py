@@ -16,6 +16,7 @@ from felixresp.engine.rates import next_minute
 from felixresp.log import log_exception, log_line
 from felixresp.server.effects import end_pause
 from felixresp.server.heap_trimmer import HeapTrimmer
+from felixresp.server.scheduler import Scheduler
 from felixresp.server.turn import Turn
 from felixresp.storage.base import NoAnswer
 
@@ -45,6 +46,7 @@ class Timers:
         self._idle_check_ms = started_ms
         self._eviction_ms = started_ms + _EVICTION_MS
         self._rate_sampler = RateSampler()
+        self._scheduler = Scheduler(server)
         self._sample_ms = next_minute(started_ms)
         self._upkeep_ms = started_ms
         partition = server.partition
@@ -100,6 +102,7 @@ class Timers:
         self._upkeep_ms = min(self._eviction_ms, self._sample_ms)
         if not partition.store.saving:
             self._upkeep_ms = min(self._upkeep_ms, self._heap.check(now_ms))
+        self._scheduler.run()
 
     def _empty_trash(self) -> None:
         """Free a slice of the collections that were dropped."""
@@ -146,6 +149,8 @@ class Timers:
         # Key expiries are in wall-clock time.
         if expiry_ms != NEVER and server.active_expiry and server.pause is None:
             soonest_ms = min(soonest_ms, expiry_ms - server.wall_ms + server.now_ms)
+        if keyspace.ledger.timetable.soonest_ms() != NEVER:
+            soonest_ms = min(soonest_ms, self._scheduler.soonest_ms())
         lazy_due_ms = partition.committer.lazy_due_ms
         if lazy_due_ms is not None:
             soonest_ms = min(soonest_ms, lazy_due_ms)

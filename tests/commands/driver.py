@@ -33,9 +33,11 @@ from felixresp.commands.users.users import Users
 from felixresp.config import Settings
 from felixresp.engine.changes import Change
 from felixresp.engine.errors import NotResident
+from felixresp.engine.keys.due_entries import append_due
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node
 from felixresp.protocol.reply import Error
+from felixresp.system.time_zones import find_zone
 
 from .decode import plain
 
@@ -202,12 +204,21 @@ class Driver:
                 return answer
             context.unfinished = answer
 
+    def pass_time(self, ms: int = 0) -> None:
+        """Move the system's clock, and append all that is due, as the timer does."""
+        self.wall_ms += ms
+        self.keyspace.expire_due(self.wall_ms, 1000 * self.server.active_expiry)
+        while append_due(self.keyspace, self.wall_ms, self.server.load, find_zone):
+            pass
+        self.changes = self.keyspace.take()
+
     def chill(self, key: bytes) -> None:
         """Take the stream's sealed nodes out of memory."""
         stream = self.keyspace.stream(0, key)
         assert stream is not None
         stream.seal()
-        for node in stream.nodes:
+        pages = stream.schedule.pages if stream.schedule else ()
+        for node in (*stream.nodes, *(page.node for page in pages)):
             if node.payload is not None and node.index is not None:
                 self.server.shelf[node] = node.payload, node.index
                 node.evict()

@@ -8,6 +8,8 @@ import sys
 from tests.crash import damages, kill, load, owners, primary, verbs, worker_killed
 from tests.crash.faults import run as faults
 from tests.crash.report import Report
+from tests.crash.scheduling import run as scheduling
+from tests.postgresql import Pair
 
 
 def main() -> int:
@@ -38,12 +40,16 @@ def main() -> int:
     damaged = runs.add_parser("damages", help="lose, cut or swap each file of the data")
     damaged.add_argument("--kills", type=int, default=5)
     damaged.add_argument("--seed", type=int, default=0)
+    later = runs.add_parser("schedule", help="kill it while entries come due")
+    later.add_argument("--kills", type=int, default=50)
+    later.add_argument("--failovers", type=int, default=20)
+    later.add_argument("--seed", type=int, default=0)
     faults.add_options(
         runs.add_parser("faults", help="inject a fault at every message to PostgreSQL")
     )
     options = parser.parse_args()
-    if options.run == "faults":
-        return faults.main(options)
+    if options.run in ("faults", "schedule"):
+        return (faults.main if options.run == "faults" else _schedule)(options)
     if options.run == "worker":
         print("\n".join(worker_killed.run().lines()))
         return 0
@@ -65,6 +71,16 @@ def main() -> int:
         return 1
     print("\n".join(report.lines()))
     return 1 if report.violations else 0
+
+
+def _schedule(options: argparse.Namespace) -> int:
+    outcomes = [scheduling.on_one_server(options.kills, options.seed)]
+    with Pair() as pair:
+        outcomes += [
+            scheduling.with_failover(pair.url, options.failovers, options.seed)
+        ]
+    print("\n".join(line for outcome in outcomes for line in outcome.lines()))
+    return 1 if any(outcome.violations() for outcome in outcomes) else 0
 
 
 def _under_load(options: argparse.Namespace) -> Report:

@@ -130,7 +130,9 @@ class House:
         for database in self.keyspace.databases:
             for value in database.values():
                 if isinstance(value, Stream):
-                    cold = [node for node in value.nodes if not node.resident]
+                    pages = value.schedule.pages if value.schedule else ()
+                    nodes = [*value.nodes, *(page.node for page in pages)]
+                    cold = [node for node in nodes if not node.resident]
                     self.store.read(value, cold)
         return describe(self.keyspace, self.committed_ms)
 

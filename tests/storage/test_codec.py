@@ -105,6 +105,16 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     },
     changes.Remembered: {"tracked": tracked},
     changes.Repeated: {},
+    changes.Scheduled: {
+        "ticket": ids,
+        "due_ms": times,
+        "entry": texts,
+        "opens": st.booleans(),
+    },
+    changes.Unscheduled: {"first": ids, "positions": texts},
+    changes.CronSet: {"job": st.builds(changes.CronJob, *[texts] * 5, times, times)},
+    changes.CronDeleted: {"name": texts},
+    changes.CronAdvanced: {"name": texts, "next_ms": times, "since_ms": times},
     changes.StreamConfigured: {
         "settings": st.builds(
             StreamSettings, texts, texts, st.sampled_from(RETENTIONS), counts

@@ -383,6 +383,10 @@ def _explain_cursor(ctx: Context, group: Group) -> list[_Pair]:
 def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
     found = ctx.at_once(partial(explain, group, id_))
     present = ctx.at_once(partial(group.stream.contains, id_))
+    state, until_ms = found.state, found.until_ms and ctx.on_the_wall(found.until_ms)
+    schedule = None if present else group.stream.schedule
+    if schedule and (due_ms := ctx.at_once(partial(schedule.due_ms, id_))):
+        state, until_ms = b"scheduled", due_ms
     attempts: list[Reply] = [Map(tuple(_attempt(a))) for a in found.history]
     if found.held_since_ms:
         now = (
@@ -395,14 +399,14 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
         attempts.append(Map(now))
     return [
         (b"id", format_id(id_)),
-        (b"state", found.state),
+        (b"state", state),
         (b"present", int(present)),
         (b"attempts", found.attempts),
         (b"deliveries", found.deliveries),
         (b"first-delivered", found.first_ms),
         (b"consumer", found.consumer),
         (b"user", found.user),
-        (b"until", found.until_ms and ctx.on_the_wall(found.until_ms)),
+        (b"until", until_ms),
         (b"last-reason", found.reason),
         (b"history", attempts),
     ]

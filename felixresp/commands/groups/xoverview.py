@@ -20,6 +20,7 @@ from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.row import Row
+from felixresp.engine.due import NEVER
 from felixresp.engine.groups.stats.overview import STATES, GroupStatus
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
@@ -262,6 +263,11 @@ class _Overview:
             yield b"finished-hour", row.finished_hour or [0] * MINUTES
         yield b"groups", [Map(tuple(self._show_group(each))) for each in row.worst()]
         yield b"group-count", row.group_count
+        schedule, cron = stream.schedule, stream.cron
+        due_ms = min([part.next_ms() for part in (schedule, cron) if part] or [NEVER])
+        yield b"scheduled", schedule.length if schedule else 0
+        yield b"next-due", 0 if due_ms == NEVER else due_ms
+        yield b"cron-schedules", len(cron.jobs) if cron else 0
 
     def _show_group(self, status: GroupStatus) -> Iterator[_Pair]:
         group, ctx = status.group, self._ctx

@@ -14,6 +14,8 @@ from felixresp.commands.args import Args, end_id, entry_id, start_id
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
     BACKLOG_FULL,
+    DUE_INVALID,
+    DUE_WITH_ID,
     ENTRIES_ADDED_NEGATIVE,
     ENTRIES_ADDED_TOO_SMALL,
     EXHAUSTED,
@@ -41,7 +43,7 @@ from felixresp.commands.lookup import Mark, placed_ids, settled_mark
 from felixresp.commands.row import Row, one_key
 from felixresp.commands.streams.idempotence import Producer, take_producer
 from felixresp.config import Settings
-from felixresp.engine.errors import BacklogFull, IDTooSmall
+from felixresp.engine.errors import BacklogFull, BadDueTime, DueWithID, IDTooSmall
 from felixresp.engine.groups.references import (
     ABSENT,
     ACKED,
@@ -135,6 +137,10 @@ def _admit(
         )
     except BacklogFull:
         raise CommandError(BACKLOG_FULL) from None
+    except BadDueTime:
+        raise CommandError(DUE_INVALID) from None
+    except DueWithID:
+        raise CommandError(DUE_WITH_ID) from None
 
 
 def xlen(ctx: Context, args: Args) -> Reply:
@@ -194,6 +200,8 @@ def xsetid(ctx: Context, args: Args) -> Reply:
         raise CommandError(NO_SUCH_KEY)
     if last_id < stream.max_deleted_id:
         raise CommandError(XSETID_BELOW_DELETED)
+    if stream.schedule is not None and stream.schedule.has_ticket_above(last_id):
+        raise CommandError(XSETID_BELOW_TOP)
     if stream.length:
         if last_id < stream.top_id():
             raise CommandError(XSETID_BELOW_TOP)

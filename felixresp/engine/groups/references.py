@@ -36,7 +36,10 @@ def delete(stream: Stream, ids: Sequence[EntryID], policy: bytes) -> Sequence[in
     kept = _needed(groups, ids) if policy == ACKED else frozenset[EntryID]()
     unneeded = (id_ for id_ in dict.fromkeys(ids) if id_ not in kept)
     deleted = {id_: DELETED for id_ in unneeded if stream.contains(id_)}
-    stream.remove(tuple(deleted))
+    tickets = stream.remove_and_cancel(tuple(deleted), ids)
+    if tickets:
+        deleted.update(dict.fromkeys(tickets, DELETED))
+        kept -= set(tickets)
     if policy == DELREF:
         drop(stream, ids)
     return [KEPT if id_ in kept else deleted.pop(id_, ABSENT) for id_ in ids]

@@ -74,6 +74,9 @@ def forget_stream(stream: Stream) -> None:
     """Release the cached nodes and connection state of a removed stream."""
     for node in stream.nodes:
         stream.ledger.cache.forget(node)
+    for part in (stream.schedule, stream.cron):
+        if part is not None:
+            part.detach()
     for group in stream.groups.values():
         stream.ledger.connections.forget_group(group)
         stream.ledger.garbage += group.count_objects()

@@ -28,6 +28,7 @@ from felixresp.engine.changes import (
     Lost,
     Renamed,
     Restored,
+    Scheduled,
     StreamConfigured,
     StreamSet,
     StringSet,
@@ -36,6 +37,7 @@ from felixresp.engine.changes import (
     Thinned,
     Trimmed,
     UniqueSet,
+    Unscheduled,
 )
 from felixresp.engine.collections.collection import Collection
 from felixresp.engine.collections.deltas import REMOVE
@@ -62,12 +64,14 @@ from felixresp.engine.keys.payload import apply_restored
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.ledger import Ledger
 from felixresp.engine.streams.cache import NodeCache
+from felixresp.engine.streams.cron import CRON_CHANGES, cron_of
 from felixresp.engine.streams.producers import (
     PRODUCER_CHANGES,
     Producers,
     change_producers,
     configure,
 )
+from felixresp.engine.streams.schedule import schedule_of
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import server_defaults
 from felixresp.engine.streams.trimming import apply_lost
@@ -662,6 +666,9 @@ _APPLY: dict[type[Change], Callable[[Keyspace, Any], object]] = {
     StreamSet: lambda _, change: change.target.apply_stream_set(change),
     StreamConfigured: lambda _, change: change.target.apply_configured(change),
     UniqueSet: lambda _, change: apply_unique_set(change),
+    Scheduled: lambda _, change: schedule_of(change.target).apply_scheduled(change),
+    Unscheduled: lambda _, change: schedule_of(change.target).apply_unscheduled(change),
+    **dict.fromkeys(CRON_CHANGES, lambda _, c: cron_of(c.target).apply(c)),
     **dict.fromkeys(PRODUCER_CHANGES, lambda _, change: change_producers(change)),
 }
 # fmt: on

@@ -26,6 +26,13 @@ from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.ids import format_id
 from felixresp.engine.keys.group_payload import GROUPS_MAX, read_groups, write_groups
 from felixresp.engine.keys.packing import Layout, Reader, pack_id, unpack_id
+from felixresp.engine.keys.schedule_payload import (
+    check_schedule,
+    read_cron,
+    read_schedule,
+    write_cron,
+    write_schedule,
+)
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.nodes import (
     INDEX_BYTES,
@@ -127,6 +134,8 @@ def _read_collection(value: Collection, reader: Reader, _now_ms: int) -> None:
 
 def _prepare_stream(stream: Stream, bytes_max: int) -> None:
     nodes = stream.nodes
+    if stream.schedule is not None:
+        nodes = nodes + [page.node for page in stream.schedule.pages]
     min_bytes = sum(node.listpack_bytes + _ENTRY_BYTES * node.count for node in nodes)
     if min_bytes > bytes_max or len(stream.groups) > GROUPS_MAX:
         raise TooLarge
@@ -161,6 +170,7 @@ def _read_stream(stream: Stream, reader: Reader, now_ms: int) -> None:
 def check_entries(stream: Stream) -> None:
     """Validate the raw entries, which are sent to clients as is. Raises BadPayload."""
     try:
+        check_schedule(stream)
         for node in stream.nodes:
             ids, ends = node.decode()
             assert node.payload is not None
@@ -312,6 +322,8 @@ _SECTIONS: dict[int, tuple[_Write, _Read]] = {
     4: (_write_producers, _read_producers),
     5: (_write_settings, _read_settings),
     6: (_write_unique, _read_unique),
+    8: (write_schedule, read_schedule),
+    9: (write_cron, read_cron),
 }
 
 
@@ -389,6 +401,9 @@ def apply_restored(keyspace: Keyspace, change: Restored) -> None:
         keyspace.ledger.cache.sealed(node)
     value.changed_nodes.update(dict.fromkeys(value.nodes[:-1]))
     value.open_tail()
+    for part in (value.schedule, value.cron):
+        if part is not None:
+            part.attach()
     for group in value.groups.values():
         for id_, until_ms in list(group.delayed.items()):
             group.delay(id_, until_ms)

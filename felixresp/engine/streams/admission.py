@@ -6,16 +6,21 @@ carries out the decision.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from felixresp.engine.errors import BacklogFull
+from felixresp.engine.errors import BacklogFull, BadDueTime, DueWithID
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.engine.streams import unique
-from felixresp.engine.streams.stream_settings import StreamSettings
+from felixresp.engine.streams.schedule import schedule_entry
+from felixresp.engine.streams.stream_settings import StreamSettings, field_value
 
 if TYPE_CHECKING:
     from felixresp.engine.streams.stream import Stream
+
+# A time has 12 or 13 digits, so that seconds do not pass for a time in 1970.
+_DUE = re.compile(rb"0|[0-9]{12,13}|\+[0-9]{1,12}")
 
 
 class Admission(NamedTuple):
@@ -23,6 +28,7 @@ class Admission(NamedTuple):
 
     digest: bytes = b""  # Of the unique value to remember, if any.
     twin: EntryID = 0  # The waiting entry that absorbs this one, if any.
+    due_ms: int = 0  # The time of an entry for later.
 
 
 def admit(
@@ -36,15 +42,19 @@ def admit(
 ) -> Admission:
     """Decide by the due field, the unique field, and then the limit if ``limited``.
 
-    ``own_id`` says that the client chose the ID. Raises BacklogFull, NotResident.
+    ``own_id`` says that the client chose the ID. Raises BadDueTime, DueWithID,
+    BacklogFull, NotResident.
     """
+    due_ms = _due_ms(field_value(fields, settings.due_field), wall_ms)
+    if due_ms and own_id:
+        raise DueWithID
     digest = b"" if own_id else unique.digest_of(settings, fields)
     if stream is None:
-        return Admission(digest)
+        return Admission(digest, 0, due_ms)
     twin = unique.waiting_twin(stream, digest, wall_ms)
-    if not twin and limited and 0 < settings.max_backlog <= _backlog(stream):
+    if not twin and limited and 0 < settings.max_backlog <= _backlog(stream, due_ms):
         raise BacklogFull
-    return Admission(digest, twin)
+    return Admission(digest, twin, due_ms)
 
 
 def enter(
@@ -60,12 +70,28 @@ def enter(
     """
     if admission.twin:
         return format_id(admission.twin)
-    text = stream.append(id_, fields)
+    if admission.due_ms:
+        text = schedule_entry(stream, id_, admission.due_ms, fields)
+    else:
+        text = stream.append(id_, fields)
     unique.note(stream, admission.digest, id_, wall_ms)
     return text
 
 
-def _backlog(stream: Stream) -> int:
-    """The largest backlog of a group; without groups, the stream's length."""
+def _due_ms(value: bytes, wall_ms: int) -> int:
+    """Parse a due field; return 0 unless the time is in the future."""
+    if not value:
+        return 0
+    if not _DUE.fullmatch(value):
+        raise BadDueTime
+    due_ms = int(value) + (wall_ms if value.startswith(b"+") else 0)
+    return due_ms if due_ms > wall_ms else 0
+
+
+def _backlog(stream: Stream, due_ms: int) -> int:
+    """For later, the number scheduled. For now, the largest backlog of a group, or
+    without groups the stream's length."""
+    if due_ms:
+        return stream.schedule.length if stream.schedule else 0
     groups = stream.resident_groups()
     return max([group.backlog for group in groups], default=stream.length)

@@ -244,6 +244,9 @@ def estimate(stream: Stream, id_: EntryID) -> int | None:
         return 0
     if id_ == last or (not stream.length and id_ < last):
         return added
+    # Tickets move the last ID beyond the top entry, but add nothing.
+    if id_ < last and stream.settings.due_field and id_ >= stream.nodes[-1].last:
+        return added
     hole, first = stream.max_deleted_id, stream.first_id()
     if id_ > last or (id_ and id_ < hole) or first <= hole or id_ > first:
         return None

@@ -272,6 +272,16 @@ class Slice:
         self.node.pins -= 1
 
 
+def sealed_entry(node: Node, position: int) -> tuple[EntryID, bytes]:
+    """Return one ID and raw entry of a resident sealed node, without a whole View."""
+    index, payload = node.index, node.payload
+    assert index is not None and payload is not None  # noqa: PT018
+    id_ = int.from_bytes(index[16 * position : 16 * position + 16], "little")
+    at = 16 * node.count + 4 * position
+    start = int.from_bytes(index[at - 4 : at], "little") if position else 0
+    return id_, payload[start : int.from_bytes(index[at : at + 4], "little")]
+
+
 def encode_content(
     ids: Sequence[EntryID], entries: Sequence[bytes]
 ) -> tuple[bytes, bytes]:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-from felixresp.engine.changes import Tally
+from felixresp.engine.changes import CronJob, Tally
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.nodes import Node, encode_content
 
@@ -141,6 +141,15 @@ class UniqueSnapshot(NamedTuple):
     deleted: Sequence[bytes]
 
 
+class ScheduleSnapshot(NamedTuple):
+    """The nodes of a stream's schedule that changed. Deletions are written first."""
+
+    # (first ticket, last ticket, bytes, packed due times)
+    records: Sequence[tuple[EntryID, EntryID, int, bytes]]
+    nodes: Sequence[NodeSnapshot]  # Those whose payloads the store lacks.
+    dropped: Sequence[EntryID]  # First tickets.
+
+
 @dataclass(slots=True)
 class StreamSnapshot:
     """A stream's record, with its changed and its dropped nodes and groups."""
@@ -157,6 +166,8 @@ class StreamSnapshot:
     dropped_nodes: Sequence[Node]
     groups: Sequence[GroupSnapshot]
     dropped_groups: Sequence[int]
+    schedule: ScheduleSnapshot | None
+    cron: dict[bytes, CronJob | None] | None  # By name; None for a deleted one.
     producers: ProducersSnapshot | None  # None means no change.
     settings: StreamSettings
     unique: UniqueSnapshot | None

@@ -51,7 +51,9 @@ from felixresp.engine.value import Value
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
     from felixresp.engine.ledger import Ledger
+    from felixresp.engine.streams.cron import Cron
     from felixresp.engine.streams.producers import Producers
+    from felixresp.engine.streams.schedule import Schedule
 
 _first, _live = attrgetter("first"), attrgetter("live")  # Key functions that run in C.
 _EAGER_BYTES = 256 * 1024  # The rest of a reply is read as the socket drains.
@@ -85,10 +87,27 @@ class Stream(Value):
     TYPE: ClassVar[bytes] = b"stream"
     EVENT_CLASS: ClassVar[str] = "t"
     __slots__ = (
-        "_dropped_groups", "_found", "_newest", "_sealed", "_view", "changed_nodes",
-        "dropped_nodes", "entries_added", "groups", "heads_max", "last_id", "length",
-        "max_deleted_id", "needed_until", "nodes", "producers",
-        "screens", "settings", "unique",
+        "_dropped_groups",
+        "_found",
+        "_newest",
+        "_sealed",
+        "_view",
+        "changed_nodes",
+        "cron",
+        "dropped_nodes",
+        "entries_added",
+        "groups",
+        "heads_max",
+        "last_id",
+        "length",
+        "max_deleted_id",
+        "needed_until",
+        "nodes",
+        "producers",
+        "schedule",
+        "screens",
+        "settings",
+        "unique",
     )  # fmt: skip
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -105,6 +124,8 @@ class Stream(Value):
         self.settings = PLAIN
         self.screens = False  # A copy of settings.screens, for the fast path.
         self.unique: UniqueValues | None = None
+        self.schedule: Schedule | None = None  # The entries for later.
+        self.cron: Cron | None = None
         # Groups still need every entry below this, so XTRIM ACKED starts here.
         self.needed_until: EntryID = 0
         # Cached views of the sealed node read last, and of the node sealed last.
@@ -128,6 +149,10 @@ class Stream(Value):
         size = sampled_bytes * len(self.nodes) // max(len(sampled), 1)
         if self.unique is not None:
             size += VALUE_BYTES * len(self.unique.ids)
+        if self.schedule is not None:
+            size += self.schedule.memory_bytes()
+        if self.cron is not None:
+            size += self.cron.memory_bytes()
         return size if self.producers is None else size + self.producers.bytes
 
     # --- verbs
@@ -178,10 +203,24 @@ class Stream(Value):
         return id_text
 
     def delete(self, ids: Iterable[EntryID]) -> int:
-        """XDEL: delete the entries that exist and return their number."""
-        present = tuple(id_ for id_ in dict.fromkeys(ids) if self.contains(id_))
+        """XDEL: delete the entries and cancel the tickets; return their number."""
+        unique = dict.fromkeys(ids)
+        present = tuple(id_ for id_ in unique if self.contains(id_))
+        return len(present) + len(self.remove_and_cancel(present, unique))
+
+    def remove_and_cancel(
+        self, present: tuple[EntryID, ...], ids: Iterable[EntryID]
+    ) -> Sequence[EntryID]:
+        """Like remove(); also cancel and return the tickets among ``ids``.
+
+        Raises NotResident.
+        """
+        tickets: Sequence[EntryID] = ()
+        if self.schedule is not None:
+            event = b"" if present else b"xdel"  # One event for both.
+            tickets = self.schedule.cancel(set(ids).difference(present), event)
         self.remove(present)
-        return len(present)
+        return tickets
 
     def remove(self, present: tuple[EntryID, ...]) -> None:
         """Delete entries that are all known to exist."""
@@ -512,6 +551,8 @@ class Stream(Value):
                 ]
             ),
             dropped_groups=tuple(self._dropped_groups),
+            schedule=self.schedule.snapshot() if self.schedule else None,
+            cron=self.cron.snapshot() if self.cron else None,
             producers=self.producers.snapshot() if self.producers else None,
             settings=self.settings,
             unique=self.unique.snapshot() if self.unique else None,
@@ -541,6 +582,10 @@ class Stream(Value):
             self.producers.take_back(unstored.producers)
         if self.unique is not None and unstored.unique is not None:
             self.unique.take_back(unstored.unique)
+        if self.schedule is not None and unstored.schedule is not None:
+            self.schedule.take_back(unstored.schedule)
+        if self.cron is not None and unstored.cron is not None:
+            self.cron.take_back(unstored.cron)
         self.ledger.unsaved[self] = None
 
     def open_tail(self) -> None:

@@ -95,7 +95,7 @@ def lose(stream: Stream, node: Node) -> bool:
     """Drop a whole node; return False if the stream no longer has it."""
     at = _index_of(stream, node.first)
     if at == len(stream.nodes) or stream.nodes[at] is not node:
-        return False
+        return stream.schedule is not None and stream.schedule.lose(node)
     change = Lost(stream, node.first)
     apply_lost(change)
     stream.ledger.changes.append(change)

@@ -133,6 +133,8 @@ def _record(change: UniqueSet) -> None:
 
 def _waits(stream: Stream, id_: EntryID, wall_ms: int) -> bool:  # noqa: ARG001
     """Whether every group has yet to hand out the entry. Raises NotResident."""
+    if stream.schedule is not None and stream.schedule.due_ms(id_) is not None:
+        return True
     for group in stream.groups.values():
         if not group.is_new(id_):
             return False

@@ -376,8 +376,12 @@ def _key_counts(server: Server) -> Section:
 
 def _groups(server: Server) -> Section:
     """Counters of consumer groups: expiries, retries, dead letters and limits hit."""
-    counts = server.partition.keyspace.ledger.counts
-    return {name: counts[name] for name in _GROUP_COUNTS}
+    ledger = server.partition.keyspace.ledger
+    return {
+        **{name: ledger.counts[name] for name in _GROUP_COUNTS},
+        "scheduled_entries": ledger.timetable.scheduled,
+        "cron_schedules": ledger.timetable.cron_count,
+    }
 
 
 def _replication(server: Server) -> Section:

@@ -20,7 +20,7 @@ from felixresp.engine.groups.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
-from felixresp.engine.streams.snapshots import StreamSnapshot
+from felixresp.engine.streams.snapshots import NodeSnapshot, StreamSnapshot
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.transit import TransitSnapshot
 from felixresp.engine.value import Value
@@ -66,6 +66,10 @@ class Image(Protocol):
     def renew(self) -> None:
         """Reopen whatever a failed write left unusable. Raises StoreError."""
         ...
+
+
+def _node_snapshots(stream: StreamSnapshot) -> Sequence[NodeSnapshot]:
+    return [*stream.nodes, *stream.schedule.nodes] if stream.schedule else stream.nodes
 
 
 class Checkpoint:
@@ -125,6 +129,7 @@ class Checkpoint:
             if isinstance(value, StreamSnapshot):
                 self._load_pinned(value.stream, value.dropped_nodes)
                 left -= len(value.nodes) + len(value.dropped_nodes)
+                left -= len(value.schedule.records) if value.schedule else 0
                 left -= sum(len(group.pending) for group in value.groups)
                 self._unread += [g.rest for g in value.groups if g.rest is not None]
             elif isinstance(value, CollectionSnapshot):
@@ -181,7 +186,7 @@ class Checkpoint:
                 dropped = set(value.stream.dropped_nodes)  # Dropped since the snapshot.
                 stored += [
                     snapshot.node
-                    for snapshot in value.nodes
+                    for snapshot in _node_snapshots(value)
                     # Skip nodes that were stored before, open when read, or changed
                     # since.
                     if snapshot.payload is not None

@@ -18,18 +18,22 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.packing import pack_id
 from felixresp.engine.streams.cache import NodeCache
+from felixresp.engine.streams.cron import cron_of
 from felixresp.engine.streams.nodes import Node
+from felixresp.engine.streams.schedule import schedule_of
 from felixresp.engine.streams.snapshots import (
     GroupSnapshot,
+    NodeSnapshot,
     PendingRecord,
     ProducersSnapshot,
+    ScheduleSnapshot,
     StreamSnapshot,
 )
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.unique import UniqueValues
 from felixresp.engine.transit import TransitSnapshot
 from felixresp.storage.base import Unreadable
-from felixresp.storage.formats import records
+from felixresp.storage.formats import records, schedule_codec
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.formats.records import ValueSnapshot
 from felixresp.storage.formats.transit_codec import decode_parcel, encode_parcel
@@ -41,6 +45,8 @@ _STREAM_TABLES = (
     "payloads",
     "producers",
     "iids",
+    "schedule",
+    "cron",
     "unique",
     "groups",
     *_GROUP_TABLES,
@@ -134,6 +140,7 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
         _load_transit(reader, keyspace)
         _load_nodes(reader, streams)
         _load_producers(reader, streams)
+        _load_schedules(reader, streams)
         _load_unique(reader, streams)
         _fill_groups(reader, _load_groups(reader, streams), b"")
     except (struct.error, BadPayload, LookupError, TypeError, ValueError) as exc:
@@ -217,6 +224,18 @@ def _load_unique(reader: Reader, streams: dict[bytes, Stream]) -> None:
         if (stream := streams.get(key[:8])) is not None:
             stream.unique = stream.unique or UniqueValues()
             stream.unique.ids[key[8:]] = records.decode_unique(data)
+
+
+def _load_schedules(reader: Reader, streams: dict[bytes, Stream]) -> None:
+    for key, data in reader.rows("schedule"):
+        if (stream := streams.get(key[:8])) is not None:
+            schedule_of(stream).pages.append(schedule_codec.decode_page(key[8:], data))
+    for stream in streams.values():
+        if stream.schedule is not None:
+            stream.schedule.attach()
+    for key, data in reader.rows("cron"):
+        if (stream := streams.get(key[:8])) is not None:
+            cron_of(stream).put(schedule_codec.decode_job(data))
 
 
 def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Group]:
@@ -307,13 +326,18 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
         key = own_key + pack_id(dropped.first)
         writer.delete("nodes", key)
         writer.delete("payloads", key)
+    if stream.schedule is not None:  # Between the two, as it shares the payloads.
+        _write_schedule(writer, own_key, stream.schedule)
     for node in stream.nodes:
         key = own_key + pack_id(node.first)
         writer.put("nodes", key, records.encode_node(node))
-        content = node.content()
-        if content is not None:
-            data = records.encode_payload(*content)
-            writer.put("payloads", key, data, grows=node.ids is not None)
+        _write_payload(writer, key, node)
+    for name, job in stream.cron.items() if stream.cron else ():
+        key = own_key + schedule_codec.job_key(name)
+        if job is None:
+            writer.delete("cron", key)
+        else:
+            writer.put("cron", key, schedule_codec.encode_job(job))
     if stream.producers is not None:
         _write_producers(writer, number, stream.producers)
     if stream.unique is not None:
@@ -327,6 +351,24 @@ def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:
         writer.mark_garbage(key)
     for group in stream.groups:
         _write_group(writer, number, group)
+
+
+def _write_payload(writer: Writer, key: bytes, node: NodeSnapshot) -> None:
+    content = node.content()
+    if content is not None:
+        data = records.encode_payload(*content)
+        writer.put("payloads", key, data, grows=node.ids is not None)
+
+
+def _write_schedule(writer: Writer, own_key: bytes, schedule: ScheduleSnapshot) -> None:
+    for first in schedule.dropped:
+        writer.delete("schedule", own_key + pack_id(first))
+        writer.delete("payloads", own_key + pack_id(first))
+    for first, last, size, dues in schedule.records:
+        data = schedule_codec.encode_page(last, size, dues)
+        writer.put("schedule", own_key + pack_id(first), data)
+    for node in schedule.nodes:
+        _write_payload(writer, own_key + pack_id(node.first), node)
 
 
 def _write_producers(writer: Writer, stream: int, producers: ProducersSnapshot) -> None:

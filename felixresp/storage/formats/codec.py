@@ -32,6 +32,7 @@ from felixresp.storage.formats.key_codec import (
     write_edited,
     write_string_set,
 )
+from felixresp.storage.formats.schedule_codec import SCHEDULE_FORMATS
 from felixresp.storage.formats.stream_codec import STREAM_FORMATS, write_appended
 from felixresp.storage.formats.transit_codec import TRANSIT_FORMATS, write_parcel
 
@@ -39,6 +40,7 @@ FORMATS: Final[Formats] = {
     **KEY_FORMATS,
     **TRANSIT_FORMATS,
     **STREAM_FORMATS,
+    **SCHEDULE_FORMATS,
     **GROUP_FORMATS,
 }
 _WRITE: Final[dict[type[Change], Write]] = {cls: FORMATS[cls][0] for cls in FORMATS}

@@ -1,0 +1,190 @@
+"""XSCHEDULE and XCRON: a stream's entries for later, and its cron schedules."""
+
+from __future__ import annotations
+
+from felixresp.commands.args import Args, end_id, start_id
+from felixresp.commands.context import Context
+from felixresp.commands.error_texts import (
+    CRON_LIMITS,
+    CRON_SECONDS_IN_ZONE,
+    SYNTAX,
+    UNKNOWN_ZONE,
+    CommandError,
+    wrong_arity,
+)
+from felixresp.commands.row import Row, container, one_key
+from felixresp.engine.changes import CronDeleted, CronJob
+from felixresp.engine.due import NEVER
+from felixresp.engine.ids import MAX_ID, MIN_ID, format_id
+from felixresp.engine.streams.cron import JOB_BYTES_MAX, JOBS_MAX, record, set_job
+from felixresp.engine.streams.cron_times import BadCronLine, has_seconds, next_time
+from felixresp.engine.streams.nodes import encode_entry
+from felixresp.protocol.reply import Entries, Map, Reply, Simple
+from felixresp.system.time_zones import UTC_NAME, find_zone
+
+_CRON_SET = b"xcron|set"
+_COUNT, _COUNT_MAX = 100, 1000
+_LIST_BYTES_MAX = 16 * 1024 * 1024
+
+
+_SCHEDULE_HELP = (
+    b"XSCHEDULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    b"LEN <key>",
+    b"    Count the entries that are scheduled for later.",
+    b"LIST <key> [<start> <end>] [COUNT <count>]",
+    b"    Show them, lowest ticket first.",
+    b"HELP",
+    b"    Print this help.",
+)
+_CRON_HELP = (
+    b"XCRON <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    b"SET <key> <name> <line> [TZ <zone>] [STAMP <field>] FIELDS <field> <value> ...",
+    b"    Append an entry at each time of the cron line.",
+    b"DEL <key> <name>",
+    b"    Delete a cron schedule.",
+    b"LIST <key>",
+    b"    Show the stream's cron schedules.",
+    b"HELP",
+    b"    Print this help.",
+)
+
+
+def schedule_len(ctx: Context, args: Args) -> Reply:
+    stream = ctx.keyspace.read_stream(ctx.client.db, args.bytes())
+    return stream.schedule.length if stream and stream.schedule else 0
+
+
+def schedule_list(ctx: Context, args: Args) -> Reply:
+    key, start, end, count = args.bytes(), MIN_ID, MAX_ID, _COUNT
+    if args and args.peek().upper() != b"COUNT":
+        first, last = args.bytes(), args.bytes()
+        start, end = start_id(first), end_id(last)
+    while args:
+        if args.token() != b"COUNT":
+            raise CommandError(SYNTAX)
+        count = min(args.int(), _COUNT_MAX)
+    stream = ctx.keyspace.read_stream(ctx.client.db, key)
+    if stream is None or stream.schedule is None or count <= 0:
+        return []
+    found, size = [], 0
+    for waiting in stream.schedule.between(start, end, count):
+        found.append(waiting)
+        size += len(waiting.entry)
+        if len(found) == count or size >= _LIST_BYTES_MAX:
+            break
+    return [
+        Map(
+            (
+                (b"id", format_id(ticket)),
+                (b"due", due_ms),
+                (b"fields", _fields(entry)),
+            )
+        )
+        for ticket, due_ms, entry in found
+    ]
+
+
+def schedule_help(_ctx: Context, _args: Args) -> Reply:
+    return [Simple(line) for line in _SCHEDULE_HELP]
+
+
+def cron_set(ctx: Context, args: Args) -> Reply:
+    key, name, line = args.bytes(), args.bytes(), args.bytes()
+    options = {b"TZ": UTC_NAME, b"STAMP": b""}
+    while (option := args.token()) != b"FIELDS":
+        if option not in options:
+            raise CommandError(SYNTAX)
+        options[option] = args.bytes()
+    zone, stamp, fields = options[b"TZ"], options[b"STAMP"], list(args.rest())
+    if not fields or len(fields) % 2:
+        raise wrong_arity(_CRON_SET)
+    next_ms = _first_time(line, zone, ctx.wall_ms)
+    room = JOB_BYTES_MAX - sum(map(len, (name, line, zone, stamp)))
+    if sum(map(len, fields)) > room:  # Before the fields are copied.
+        raise CommandError(CRON_LIMITS)
+    entry = encode_entry(format_id(MIN_ID), fields)
+    stream = ctx.keyspace.stream(ctx.client.db, key)
+    jobs = stream.cron.jobs if stream and stream.cron else {}
+    if len(entry) > room or (len(jobs) >= JOBS_MAX and name not in jobs):
+        raise CommandError(CRON_LIMITS)
+    job = CronJob(name, line, zone, stamp, entry, next_ms, ctx.wall_ms)
+    return set_job(stream or ctx.keyspace.create_stream(ctx.client.db, key), job)
+
+
+def cron_del(ctx: Context, args: Args) -> Reply:
+    stream, name = ctx.keyspace.stream(ctx.client.db, args.bytes()), args.bytes()
+    if stream is None or stream.cron is None or name not in stream.cron.jobs:
+        return 0
+    record(CronDeleted(stream, name))
+    return 1
+
+
+def cron_list(ctx: Context, args: Args) -> Reply:
+    stream = ctx.keyspace.read_stream(ctx.client.db, args.bytes())
+    jobs = stream.cron.jobs.values() if stream and stream.cron else ()
+    return [
+        Map(
+            (
+                (b"name", job.name),
+                (b"line", job.line),
+                (b"tz", job.zone),
+                (b"stamp", job.stamp),
+                (b"next", None if job.next_ms == NEVER else job.next_ms),
+                (b"fields", _fields(job.entry)),
+            )
+        )
+        for job in sorted(jobs)
+    ]
+
+
+def cron_help(_ctx: Context, _args: Args) -> Reply:
+    return [Simple(line) for line in _CRON_HELP]
+
+
+def _first_time(line: bytes, zone_name: bytes, wall_ms: int) -> int:
+    zone = find_zone(zone_name)
+    if zone is None:
+        raise CommandError(UNKNOWN_ZONE)
+    if zone_name != UTC_NAME and has_seconds(line):
+        raise CommandError(CRON_SECONDS_IN_ZONE)
+    try:
+        return next_time(line, zone, wall_ms)
+    except BadCronLine as error:
+        raise CommandError(b"ERR Invalid cron line: " + str(error).encode()) from None
+
+
+def _fields(entry: bytes) -> Reply:
+    """Return the fields of a raw entry, which are RESP already, without decoding."""
+    start = entry.index(b"*", 1)
+    end = entry.index(b"\r\n", start)
+    return Entries(int(entry[start + 1 : end]), [entry[end + 2 :]])
+
+
+ROWS = (
+    container("XSCHEDULE", "stream", "0.2.0", "Commands on entries for later."),
+    Row("XSCHEDULE|HELP",
+        schedule_help, 2, "loading stale @stream", None,
+        "stream", "0.2.0", "O(1)", "What XSCHEDULE can do."),
+    Row("XSCHEDULE|LEN key",
+        schedule_len, 3, "readonly @stream", one_key("RO", at=2),
+        "stream", "0.2.0", "O(1)", "How many entries are scheduled for later."),
+    Row("XSCHEDULE|LIST key [start end] [COUNT count]",
+        schedule_list, -3, "readonly @stream", one_key("RO access", at=2),
+        "stream", "0.2.0", "O(N) where N is the number of entries returned",
+        "Returns scheduled entries, lowest ticket first."),
+    container("XCRON", "stream", "0.2.0", "Commands on a stream's cron schedules."),
+    Row("XCRON|DEL key name",
+        cron_del, 4, "write @stream", one_key("RW delete", at=2),
+        "stream", "0.2.0", "O(1)", "Deletes a cron schedule."),
+    Row("XCRON|HELP",
+        cron_help, 2, "loading stale @stream", None,
+        "stream", "0.2.0", "O(1)", "What XCRON can do."),
+    Row("XCRON|LIST key",
+        cron_list, 3, "readonly @stream", one_key("RO access", at=2),
+        "stream", "0.2.0", "O(N) where N is the number of cron schedules",
+        "Returns the cron schedules, by name."),
+    Row("XCRON|SET key name line [TZ zone] [STAMP field]"
+        " FIELDS field value [field value ...]",
+        cron_set, -8, "write denyoom @stream", one_key("RW update", at=2),
+        "stream", "0.2.0", "O(1)", "Appends an entry at each time of a cron line."),
+)  # fmt: skip

@@ -1,0 +1,52 @@
+"""Append scheduled entries and cron runs when the server's timer fires."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from felixresp.engine.due import NEVER
+from felixresp.engine.keys.due_entries import append_due, is_due
+from felixresp.system.time_zones import find_zone
+
+if TYPE_CHECKING:
+    from felixresp.server.server import Server
+
+
+class Scheduler:
+    """Runs one slice for each firing, so that clients are served in between."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        # While more is due: the batch of the last slice, and when to look at it again.
+        self._seq = 0
+        self._resume_ms = NEVER
+
+    def soonest_ms(self) -> int:
+        """Return when the timetable's first is due, on the clock of ``now_ms``."""
+        server = self._server
+        if server.pause is not None or server.space.full:
+            return NEVER
+        if self._resume_ms != NEVER:
+            return self._resume_ms
+        due_ms = server.partition.keyspace.ledger.timetable.soonest_ms()
+        return due_ms - server.wall_ms + server.now_ms
+
+    def run(self) -> None:
+        server = self._server
+        partition, now_ms = server.partition, server.now_ms
+        committer, keyspace = partition.committer, partition.keyspace
+        self._resume_ms = NEVER
+        if server.pause or server.space.full or not is_due(keyspace, server.wall_ms):
+            return
+        # Backpressure: every client's reply waits behind the slices in flight.
+        awaited_seq = max(committer.submitted, committer.watermark)
+        if committer.durable < min(self._seq, awaited_seq):
+            self._resume_ms = now_ms + 1
+            return
+        self._seq = 0
+        try:
+            if append_due(keyspace, server.wall_ms, partition.load, find_zone):
+                self._seq, self._resume_ms = committer.open_seq, now_ms
+        finally:  # A load may fail after some entries were appended.
+            partition.take_changes(now_ms)
+            server.unblocker.serve()

@@ -1,0 +1,237 @@
+"""Cron schedules, through the commands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from felixresp.engine.streams.cron_times import next_time
+from tests.commands.driver import Driver
+
+from .replies import as_dict, values
+
+MINUTE_MS, HOUR_MS = 60_000, 3_600_000
+NOON_MS = int(datetime(2030, 1, 1, 12, tzinfo=UTC).timestamp()) * 1000
+HOURLY = "XCRON SET s c '0 * * * *' STAMP at FIELDS n 1"
+LIMITS = "ERR A stream has at most 1000 cron schedules, of 64 KiB each"
+
+
+@pytest.fixture(autouse=True)
+def at_noon(driver: Driver) -> None:
+    driver.wall_ms = NOON_MS
+
+
+def hours_run(driver: Driver) -> list[float]:
+    return [(int(at) - NOON_MS) / HOUR_MS for at in values(driver, "at")]
+
+
+def test_set_list_and_del(driver: Driver) -> None:
+    assert driver.show("XCRON SET new b '*/5 * * * * *' FIELDS f v") == NOON_MS + 5000
+    driver.script("XCRON SET new a '0 22 * * *' tz Asia/Tokyo stamp at fields x 1 y 2")
+
+    assert [as_dict(job) for job in driver.show("XCRON LIST new")] == [
+        {"name": "a", "line": "0 22 * * *", "tz": "Asia/Tokyo", "stamp": "at",
+         "next": NOON_MS + HOUR_MS, "fields": ["x", "1", "y", "2"]},
+        {"name": "b", "line": "*/5 * * * * *", "tz": "UTC", "stamp": "",
+         "next": NOON_MS + 5000, "fields": ["f", "v"]},
+    ]  # fmt: skip
+    assert [driver.show("XCRON DEL new b") for _ in range(2)] == [1, 0]
+    driver.pass_time(HOUR_MS)
+    due_ms = NOON_MS + HOUR_MS
+    assert driver.show("XRANGE new - +") == [
+        [f"{due_ms}-0", ["x", "1", "y", "2", "at", str(due_ms)]]
+    ]
+    assert (driver.show("XCRON LIST no"), driver.show("XCRON DEL no a")) == ([], 0)
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ("'* * * *' FIELDS f v", "ERR Invalid cron line: wrong number of fields"),
+        ("'61 * * * *' FIELDS f v", "ERR Invalid cron line: bad minute"),
+        ("'0 0 30 2 *' FIELDS f v", "ERR Invalid cron line: bad day-of-month"),
+        ("'0 0 */31 2 1#2' FIELDS f v", "ERR Invalid cron line: it never matches"),
+        (
+            "'* 2 * 3 0L' TZ Europe/Berlin FIELDS f v",
+            "ERR Invalid cron line: it never matches",
+        ),
+        ("'* * * * ²L' FIELDS f v", "ERR Invalid cron line: not printable ASCII"),
+        (f"'* * * * *{' ' * 248}' FIELDS f v", "ERR Invalid cron line: over 256 bytes"),
+        ("'* * * * *' TZ Mars/Base FIELDS f v", "ERR Unknown time zone"),
+        ("'* * * * *' TZ Europe FIELDS f v", "ERR Unknown time zone"),
+        ("'* * * * *' TZ Europe/../UTC FIELDS f v", "ERR Unknown time zone"),
+        (
+            "'* * * * * *' TZ Asia/Tokyo FIELDS f v",
+            "ERR A cron line with seconds runs in UTC only",
+        ),
+        (f"'* * * * *' FIELDS f {'v' * 65536}", LIMITS),
+        ("'* * * * *' STAMP at f v", "ERR syntax error"),
+        (
+            "'* * * * *' FIELDS f v w",
+            "ERR wrong number of arguments for 'xcron|set' command",
+        ),
+    ],
+    ids=lambda text: text[:40],
+)
+def test_bad_input_changes_nothing(driver: Driver, words: str, error: str) -> None:
+    assert driver.error(f"XCRON SET new c {words}") == error
+    assert driver.changes == []
+
+
+def test_a_stream_has_a_thousand_schedules_at_most(driver: Driver) -> None:
+    for name in range(1000):
+        driver.run(
+            [b"XCRON", b"SET", b"s", b"%d" % name, b"0 * * * *", b"FIELDS", b"n", b""]
+        )
+
+    assert driver.error(HOURLY) == LIMITS
+    driver.script("XCRON SET s 7 '0 * * * *' FIELDS n new")
+    driver.pass_time(HOUR_MS)
+    assert sorted(values(driver)) == [""] * 999 + ["new"]
+
+
+def test_the_same_line_keeps_a_time_that_is_due(driver: Driver) -> None:
+    driver.script(HOURLY)
+    driver.wall_ms += HOUR_MS + 1
+
+    assert driver.show(HOURLY.replace("n 1", "n 2")) == NOON_MS + HOUR_MS
+    driver.pass_time()
+    assert values(driver) == ["2"]
+    assert driver.show(HOURLY.replace("'0", "'5")) == NOON_MS + HOUR_MS + 5 * MINUTE_MS
+
+
+def test_missed_times_give_one_entry_with_the_first(driver: Driver) -> None:
+    driver.script(HOURLY)
+
+    for passed_ms in (HOUR_MS - 1, 1, 5 * HOUR_MS, HOUR_MS):
+        driver.pass_time(passed_ms)
+
+    assert hours_run(driver) == [1, 2, 7]
+
+
+def test_a_clock_set_back_by_three_hours_repeats_nothing(driver: Driver) -> None:
+    driver.script(HOURLY)
+
+    for hours in (1, -3, 1, 1, 1, 1):
+        driver.pass_time(hours * HOUR_MS)
+        driver.script(HOURLY)
+
+    assert hours_run(driver) == [1, 2]
+
+
+@pytest.mark.parametrize("sets_again", [False, True])
+def test_a_wrong_year_does_not_silence_a_schedule(
+    driver: Driver, sets_again: bool
+) -> None:
+    driver.script(HOURLY)
+    driver.pass_time(10_000 * HOUR_MS)
+    driver.wall_ms = NOON_MS + 2 * HOUR_MS
+
+    if sets_again:
+        assert driver.show(HOURLY) == NOON_MS + 3 * HOUR_MS
+    driver.pass_time()
+    driver.pass_time(HOUR_MS)
+
+    assert hours_run(driver) == [1, 3]
+
+
+def test_only_the_unique_field_applies_to_a_run(driver: Driver) -> None:
+    driver.script("XCFGSET s UNIQUE-FIELD n MAX-BACKLOG 1\nXADD s * at 0")
+    driver.script(f"{HOURLY} due +999999")
+
+    driver.pass_time(HOUR_MS)
+    driver.pass_time(HOUR_MS)
+    driver.script("XREADGROUP GROUP g c STREAMS s >")
+    driver.pass_time(HOUR_MS)
+
+    assert hours_run(driver)[1:] == [1, 3]
+
+
+def test_a_zone_that_this_server_lacks_ends_the_schedule_aloud(driver: Driver) -> None:
+    driver.script(HOURLY)
+    stream = driver.keyspace.stream(0, b"s")
+    assert stream
+    assert stream.cron
+    stream.cron.put(stream.cron.jobs[b"c"]._replace(zone=b"Mars/Base"))
+
+    driver.pass_time(HOUR_MS)
+
+    assert hours_run(driver) == [1]
+    assert as_dict(driver.show("XCRON LIST s")[0])["next"] is None
+    assert driver.keyspace.ledger.notices == [
+        "cron schedule 'c' of 's' has no next time: unknown time zone"
+    ]
+
+
+# --- summer time, against a walk over every minute
+
+# Lord Howe changes by half an hour.
+CHANGES = [
+    ("Europe/Berlin", "2024-03-31"), ("Europe/Berlin", "2024-10-27"),
+    ("America/New_York", "2024-03-10"), ("America/New_York", "2024-11-03"),
+    ("America/Havana", "2024-03-10"), ("America/Havana", "2024-11-03"),  # At midnight.
+    ("America/Santiago", "2024-04-07"), ("America/Santiago", "2024-09-08"),
+    ("Australia/Lord_Howe", "2024-04-07"), ("Australia/Lord_Howe", "2024-10-06"),
+    ("Pacific/Chatham", "2024-04-07"), ("Pacific/Chatham", "2024-09-29"),  # At 2:45.
+]  # fmt: skip
+REAL_TIME: dict[str, Callable[[datetime], bool]] = {
+    "0 * * * *": lambda t: t.minute == 0,
+    "*/20 * * * *": lambda t: t.minute % 20 == 0,
+    "50 */3 * * *": lambda t: t.minute == 50 and t.hour % 3 == 0,
+    "*/10 0-3 * * *": lambda t: t.minute % 10 == 0 and t.hour <= 3,
+    "*/10 3,23 * * *": lambda t: t.minute % 10 == 0 and t.hour in (3, 23),
+}
+
+
+def walk(zone: str, day: str) -> dict[int, datetime]:
+    """Local times by unix ms, each five minutes for the 24 hours up to noon."""
+    noon = datetime.fromisoformat(f"{day} 12:00").replace(tzinfo=ZoneInfo(zone))
+    seconds = range(
+        int((noon - timedelta(1)).timestamp()), int(noon.timestamp()) + 1, 300
+    )
+    assert len(seconds) != 24 * 12 + 1
+    return {
+        s * 1000: datetime.fromtimestamp(s, noon.tzinfo).replace(tzinfo=None)
+        for s in seconds
+    }
+
+
+@pytest.mark.parametrize(("zone", "day"), CHANGES)
+def test_a_fixed_time_runs_once_first_or_right_after_the_gap(
+    driver: Driver, zone: str, day: str
+) -> None:
+    local = walk(zone, day)
+    driver.wall_ms = min(local)
+    wanted = {}
+    for minutes in range(-60, 4 * 60, 15):
+        time = datetime.fromisoformat(day) + timedelta(minutes=minutes)
+        line = f"'{time.minute} {time.hour} * * *' TZ {zone}"
+        driver.script(f"XCRON SET s {minutes} {line} STAMP at FIELDS n {minutes}")
+        wanted[str(minutes)] = str(min(ms for ms in local if local[ms] >= time))
+
+    for _ in local:
+        driver.pass_time(5 * MINUTE_MS)
+
+    ran = zip(values(driver), values(driver, "at"), strict=True)
+    assert sorted(ran) == sorted(wanted.items())
+
+
+@pytest.mark.parametrize(("zone", "day"), CHANGES)
+def test_a_line_with_a_star_follows_real_time(zone: str, day: str) -> None:
+    local = walk(zone, day)
+    for line, matches in REAL_TIME.items():
+        times = [ms for ms, time in local.items() if matches(time)]
+        for start_ms in [ms for ms in local if ms < times[-1]][120:200]:
+            wanted_ms = min(ms for ms in times if ms > start_ms)
+            assert next_time(line.encode(), ZoneInfo(zone), start_ms) == wanted_ms, line
+
+
+def test_a_set_in_the_repeated_hour_answers_no_time_in_the_past(driver: Driver) -> None:
+    driver.wall_ms = int(datetime(2024, 10, 27, 1, 10, tzinfo=UTC).timestamp()) * 1000
+
+    next_ms = driver.show("XCRON SET s c '30 2 * * *' TZ Europe/Berlin FIELDS f v")
+
+    assert next_ms == driver.wall_ms + 24 * HOUR_MS + 20 * MINUTE_MS

@@ -1,0 +1,141 @@
+"""The schedule and cron through checkpoints, evictions, failed writes and crashes."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from felixresp.engine.changes import CronDeleted, CronJob
+from felixresp.engine.errors import NotResident
+from felixresp.engine.keys.due_entries import append_due
+from felixresp.engine.streams import cron
+from felixresp.engine.streams.nodes import encode_entry
+from felixresp.engine.streams.schedule import schedule_entry
+from felixresp.storage.checkpoint.image import WriteFailed
+from felixresp.system.time_zones import find_zone
+from tests.storage.house import JournalHouse, small
+
+
+@pytest.fixture
+def house(tmp_path: Path) -> Iterator[JournalHouse]:
+    house = JournalHouse(tmp_path / "data", small(checkpoint_bytes=2**30))
+    house.open()
+    house.now_ms = 1000
+    yield house
+    house.store.close()
+
+
+def add(house: JournalHouse, delay_ms: int) -> int:
+    stream = house.stream()
+    ticket = stream.next_id(house.now_ms)
+    schedule_entry(stream, ticket, house.now_ms + delay_ms, [b"n", b"%d" % ticket])
+    return ticket
+
+
+def set_cron(house: JournalHouse, name: bytes) -> None:
+    entry, now_ms = encode_entry(b"0-0", [b"n", name]), house.now_ms
+    job = CronJob(name, b"* * * * * *", b"UTC", b"at", entry, now_ms + 1000, now_ms)
+    cron.set_job(house.stream(), job)
+
+
+def come_due(house: JournalHouse, budget: int = 1000) -> None:
+    def load(missing: NotResident) -> None:
+        house.store.read(missing.stream, missing.nodes)
+
+    append_due(house.keyspace, house.now_ms, load, find_zone, budget)
+
+
+def step(house: JournalHouse, chance: random.Random, added: list[int]) -> None:
+    stream = house.stream()
+    match chance.randrange(9):
+        case 0 | 1 | 2:
+            added += [add(house, chance.randrange(1, 9000)) for _ in range(3)]
+        case 3:
+            house.delete(*added[-chance.randrange(1, 5) :])
+        case 4:
+            set_cron(house, b"%d" % chance.randrange(3) * 600)
+        case 5 if stream.cron and stream.cron.jobs:
+            cron.record(CronDeleted(stream, min(stream.cron.jobs)))
+        case 6 if chance.random() < 0.2:
+            house.copy(b"jobs", b"copy")
+        case _:
+            house.now_ms += chance.randrange(700)
+            come_due(house, chance.choice((1, 30)))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_start_finds_what_was_committed(
+    house: JournalHouse, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chance, added = random.Random(seed), list[int]()
+
+    def fail(*_: object) -> None:
+        raise WriteFailed
+
+    for _ in range(8):
+        for _ in range(3):
+            house.commit()
+            with monkeypatch.context() as patch:
+                if chance.random() < 0.3:
+                    patch.setattr(house.store._database, "write", fail)
+                house.store.checkpoint(wait=False)
+                for _ in range(chance.randrange(8)):  # While the snapshot is unread.
+                    step(house, chance, added)
+                house.store._checkpointer.finish()
+            house.keyspace.ledger.cache.shrink(0)
+            for _ in range(chance.randrange(8)):
+                step(house, chance, added)
+        house.commit()
+        before, timetable = house.describe(), house.keyspace.ledger.timetable
+
+        house.crash() if chance.random() < 0.7 else house.stop()
+
+        assert house.describe() == before
+        after = house.keyspace.ledger.timetable
+        assert (after.scheduled, after.cron_count) == (
+            timetable.scheduled,
+            timetable.cron_count,
+        )
+
+
+def test_a_start_reads_no_payload_and_what_has_left_has_no_record(
+    house: JournalHouse,
+) -> None:
+    for delay_ms in (1, 9, 9) * 10:
+        add(house, delay_ms)
+    house.commit()
+    house.store.checkpoint(wait=True)
+    house.now_ms += 1
+    come_due(house)
+    house.commit()
+
+    house.crash()
+
+    schedule = house.stream().schedule
+    assert schedule
+    assert schedule.length == 20
+    assert not any(page.node.resident for page in schedule.pages)
+    house.now_ms += 8
+    come_due(house)
+    house.trim(0)
+    house.commit()
+    house.stop()
+    with house.store._database.reader() as reader:
+        assert [*reader.rows("schedule"), *reader.rows("payloads")] == []
+
+
+def test_an_entry_may_take_the_id_of_a_cancelled_ticket(house: JournalHouse) -> None:
+    ticket = add(house, 5)
+    house.commit()
+    house.stop()
+    house.delete(ticket)
+    house.stream().set_id(0, 0, 0)
+
+    house.append()
+    house.commit()
+    house.stop()
+
+    assert house.run(lambda: house.stream().contains(ticket))
