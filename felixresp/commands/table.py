@@ -45,6 +45,7 @@ from felixresp.commands.streams import (
     idempotence,
     reading,
     scheduling,
+    xackadd,
     xinfo,
 )
 from felixresp.commands.users import acl
@@ -70,6 +71,7 @@ _ROWS = (
     *idempotence.ROWS,
     *scheduling.ROWS,
     *configuration.ROWS,
+    *xackadd.ROWS,
     *increx.ROWS,
     *latency.ROWS,
     *lcs.ROWS,

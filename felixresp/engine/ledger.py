@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
     from felixresp.engine.streams.cache import NodeCache
     from felixresp.engine.streams.producers import Producers
+    from felixresp.engine.streams.releases import Releases
     from felixresp.engine.streams.stream import Stream
     from felixresp.engine.value import Value
 
@@ -58,14 +59,17 @@ class Ledger:
         # collector can free.
         self.garbage = 0
         self.full: list[Stream] = []  # Streams with a full node that is not sealed yet.
-        # Deadlines end claims and delays. Sweeps drop idle consumers and expired
-        # idempotent IDs.
+        # Deadlines end claims and delays. Sweeps drop idle consumers, expired
+        # idempotent IDs and, under retention QUEUE, finished entries.
         self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed)
-        self.sweeps: DeadlineQueue[Group | Producers] = DeadlineQueue(_is_swept)
+        self.sweeps: DeadlineQueue[Group | Producers | Releases] = DeadlineQueue(
+            _is_swept
+        )
         self.timetable = Timetable()
         # Claims due after this time do not expire yet: an earlier ack may still be
         # unread in a socket. The server advances it.
         self.caught_up_ms = NEVER
+        self.sweeps_keep_entries = False  # While writes are paused or refused.
         self._rank = 0
         self.next_number = 1  # Shared by values and groups; never reused.
         # Incremented at each snapshot and each minute. A value with an older epoch has
@@ -207,5 +211,5 @@ def _is_armed(deadline_ms: int, group: Group) -> bool:
     return group.armed_ms == deadline_ms and group.exists
 
 
-def _is_swept(due_ms: int, swept: Group | Producers) -> bool:
+def _is_swept(due_ms: int, swept: Group | Producers | Releases) -> bool:
     return swept.sweep_ms == due_ms and swept.exists

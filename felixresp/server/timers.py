@@ -121,6 +121,9 @@ class Timers:
         server, partition = self._server, self._server.partition
         deadline_ms = partition.keyspace.ledger.next_deadline()
         if deadline_ms is not None and deadline_ms <= now_ms:
+            is_barred = server.space.full and server.space.exhausted
+            is_barred = is_barred or server.pause is not None
+            partition.keyspace.ledger.sweeps_keep_entries = is_barred
             partition.expire_claims(now_ms)
             server.unblocker.serve()
         server.unblocker.serve_claims(now_ms)

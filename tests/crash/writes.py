@@ -71,6 +71,8 @@ both  | READ                                 | XACK $ g 1-1                     
 both  | XADD $ 1-1 f v                       | XDELEX $ IDS 1 1-1                        | XRANGE $ - +
 both  | XADD $ 1-1 f v                       | XCFGSET $ IDMP-MAXSIZE 7                  | XINFO STREAM $
 both  | XADD $ 9999999999999-1 f v           | XIDMPRECORD $ p i 9999999999999-1         | XINFO STREAM $
+both  | XADD $ 1-1 f v                       | XCFGSET $ RETENTION ACKED                 | XCFGGET $
+both  | READ                                 | XACKADD $ g 1-1 $2 f v                    | XPENDING $ g ; XLEN $2
 both  | READ                                 | XACKDEL $ g IDS 1 1-1                     | XPENDING $ g
 
 redis | GROUP                                | XREADGROUP GROUP g a STREAMS $ >          | XPENDING $ g

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import chain
 
-from felixresp.commands.args import Args, end_id, entry_id, start_id
+from felixresp.commands.args import NO_LIMIT, Args, end_id, entry_id, start_id
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
     BACKLOG_FULL,
@@ -67,7 +67,7 @@ from felixresp.engine.streams.producers import (
     remember,
 )
 from felixresp.engine.streams.stream import Stream
-from felixresp.engine.streams.stream_settings import server_defaults
+from felixresp.engine.streams.stream_settings import LIMITS, server_defaults
 from felixresp.engine.streams.trimming import Trim, reach, trim
 from felixresp.protocol.reply import NIL_ARRAY, OK, Entries, Reply
 
@@ -76,6 +76,8 @@ _ENTRY_BYTES_MAX = 1024 * 1024 * 1024
 _NODES_PER_LIMIT = 100  # The default LIMIT of an approximate trim, in nodes.
 _LIMIT_DEFAULT = 10_000  # Used if stream-node-max-entries is 0.
 _LIMIT_MAX = 1_000_000
+# Under retention, XADD's trim reads at most this many nodes; the next one continues.
+_XADD_NODES = 100
 
 
 def xadd(ctx: Context, args: Args, *, limited: bool = True) -> Reply:  # noqa: PLR0912
@@ -116,7 +118,7 @@ def xadd(ctx: Context, args: Args, *, limited: bool = True) -> Reply:  # noqa: P
     if producer is not None:
         remember(stream, Tracked(pid, iid, id_, ctx.now_ms), ctx.now_ms)
     if trim is not None:
-        ctx.at_once(partial(trim.apply, ctx, stream))
+        ctx.at_once(partial(trim.apply, ctx, stream, _XADD_NODES))
     return text
 
 
@@ -300,16 +302,18 @@ class Trimming:
     wanted: Trim
     policy: bytes
 
-    def apply(self, ctx: Context, stream: Stream) -> int:
+    def apply(self, ctx: Context, stream: Stream, nodes_max: int = NO_LIMIT) -> int:
         """Trim, and return the number removed. Raises NotResident only before any
-        change."""
+        change. ``nodes_max`` limits a trim whose policy comes from the retention."""
         nodes, wanted = stream.nodes, self.wanted
         if not nodes or not wanted.touches(nodes[0], stream.length, 0):
             return 0
         if self.policy == DELREF:
             return self._with_references(ctx, stream)
         if self.policy == ACKED:
-            return self._unneeded(ctx, stream)
+            return self._unneeded(ctx, stream, NO_LIMIT)
+        if not self.policy and stream.settings.retention != LIMITS:
+            return self._unneeded(ctx, stream, nodes_max) if stream.groups else 0
         return trim(stream, wanted)
 
     def _with_references(self, ctx: Context, stream: Stream) -> int:
@@ -320,9 +324,10 @@ class Trimming:
         drop(stream, chain.from_iterable(existing))
         return gone
 
-    def _unneeded(self, ctx: Context, stream: Stream) -> int:
+    def _unneeded(self, ctx: Context, stream: Stream, nodes_max: int) -> int:
         gone, position = trim_unneeded(stream, self.wanted)
-        while position is not None:
+        while position is not None and nodes_max:
+            nodes_max -= 1
             step = partial(thin, stream, self.wanted, position, gone)
             more, position = ctx.at_once(step)
             gone += more

@@ -140,6 +140,17 @@ class Selector:
                     return Refusal(Reason.CHANNEL, channel, index)
         return None
 
+    def check_xadd(self, request: Sequence[bytes], index: int) -> Refusal | None:
+        """Check an XADD to the key at ``index`` of another command's request."""
+        key = request[index]
+        if b"xadd" not in self.allowed and not self._allows_first_arg(
+            b"xadd", [b"", key]
+        ):
+            return Refusal(Reason.COMMAND, b"xadd")
+        if not self._covers_key(key, read=False, write=True):
+            return Refusal(Reason.KEY, key, index)
+        return None
+
     def covers_group(self, key: bytes, group: bytes) -> bool:
         return self.all_groups or any(
             pattern.covers(key, group) for pattern in self.groups.values()
@@ -223,8 +234,9 @@ def _keys(
         return
     uses = keys.uses_in(request)
     for at, index in enumerate(keys.indexes(request)):
-        read, write = _needs(uses[min(at, len(uses) - 1)])
-        yield index, request[index], read, write
+        if index != command.xadd_at:  # Checked apart: see User.check().
+            read, write = _needs(uses[min(at, len(uses) - 1)])
+            yield index, request[index], read, write
 
 
 @lru_cache

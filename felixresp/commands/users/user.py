@@ -58,10 +58,18 @@ class User:
         for selector in self.selectors:
             found = selector.check(command, request)
             if found is None:
-                return None
+                return self._check_xadd(request, command.xadd_at)
             if worst is None or _weight(found) > _weight(worst):
                 worst = found
         return worst
+
+    def _check_xadd(self, request: Sequence[bytes], index: int) -> Refusal | None:
+        """Any selector may allow XACKADD's second half, as if it were sent apart."""
+        if not index:
+            return None
+        found = [selector.check_xadd(request, index) for selector in self.selectors]
+        refusals = [refusal for refusal in found if refusal is not None]
+        return max(refusals, key=_weight) if len(refusals) == len(found) else None
 
     def may_manage(self, key: bytes, group: bytes) -> bool:
         """Whether the user has all of @manage on this group, which covers other users'

@@ -46,13 +46,15 @@ def apply_group_created(group: Group, change: GroupCreated) -> None:
     group.entries_read, group.passed = change.entries_read, change.passed
     stream.heads_max = MAX_ID
     stream.touch()
+    if not stream.groups:  # Until now retention kept everything.
+        group.release_from(MIN_ID)
     stream.groups[group.name] = group
     group.ledger.know_number(group.number)
 
 
 def apply_group_destroyed(group: Group, _change: GroupDestroyed) -> None:
     group.stream.touch()
-    group.release(MIN_ID)
+    group.release_from(MIN_ID)
     group.stream.drop_group(group)
     group.ledger.connections.forget_group(group)
     group.ledger.garbage += group.count_objects()
@@ -154,6 +156,7 @@ def apply_finished(group: Group, change: Finished) -> None:
 
 def apply_passed(group: Group, change: Passed) -> None:
     group.touch()
+    group.release_from(group.head)
     if group.holes:
         group.skips_below((), change.head)
     group.passed = change.passed
@@ -163,6 +166,7 @@ def apply_passed(group: Group, change: Passed) -> None:
 
 def apply_moved(group: Group, change: GroupMoved) -> None:
     group.touch_all()
+    group.release_from(group.cursor)
     back = change.head < group.head
     group.head, group.entries_read = change.head, change.entries_read
     group.stream.heads_max = MAX_ID
@@ -187,7 +191,7 @@ def apply_sought(group: Group, change: Sought) -> None:
     """Void all claims. Dead letters stay, and redriven entries are owed again."""
     group.touch_all()
     group.forget_vanished()
-    group.release(MIN_ID)
+    group.release_from(MIN_ID)
     redriven = [id_ for id_ in group.pending if id_ in group.dead_letters.redriven]
     claimed = [id_ for id_ in redriven if group.is_claimed(id_)]
     group.end_attempts(claimed, change.now_ms, b"seek")
@@ -226,6 +230,7 @@ def apply_configured(group: Group, change: Configured) -> None:
     group.configure(change.own)
     if group.mode is not before:
         group.touch_all()
+        group.release_from(group.head)
         group.idle_order = None
     if change.paused != group.paused:
         group.paused_ms = 0  # The journal has no timestamp for it.
@@ -260,7 +265,7 @@ def apply_put_back(group: Group, change: Forced | Redriven) -> None:
 
 def apply_discarded(group: Group, change: Discarded) -> None:
     group.touch(change.ids)
-    group.release(min(change.ids))
+    group.release(change.ids)
     group.dead_letters.remove(change.ids)
     group.dirty.dead.update(change.ids)
     for id_ in change.ids:

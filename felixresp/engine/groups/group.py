@@ -619,8 +619,8 @@ class Group:
             self._finish_each(ids)
         if self.owed:
             self.clear_owed(ids)
-        if self.stream.needed_until:
-            self.release(min(ids))
+        if self.stream.releases is not None:
+            self.release(ids)
         self._forget(ids)
         self.dirty.finish(ids)
         if not pending:  # Everything left in these indexes is stale.
@@ -652,9 +652,15 @@ class Group:
             self.ahead.update(id_ for id_ in ids if id_ > self.head)
             self.out_of_turn = max(self.out_of_turn, highest)
 
-    def release(self, id_: EntryID) -> None:
+    def release(self, ids: Iterable[EntryID]) -> None:
+        """Note that the group no longer needs these entries."""
+        if self.stream.releases is not None:
+            self.stream.releases.add(ids)
+
+    def release_from(self, id_: EntryID) -> None:
         """Note that the group may no longer need the entries from ``id_`` on."""
-        self.stream.needed_until = min(self.stream.needed_until, id_)
+        if self.stream.releases is not None:
+            self.stream.releases.add_from(id_)
 
     def advance(self) -> None:
         """Move the cursor over finished entries, up to the first pending one."""

@@ -2,7 +2,7 @@
 
 A group needs an entry that is in its PEL or its DLQ, or that it has not yet read.
 KEEPREF leaves the groups alone, DELREF removes the entry from them too, and ACKED
-deletes only entries that no group needs.
+deletes only entries that no group needs. Retention QUEUE is a continual XTRIM ACKED.
 """
 
 from __future__ import annotations
@@ -19,11 +19,15 @@ from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import gone_among
 from felixresp.engine.streams.nodes import Node
+from felixresp.engine.streams.releases import Releases
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim, lose, reach
 
 KEEPREF, DELREF, ACKED = POLICIES = b"KEEPREF", b"DELREF", b"ACKED"
 ABSENT, DELETED, KEPT = -1, 1, 2  # Redis's per-ID result codes.
+
+_ALL = Trim(0, MIN_ID, whole=False, limit=0)
+_SWEEP_WORK = 20  # Per call of sweep_queue().
 
 # Sort keys for nodes that run in C.
 _last, _live = attrgetter("last"), attrgetter("live")
@@ -120,7 +124,8 @@ def thin(
     NotResident.
     """
     groups = stream.resident_groups()
-    node = _node_to_thin(stream, trim, start, gone)
+    releases = stream.releases = stream.releases or Releases(stream)
+    node = _node_to_thin(releases, trim, start, gone)
     reached = min((max(g.head, g.out_of_turn) for g in groups), default=MAX_ID)
     if node is None or node.first > reached:
         return 0, None
@@ -139,23 +144,43 @@ def thin(
         lose(stream, node)
     if not is_whole:  # As in Redis, stop at a node that cannot be trimmed entirely.
         return len(free), None
-    if node.live:
-        # Above a group's head, entries may be finished without a call of release().
-        stream.needed_until = min((last, *(group.head for group in groups))) + 1
+    releases.check_off(last, node.live)
     return len(free), last + 1
 
 
-def _node_to_thin(stream: Stream, trim: Trim, start: EntryID, gone: int) -> Node | None:
+def sweep_queue(releases: Releases, now_ms: int) -> int:
+    """Retention QUEUE: delete some unneeded entries, and schedule the rest.
+
+    Returns the work done: nodes read, times groups. Raises NotResident.
+    """
+    stream = releases.stream
+    if stream.ledger.sweeps_keep_entries:
+        releases.rest(now_ms)
+        releases.wake()
+        return 0
+    releases.sweep_at(now_ms)  # Stays due, unless this sweep gets to the end.
+    gone, position = trim_unneeded(stream, _ALL) if stream.groups else (0, None)
+    work = 0
+    while position is not None and work < _SWEEP_WORK:
+        more, position = thin(stream, _ALL, position, gone)
+        gone, work = gone + more, work + len(stream.groups)
+    if position is None:
+        releases.rest(now_ms)
+    return work
+
+
+def _node_to_thin(
+    releases: Releases, trim: Trim, start: EntryID, gone: int
+) -> Node | None:
     """The first node from ``start`` on that may contain unneeded entries."""
-    nodes, length = stream.nodes, stream.length
+    nodes, length = releases.stream.nodes, releases.stream.length
     first = bisect_left(nodes, start, key=_last)
-    at = max(first, bisect_left(nodes, stream.needed_until, key=_last))
-    passed = nodes[first:at]
-    if passed:  # The trim stops at any node that it may not remove.
-        for node in (max(passed, key=_live), passed[-1]):
-            if not trim.takes(node, length, gone):
-                return None
+    at = max(first, bisect_left(nodes, releases.first_from(start), key=_last))
     if at == len(nodes) or not trim.touches(nodes[at], length, gone):
+        return None
+    # The trim stops at any node that it may not remove.
+    may_stop = at > first and not trim.allows(releases.widest, length, gone)
+    if may_stop and not trim.allows(max(map(_live, nodes[first:at])), length, gone):
         return None
     return nodes[at]
 

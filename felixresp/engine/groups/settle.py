@@ -90,6 +90,18 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
     return done + late if late else done
 
 
+def would_ack(group: Group, id_: EntryID) -> bool:
+    """Whether acked() would finish the entry. Raises NotResident."""
+    if id_ in group.pending:
+        return True
+    if not group.mode.leases:
+        return False
+    letter = group.dead_letters.listed.get(id_)
+    if letter is not None:
+        return letter.cause == b"attempts"
+    return bool(_lost_deliveries(group, [id_]))
+
+
 def _is_ascending(ids: Sequence[EntryID]) -> bool:
     """Whether the IDs strictly ascend, as is usual, which rules out duplicates."""
     previous = -1

@@ -52,6 +52,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lapses import expire, undo_delivery
 from felixresp.engine.groups.modes import AUTO, LEASE
 from felixresp.engine.groups.recovery import resume_group
+from felixresp.engine.groups.references import sweep_queue
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.databases import (
     Database,
@@ -71,6 +72,7 @@ from felixresp.engine.streams.producers import (
     change_producers,
     configure,
 )
+from felixresp.engine.streams.releases import Releases
 from felixresp.engine.streams.schedule import schedule_of
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import server_defaults
@@ -91,6 +93,7 @@ if TYPE_CHECKING:
 Location = tuple[int, bytes]  # (db, key)
 _EXPIRIES_MAX = 1000
 _DUE_GROUPS_MAX = 200  # Due groups handled per call.
+_NODE_COST = 4  # The cost of sweeping one node for one group, in due groups.
 # The ledger's counters for keys, by their names in INFO.
 KEY_COUNTS = ("expired_keys", "expired_keys_active", "expired_time_cap_reached_count")
 FIELD_COUNTS = ("expired_subkeys", "expired_subkeys_active")
@@ -473,8 +476,8 @@ class Keyspace:
     def expire_claims(self, now_ms: int) -> None:
         """End the due claims and delays of one group per call.
 
-        When none are left, drop idle consumers and expired idempotent IDs. If very many
-        groups are due, the rest wait for the next call.
+        When none are left, run the ledger's sweeps. If very many groups or sweeps are
+        due, the rest wait for the next call.
         """
         left = _DUE_GROUPS_MAX
         while left and (group := self.ledger.deadlines.first(now_ms)) is not None:
@@ -488,6 +491,9 @@ class Keyspace:
             left -= 1
             if isinstance(swept, Producers):
                 swept.sweep(now_ms)
+                continue
+            if isinstance(swept, Releases):
+                left = max(left - _NODE_COST * sweep_queue(swept, now_ms), 0)
                 continue
             if not swept.resident:
                 swept.sweep_at(now_ms)
@@ -553,6 +559,7 @@ class Keyspace:
                 resume_group(group, now_ms, crashed=crashed)
             if stream.producers is not None:
                 stream.producers.resume(now_ms)
+            stream.reset_releases()
 
     # --- helpers
 

@@ -422,6 +422,7 @@ def _put(
     if isinstance(value, Stream):
         if value.producers is not None:
             value.producers.resume(now_ms)
+        value.reset_releases()
         for group in value.groups.values():
             group.activity.positioned_ms = now_ms
             begin_sweeps(group, now_ms)

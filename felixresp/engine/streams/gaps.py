@@ -134,6 +134,7 @@ def note_added(stream: Stream, id_: EntryID) -> None:
             heads_max = max(heads_max, group.head)
             group.touch()
             group.count_passed(1)
+            group.release_from(id_)
     stream.heads_max = heads_max
 
 

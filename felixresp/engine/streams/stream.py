@@ -43,8 +43,9 @@ from felixresp.engine.streams.nodes import (
     opening_size,
     total_bytes,
 )
+from felixresp.engine.streams.releases import Releases
 from felixresp.engine.streams.snapshots import NodeSnapshot, StreamSnapshot
-from felixresp.engine.streams.stream_settings import PLAIN, StreamSettings
+from felixresp.engine.streams.stream_settings import PLAIN, QUEUE, StreamSettings
 from felixresp.engine.streams.unique import VALUE_BYTES, UniqueValues
 from felixresp.engine.value import Value
 
@@ -101,9 +102,9 @@ class Stream(Value):
         "last_id",
         "length",
         "max_deleted_id",
-        "needed_until",
         "nodes",
         "producers",
+        "releases",
         "schedule",
         "screens",
         "settings",
@@ -126,8 +127,7 @@ class Stream(Value):
         self.unique: UniqueValues | None = None
         self.schedule: Schedule | None = None  # The entries for later.
         self.cron: Cron | None = None
-        # Groups still need every entry below this, so XTRIM ACKED starts here.
-        self.needed_until: EntryID = 0
+        self.releases: Releases | None = None  # Made by the first trim that needs it.
         # Cached views of the sealed node read last, and of the node sealed last.
         self._view: View | None = None
         self._sealed: View | None = None
@@ -506,7 +506,8 @@ class Stream(Value):
         moved[self] = moved.get(self, 0) + change.entries_added - self.entries_added
         self.entries_added = change.entries_added
         self.max_deleted_id = change.max_deleted_id
-        self.needed_until, self.heads_max = 0, MAX_ID  # Lower IDs may be added again.
+        self.heads_max = MAX_ID  # Lower IDs may be added again.
+        self.reset_releases()
         for group in self.groups.values():
             group.order_by_idle(None)  # A deleted ID may be added again.
             group.forget_vanished()
@@ -518,7 +519,17 @@ class Stream(Value):
                 self.unique.clear()
             for group in self.groups.values():
                 group.refuse_lost_deliveries()
+        before = self.settings.retention
         self.adopt(change.settings)
+        if change.settings.retention != before:
+            self.reset_releases()
+
+    def reset_releases(self) -> None:
+        """Forget what trims have checked; retention QUEUE goes over everything."""
+        self.releases = None
+        if self.settings.retention == QUEUE:
+            self.releases = Releases(self)
+            self.releases.wake()
 
     # --- checkpoints
 

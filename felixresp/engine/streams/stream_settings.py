@@ -9,7 +9,6 @@ from felixresp.config import FIELD_NAME_BYTES_MAX, RETENTIONS, Settings
 from felixresp.engine.changes import COUNT_MAX
 
 LIMITS: Final = RETENTIONS[0]
-ACKED: Final = RETENTIONS[1]
 QUEUE: Final = RETENTIONS[2]
 
 

@@ -39,11 +39,18 @@ class Trim:
 
         The stream has ``length`` entries left, and ``gone`` were already removed.
         """
-        if self.whole and self.limit and gone + node.live > self.limit:
+        if self.length_max is None and node.last >= self.min_id:
             return False
-        if self.length_max is None:
-            return node.last < self.min_id
-        return length > self.length_max and length - node.live >= self.length_max
+        return self.allows(node.live, length, gone)
+
+    def allows(self, count: int, length: int, gone: int) -> bool:
+        """Tell whether MAXLEN and LIMIT let ``count`` more entries be removed."""
+        if self.whole and self.limit and gone + count > self.limit:
+            return False
+        length_max = self.length_max
+        return length_max is None or (
+            length > length_max and length - count >= length_max
+        )
 
     def touches(self, node: Node, length: int, gone: int) -> bool:
         """Tell whether any entry of the node may be removed."""

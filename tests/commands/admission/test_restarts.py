@@ -1,0 +1,104 @@
+"""Settings, unique values and retention across checkpoints, stops and crashes."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.commands.driver import Driver
+from tests.storage.house import JournalHouse, small
+
+
+class StoredDriver(Driver):
+    """Runs commands on a house's keyspace, and commits each."""
+
+    def __init__(self, house):
+        super().__init__()
+        self.house, self.keyspace = house, house.keyspace
+
+    def _dispatch(self, context, request):
+        for stream in self.keyspace.streams():
+            self.house.store.read(stream, [n for n in stream.nodes if not n.resident])
+        answer = super()._dispatch(context, request)
+        self.house.commit()
+        return answer
+
+    def restart(self, how):
+        if how == "checkpoint":
+            self.house.checkpoint()
+        before = self.house.describe()
+        self.house.stop() if how == "stop" else self.house.crash()
+        assert self.house.describe() == before
+        self.house.resume()
+        self.house.commit()
+        self.keyspace = self.house.keyspace
+
+
+@pytest.fixture
+def driver(tmp_path):
+    house = JournalHouse(tmp_path / "data", small(checkpoint_bytes=2**30))
+    house.open()
+    house.settings.stream_unique_field = "u"
+    house.settings.stream_retention = "queue"
+    driver = StoredDriver(house)
+    driver.run("XGROUP CREATE s g 0 MKSTREAM")
+    house.settings.stream_unique_field = ""
+    house.settings.stream_retention = "limits"
+    yield driver
+    house.store.close()
+
+
+@pytest.mark.parametrize("how", ["crash", "checkpoint", "stop"])
+def test_settings_and_values_are_stored(driver, how):
+    for number in range(8):
+        driver.run(f"XADD s * u {number}")
+    driver.house.checkpoint()
+    driver.run("XREADGROUP GROUP g c COUNT 5 NOACK STREAMS s >")
+    ids = [driver.show(f"XADD s * u {number}") for number in range(4, 12)]
+    driver.script("COPY s t\nCOPY s u\nXCFGSET u UNIQUE-FIELD v MAX-BACKLOG 3")
+
+    driver.restart(how)
+    driver.house.lapse()
+
+    for key in "st":
+        assert [driver.show(f"XADD {key} * u {n}") for n in range(4, 12)] == ids
+        assert driver.show(f"XLEN {key}") == 8  # The sweep began without any ack.
+    assert driver.error("XADD u * u 11").startswith("FULL")
+
+
+def test_a_change_of_the_field_deletes_the_stored_values(driver):
+    first = driver.show("XADD s * u a")
+    driver.house.checkpoint()
+    driver.run("XCFGSET s UNIQUE-FIELD v")
+
+    driver.restart("checkpoint")
+
+    assert driver.show("XADD s * v a") != first
+
+
+def test_a_snapshot_that_was_not_stored_is_stored_later(driver):
+    first = driver.show("XADD s * u a")
+    driver.house.checkpoint()
+    driver.script(f"XDEL s {first}\nXADD s * u b\nXADD s * u c")
+    stream = driver.keyspace.stream(0, b"s")
+
+    stream.take_back(stream.snapshot())
+
+    driver.restart("checkpoint")
+    assert len(driver.keyspace.stream(0, b"s").unique.ids) == 2
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "acked"),
+    [("''", "''", 1), ("u", "u", 0), ("''", "u", 0), ("u", "''", 0)],
+)
+@pytest.mark.parametrize("line", ["XACK s g {}", "XACKADD s g {} t f v"])
+def test_a_lost_delivery_is_acked_only_without_a_unique_field(
+    driver, before, after, acked, line
+):
+    driver.run(f"XCFGSET s UNIQUE-FIELD {before}")
+    id_ = driver.show("XADD s * u a")  # A crash may lose its delivery.
+    driver.restart("crash")
+    driver.run(f"XCFGSET s UNIQUE-FIELD {after}")
+
+    assert bool(driver.show(line.format(id_))) == acked
+    assert (id_ in str(driver.show("XREADGROUP GROUP g c STREAMS s >"))) != acked
