@@ -7,6 +7,8 @@ time that passes between two commands: IDs are explicit (``*`` only follows an I
 ahead), a time is set or asked for in hours, a client blocks until it is woken.
 """
 
+from . import hashes_and_sets
+
 # How often, and the command. One that a server does not know is left out.
 COMMANDS = r"""
 30 XADD <key> [NOMKSTREAM] [<trim>] <new> <pairs>
@@ -170,6 +172,8 @@ RULES = {
     "number": "1 | -7 | 300 | 9223372036854775807 | -9223372036854775808 | x",
     "policy": "KEEPREF | DELREF | ACKED",
 }
+COMMANDS += hashes_and_sets.COMMANDS
+RULES |= hashes_and_sets.RULES
 # An option that holds such a rule came with this command.
 NEEDS = {"policy": "xdelex", "compared": "delex", "digested": "delex"}
 

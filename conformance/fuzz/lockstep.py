@@ -16,6 +16,7 @@ from ..player import CLOSED, NOTHING, QUIET_S, Player
 from ..script import TOKEN, argument
 from ..servers import Target
 from ..wire import Connection, ConnectionClosed, NoReply, Reply, request, without_newer
+from .hashes_and_sets import UNORDERED
 from .sentences import Move
 
 # Times that two servers took for themselves are equal when they are this near. A time
@@ -54,6 +55,17 @@ def alike(one: Reply, other: Reply, *, is_time: bool = False) -> bool:
     )
 
 
+def _in_order(reply: Reply) -> Reply:
+    """Sort every list of strings."""
+    if reply.parts is None:
+        return reply
+    parts = [_in_order(part) for part in reply.parts]
+    if all(part.kind == b"$" for part in parts):
+        parts.sort(key=attrgetter("raw"))
+    head = reply.raw.partition(b"\n")[0] + b"\n"
+    return Reply(head + b"".join(part.raw for part in parts), parts=tuple(parts))
+
+
 def _place_of_time(parts: Sequence[Reply]) -> int:
     counted = [part.kind for part in parts[-2:]] == [b":", b":"]
     return len(parts) - 2 if counted and b"-" in parts[0].text else -1
@@ -72,6 +84,7 @@ class Lockstep:
     def __init__(self, targets: Sequence[Target], protocol: int) -> None:
         self._players: list[Player] = []
         self._blocked: list[str] = []
+        self._unordered: set[str] = set()  # Clients that await such a reply.
         self._played = Played()
         for target in targets:
             self._players.append(Player(target.host, target.port, protocol))
@@ -137,6 +150,12 @@ class Lockstep:
         played = self._played
         one, other = (_read(player.connection(name)) for player in self._players)
         played.replies += 1
+        if not UNORDERED.isdisjoint(step.split()):
+            self._unordered.add(name)
+        if name in self._unordered:
+            one, other = _in_order(one), _in_order(other)
+            if one.raw != b"+QUEUED\r\n" and not one.is_error:
+                self._unordered.remove(name)
         if one.raw != other.raw or one.raw in (CLOSED, NOTHING):
             if alike(without_newer(one), without_newer(other)):
                 step = f"~% {step}"

@@ -19,11 +19,11 @@ MISTAKEN_SHARE = 0.04  # of the commands
 NODE_ENTRIES = (100, 100, 2, 3, 5, 10, 0)
 NODE_BYTES = (4096, 4096, 4096, 0, 60, 200, 1000)
 _RULE = re.compile(r"<([\w-]+)>")
-_FIXED = re.compile(r" \* |\{(id|now)")
+_FIXED = re.compile(r"^(SPOP|SRANDMEMBER|HRANDFIELD|[HS]SCAN) | \* |\{(id|now)")
 _BLOCKING = re.compile(r" BLOCK \d+")
 # A time so short that it may pass between two commands, or not.
 _SHORT_TIME = re.compile(
-    r"\b(BLOCK|IDLE|CLAIM|P?X|EX|X(AUTO)?CLAIM( \S+){3}|P?(SETEX|EXPIRE) \S+)"
+    r"\b(BLOCK|IDLE|CLAIM|P?X|EX|X(AUTO)?CLAIM( \S+){3}|P?SETEX \S+|H?P?EXPIRE \S+)"
     r" 0*[1-9]\d{0,5}(?= |$)"
 )
 
@@ -182,7 +182,7 @@ _MADE: Mapping[str, Callable[[Speaker], str]] = {
 
 def _is_known(text: str, known: Collection[str]) -> bool:
     """A container is known by its subcommands."""
-    name, *rest = text.lower().split()
+    name, *rest = text.lower().removeprefix("(").split()
     return name in known and (
         f"{name}|help" not in known or f"{name}|{rest[0]}" in known
     )
