@@ -302,7 +302,8 @@ class Context:
             self.at_once(partial(verb, ids[at : at + _BATCH_IDS])) for at in batches
         ]
         changes = self.keyspace.ledger.changes[before:]
-        for again in [c for c in changes if isinstance(c, Deleted | Unscheduled)][1:]:
+        deletions = [c for c in changes if isinstance(c, Deleted | Unscheduled)]
+        for again in [change for change in deletions if change.event][1:]:
             again.event = b""  # One keyspace event per command.
         return done
 

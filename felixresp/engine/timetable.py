@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from felixresp.engine.due import DeadlineQueue
 
 if TYPE_CHECKING:
+    from felixresp.engine.changes import CronJob
     from felixresp.engine.streams.cron import Cron
     from felixresp.engine.streams.schedule import Schedule
 
@@ -20,25 +21,22 @@ class Timetable:
     def __init__(self) -> None:
         self.scheduled = 0  # Entries that wait in any schedule.
         self.cron_count = 0
-        self.schedules: DeadlineQueue[Schedule] = DeadlineQueue(_is_armed)
-        # Cron schedules by name: by next time, and by last run or SET, latest first.
-        self.cron_runs: DeadlineQueue[tuple[Cron, bytes]] = DeadlineQueue(_is_next)
-        self.cron_marks: DeadlineQueue[tuple[Cron, bytes]] = DeadlineQueue(_is_last)
+        # A time may be entered again, so a count or the job tells which entry is live.
+        self.schedules: DeadlineQueue[tuple[Schedule, int]] = DeadlineQueue(_is_armed)
+        # Cron schedules by next time, and by the negated time of the last run or SET.
+        self.cron_runs: DeadlineQueue[tuple[Cron, CronJob]] = DeadlineQueue(_is_current)
+        self.cron_marks: DeadlineQueue[tuple[Cron, CronJob]] = DeadlineQueue(
+            _is_current
+        )
 
     def soonest_ms(self) -> int:
         """Return a lower bound for the next time at which anything is due."""
         return min(self.schedules.soonest_ms, self.cron_runs.soonest_ms)
 
 
-def _is_armed(due_ms: int, schedule: Schedule) -> bool:
-    return schedule.armed_ms == due_ms
+def _is_armed(_due_ms: int, armed: tuple[Schedule, int]) -> bool:
+    return armed[0].armings == armed[1]
 
 
-def _is_next(due_ms: int, named: tuple[Cron, bytes]) -> bool:
-    job = named[0].jobs.get(named[1])
-    return job is not None and job.next_ms == due_ms
-
-
-def _is_last(negated_ms: int, named: tuple[Cron, bytes]) -> bool:
-    job = named[0].jobs.get(named[1])
-    return job is not None and job.since_ms == -negated_ms
+def _is_current(_ms: int, entered: tuple[Cron, CronJob]) -> bool:
+    return entered[0].jobs.get(entered[1].name) is entered[1]

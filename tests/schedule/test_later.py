@@ -145,6 +145,14 @@ def test_xdel_counts_tickets_and_entries_once_with_one_event(driver: Driver) -> 
     assert tickets(driver) == added[2:5]
 
 
+def test_a_long_xdel_has_one_event_too(driver: Driver) -> None:
+    added = later(driver, *[5, 0] * 600)
+
+    assert driver.show([b"XDEL", b"s", *(id_.encode() for id_ in added)]) == 1200
+
+    assert events(driver) == [b"xdel"]
+
+
 @pytest.mark.parametrize("policy", ["KEEPREF", "DELREF", "ACKED"])
 def test_xdelex_cancels_under_every_policy(driver: Driver, policy: str) -> None:
     (ticket,) = later(driver, 5)
@@ -357,6 +365,16 @@ def test_a_slice_loads_cold_nodes_together_and_only_a_few(driver: Driver) -> Non
     assert one_slice(driver)
 
     assert [len(missing.nodes) for missing in driver.server.loaded] == [16] * 4
+
+
+def test_times_that_are_entered_again_leave_the_timetable_small(driver: Driver) -> None:
+    later(driver, 10**9)
+    for _ in range(300):
+        later(driver, 1)
+        driver.script("XCRON SET s c '0 0 1 1 *' FIELDS f v\nXCRON DEL s c")
+        driver.pass_time(1)
+        timetable = driver.keyspace.ledger.timetable
+        assert max(len(timetable.schedules), len(timetable.cron_runs)) < 100
 
 
 def test_an_entry_takes_under_50_bytes_beside_the_cache() -> None:

@@ -77,6 +77,7 @@ def forget_stream(stream: Stream) -> None:
     for part in (stream.schedule, stream.cron):
         if part is not None:
             part.detach()
+    stream.schedule = stream.cron = None  # They refer back to the stream.
     for group in stream.groups.values():
         stream.ledger.connections.forget_group(group)
         stream.ledger.garbage += group.count_objects()

@@ -11,7 +11,7 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.ids import MAX_ID
 from felixresp.engine.streams import unique
-from felixresp.engine.streams.cron import SET_BACK_MS, Cron, record
+from felixresp.engine.streams.cron import SET_BACK_MS, record
 from felixresp.engine.streams.cron_times import BadCronLine, next_time
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.schedule import Schedule
@@ -78,9 +78,9 @@ class _Slice:
     def run_schedules(self, budget: int) -> None:
         """Share the budget, so that one stream's backlog delays no other stream."""
         queue, due = self._timetable.schedules, list[Schedule]()
-        while len(due) < budget and (schedule := queue.pop(self._wall_ms)) is not None:
-            schedule.armed_ms = NEVER
-            due.append(schedule)
+        while len(due) < budget and (armed := queue.pop(self._wall_ms)) is not None:
+            armed[0].armed_ms = NEVER
+            due.append(armed[0])
         try:
             # Latest first: a backlog gets what the punctual ones leave.
             for left in range(len(due), 0, -1):
@@ -122,16 +122,15 @@ class _Slice:
         timetable, wall_ms = self._timetable, self._wall_ms
         while self._spent < budget:
             set_back = timetable.cron_marks.first(_set_back_mark(wall_ms))
-            named = set_back or timetable.cron_runs.first(wall_ms)
-            if named is None:
+            entered = set_back or timetable.cron_runs.first(wall_ms)
+            if entered is None:
                 return
             self._spent += _CRON_COST
-            cron, name = named
-            if self._exists(cron.stream):
-                job = cron.jobs[name]
+            stream, job = entered[0].stream, entered[1]
+            if self._exists(stream):
                 if set_back is None:
-                    self._append_run(cron.stream, job)
-                record(CronAdvanced(cron.stream, name, self._next(cron, job), wall_ms))
+                    self._append_run(stream, job)
+                record(CronAdvanced(stream, job.name, self._next(stream, job), wall_ms))
 
     def _append_run(self, stream: Stream, job: CronJob) -> None:
         fields = decode_fields(job.entry)
@@ -150,7 +149,7 @@ class _Slice:
             else:
                 return
 
-    def _next(self, cron: Cron, job: CronJob) -> int:
+    def _next(self, stream: Stream, job: CronJob) -> int:
         """Return the next time. A RESTORE or another server may have brought a line or
         a zone that is not known here."""
         zone, reason = self._find_zone(job.zone), "unknown time zone"
@@ -159,9 +158,7 @@ class _Slice:
                 return next_time(job.line, zone, self._wall_ms)
             except BadCronLine as error:
                 reason = str(error)
-        name, key = (
-            text[:200].decode("latin-1") for text in (job.name, cron.stream.key)
-        )
+        name, key = (text[:200].decode("latin-1") for text in (job.name, stream.key))
         line = f"cron schedule {name!r} of {key!r} has no next time: {reason}"
         self._keyspace.ledger.notices.append(line)
         return NEVER

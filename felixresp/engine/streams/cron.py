@@ -55,13 +55,12 @@ class Cron:
 
     def put(self, job: CronJob) -> None:
         """Add or replace a schedule, and enter it in the timetable."""
-        timetable, old = self.stream.ledger.timetable, self.jobs.get(job.name)
-        timetable.cron_count += old is None
+        timetable = self.stream.ledger.timetable
+        timetable.cron_count += job.name not in self.jobs
         self.jobs[job.name] = job
-        if job.next_ms != NEVER and (old is None or old.next_ms != job.next_ms):
-            timetable.cron_runs.push(job.next_ms, (self, job.name))
-        if old is None or old.since_ms != job.since_ms:
-            timetable.cron_marks.push(-job.since_ms, (self, job.name))
+        if job.next_ms != NEVER:
+            timetable.cron_runs.push(job.next_ms, (self, job))
+        timetable.cron_marks.push(-job.since_ms, (self, job))
 
     def attach(self) -> None:
         """Take in ``jobs``, which a DUMP payload has filled."""

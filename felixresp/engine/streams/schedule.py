@@ -83,8 +83,8 @@ class Schedule:
     """The entries for later of one stream."""
 
     __slots__ = (
-        "_changed", "_dropped", "_heap", "_unstored", "armed_ms", "length", "pages",
-        "stream",
+        "_changed", "_dropped", "_heap", "_unstored", "armed_ms", "armings", "length",
+        "pages", "stream",
     )  # fmt: skip
 
     def __init__(self, stream: Stream) -> None:
@@ -92,6 +92,7 @@ class Schedule:
         self.pages: list[Page] = []  # By ticket; each has an entry that waits.
         self.length = 0
         self.armed_ms = NEVER  # Its time in the timetable; no entry is due earlier.
+        self.armings = 0  # Identifies its live entry there.
         self._heap: list[int] = []  # The pages' ranks, and stale ones.
         # Dirty since the last snapshot: due times, payloads, and first tickets.
         self._changed: dict[Page, None] = {}
@@ -195,7 +196,8 @@ class Schedule:
         """Have the timer look at the schedule by ``due_ms``."""
         if due_ms < self.armed_ms:
             self.armed_ms = due_ms
-            self.stream.ledger.timetable.schedules.push(due_ms, self)
+            self.armings += 1
+            self.stream.ledger.timetable.schedules.push(due_ms, (self, self.armings))
 
     # --- applying changes: live and in recovery
 
@@ -265,7 +267,7 @@ class Schedule:
         for page in self.pages:
             self.stream.ledger.cache.forget(page.node)
         self._count(-self.length)
-        self.armed_ms = NEVER
+        self.armings += 1
         for held in (self.pages, self._heap, self._changed, self._unstored):
             held.clear()
 
