@@ -129,6 +129,11 @@ _ROWS = (
             choices=("allchannels", "resetchannels")),
     Setting("enable-debug-command", "enum", "local", choices=("no", "yes", "local"),
             fixed=True),
+    Setting("enable-scripts", "enum", "authenticated",
+            choices=("no", "yes", "authenticated"), fixed=True),
+    Setting("script-time-limit-ms", "int", 5000, 1, 3_600_000),
+    Setting("script-max-memory", "bytes", 256 * MiB, MiB, 2**40),
+    Setting("busy-reply-threshold", "int", 5000),
     Setting("loglevel", "enum", "notice",
             choices=("debug", "verbose", "notice", "warning")),
     Setting("logfile", "text", "", fixed=True),
@@ -222,6 +227,10 @@ class Settings:
     acllog_max_len: int
     acl_pubsub_default: str
     enable_debug_command: str
+    enable_scripts: str  # "authenticated" includes every client on this machine.
+    script_time_limit_ms: int
+    script_max_memory: int
+    busy_reply_threshold: int  # Milliseconds.
     loglevel: str
     logfile: str  # A path: absolute, or relative to dir.
     log_format: str

@@ -144,6 +144,9 @@ class MemoryStore:
     def saving(self) -> bool:
         return False
 
+    def discard(self) -> None:
+        pass
+
     def release_memory(self) -> None:
         pass
 

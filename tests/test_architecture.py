@@ -22,6 +22,7 @@ HOMES = {
     "hiredis": ("protocol",),
     "jinja2": ("web",),
     "lmdb": ("local",),
+    "lupa": ("lua",),
     "prometheus_client": ("web",),
     "redis": ("web",),
     "xxhash": ("keys",),
@@ -49,7 +50,7 @@ MAY_LOAD = {  # within a part: the rooms that each room builds on
     "commands/streams": ("commands",),
     "commands/groups": ("commands", "commands/streams"),
     "commands/clients": ("commands", "commands/users"),
-    "commands/scripts": ("commands", "commands/users"),
+    "commands/scripts": ("commands", "commands/clients", "commands/users"),
     "commands/operations": ("commands",),
 }
 KNOWS_HANDLERS = ("table", "dispatch", "fast_path")

@@ -16,7 +16,7 @@ from felixresp.config import KEY_EVENTS
 from felixresp.engine.changes import Change
 from felixresp.engine.keys.events import events
 from felixresp.engine.keys.subkey_events import SUBKEY_CHANNELS, subkey_messages
-from felixresp.protocol.reply import Push
+from felixresp.protocol.reply import Push, Simple
 
 if TYPE_CHECKING:
     from felixresp.commands.context import Client
@@ -52,7 +52,7 @@ class Message(NamedTuple):
     EXEC made before it."""
 
     position: int
-    push: Push
+    push: Push | Simple  # A line for MONITOR is a simple string.
     listeners: Sequence[int]  # Client IDs.
 
 

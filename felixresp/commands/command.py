@@ -31,8 +31,9 @@ READ_OPTIONS: Mapping[bytes, int] = {
 }
 
 
-_SCRIPTS = (b"eval", b"evalsha")
-_READ_SCRIPTS = (b"eval_ro", b"evalsha_ro")  # Their nested commands do the reads.
+_SCRIPTS = (b"eval", b"evalsha", b"fcall")
+# Their nested commands do the reads.
+_READ_SCRIPTS = (b"eval_ro", b"evalsha_ro", b"fcall_ro")
 # Redis flags them denyoom, but they add no data, and a backlog drains through them.
 _MOVES = (b"lmove", b"blmove", b"rpoplpush", b"brpoplpush")
 _NAME_CHANNELS = frozenset(b"publish spublish subscribe psubscribe ssubscribe".split())

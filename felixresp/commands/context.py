@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from felixresp.commands.channels import Channels, Subscriptions
     from felixresp.commands.command import Command
     from felixresp.commands.operations.statistics import Statistics
+    from felixresp.commands.scripts.scripting import Scripting
     from felixresp.commands.tracking import Tracker, Tracking
     from felixresp.commands.users.user import User
     from felixresp.commands.users.users import Users
@@ -40,6 +41,7 @@ class Client:
         self.db = 0
         self.resp = 2
         self.user = user  # users.guest until the client authenticates.
+        self.gave_password = False  # It authenticated as a user who needs one.
         self.name = self.lib_name = self.lib_version = b""
         self.no_evict = self.no_touch = False
         self.address = self.local_address = b"?:0"
@@ -128,6 +130,7 @@ class Server(Protocol):
     statistics: Statistics
     channels: Channels
     tracker: Tracker
+    scripting: Scripting
     run_id: str  # 40 hex digits, new at each start.
     active_expiry: bool  # Whether expired keys are deleted without being accessed.
 
@@ -176,9 +179,17 @@ class Server(Protocol):
     def backups(self) -> Backups: ...
 
     @property
-    def scripts(self) -> set[bytes]:
-        """SHA1s of the scripts that were loaded."""
+    def monitors(self) -> Mapping[int, Client]: ...
+
+    def show_call(self, ctx: Context, request: Sequence[bytes]) -> None:
+        """Show a script's command to the monitors, after the script."""
         ...
+
+    def while_script_runs(self, caller: Client, took_ms: int) -> None:
+        """Show signs of life, and answer BUSY once the script has run long enough."""
+        ...
+
+    def log_for_script(self, level: int, text: str) -> None: ...
 
     @property
     def users_file(self) -> UsersFile: ...
@@ -247,9 +258,9 @@ class Context:
         self.client = client
         self.space = space
         self.now_ms = self.wall_ms = self.wall_us = 0
-        self.in_multi = False  # Inside EXEC nothing may block.
+        self.in_multi = False  # Inside EXEC or a script nothing may block.
         self.not_run = False  # Set when the request is refused or queued.
-        self.in_script = False  # Set while a script's permissions are checked.
+        self.in_script = False
         # Set when a blocked or an incremental request runs again.
         self.retry: Retry | None = None
         self.unfinished: Unfinished | None = None
@@ -475,6 +486,15 @@ class Outcome:
 
     reply: Reply
     effects: Sequence[Effect] = field(default=())
+
+
+class Undo(Exception):
+    """A script was ended after it had written. The server undoes the command, or its
+    whole EXEC, and replies with this error."""
+
+    def __init__(self, text: bytes) -> None:
+        super().__init__()
+        self.text = text
 
 
 class Fallback:

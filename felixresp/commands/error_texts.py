@@ -131,10 +131,6 @@ DECREMENT_OVERFLOW = b"ERR decrement would overflow"
 INCREMENT_NOT_FINITE = b"ERR increment would produce NaN or Infinity"
 
 # --- scripts
-SCRIPT_UNKNOWN = (
-    b"ERR There is no Lua here. Served are the scripts of redis-py's Lock: release, "
-    b"extend and reacquire"
-)
 NO_SCRIPT = b"NOSCRIPT No matching script. Please use EVAL."
 NO_SCRIPT_RUNS = b"NOTBUSY No scripts in execution right now."
 NUMKEYS_TOO_HIGH = b"ERR Number of keys can't be greater than number of args"
@@ -485,10 +481,6 @@ def acl_failure(refusal: bytes) -> bytes:
 
 def lua_failure(text: bytes, line: int) -> bytes:
     return b"ERR user_script:%d: %b" % (line, text)
-
-
-def script_failure(text: bytes, sha1: bytes, line: int) -> CommandError:
-    return CommandError(b"%b script: %b, on @user_script:%d." % (text, sha1, line))
 
 
 def unsupported_option(arg: bytes) -> CommandError:

@@ -38,7 +38,7 @@ from felixresp.commands.operations import (
     settings,
     slowlog,
 )
-from felixresp.commands.scripts import scripts
+from felixresp.commands.scripts import functions, scripts
 from felixresp.commands.streams import (
     configuration,
     entries,
@@ -79,6 +79,7 @@ _ROWS = (
     *pending.ROWS,
     *pubsub.ROWS,
     *reading.ROWS,
+    *functions.ROWS,
     *scripts.ROWS,
     *sets.ROWS,
     *settings.ROWS,
@@ -93,7 +94,6 @@ _ROWS = (
     *xpoll.ROWS,
     # These handlers read the table itself.
     *introspection.rows(introspection.Introspection(COMMANDS)),
-    *scripts.rows(scripts.Scripting(COMMANDS)),
 )
 
 COMMANDS.update(table_of(_ROWS))

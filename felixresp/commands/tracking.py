@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from felixresp.commands.channels import Message
 from felixresp.engine.changes import Change, Flushed, Renamed, Swapped
 from felixresp.engine.keys.events import key_locations
+from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.protocol.reply import Push, Reply
 
 if TYPE_CHECKING:
@@ -242,6 +243,6 @@ def _changed(changes: Sequence[Change]) -> Iterable[bytes]:
             continue  # These invalidate everything.
         if isinstance(change, Renamed):
             keys[change.old_key] = None
-        if change.DURABLE:
+        if change.DURABLE and not isinstance(change.target, Keyspace):
             keys[key] = None
     return keys

@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
     from felixresp.engine.keys.keyspace import Keyspace
     from felixresp.engine.keys.string_value import String
+    from felixresp.engine.scripts import Script
     from felixresp.engine.streams.producers import History, Tracked
     from felixresp.engine.streams.stream import Stream
     from felixresp.engine.streams.stream_settings import StreamSettings
@@ -166,6 +167,32 @@ class Flushed:
     WAKES: ClassVar[bool] = True
     WATCHED: ClassVar[bool] = True
     KIND: ClassVar[int] = Dropped.KIND
+    event: ClassVar[bytes] = b""
+
+
+@dataclass(slots=True)
+class ScriptStored:
+    """A script or a library was added, replacing any of its name."""
+    target: Keyspace
+    script: Script
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = True
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 64
+    event: ClassVar[bytes] = b""
+
+
+@dataclass(slots=True)
+class ScriptDropped:
+    target: Keyspace
+    origin: int
+    name: bytes
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = True
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 65
     event: ClassVar[bytes] = b""
 
 
@@ -564,6 +591,7 @@ class Ready:
 
 Change = (
     Created | Dropped | Renamed | Restored | Swapped | Flushed | ExpirySet | StringSet
+    | ScriptStored | ScriptDropped
     | Edited | Parcel | Cleared
     | StringWritten | Appended | Deleted | Trimmed | Thinned | Lost | StreamSet
     | StreamConfigured | UniqueSet

@@ -77,6 +77,8 @@ class Ledger:
         self.epoch = 0
         self.rates = Rates()
         self.unsaved: dict[Value, None] = {}  # Dirty since the last snapshot.
+        # Set when memory has changes that are to be undone: no checkpoint may start.
+        self.abandoned = False
         self.dropped: list[Value] = []
         # Values from this number on were created after the last snapshot began, so no
         # checkpoint has them. Before the first snapshot another server's may.

@@ -14,6 +14,7 @@ from felixresp.protocol.doubles import format_double
 from felixresp.protocol.reply import (
     OK,
     Double,
+    Encoded,
     Entries,
     Error,
     Map,
@@ -141,6 +142,10 @@ def _verbatim(reply: Verbatim, resp: int, parts: Parts) -> None:
         parts.append(b"=%d\r\ntxt:%b\r\n" % (len(reply.text) + 4, reply.text))
 
 
+def _encoded(reply: Encoded, _resp: int, parts: Parts) -> None:
+    parts.append(reply.data)
+
+
 def _array(reply: Sequence[Reply], resp: int, parts: Parts) -> None:
     parts.append(b"*%d\r\n" % len(reply))
     _items(reply, resp, parts)
@@ -210,6 +215,7 @@ _WRITERS: dict[type, _Writer] = {
     list: _array,
     tuple: _array,
     Double: _double,
+    Encoded: _encoded,
     Entries: _entries,
     Error: _error,
     Map: _map,

@@ -67,6 +67,13 @@ class Double:
 
 
 @dataclass(frozen=True, slots=True)
+class Encoded:
+    """A reply that is RESP already: a type that only scripts return."""
+
+    data: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class Push:
     """An out-of-band message: ``>`` in RESP3, an array in RESP2."""
 
@@ -118,6 +125,7 @@ Reply = (
     | Set
     | Verbatim
     | Double
+    | Encoded
     | Push
     | Replies
     | Entries

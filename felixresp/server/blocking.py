@@ -238,7 +238,7 @@ class Waiters:
             for blocked_key in self.keys.values():
                 if blocked_key.db == change.db and blocked_key.key in change.gone:
                     touched[blocked_key] = None
-        else:
+        elif not isinstance(change.target, Keyspace):
             target = change.target
             value = target.stream if isinstance(target, Group) else target
             self._touch(value.db, value.key, touched)

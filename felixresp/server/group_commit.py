@@ -34,6 +34,8 @@ from felixresp.engine.changes import (
     Parcel,
     Restored,
     Scheduled,
+    ScriptDropped,
+    ScriptStored,
     StringSet,
     StringWritten,
     Swapped,
@@ -393,6 +395,8 @@ def _data_bytes(change: Change) -> int:
         return len(change.entry)
     if type(change) is CronSet:
         return len(change.job.entry)
+    if type(change) is ScriptStored:
+        return change.script.size_bytes
     if type(change) is Restored:
         return len(change.payload)
     return 0
@@ -400,7 +404,7 @@ def _data_bytes(change: Change) -> int:
 
 def changed_key(change: Change) -> bytes:
     """The current key of the changed value; empty if whole databases change."""
-    if isinstance(change, Swapped | Flushed):
+    if isinstance(change, Swapped | Flushed | ScriptStored | ScriptDropped):
         return b""
     target = change.target
     return target.stream.key if isinstance(target, Group) else target.key

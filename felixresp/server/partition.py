@@ -138,6 +138,7 @@ class Partition:
 
     def close(self) -> None:
         """Commit and close the store."""
+        self.finish_undo()
         self.committer.commit()
         self.store.close()
 
@@ -150,7 +151,7 @@ class Partition:
         changes = keyspace.take()
         while keyspace.ledger.notices:
             log_line(keyspace.ledger.notices.pop(0))
-        if not changes:
+        if not changes or keyspace.ledger.abandoned:
             return True
         self.committer.add(changes, now_ms)
         if self.keyspace is not keyspace:
@@ -308,6 +309,10 @@ class Partition:
         self.committer.note_durable(self.committer.submitted)
         before = self.keyspace
         self.store.close()
+        self._load_again(before)
+        return None
+
+    def _load_again(self, before: Keyspace) -> None:
         gc.unfreeze()  # Let the objects frozen at startup be collected.
         self._reopen()
         self.note_checkpoints()
@@ -315,4 +320,21 @@ class Partition:
         self.keyspace.watches.touch_all(self.keyspace.get)
         self.on_reopen(False)
         self.tick_soon()
-        return None
+
+    # --- undoing a script: see long_scripts.py
+
+    @property
+    def undoing(self) -> bool:
+        return self.keyspace.ledger.abandoned
+
+    def begin_undo(self) -> None:
+        """Discard the current command's changes, and commit the earlier ones."""
+        ledger = self.keyspace.ledger
+        ledger.abandoned = True
+        ledger.changes, ledger.handed = [], []
+        self.committer.commit()
+
+    def finish_undo(self) -> None:
+        if self.undoing:  # Unless the store has failed meanwhile, and was loaded again.
+            self.store.discard()
+            self._load_again(self.keyspace)

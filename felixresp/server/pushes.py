@@ -106,11 +106,15 @@ def _lines(ctx: Context, request: Sequence[bytes]) -> Iterator[Simple]:
     yield _line(ctx, request)
 
 
-def _line(ctx: Context, request: Sequence[bytes]) -> Simple:
+def script_line(ctx: Context, request: Sequence[bytes]) -> Simple:
+    return _line(ctx, request, b"lua")
+
+
+def _line(ctx: Context, request: Sequence[bytes], origin: bytes = b"") -> Simple:
     arguments = b" ".join(_quoted_arguments(redact(request)))
     seconds, us = divmod(ctx.wall_us, 1_000_000)
     client = ctx.client
-    address = client.address
+    address = origin or client.address
     if is_path(address):
         address = b"unix:" + address.removesuffix(b":0")
     where = b"%d %b" % (client.db, address)

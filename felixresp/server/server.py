@@ -16,7 +16,7 @@ from socket import socket
 from typing import Final
 
 from felixresp.clock import SystemClock
-from felixresp.commands.channels import Channels
+from felixresp.commands.channels import Channels, Message
 from felixresp.commands.context import (
     Answer,
     Backups,
@@ -28,12 +28,14 @@ from felixresp.commands.context import (
     Peer,
     Shutdown,
     StoreSpace,
+    Undo,
     Unfinished,
 )
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.error_texts import STORE_AWAY, UNBLOCKED
 from felixresp.commands.operations.statistics import Statistics, is_done
 from felixresp.commands.ports import PortKind, port_in
+from felixresp.commands.scripts.scripting import Scripting
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.tracking import Tracker
 from felixresp.config import Settings
@@ -55,6 +57,7 @@ from felixresp.server.failover.shared_settings import load_shared_settings
 from felixresp.server.info.sections import describe_server
 from felixresp.server.info.traffic import Traffic
 from felixresp.server.info.usage import Usage
+from felixresp.server.long_scripts import LongScripts
 from felixresp.server.net import client_info
 from felixresp.server.net.connection import Connection
 from felixresp.server.net.event_loop import Listener
@@ -73,6 +76,7 @@ _LONG_COMMAND_NS: Final = 1_000_000  # Read the clock again after such a command
 _TURN_MS_MAX: Final = 5  # After this, clients with much input wait for the next turn.
 _REJECTION_LOG_MS = 60_000  # Refused clients are logged once a minute at most.
 _STOP_TIMEOUT_S = 5.0  # How long a graceful shutdown waits to send replies.
+_SHOWN_CALLS_MAX: Final = 10_000  # Of one script, to monitors.
 _INTERNAL_ERROR = Error(b"ERR internal error")
 
 
@@ -117,7 +121,7 @@ class Server:
         self.active_expiry = True
         self.pause: Pause | None = None
         self.monitors: dict[int, Connection] = {}
-        self.scripts: set[bytes] = set()
+        self.scripting, self._long_scripts = Scripting(COMMANDS), LongScripts(self)
         # Clock readings cached for the turn.
         self.now_ms = self.wall_ms = self._wall_us = self._turn_began_ms = 0
         self._fatal = fatal
@@ -132,7 +136,7 @@ class Server:
         self._client_id = 0
         self._ready: deque[Connection] = deque()
         self._turns_scheduled = self._stopping = False
-        self._listener = Listener(self)
+        self.listener = Listener(self)
         self.timers = Timers(self, loop, self.turn, fatal)
         self._timer = self.timers.timer
         self.partition.on_changes = self._on_changes
@@ -146,7 +150,7 @@ class Server:
         """Start serving clients on these bound sockets."""
         self.port = port_in(sockets[0].getsockname())
         self.usage.clear(self.clock.now_ms(), 0)  # Startup does not count as busy time.
-        await self._listener.open(sockets)
+        await self.listener.open(sockets)
 
     def make_connection(self) -> Connection:
         if self._secret:
@@ -157,7 +161,7 @@ class Server:
         """Shut down gracefully: stop taking requests, make all changes durable, and
         send the pending replies."""
         self._stopping = True
-        self._listener.stop()
+        self.listener.stop()
         self._timer.cancel()
         for connection in self.connections():
             if connection.waiter is not None:
@@ -170,7 +174,7 @@ class Server:
         # Killing them released undelivered claims.
         await self._wait_until_durable(lambda: True)
         self.partition.close()
-        self._listener.close()
+        self.listener.close()
 
     async def _wait_until_durable(self, done: Callable[[], bool]) -> None:
         """Wait until all changes are durable and ``done()`` is true, or time out."""
@@ -207,6 +211,8 @@ class Server:
 
     def forget(self, connection: Connection) -> None:
         """Clean up after a client: its wait, its watches, and its unsent deliveries."""
+        if self.scripting.running is not None:
+            return  # This commits, so it waits for connection_lost() to call again.
         if self._connections.pop(connection.id, None) is None:
             return
         self.traffic.add_closed(connection)
@@ -321,7 +327,7 @@ class Server:
     def catch_up(self, now_ms: int) -> int:
         """Serve the input that arrived before ``now_ms``; return the time up to which
         all input has been served."""
-        return self._listener.catch_up(now_ms)
+        return self.listener.catch_up(now_ms)
 
     def rewrite_settings(self) -> None:
         rewrite(self.settings, self.users)
@@ -472,6 +478,9 @@ class Server:
         """Turn a handler's bug or a failed store read into an error reply. If the
         command had already changed something, memory cannot be trusted and the process
         exits or restarts."""
+        if isinstance(error, Undo):
+            self._long_scripts.undo(error.text)
+            return Error(error.text)
         name, changed = request[0][:32], bool(self.partition.keyspace.ledger.changes)
         if isinstance(error, NoAnswer):
             if changed:
@@ -560,6 +569,20 @@ class Server:
         contexts = read_contexts(settings)
         return lambda: certificates.activate(contexts)
 
+    def show_call(self, ctx: Context, request: Sequence[bytes]) -> None:
+        if len(self._outbox) < _SHOWN_CALLS_MAX:
+            line, position = (
+                pushes.script_line(ctx, request),
+                len(ctx.keyspace.ledger.changes),
+            )
+            self._outbox.append(Message(position, line, list(self.monitors)))
+
+    def while_script_runs(self, caller: Client, took_ms: int) -> None:
+        self._long_scripts.while_running(caller, took_ms)
+
+    def log_for_script(self, level: int, text: str) -> None:
+        log_line(f"a script logs {text}", ("debug", "debug", "info", "warning")[level])
+
     def load(self, missing: NotResident) -> None:
         self.partition.load(missing)
 
@@ -571,7 +594,7 @@ class Server:
     @property
     def idle_ms(self) -> int | None:
         """Total time spent waiting for events; None if unknown."""
-        return self._listener.idle_ms
+        return self.listener.idle_ms
 
     def connections(self) -> Sequence[Connection]:
         return list(self._connections.values())

@@ -206,6 +206,10 @@ class Store(Protocol):
         """Whether a checkpoint is running or requested."""
         ...
 
+    def discard(self) -> None:
+        """Let go of the keyspace without saving it; ``open`` follows."""
+        ...
+
     def release_memory(self) -> None:
         """Release working memory while idle. Not called while ``saving``."""
         ...

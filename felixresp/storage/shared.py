@@ -54,6 +54,10 @@ class SharedStore(ABC):
         """The end of this primary's lease, on clock.boot_seconds."""
 
     @abstractmethod
+    def show_life(self) -> None:
+        """Keep the heartbeats going although the event loop is blocked."""
+
+    @abstractmethod
     def loaded_ahead(self) -> Keyspace | None:
         """Hand over, once, the keyspace that a standby preloaded, to be opened next."""
 

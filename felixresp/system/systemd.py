@@ -26,6 +26,12 @@ def notify_stopping() -> None:
     _notify("STOPPING=1", "STATUS=storing the data", *_watchdog(_HOUR_US))
 
 
+def notify_alive() -> None:
+    """Ping the watchdog, if there is one, while the loop is blocked."""
+    if _period_us():
+        _notify("WATCHDOG=1")
+
+
 def ping_watchdog(loop: asyncio.AbstractEventLoop) -> None:
     """Ping the watchdog, if there is one, twice per period while the loop runs."""
     if period_us := _period_us():

@@ -27,6 +27,7 @@ from felixresp.commands.dispatch import dispatch
 from felixresp.commands.error_texts import NO_CONFIG_FILE, CommandError
 from felixresp.commands.operations.statistics import Statistics
 from felixresp.commands.ports import PortKind
+from felixresp.commands.scripts.scripting import Scripting
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.tracking import Tracker
 from felixresp.commands.users.users import Users
@@ -81,7 +82,9 @@ class FakeServer:
     users_file: FakeFile = field(default_factory=FakeFile)
     channels: Channels = field(default_factory=Channels)
     tracker: Tracker = field(default_factory=lambda: Tracker([], {}))
-    scripts: set[bytes] = field(default_factory=set)
+    scripting: Scripting = field(default_factory=lambda: Scripting(COMMANDS))
+    monitors: Mapping[int, Client] = field(default_factory=dict)
+    logged: list[tuple[int, str]] = field(default_factory=list)
     run_id: str = "a" * 40
     peers: Sequence[Peer] = ()
     memory: Mapping[str, object] = field(default_factory=dict)
@@ -110,6 +113,12 @@ class FakeServer:
 
     def random_bytes(self, count: int, /) -> bytes:
         return bytes(at % 256 for at in range(count))
+
+    def while_script_runs(self, caller: Client, took_ms: int) -> None:
+        """There is no socket to serve."""
+
+    def log_for_script(self, level: int, text: str) -> None:
+        self.logged.append((level, text))
 
     def keep_settings(self, texts: Mapping[str, str]) -> None:
         """There is no other server."""

@@ -379,7 +379,7 @@ def reset(ctx: Context, _args: Args) -> Answer:
     client.resp = 2
     client.name = b""
     ctx.keyspace.detach(client.id, ctx.now_ms)
-    client.user = ctx.server.users.initial_user()
+    client.user, client.gave_password = ctx.server.users.initial_user(), False
     client.no_evict = client.no_touch = client.reads_anywhere = False
     client.replies_to_skip = 0
     ctx.server.channels.leave(client)
@@ -413,7 +413,7 @@ def _authenticate(ctx: Context, args: Args, name: bytes, password: bytes) -> Non
         raise CommandError(WRONG_PASSWORD)
     # The connection's claims stay with its previous user.
     ctx.keyspace.detach(ctx.client.id, ctx.now_ms)
-    ctx.client.user = user
+    ctx.client.user, ctx.client.gave_password = user, not user.open
 
 
 ROWS = (

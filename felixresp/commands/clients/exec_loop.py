@@ -48,7 +48,7 @@ def _run_all(ctx: Context, queued: Sequence[Queued]) -> Answer:
                 began_ns = statistics.clock_ns()
                 continue
         try_fast_path = unrestricted and not client.slow_path
-        answer = _run(ctx, command, request, try_fast_path)
+        answer = run_at_once(ctx, command, request, try_fast_path)
         own_ns = began_ns
         began_ns = statistics.count(ctx, command, request, answer, own_ns)
         if answer is OK:
@@ -68,7 +68,7 @@ def _run_all(ctx: Context, queued: Sequence[Queued]) -> Answer:
     return Outcome(replies, effects) if effects else replies
 
 
-def _run(
+def run_at_once(
     ctx: Context, command: Command, request: list[bytes], try_fast_path: bool
 ) -> Answer:
     """Run one command without yielding; missing data is loaded synchronously."""

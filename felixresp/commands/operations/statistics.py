@@ -106,6 +106,7 @@ class Statistics:
         # Lookup cache, by name as clients spell it; omits commands with subcommands.
         self.spellings: dict[bytes, Calls] = {}
         self.errors: Counter[str] = Counter()
+        self.nested_ns = 0  # In commands that scripts called.
         self.slowlog = Slowlog(settings)
         self.latency = LatencyEvents()
         self.read_settings()
@@ -123,6 +124,7 @@ class Statistics:
         for calls in (*self._calls.values(), self._unknown):
             calls.clear()
         self.errors.clear()
+        self.nested_ns = 0
         self.slowlog.clear_totals()
 
     @property
@@ -132,9 +134,10 @@ class Statistics:
 
     @property
     def busy_us(self) -> int:
-        """The total time in commands. EXEC is left out: its commands count already."""
+        """The total time in commands. Those in EXEC or in scripts count once."""
         every = (*self._calls.values(), self._unknown)
-        return (sum(calls.ns for calls in every) - self._calls[b"exec"].ns) // 1000
+        twice_ns = self._calls[b"exec"].ns + self.nested_ns
+        return (sum(calls.ns for calls in every) - twice_ns) // 1000
 
     def used(self) -> Iterator[Calls]:
         """Yield the statistics of the commands that were called or rejected."""
@@ -201,11 +204,11 @@ class Statistics:
         if counted_ns + more_ns >= self.slow_ns:
             self.note_slow(ctx, request, counted_ns + more_ns)
 
-    def count_error(self, error: Error) -> None:
+    def count_error(self, error: Error, times: int = 1) -> None:
         first = error.text.split(b" ", 1)[0][:_CODE_BYTES_MAX]
         code = first.translate(_CODE_BYTES).decode()
         if code in self.errors or len(self.errors) < _ERROR_CODES_MAX:
-            self.errors[code] += 1
+            self.errors[code] += times
 
     def note_slow(self, ctx: Context, request: Sequence[bytes], took_ns: int) -> None:
         """Log a command that took at least ``slow_ns`` in SLOWLOG and LATENCY."""

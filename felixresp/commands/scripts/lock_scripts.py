@@ -1,25 +1,60 @@
 """Python ports of the Lua scripts of redis-py's Lock, statement by statement.
 
+They need no Lua, so a Lock also works for clients that may not run scripts.
 Key 1 is the lock, and argument 1 the holder's token. Since redis-py 8, a non-positive
 time leaves the lock unchanged; before that, it released the lock.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from felixresp.commands.error_texts import (
     LUA_ADDS_TEXT,
     LUA_COMPARES_NIL,
     LUA_COMPARES_WITH_NIL,
+    SCRIPT_ARGUMENT_MISSING,
+    CommandError,
+    lua_failure,
 )
-from felixresp.commands.scripts.script_run import ScriptRun
+from felixresp.commands.scripts.script_run import CallError, ScriptRun
+from felixresp.protocol.reply import Reply
 
-Script = Callable[[ScriptRun], int]
+
+class LockCall:
+    """KEYS, ARGV and redis.call. Each error names its line in the Lua source."""
+
+    def __init__(
+        self, run: ScriptRun, keys: Sequence[bytes], arguments: Sequence[bytes]
+    ) -> None:
+        self._run = run
+        self._keys = keys
+        self._arguments = arguments
+
+    def key(self, number: int) -> bytes | None:
+        return self._keys[number - 1] if number <= len(self._keys) else None
+
+    def argument(self, number: int) -> bytes | None:
+        return self._arguments[number - 1] if number <= len(self._arguments) else None
+
+    def call(self, line: int, *argv: bytes | None) -> Reply:
+        request = [arg for arg in argv if arg is not None]
+        if len(request) < len(argv):
+            raise self._failure(line, SCRIPT_ARGUMENT_MISSING)
+        try:
+            return self._run.call(request)
+        except CallError as error:
+            raise self._failure(line, error.text) from None
+
+    def lua_failure(self, line: int, text: bytes) -> CommandError:
+        return self._failure(line, lua_failure(text, line))
+
+    def _failure(self, line: int, text: bytes) -> CommandError:
+        return self._run.failure(text, b"@user_script:%d" % line)
 
 
-def _release(run: ScriptRun) -> int:
+def _release(run: LockCall) -> int:
     """Release the lock; return 0 if it is free or held with another token."""
     if not _is_held(run):
         return 0
@@ -27,7 +62,7 @@ def _release(run: ScriptRun) -> int:
     return 1
 
 
-def _extend(run: ScriptRun, *, only_positive: bool) -> int:
+def _extend(run: LockCall, *, only_positive: bool) -> int:
     """Set the TTL to argument 2 (ms), or add that to it if argument 3 is ``0``."""
     if not _is_held(run):
         return 0
@@ -51,7 +86,7 @@ def _extend(run: ScriptRun, *, only_positive: bool) -> int:
     return 1
 
 
-def _reacquire(run: ScriptRun, *, only_positive: bool) -> int:
+def _reacquire(run: LockCall, *, only_positive: bool) -> int:
     """Reset the TTL to argument 2 (ms)."""
     if not _is_held(run):
         return 0
@@ -66,7 +101,7 @@ def _reacquire(run: ScriptRun, *, only_positive: bool) -> int:
     return 1
 
 
-def _is_held(run: ScriptRun) -> bool:
+def _is_held(run: LockCall) -> bool:
     token = run.call(2, b"get", run.key(1))
     return token is not None and token == run.argument(1)
 
@@ -86,7 +121,8 @@ def _format_number(number: float) -> bytes:
     return b"%d" % number if number.is_integer() else repr(number).encode()
 
 
-SCRIPTS: Mapping[bytes, Script] = {  # By the SHA1 of the script's source.
+# By the SHA1 of the script's source.
+SCRIPTS: Mapping[bytes, Callable[[LockCall], int]] = {
     b"c3f8721cbb97f72bc19e972846bd7aaf91901658": _release,
     b"a4e8783852e6b949f9ef3a97212805108459a890": partial(_extend, only_positive=False),
     b"f335028e570b0f7f958d558097d9857b8dd9b09b": partial(_extend, only_positive=True),

@@ -1,88 +1,230 @@
-"""A running script's environment: KEYS, ARGV and redis.call.
+"""One run of a script: the commands that it calls, and its limits.
 
-As in Redis, errors name the script and the line, so each call passes its line number in
-the Lua source.
+A called command is checked like a client's, and then runs as inside EXEC: it does not
+block, and missing data is loaded at once. So NotResident never passes through Lua.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Final
 
+from felixresp.commands.clients.exec_loop import run_at_once
 from felixresp.commands.command import Command
-from felixresp.commands.context import Block, Context, Outcome, Unfinished
+from felixresp.commands.context import Answer, Block, Context, Effect, Outcome
 from felixresp.commands.error_texts import (
-    SCRIPT_ARGUMENT_MISSING,
     SCRIPT_IS_READ_ONLY,
     CommandError,
     acl_failure,
-    lua_failure,
-    script_failure,
 )
 from felixresp.commands.row import Flags
-from felixresp.commands.users.permission import check_permissions
-from felixresp.protocol.reply import Error, Reply
+from felixresp.commands.scripts import texts
+from felixresp.commands.scripts.shebang import ALLOW_OOM, NO_WRITES, UNDECLARED
+from felixresp.commands.users.permission import check_permissions, is_refused
+from felixresp.engine.streams.nodes import total_bytes
+from felixresp.protocol.reply import NIL_ARRAY, Error, Reply
+
+_CALL_BYTES: Final = 200  # Estimated size of a write's changes, besides its words.
+_LOG_BYTES_MAX: Final = 1024
+_SPELLINGS_MAX: Final = 4096
+_PUBLISHES: Final = (b"publish", b"spublish")
+
+
+class CallError(Exception):
+    """A function of the ``redis`` library fails with this error reply."""
+
+    def __init__(self, text: bytes) -> None:
+        super().__init__()
+        self.text = text
+
+
+class ScriptEnded(Exception):
+    """The script reached a limit or was killed; it cannot catch this."""
+
+    def __init__(self, text: bytes) -> None:
+        super().__init__()
+        self.text = text
+
+
+class Callee:
+    """A command with the facts that a call checks, because Flag's & is slow."""
+
+    def __init__(self, command: Command) -> None:
+        self.command = command
+        self.forbidden = Flags.NOSCRIPT in command.flags
+        self.writes = command.writes or command.name in _PUBLISHES
+
+
+class Callees:
+    """The command table, as scripts look it up."""
+
+    def __init__(self, commands: Mapping[bytes, Command]) -> None:
+        self._commands = commands
+        self._spellings: dict[bytes, Callee] = {}
+
+    def find(self, request: list[bytes]) -> Callee | None:
+        callee = self._spellings.get(request[0])
+        if callee is not None:
+            return callee
+        command = self._commands.get(request[0].lower())
+        if command is not None and command.subcommands:
+            if len(request) > 1:
+                command = command.subcommands.get(request[1].lower())
+        elif command is not None and len(self._spellings) < _SPELLINGS_MAX:
+            self._spellings[request[0]] = Callee(command)
+        return None if command is None else Callee(command)
 
 
 class ScriptRun:
-    """One run of the script with this SHA1."""
+    """``name`` is a script's SHA1 or a function's name. ``request`` is the command that
+    runs it."""
 
     def __init__(
         self,
         ctx: Context,
-        commands: Mapping[bytes, Command],
-        sha1: bytes,
-        keys: Sequence[bytes],
-        arguments: Sequence[bytes],
-        *,
-        read_only: bool,
+        callees: Callees,
+        request: Sequence[bytes],
+        name: bytes,
+        flags: int,
     ) -> None:
-        self._ctx = ctx
-        self._commands = commands
-        self._sha1 = sha1
-        self._keys = keys
-        self._arguments = arguments
-        self._read_only = read_only
+        self.ctx = ctx
+        self.request = request
+        self.name = name
+        self.is_function = False
+        self.resp = 2  # The protocol of the replies that the script gets.
+        self.client_resp = ctx.client.resp
+        self.wrote = False
+        self.killed = False
+        self.effects: list[Effect] = []
+        self.began_ns = ctx.server.statistics.clock_ns()
+        self.limit_ms = ctx.settings.script_time_limit_ms
+        self._tick_ns = self.began_ns + 1_000_000  # No limit is below a millisecond.
+        self._callees = callees
+        self._flags = flags
+        self._written_bytes = 0
+        self._counted_error = b""
 
-    def key(self, number: int) -> bytes | None:
-        """``KEYS[number]``; None is nil."""
-        return self._keys[number - 1] if number <= len(self._keys) else None
+    @property
+    def busy_text(self) -> bytes:
+        return texts.BUSY % (b"FUNCTION" if self.is_function else b"SCRIPT")
 
-    def argument(self, number: int) -> bytes | None:
-        """``ARGV[number]``; None is nil."""
-        return self._arguments[number - 1] if number <= len(self._arguments) else None
+    def limit_from_now(self, limit_ms: int) -> None:
+        self.began_ns = self.ctx.server.statistics.clock_ns()
+        self.limit_ms = limit_ms
 
-    def call(self, line: int, *argv: bytes | None) -> Reply:
-        """redis.call: run a command as the script's user. Raises CommandError."""
-        request = [arg for arg in argv if arg is not None]
-        if len(request) < len(argv):
-            raise self.failure(line, SCRIPT_ARGUMENT_MISSING)
-        command = self._commands[request[0]]
-        self._check_permissions(line, command, request)
-        if self._read_only and Flags.WRITE in command.flags:
-            raise self.failure(line, SCRIPT_IS_READ_ONLY)
-        answer = command.run(self._ctx, request)
-        assert not isinstance(answer, Block | Unfinished | Outcome)
+    def tick(self) -> None:
+        """Check the time, and answer other clients once the script counts as busy.
+        Raises ScriptEnded."""
+        server = self.ctx.server
+        now_ns = server.statistics.clock_ns()
+        if now_ns < self._tick_ns:
+            return
+        self._tick_ns = now_ns + 1_000_000
+        took_ms = (now_ns - self.began_ns) // 1_000_000
+        if took_ms >= self.limit_ms:
+            raise ScriptEnded(texts.OUT_OF_TIME)
+        server.while_script_runs(self.ctx.client, took_ms)
+        if self.killed:
+            raise ScriptEnded(texts.KILLED)
+
+    def call(self, request: list[bytes]) -> Reply:
+        """redis.call. Raises CallError for an error reply, or ScriptEnded."""
+        ctx = self.ctx
+        callee = self._check(request)
+        command, server = callee.command, ctx.server
+        statistics, changes = server.statistics, ctx.keyspace.ledger.changes
+        if server.monitors:
+            server.show_call(ctx, request)
+        before = len(changes)
+        began_ns = statistics.clock_ns()
+        answer = self._run(command, request)
+        ended_ns = statistics.count(ctx, command, request, answer, began_ns)
+        statistics.nested_ns += ended_ns - began_ns
+        if callee.writes:
+            self.wrote = self.wrote or len(changes) > before
+            self._hold(request)
+        if ended_ns >= self._tick_ns:
+            self.tick()
+        if isinstance(answer, Outcome):
+            self.effects += answer.effects
+            answer = answer.reply
         if isinstance(answer, Error):
-            raise self.failure(line, answer.text)
+            self._counted_error = answer.text
+            raise CallError(answer.text)
+        return NIL_ARRAY if isinstance(answer, Block) else answer
+
+    def _run(self, command: Command, request: list[bytes]) -> Answer:
+        """Run the command in the script's protocol. Tracking needs the client's."""
+        ctx = self.ctx
+        client = ctx.client
+        tracking = client.tracking
+        client.resp, client.tracking = self.resp, None
+        try:
+            answer = run_at_once(ctx, command, request, not client.slow_path)
+        finally:
+            client.resp, client.tracking = self.client_resp, tracking
+        if tracking is not None:
+            ctx.server.tracker.note(ctx, command, request)
         return answer
 
-    def failure(self, line: int, text: bytes) -> CommandError:
-        return script_failure(text, self._sha1, line)
+    def _hold(self, request: list[bytes]) -> None:
+        """Count a write or a message: they stay in memory until the script ends."""
+        self._written_bytes += _CALL_BYTES + total_bytes(request)
+        if self._written_bytes > self.ctx.settings.script_max_memory:
+            raise ScriptEnded(texts.OUT_OF_MEMORY)
 
-    def lua_failure(self, line: int, text: bytes) -> CommandError:
-        """Build a Lua runtime error, as opposed to a command's error."""
-        return script_failure(lua_failure(text, line), self._sha1, line)
+    def _check(self, request: list[bytes]) -> Callee:
+        ctx = self.ctx
+        callee = self._callees.find(request)
+        if callee is None:
+            raise CallError(texts.UNKNOWN_COMMAND)
+        command = callee.command
+        if not command.accepts(len(request)):
+            raise CallError(texts.WRONG_ARITY)
+        if callee.forbidden:
+            raise CallError(texts.NOT_FROM_SCRIPT)
+        if command.names_channel or not ctx.client.user.unrestricted:
+            try:
+                check_permissions(ctx, command, request)
+            except CommandError as refusal:
+                raise CallError(acl_failure(refusal.text)) from None
+        if callee.writes and self._flags & NO_WRITES:
+            raise CallError(SCRIPT_IS_READ_ONLY)
+        # As in Redis, a script that has begun to write may finish.
+        if ctx.space.full and not self.wrote and self._flags & UNDECLARED:
+            try:
+                command.check_space(ctx.space)
+            except CommandError as refusal:
+                raise CallError(refusal.text) from None
+        return callee
 
-    def _check_permissions(
-        self, line: int, command: Command, request: Sequence[bytes]
-    ) -> None:
-        ctx = self._ctx
-        if ctx.client.user.unrestricted:
-            return
-        ctx.in_script = True
-        try:
-            check_permissions(ctx, command, request)
-        except CommandError as refusal:
-            raise self.failure(line, acl_failure(refusal.text)) from None
-        finally:
-            ctx.in_script = False
+    def check_space(self) -> None:
+        """Refuse a script that declares writes while space is low."""
+        space = self.ctx.space
+        if space.full and not self._flags & (UNDECLARED | NO_WRITES):
+            adding = self._callees.find([b"del" if self._flags & ALLOW_OOM else b"set"])
+            assert adding is not None
+            adding.command.check_space(space)
+
+    def is_allowed(self, request: list[bytes]) -> bool:
+        """redis.acl_check_cmd"""
+        callee = self._callees.find(request)
+        if callee is None:
+            raise CallError(texts.CHECK_UNKNOWN)
+        if not callee.command.accepts(len(request)):
+            raise CallError(texts.CHECK_ARITY)
+        return not is_refused(self.ctx, callee.command, request)
+
+    def log(self, level: int, words: list[bytes]) -> None:
+        """redis.log. The text is quoted, so that it cannot forge a line."""
+        text = b" ".join(words)[:_LOG_BYTES_MAX].decode(errors="backslashreplace")
+        self.ctx.server.log_for_script(level, repr(text))
+
+    def failure(self, text: bytes, place: bytes | None) -> CommandError:
+        """The error reply for an error at ``place``, such as ``@user_script:3``."""
+        if text == self._counted_error:  # The reply will count it once more.
+            self.ctx.server.statistics.count_error(Error(text), -1)
+        text = text.partition(b"\0")[0]
+        if place is None:
+            return CommandError(text)
+        return CommandError(b"%b script: %b, on %b." % (text, self.name, place))

@@ -73,6 +73,9 @@ def key_locations(changes: Sequence[Change]) -> Sequence[_Location]:
             known = {v: (pair.get(db, db), key) for v, (db, key) in known.items()}
             found.append((0, b""))
             continue
+        if isinstance(change, of.ScriptStored | of.ScriptDropped):
+            found.append((0, b""))
+            continue
         if isinstance(change, Flushed):
             found.append((change.db, b""))
             continue

@@ -29,6 +29,8 @@ from felixresp.engine.changes import (
     Renamed,
     Restored,
     Scheduled,
+    ScriptDropped,
+    ScriptStored,
     StreamConfigured,
     StreamSet,
     StringSet,
@@ -64,6 +66,7 @@ from felixresp.engine.keys.databases import (
 from felixresp.engine.keys.payload import apply_restored
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.ledger import Ledger
+from felixresp.engine.scripts import Scripts
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.cron import CRON_CHANGES, cron_of
 from felixresp.engine.streams.producers import (
@@ -129,7 +132,7 @@ class Watches:
 
     def note(self, changes: Iterable[Change]) -> None:
         for change in changes:
-            if not change.WATCHED:
+            if not change.WATCHED or isinstance(change, ScriptStored | ScriptDropped):
                 continue
             if isinstance(change, Swapped):
                 self._note_swapped(change)
@@ -188,6 +191,7 @@ class Keyspace:
         self._expired_by_ms = 0  # Keys due by then count as expired, removed or not.
         self.keeps_expired = False  # While writes are barred, expired keys stay.
         self.watches = Watches()
+        self.scripts = Scripts()
 
     # --- keys
 
@@ -659,6 +663,8 @@ _APPLY: dict[type[Change], Callable[[Keyspace, Any], object]] = {
     Restored: apply_restored,
     Swapped: lambda _, change: apply_swapped(change),
     Flushed: lambda _, change: apply_flushed(change),
+    ScriptStored: lambda keyspace, change: keyspace.scripts.apply(change),
+    ScriptDropped: lambda keyspace, change: keyspace.scripts.apply(change),
     ExpirySet: Keyspace._apply_expiry,
     Parcel: apply_parcel,
     Cleared: apply_cleared,

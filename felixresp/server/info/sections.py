@@ -135,7 +135,7 @@ def _clients(server: Server) -> Section:
 
 
 def _memory(server: Server) -> Section:
-    """There are no replicas, no Lua, no eviction, and no thread that frees memory."""
+    """There are no replicas, no eviction, and no thread that frees memory."""
     (used, file_backed), peak = memory.resident_bytes(), memory.peak_bytes()
     peak = max(peak, used)  # The kernel updates the peak a little late.
     system, own = memory.system_bytes(), used - file_backed
@@ -203,27 +203,28 @@ def _overhead(server: Server, used: int, clients_bytes: int) -> Section:
 
 
 def _scripts(server: Server) -> Section:
-    """There is no Lua, so only a script's name is stored."""
-    size_bytes = _script_bytes(server)
+    """Scripts and functions share one Lua state, which counts as that of EVAL."""
+    stored, lua_bytes = server.partition.keyspace.scripts, server.scripting.used_bytes
     return {
-        "used_memory_lua": 0,
-        "used_memory_vm_eval": 0,
-        "used_memory_lua_human": "0B",
-        "used_memory_scripts_eval": size_bytes,
-        "number_of_cached_scripts": len(server.scripts),
-        "number_of_functions": 0,
-        "number_of_libraries": 0,
+        "used_memory_lua": lua_bytes,
+        "used_memory_vm_eval": lua_bytes,
+        "used_memory_lua_human": _human(lua_bytes),
+        "used_memory_scripts_eval": stored.script_bytes,
+        "number_of_cached_scripts": len(stored.by_sha1),
+        "number_of_functions": len(stored.functions),
+        "number_of_libraries": len(stored.libraries),
         "used_memory_vm_functions": 0,
-        "used_memory_vm_total": 0,
-        "used_memory_vm_total_human": "0B",
-        "used_memory_functions": 0,
-        "used_memory_scripts": size_bytes,
-        "used_memory_scripts_human": _human(size_bytes),
+        "used_memory_vm_total": lua_bytes,
+        "used_memory_vm_total_human": _human(lua_bytes),
+        "used_memory_functions": stored.library_bytes,
+        "used_memory_scripts": _script_bytes(server),
+        "used_memory_scripts_human": _human(_script_bytes(server)),
     }
 
 
 def _script_bytes(server: Server) -> int:
-    return sum(map(sys.getsizeof, server.scripts))
+    stored = server.partition.keyspace.scripts
+    return stored.script_bytes + stored.library_bytes
 
 
 def _persistence(server: Server) -> Section:

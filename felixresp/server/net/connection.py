@@ -321,6 +321,18 @@ class Connection(Client):
             return UNCOUNTED_BYTES
         return self._server.settings.client_output_buffer_bytes
 
+    def request_out_of_turn(self) -> list[bytes] | None:
+        """The next request, if a reply to it could be sent at once. The caller pops it
+        from ``requests``."""
+        if self.blocked or self.queued is not None or self.replies_to_skip:
+            return None
+        if not self.output.empty or self.transport.get_write_buffer_size():
+            return None
+        if not self.requests and self.busy and not self.parser.error:
+            self._parse()
+        waits = self.context.unfinished is not None or self.transport.is_closing()
+        return self.requests[-1] if self.requests and not waits else None
+
     def continue_next_turn(self, request: list[bytes], unfinished: Unfinished) -> None:
         """Continue a long request after the other clients; later requests wait."""
         self.context.unfinished = unfinished

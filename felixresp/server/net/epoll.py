@@ -29,6 +29,7 @@ if COMPILED:
     from felixresp import native
 
 if TYPE_CHECKING:
+    from felixresp.commands.context import Client
     from felixresp.server.net.connection import Connection
     from felixresp.server.net.event_loop import Loop
     from felixresp.server.server import Server
@@ -179,6 +180,28 @@ class Sockets:
         if self._server.ready_queue:
             self._server.take_turns()
 
+    def buffer_input(self, caller: Client) -> Sequence[Connection]:
+        """While a script of ``caller`` runs: accept clients, and read input without
+        running it. Returns the other connections that have input."""
+        server = self._server
+        readable = {fd for fd, event in self._poll_all() if event == _IN}
+        for fd in readable & self._listeners.keys():
+            self._accept(self._listeners[fd])
+        found = []
+        for fd, transport in enumerate(self.transports):
+            if transport is None or transport.connection is caller:
+                continue
+            connection = transport.connection
+            if not connection.blocked and (fd in readable or transport.has_input):
+                connection.defer_input()
+                server.ready(connection)  # A queued connection only buffers its input.
+                if not transport.has_input:
+                    transport.receive()
+                transport.deliver_input(0)
+            if connection.busy:
+                found.append(connection)
+        return found
+
     def _transport_of(self, fd: int) -> SocketTransport | None:
         return self.transports[fd] if fd < len(self.transports) else None
 
@@ -319,6 +342,11 @@ class SocketTransport(Transport):
             self._decrypt(b"")  # A request may have come with the handshake.
 
     # --- epoll events
+
+    @property
+    def has_input(self) -> bool:
+        """Whether input was read and is not delivered yet."""
+        return self._received is not None
 
     def receive(self) -> None:
         if not self._events & _IN:

@@ -23,6 +23,8 @@ from felixresp.server.net.epoll import AVAILABLE, Sockets
 from felixresp.server.net.hosts import hosts
 
 if TYPE_CHECKING:
+    from felixresp.commands.context import Client
+    from felixresp.server.net.connection import Connection
     from felixresp.server.server import Server
 
 
@@ -129,6 +131,10 @@ class Listener:
             return self._sockets.catch_up(now_ms)
         caught_up_ms, self._caught_up_ms = self._caught_up_ms, now_ms
         return caught_up_ms
+
+    def buffer_input(self, caller: Client) -> Sequence[Connection]:
+        """See Sockets.buffer_input. asyncio's transports cannot be read out of turn."""
+        return () if self._sockets is None else self._sockets.buffer_input(caller)
 
     @property
     def idle_ms(self) -> int | None:

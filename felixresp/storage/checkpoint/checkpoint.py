@@ -18,6 +18,7 @@ from felixresp.engine.collections.list_value import ListSnapshot, ListValue
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.scripts import ScriptsSnapshot
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.snapshots import NodeSnapshot, StreamSnapshot
@@ -96,6 +97,7 @@ class Checkpoint:
         self._hurry = Event()
         self._thread: Thread | None = None
         self._dropped_values = keyspace.ledger.begin_snapshot()
+        self._values.append(keyspace.scripts.snapshot())
         self._dropped = [*dropped]  # (number, has parts)
 
     @property
@@ -203,6 +205,9 @@ class Checkpoint:
         """
         ledger = self._keyspace.ledger
         for value in self._values:
+            if isinstance(value, ScriptsSnapshot):
+                self._keyspace.scripts.take_back(value)
+                continue
             if isinstance(value, StreamSnapshot):
                 if ledger.holds(value.stream):
                     value.stream.take_back(value)

@@ -140,7 +140,7 @@ class Checkpointer:
 
     @property
     def due(self) -> bool:
-        if self._journal.behind:
+        if self._journal.behind or self._keyspace.ledger.abandoned:
             return False
         if self._retry_ms is not None:
             return self._retry_ms <= self._now_ms

@@ -17,6 +17,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.packing import pack_id
+from felixresp.engine.scripts import ScriptsSnapshot
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.cron import cron_of
 from felixresp.engine.streams.nodes import Node
@@ -36,6 +37,7 @@ from felixresp.storage.base import Unreadable
 from felixresp.storage.formats import records, schedule_codec
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.formats.records import ValueSnapshot
+from felixresp.storage.formats.script_codec import decode_script, encode_script
 from felixresp.storage.formats.transit_codec import decode_parcel, encode_parcel
 
 _GROUP_TABLES = ("consumers", "pending", "dead")
@@ -52,7 +54,15 @@ _STREAM_TABLES = (
     *_GROUP_TABLES,
 )
 # The tables that every checkpoint database has.
-NAMES = ("state", "values", *_STREAM_TABLES, *_COLLECTION_TABLES, "transit", "garbage")
+NAMES = (
+    "state",
+    "values",
+    *_STREAM_TABLES,
+    *_COLLECTION_TABLES,
+    "transit",
+    "scripts",
+    "garbage",
+)
 
 Rows = Iterator[tuple[bytes, bytes]]
 
@@ -138,6 +148,8 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
                 collections[key] = value
         _load_collections(reader, collections)
         _load_transit(reader, keyspace)
+        for _, data in reader.rows("scripts"):
+            keyspace.scripts.restore(decode_script(data, 1)[0])
         _load_nodes(reader, streams)
         _load_producers(reader, streams)
         _load_schedules(reader, streams)
@@ -283,6 +295,8 @@ def write(
     for value in values:
         if isinstance(value, StreamSnapshot):
             _write_stream(writer, value)
+        elif isinstance(value, ScriptsSnapshot):
+            _write_scripts(writer, value)
         elif isinstance(value, TransitSnapshot):
             _write_transit(writer, value)
         else:
@@ -314,6 +328,14 @@ def _write_transit(writer: Writer, transit: TransitSnapshot) -> None:
     for db, parcel in transit.parcels:
         data = records.encode_row(encode_parcel(db, parcel))
         writer.put("transit", records.stream_key(parcel.ticket), data)
+
+
+def _write_scripts(writer: Writer, scripts: ScriptsSnapshot) -> None:
+    for key, script in scripts.changed.items():
+        if script is None:
+            writer.delete("scripts", key)
+        else:
+            writer.put("scripts", key, records.encode_row(encode_script(script)))
 
 
 def _write_stream(writer: Writer, stream: StreamSnapshot) -> None:

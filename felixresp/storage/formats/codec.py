@@ -33,6 +33,7 @@ from felixresp.storage.formats.key_codec import (
     write_string_set,
 )
 from felixresp.storage.formats.schedule_codec import SCHEDULE_FORMATS
+from felixresp.storage.formats.script_codec import SCRIPT_FORMATS
 from felixresp.storage.formats.stream_codec import STREAM_FORMATS, write_appended
 from felixresp.storage.formats.transit_codec import TRANSIT_FORMATS, write_parcel
 
@@ -42,6 +43,7 @@ FORMATS: Final[Formats] = {
     **STREAM_FORMATS,
     **SCHEDULE_FORMATS,
     **GROUP_FORMATS,
+    **SCRIPT_FORMATS,
 }
 _WRITE: Final[dict[type[Change], Write]] = {cls: FORMATS[cls][0] for cls in FORMATS}
 _READ: Final[dict[int, Read]] = {cls.KIND: FORMATS[cls][1] for cls in FORMATS}

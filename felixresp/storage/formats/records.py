@@ -24,6 +24,7 @@ from felixresp.engine.ids import SEQ_MAX, EntryID
 from felixresp.engine.keys.packing import ID_BYTES, pack_id, unpack_id
 from felixresp.engine.keys.string_value import String
 from felixresp.engine.ledger import Ledger
+from felixresp.engine.scripts import ScriptsSnapshot
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.producers import History, Producers, Tracked
 from felixresp.engine.streams.snapshots import (
@@ -97,7 +98,8 @@ _LISTED, _REDRIVEN = 1, 2
 
 # What Value.snapshot() returns.
 KeySnapshot = StreamSnapshot | String | CollectionSnapshot
-ValueSnapshot = KeySnapshot | TransitSnapshot  # What a checkpoint writes.
+# What a checkpoint writes.
+ValueSnapshot = KeySnapshot | TransitSnapshot | ScriptsSnapshot
 
 
 class State(NamedTuple):

@@ -299,9 +299,12 @@ class JournalStore:
         """
         line = f"{self._directory} has no room for a change that large: it is undone"
         self._notices.append(line)
+        self.discard()
+        self.on_failure(Failure([0], unknown=False))
+
+    def discard(self) -> None:
         self._checkpointer.finish()
         self._close_files()
-        self.on_failure(Failure([0], unknown=False))
 
     def _write_held(self) -> None:
         while self._held and self._write(*self._held[0]):

@@ -172,13 +172,13 @@ class PostgresStore(SharedStore):
 
     def _can_serve(self) -> bool:
         """Called on the I/O thread: the loop runs, and statements get through."""
-        self._loop.call_soon_threadsafe(self._show_life)
+        self._loop.call_soon_threadsafe(self.show_life)
         if self._commits.link.stuck or self._records.reads.stuck:
             return False
         blocks = self._loading or not self._port  # A tool never runs its loop.
         return blocks or boot_seconds() - self._alive_s < _HANGS_S
 
-    def _show_life(self) -> None:
+    def show_life(self) -> None:
         self._alive_s = boot_seconds()
 
     @property
@@ -301,7 +301,7 @@ class PostgresStore(SharedStore):
             raise
         finally:
             self._loading = False
-            self._show_life()
+            self.show_life()
 
     def _open(self, keyspace: Keyspace) -> Recovered:
         owned, self._owned = self._owned, None
@@ -420,6 +420,9 @@ class PostgresStore(SharedStore):
     @property
     def saving(self) -> bool:
         return self._checkpointer.pending
+
+    def discard(self) -> None:
+        self._checkpointer.finish()
 
     def release_memory(self) -> None:
         """There are no buffers to free."""

@@ -1,0 +1,153 @@
+"""A Lua state, and the rules for calling Python from it.
+
+lupa's interface is safe only if Python functions that Lua calls keep three rules:
+
+- No allocation may fail while lupa pushes a result: Lua would jump over Python's
+  frames. So the allocator's limit is twice ``script-max-memory``, and a function checks
+  the real limit before it builds anything (``spend``).
+- They call no Lua function, which would clear the stack of a resumed coroutine.
+- They keep no Lua object, not even in a traceback: it may point to a coroutine.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Any, Final
+
+from felixresp.commands.scripts.script_run import CallError, ScriptEnded, ScriptRun
+from felixresp.commands.scripts.texts import OUT_OF_MEMORY
+
+Arguments = tuple[object, ...]
+HostFunction = Callable[[Arguments], object]  # A tuple is several results.
+
+ITEM_BYTES: Final = 96  # The most that an item of a table takes, besides its text.
+DEPTH_MAX: Final = 1000  # Of nested tables in JSON and MessagePack.
+RESULTS_MAX: Final = 7990  # Lua's C stack has 8000 slots.
+_CHECK_BYTES: Final = 256 * 1024  # Time and memory are checked at least this often.
+
+
+class LibraryError(Exception):
+    """A Lua error with a string, which gets the script's line as a prefix."""
+
+    def __init__(self, text: bytes) -> None:
+        super().__init__()
+        self.text = text
+
+
+class Signal(Exception):
+    """The only exception that lupa sees. The sandbox asks for the error behind it."""
+
+
+class State:
+    """One Lua state. ``run`` is the script that is running in it."""
+
+    def __init__(self, run: ScriptRun) -> None:
+        from lupa import lua51  # noqa: PLC0415 - only a server that runs scripts loads it
+
+        sys.setrecursionlimit(max(sys.getrecursionlimit(), 4 * DEPTH_MAX))
+        self.runtime: Any = lua51.LuaRuntime(
+            encoding=None,
+            register_eval=False,
+            register_builtins=False,
+            unpack_returned_tuples=True,
+            attribute_filter=_refuse_attribute,
+            max_memory=0,
+        )
+        self.table: Callable[[Any], Any] = self.runtime.table_from  # Of a dict.
+        self.table_type: type = type(self.table({}))
+        self.type_of: Callable[[object], str | None] = lua51.lua_type
+        self.used_bytes: Callable[[], int] = self.runtime.get_memory_used
+        self.null: object = None  # cjson.null
+        self.run = run
+        self.fatal: Exception | None = None  # Ends the script; no pcall catches it.
+        self.limit_bytes = 0
+        self._error = b"", False
+        self._spent_bytes = self._check_at_bytes = 0
+
+    def close(self) -> None:
+        """Break the cycles through Lua, so that its memory is freed at once."""
+        self.runtime = self.null = self.fatal = None
+        self.table, self.used_bytes = dict, int
+
+    def begin(self, run: ScriptRun) -> None:
+        self.run = run
+        limit_bytes = run.ctx.settings.script_max_memory
+        if limit_bytes != self.limit_bytes:
+            self.limit_bytes = limit_bytes
+            self.runtime.set_max_memory(2 * limit_bytes + 4 * _CHECK_BYTES)
+        self.begin_step()
+
+    def begin_step(self) -> None:
+        """Start counting what one function builds. Raises ScriptEnded."""
+        self._spent_bytes, self._check_at_bytes = 0, _CHECK_BYTES
+        if self.used_bytes() > self.limit_bytes:
+            self._check_memory()
+
+    def spend(self, size_bytes: int) -> None:
+        """Call this before building a value, in Lua or in Python. Raises
+        ScriptEnded."""
+        self._spent_bytes += size_bytes
+        if self._spent_bytes > self._check_at_bytes:
+            self._check_at_bytes = self._spent_bytes + _CHECK_BYTES
+            self.run.tick()
+            if self.used_bytes() + self._spent_bytes > self.limit_bytes:
+                self._check_memory()
+
+    def _check_memory(self) -> None:
+        self.collect()
+        if self.used_bytes() + self._spent_bytes > self.limit_bytes:
+            raise ScriptEnded(OUT_OF_MEMORY)
+
+    def collect(self) -> None:
+        hard_bytes = self.runtime.get_max_memory()
+        self.runtime.set_max_memory(0)  # The collector allocates too.
+        self.runtime.gccollect()
+        self.runtime.set_max_memory(hard_bytes)
+
+    def export(self, functions: dict[bytes, HostFunction]) -> Any:
+        """Return a Lua table of these functions."""
+        self.spend(4 * ITEM_BYTES * len(functions))
+        return self.table({name: _Exported(self, f) for name, f in functions.items()})
+
+    def note_failure(self, error: Exception) -> None:
+        if isinstance(error, CallError | LibraryError):
+            self._error = error.text[:_CHECK_BYTES], isinstance(error, CallError)
+        elif self.fatal is None:
+            ended = isinstance(error, ScriptEnded)
+            self.fatal = error.with_traceback(None) if ended else error
+            self.runtime.set_max_memory(0)  # This state is not used again.
+
+    def take_error(self, _args: Arguments) -> object:
+        """The text of the last error, and whether it is an error reply."""
+        return self._error
+
+    def tick(self, _args: Arguments) -> object:
+        self.run.tick()
+        return self.limit_bytes // 1024
+
+    def out_of_memory(self, _args: Arguments) -> object:
+        raise ScriptEnded(OUT_OF_MEMORY)
+
+
+class _Exported:
+    """A Python function as Lua calls it."""
+
+    def __init__(self, state: State, function: HostFunction) -> None:
+        self._state = state
+        self._function = function
+
+    def __call__(self, *args: object) -> object:
+        state = self._state
+        if state.fatal is None:
+            try:
+                state.begin_step()
+                return self._function(args)
+            except Exception as error:
+                state.note_failure(error)
+        args = ()  # lupa keeps the traceback, and with it this frame.
+        raise Signal
+
+
+def _refuse_attribute(_owner: object, _name: object, _is_setting: bool) -> None:
+    raise Signal

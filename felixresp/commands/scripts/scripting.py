@@ -1,0 +1,167 @@
+"""A server's scripting: who may run scripts, the interpreter, and the running script.
+
+The interpreter is created for the first script, and texts are compiled when first run.
+It is discarded when a script was ended by force, or when its scripts are flushed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from felixresp.commands.command import Command
+from felixresp.commands.context import Answer, Context, Outcome, Undo
+from felixresp.commands.error_texts import CommandError
+from felixresp.commands.ports import is_local
+from felixresp.commands.scripts import texts
+from felixresp.commands.scripts.lock_scripts import SCRIPTS, LockCall
+from felixresp.commands.scripts.lua.interpreter import Interpreter
+from felixresp.commands.scripts.script_run import Callees, ScriptEnded, ScriptRun
+from felixresp.commands.scripts.shebang import (
+    NO_WRITES,
+    UNDECLARED,
+    library_name,
+    script_flags,
+    source_of,
+)
+from felixresp.engine.scripts import LIBRARY, Function, Script
+from felixresp.protocol.reply import Reply
+
+_LOAD_MS_MAX: Final = 500  # For the code of a library, as in Redis.
+
+
+def check_trusted(ctx: Context) -> None:
+    """Raise CommandError unless this client may run Lua. The address of a client that
+    a standby proxies is its own."""
+    allowed, client = ctx.settings.enable_scripts, ctx.client
+    if allowed == "no":
+        raise CommandError(texts.TURNED_OFF)
+    if allowed != "yes" and not client.gave_password and not is_local(client.address):
+        raise CommandError(texts.NOT_AUTHENTICATED)
+
+
+class Compiled:
+    """A script's chunk, or a library's callbacks by name, in one interpreter."""
+
+    def __init__(self, interpreter: Interpreter, code: dict[bytes, object]) -> None:
+        self.interpreter = interpreter
+        self.code = code
+
+
+class Scripting:
+    def __init__(self, commands: Mapping[bytes, Command]) -> None:
+        self.running: ScriptRun | None = None
+        self._callees = Callees(commands)
+        self._interpreter: Interpreter | None = None
+
+    @property
+    def used_bytes(self) -> int:
+        return 0 if self._interpreter is None else self._interpreter.used_bytes
+
+    def reset(self, ctx: Context) -> None:
+        """Discard the interpreter, and everything that is compiled in it."""
+        if self._interpreter is not None:
+            self._interpreter.close()
+        self._interpreter = None
+        stored = ctx.keyspace.scripts
+        for script in [*stored.by_sha1.values(), *stored.libraries.values()]:
+            script.compiled = None
+
+    # --- compiling
+
+    def compile_script(self, ctx: Context, script: Script) -> None:
+        """Check a script's shebang and syntax. Raises CommandError."""
+        if script.name in SCRIPTS:
+            script.flags = UNDECLARED
+            return
+        check_trusted(ctx)
+        script.flags = script_flags(script.text)
+        self._compile(ctx, script)
+
+    def load_library(self, ctx: Context, text: bytes) -> Script:
+        """Run a library's code, but do not store it. Raises CommandError."""
+        check_trusted(ctx)
+        draft = Script(LIBRARY, library_name(text), text)
+        library = Script(LIBRARY, draft.name, text, self._compile(ctx, draft))
+        if not library.functions:
+            raise CommandError(texts.NO_FUNCTIONS)
+        library.compiled = draft.compiled
+        return library
+
+    def _compile(self, ctx: Context, script: Script) -> list[Function]:
+        source = source_of(script.text)
+        run = ScriptRun(ctx, self._callees, (), script.name, NO_WRITES)
+        run.limit_ms = max(run.limit_ms, _LOAD_MS_MAX)
+        functions: list[Function] = []
+        try:
+            interpreter = self._interpreter = self._interpreter or Interpreter(run)
+            if script.origin == LIBRARY:
+                run.limit_from_now(_LOAD_MS_MAX)
+                functions, code = interpreter.load_library(run, source)
+            else:
+                code = {script.name: interpreter.compile_script(run, source)}
+        except ScriptEnded as end:
+            self.reset(ctx)
+            timed_out = end.text == texts.OUT_OF_TIME and script.origin == LIBRARY
+            raise CommandError(texts.LOAD_TIMEOUT if timed_out else end.text) from None
+        script.compiled = Compiled(interpreter, code)
+        return functions
+
+    # --- running
+
+    def run(
+        self,
+        ctx: Context,
+        request: Sequence[bytes],
+        script: Script,
+        function: Function | None,
+        key_count: int,
+        read_only: bool,
+    ) -> Answer:
+        """Run a script, or a library's function, on the keys and arguments of an EVAL
+        or FCALL request. Raises CommandError, or Undo."""
+        script.used_ms = ctx.now_ms
+        if script.compiled is not None:
+            check_trusted(ctx)
+        elif function is None:
+            self.compile_script(ctx, script)
+        else:
+            check_trusted(ctx)
+            self._compile(ctx, script)
+        flags = script.flags if function is None else function.flags
+        if read_only and not flags & (NO_WRITES | UNDECLARED):
+            raise CommandError(texts.NOT_READ_ONLY)
+        name = script.name if function is None else function.name
+        flags |= NO_WRITES if read_only else 0
+        run = ScriptRun(ctx, self._callees, request, name, flags)
+        run.is_function = function is not None
+        run.check_space()
+        db, in_multi = ctx.client.db, ctx.in_multi
+        self.running, ctx.in_multi, ctx.in_script = run, True, True
+        try:
+            reply = self._call(run, script.compiled, key_count)
+        except CommandError:
+            raise
+        except ScriptEnded as end:
+            self.reset(ctx)
+            if run.wrote:
+                raise Undo(end.text + texts.UNDONE) from None
+            raise CommandError(end.text) from None
+        except Exception:
+            self.reset(ctx)
+            raise
+        finally:
+            self.running, ctx.in_multi, ctx.in_script = None, in_multi, False
+            ctx.client.db = db
+        return Outcome(reply, run.effects) if run.effects else reply
+
+    def _call(self, run: ScriptRun, compiled: object, key_count: int) -> Reply:
+        words = run.request[3:]
+        if not isinstance(compiled, Compiled):
+            return SCRIPTS[run.name](
+                LockCall(run, words[:key_count], words[key_count:])
+            )
+        code = compiled.code.get(run.name)
+        if code is None:  # The library registered other functions when it was stored.
+            raise CommandError(texts.NO_FUNCTION)
+        return compiled.interpreter.call(run, code, key_count, words)

@@ -1,0 +1,82 @@
+"""The first line of a script or a library: ``#!lua flags=...``, ``#!lua name=...``."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from typing import Final
+
+from felixresp.commands.error_texts import CommandError
+from felixresp.commands.scripts import texts
+
+NO_WRITES: Final = 1
+ALLOW_OOM: Final = 2
+UNDECLARED: Final = 128  # The script has no shebang, so its calls decide.
+# The bits are stored. The last three concern replicas and clusters, and have no effect.
+FLAGS: Final = {
+    b"no-writes": NO_WRITES,
+    b"allow-oom": ALLOW_OOM,
+    b"allow-stale": 4,
+    b"no-cluster": 8,
+    b"allow-cross-slot-keys": 16,
+}
+NAME: Final = re.compile(rb"\w+")  # Of a library or a function.
+_LINE_BYTES_MAX: Final = 4096
+# Lua 5.1.5 reads out of bounds at a delimiter of about 2 GiB.
+_TEXT_BYTES_MAX: Final = 16 * 1024 * 1024
+
+
+def source_of(text: bytes) -> bytes:
+    """The Lua of a valid text. The first line is kept empty, for the line numbers."""
+    if len(text) > _TEXT_BYTES_MAX:
+        raise CommandError(texts.TOO_LONG)
+    return text[text.index(b"\n") :] if text.startswith(b"#!") else text
+
+
+def script_flags(text: bytes) -> int:
+    if not text.startswith(b"#!"):
+        return UNDECLARED
+    engine, *options = _words(text, texts.BAD_SHEBANG, texts.BAD_SHEBANG_ENGINE)
+    if engine != b"#!lua":
+        raise texts.naming(engine, b"Unexpected engine in script shebang: %b")
+    flags = 0
+    for option in options:
+        if not option.startswith(b"flags="):
+            raise texts.naming(option, b"Unknown lua shebang option: %b")
+        names = option.removeprefix(b"flags=")
+        for name in names.split(b",") if names else []:
+            if name not in FLAGS:
+                raise texts.naming(name, b"Unexpected flag in script shebang: %b")
+            flags |= FLAGS[name]
+    return flags
+
+
+def library_name(text: bytes) -> bytes:
+    if not text.startswith(b"#!"):
+        raise CommandError(texts.NO_METADATA)
+    engine, *options = _words(text, texts.BAD_METADATA, texts.BAD_METADATA)
+    name = None
+    for option in options:
+        if option[:5].lower() != b"name=":
+            raise texts.naming(option, b"Invalid metadata value given: %b")
+        if name is not None:
+            raise CommandError(texts.NAME_TWICE)
+        name = option[5:]
+    if name is None:
+        raise CommandError(texts.NAME_MISSING)
+    if not NAME.fullmatch(name):
+        raise CommandError(texts.BAD_LIBRARY_NAME)
+    if engine.lower() != b"#!lua":
+        raise texts.naming(engine[2:], b"Engine '%b' not found")
+    return name
+
+
+def _words(text: bytes, unended: bytes, unbalanced: bytes) -> list[bytes]:
+    end = text.find(b"\n", 0, _LINE_BYTES_MAX)
+    if end < 0:
+        raise CommandError(unended)
+    try:
+        words = shlex.split(text[:end].decode("latin-1"))
+    except ValueError:
+        raise CommandError(unbalanced) from None
+    return [word.encode("latin-1") for word in words]
