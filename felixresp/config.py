@@ -24,6 +24,8 @@ _BACKOFF = re.compile(
     .replace("FACTOR", r"[0-9]{1,3}([.][0-9]{1,6})?")
     .replace("JITTER", r"(0|1|0?[.][0-9]{1,6})")
 )
+_PACE = re.compile(r"([1-9][0-9]{0,9}) ([1-9][0-9]{0,7})")
+_DAY_MS = 86_400_000
 KEY_EVENTS = "g$lshzxetd"  # The keyspace event classes that the flag A includes.
 _EVENT_FLAGS = f"A{KEY_EVENTS}nocKEmSTIV"  # In CONFIG GET's order.
 TLS_PROTOCOLS = ("TLSv1.2", "TLSv1.3")
@@ -161,6 +163,7 @@ _ROWS = (
     Setting("checkpoint-seconds", "int", 30, 1, 86400),
     Setting("cache-max-bytes", "bytes", 256 * MiB, MiB),
     Setting("pop-redelivery", "bool", "yes"),
+    Setting("lookahead-max-bytes", "bytes", 256 * MiB, 64 * 1024, 2**50),
     Setting("stream-node-max-bytes", "bytes", 4096, 0, MiB),
     Setting("stream-node-max-entries", "int", 100, 0, 65535),
     Setting("stream-idmp-duration", "int", 100, 1, 86400),
@@ -188,6 +191,14 @@ _ROWS = (
     Setting("group-follow-max-ms", "int", 3_600_000, 1, 10**12),
     Setting("group-disconnect-grace-ms", "int", -1, -1, 10**12),
     Setting("group-consumer-expiry-ms", "int", 86_400_000, 1, 10**12),
+    Setting("group-key-field", "field name", ""),
+    Setting("group-key-max-in-flight", "int", 1, 0, 2**31 - 1),
+    Setting("group-key-rate", "pace", "none", words=True),
+    Setting("group-rate", "pace", "none", words=True),
+    Setting("group-priority-field", "field name", ""),
+    Setting("group-max-age-ms", "int", 0, 0, 10**12),
+    Setting("group-breaker", "pace", "none", words=True),
+    Setting("group-max-lookahead-bytes", "bytes", 64 * MiB, 64 * 1024, 2**50),
 )
 # fmt: on
 
@@ -254,6 +265,7 @@ class Settings:
     checkpoint_seconds: int
     cache_max_bytes: int
     pop_redelivery: str
+    lookahead_max_bytes: int
     stream_node_max_bytes: int
     stream_node_max_entries: int
     stream_idmp_duration: int
@@ -281,6 +293,14 @@ class Settings:
     group_follow_max_ms: int
     group_disconnect_grace_ms: int
     group_consumer_expiry_ms: int
+    group_key_field: str
+    group_key_max_in_flight: int
+    group_key_rate: str  # "COUNT MS" or "none", as are the rate and the breaker.
+    group_rate: str
+    group_priority_field: str
+    group_max_age_ms: int
+    group_breaker: str
+    group_max_lookahead_bytes: int
 
     def __init__(self, **values: Value) -> None:
         self.copies: dict[object, Settings] = {}  # For groups with overrides.
@@ -376,6 +396,15 @@ def _backoff(text: str) -> str:
     raise InvalidSetting(msg)
 
 
+def _pace(text: str) -> str:
+    pace = " ".join(text.lower().split())
+    found = _PACE.fullmatch(pace)
+    if pace == "none" or (found and int(found[1]) < 2**31 and int(found[2]) <= _DAY_MS):
+        return pace
+    msg = f"argument must be 'none' or 'COUNT MS', both from 1, MS up to {_DAY_MS}"
+    raise InvalidSetting(msg)
+
+
 def _output_limits(text: str) -> str:
     words = text.lower().split()
     if len(words) % 4:
@@ -452,6 +481,7 @@ _TEXTS: Mapping[str, Callable[[str], str]] = {
     "durability": _durability,
     "key events": _key_events,
     "backoff": _backoff,
+    "pace": _pace,
     "output limits": _output_limits,
     "octal": _octal,
     "field name": _field_name,

@@ -100,6 +100,7 @@ def describe_group(group: Group, now_ms: int = 0) -> dict[str, Any]:
         "cursor": group.cursor,
         "entries_read": group.entries_read,
         "passed": group.passed,
+        "passed over": [(mask.first, mask.bits) for mask in group.passed_over.masks],
         "next consumer": group.next_consumer,
         "consumers": {c.name: c.number for c in group.consumers.values()},
         "ahead": sorted(group.ahead),

@@ -35,6 +35,8 @@ from felixresp.engine.message_changes import Claimed as Claimed
 from felixresp.engine.message_changes import Delivered as Delivered
 from felixresp.engine.message_changes import Extended as Extended
 from felixresp.engine.message_changes import Finished as Finished
+from felixresp.engine.message_changes import ReadAhead as ReadAhead
+from felixresp.engine.message_changes import Taken as Taken
 from felixresp.engine.schedule_changes import CronAdvanced as CronAdvanced
 from felixresp.engine.schedule_changes import CronDeleted as CronDeleted
 from felixresp.engine.schedule_changes import CronJob as CronJob
@@ -597,6 +599,7 @@ Change = (
     | StreamConfigured | UniqueSet
     | Remembered | Repeated | ProducersSet | GroupCreated | GroupDestroyed | GroupMoved
     | ConsumerCreated | ConsumerDeleted | Delivered | Claimed | Extended | Forced
+    | ReadAhead | Taken
     | Passed | Finished | Died | Redriven | Discarded | Lapsed | HandedBack | Due
     | Scheduled | Unscheduled | CronSet | CronDeleted | CronAdvanced
     | Sought | Configured | Ready

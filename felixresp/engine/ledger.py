@@ -70,6 +70,10 @@ class Ledger:
         # unread in a socket. The server advances it.
         self.caught_up_ms = NEVER
         self.sweeps_keep_entries = False  # While writes are paused or refused.
+        # The memory of all lanes, the groups that have some, and the entries that
+        # one step reads into them.
+        self.lookahead_bytes = self.lookahead_groups = 0
+        self.lookahead_slice = 500
         self._rank = 0
         self.next_number = 1  # Shared by values and groups; never reused.
         # Incremented at each snapshot and each minute. A value with an older epoch has

@@ -153,3 +153,46 @@ class Finished:
     def __init__(self, target: Group, ids: list[EntryID]) -> None:
         self.target = target
         self.ids = ids
+
+
+class ReadAhead:
+    """The head passed over the entries in ``masks``, which stay new."""
+
+    __slots__ = ("entries_read", "head", "masks", "passed", "target")
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = False
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 53
+    event: ClassVar[bytes] = b""
+
+    def __init__(
+        self,
+        target: Group,
+        masks: dict[EntryID, int],
+        head: EntryID,
+        entries_read: int | None,
+        passed: int,
+    ) -> None:
+        self.target = target
+        self.masks = masks  # Bits by the first ID of their node.
+        self.head = head
+        self.entries_read = entries_read
+        self.passed = passed
+
+
+class Taken:
+    """These entries are no longer passed over. They are finished, unless the change
+    before this one made them pending."""
+
+    __slots__ = ("masks", "target")
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = False
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 54
+    event: ClassVar[bytes] = b""
+
+    def __init__(self, target: Group, masks: dict[EntryID, int]) -> None:
+        self.target = target
+        self.masks = masks  # Bits by the first ID of their node.

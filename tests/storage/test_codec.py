@@ -48,6 +48,7 @@ digests = st.binary(min_size=16, max_size=16)
 dbs = st.integers(0, 15)
 nonces = st.integers(0, 2**64 - 1)
 tallies = st.builds(Tally, counts, counts, times)
+masks = st.dictionaries(ids, st.integers(1, 2**200), max_size=3)
 tallied = st.dictionaries(ids, tallies, max_size=5)
 letters = st.builds(DeadLetter, ids, counts, texts, texts, texts, times, times, counts)
 tracked = st.builds(Tracked, texts, texts, ids, times)
@@ -151,6 +152,13 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     changes.Extended: {"ids": id_tuples, "handed_ms": times, "deadline_ms": times},
     changes.Forced: {"ids": id_tuples},
     changes.Passed: {"head": ids, "entries_read": reads, "passed": counts},
+    changes.ReadAhead: {
+        "masks": masks,
+        "head": ids,
+        "entries_read": reads,
+        "passed": counts,
+    },
+    changes.Taken: {"masks": masks},
     changes.Finished: {"ids": id_lists},
     changes.Died: {
         "letters": st.lists(letters, min_size=1, max_size=3).map(tuple),

@@ -37,6 +37,13 @@ from felixresp.engine.groups.admin import (
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.consumers.members import consumer_named, remove_consumer
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.lookahead import run_due
+from felixresp.engine.groups.lanes.reports import (
+    count_lanes,
+    key_and_blocker,
+    last_delivered,
+    shown_cursor,
+)
 from felixresp.engine.groups.modes import LEASE
 from felixresp.engine.groups.stats.overview import GroupStatus, blocked_since
 from felixresp.engine.ids import MIN_ID, EntryID, format_id
@@ -240,13 +247,14 @@ def config(ctx: Context, args: Args) -> Reply:
 
 def describe(ctx: Context, args: Args) -> Reply:
     group = managed_group(ctx, args.bytes(), args.bytes())
-    ctx.at_once(partial(expire_due, group, ctx.now_ms))
+    _catch_up(ctx, group)
     lag = ctx.at_once(lambda: group.lag)
     claimed = group.in_flight - len(group.delayed)
     deadline_ms = group.next_deadline()
+    lanes = count_lanes(group)
     pairs: list[_Pair] = [
-        (b"head", format_id(group.head)),
-        (b"cursor", format_id(group.cursor)),
+        (b"head", format_id(ctx.at_once(partial(last_delivered, group)))),
+        (b"cursor", format_id(ctx.at_once(partial(shown_cursor, group)))),
         (b"tail", format_id(group.stream.last_id)),
         (b"lag", lag),
         (b"backlog", lag + group.in_flight),
@@ -268,8 +276,18 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"visibility-learned", int(_is_learned(group))),
         (b"settings", Map(tuple(_settings(group, ())))),
         *_status_pairs(ctx, group),
+        (b"keys", lanes.keys),
+        (b"keys-ready", lanes.ready),
+        (b"unseen", lanes.unseen),
+        (b"expired", group.activity.expired),
     ]
     return Map(tuple(pairs))
+
+
+def _catch_up(ctx: Context, group: Group) -> None:
+    """Do what the group's timer would do now, so that a report is current."""
+    ctx.at_once(partial(expire_due, group, ctx.now_ms))
+    ctx.at_once(partial(run_due, group, ctx.now_ms))
 
 
 def _status_pairs(ctx: Context, group: Group) -> Iterator[_Pair]:
@@ -291,7 +309,7 @@ def xexplain(ctx: Context, args: Args) -> Reply:
     key, name = args.bytes(), args.bytes()
     id_ = entry_id(args.bytes()) if args else None
     group = existing_group(ctx, key, name)
-    ctx.at_once(partial(expire_due, group, ctx.now_ms))
+    _catch_up(ctx, group)
     if id_ is None:
         return Map(tuple(_explain_cursor(ctx, group)))
     return Map(tuple(_explain_entry(ctx, group, id_)))
@@ -332,7 +350,7 @@ def _settings(group: Group, patterns: Sequence[bytes]) -> list[_Pair]:
             value = group.mode.name
         elif name == "backoff":
             value = group.backoff
-        pairs.append((encoded, value.encode()))
+        pairs.append((encoded, value.encode("utf-8", "surrogateescape")))
     return pairs
 
 
@@ -367,8 +385,8 @@ def _explain_cursor(ctx: Context, group: Group) -> list[_Pair]:
         above = islice(group.pending_from(gap), len(group.pending))
         waiting = sum(1 for id_ in above if id_ <= group.head)
     pairs: list[_Pair] = [
-        (b"cursor", format_id(group.cursor)),
-        (b"head", format_id(group.head)),
+        (b"cursor", format_id(ctx.at_once(partial(shown_cursor, group)))),
+        (b"head", format_id(ctx.at_once(partial(last_delivered, group)))),
         (b"tail", format_id(group.stream.last_id)),
         (b"pending-above-cursor", waiting),
         (b"blocked-by", list(blocked_by(group))),
@@ -387,6 +405,7 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
     schedule = None if present else group.stream.schedule
     if schedule and (due_ms := ctx.at_once(partial(schedule.due_ms, id_))):
         state, until_ms = b"scheduled", due_ms
+    key, blocker = ctx.at_once(partial(key_and_blocker, group, id_))
     attempts: list[Reply] = [Map(tuple(_attempt(a))) for a in found.history]
     if found.held_since_ms:
         now = (
@@ -409,6 +428,8 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
         (b"until", until_ms),
         (b"last-reason", found.reason),
         (b"history", attempts),
+        (b"key", key),
+        (b"behind", blocker and format_id(blocker)),
     ]
 
 

@@ -21,6 +21,7 @@ from felixresp.commands.groups.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.row import Row
 from felixresp.engine.due import NEVER
+from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
 from felixresp.engine.groups.stats.overview import STATES, GroupStatus
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
@@ -287,6 +288,13 @@ class _Overview:
         yield b"workers", status.workers
         last_poll_ms = group.activity.last_poll_ms
         yield b"last-poll", last_poll_ms and ctx.on_the_wall(last_poll_ms)
+        lanes, settings = count_lanes(group), group.settings
+        yield b"blocked-by", held_back_by(group)
+        yield b"keys", lanes.keys
+        yield b"keys-blocked", lanes.blocked
+        yield b"rate", settings.group_rate.encode()
+        yield b"key-rate", settings.group_key_rate.encode()
+        yield b"expired", group.activity.expired
 
 
 ROWS = (

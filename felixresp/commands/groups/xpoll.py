@@ -62,6 +62,7 @@ def xpoll(ctx: Context, args: Args) -> Answer:
         bytes_max=group.settings.group_max_poll_bytes,
         visibility_ms=request.visibility_ms,
         with_receipts=True,
+        wall_ms=ctx.wall_ms,
     )
     if polled.ids:
         entries = zip(polled.ids, polled.entries, strict=True)
@@ -71,12 +72,13 @@ def xpoll(ctx: Context, args: Args) -> Answer:
 
 def _entry(ctx: Context, group: Group, id_: EntryID, raw: bytes) -> Reply:
     handout = group.pending[id_]
+    has_lanes = group.gate is not None and group.gate.has_lanes
     meta = Map(
         (
             (b"attempts", group.tally(id_).attempts),
             (b"receipt", receipt(id_, handout.nonce)),
             (b"deadline", ctx.on_the_wall(handout.deadline_ms)),
-            (b"skipped-before", group.skips.get(id_, 0)),
+            (b"skipped-before", 0 if has_lanes else group.skips.get(id_, 0)),
             (b"last-reason", group.reason(id_)),
         )
     )

@@ -12,6 +12,7 @@ from felixresp.commands.lookup import member_of
 from felixresp.engine.groups.consumers.liveness import learn
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
+from felixresp.engine.groups.lanes.planning import count_available
 from felixresp.engine.groups.poll import PriorClaim, poll
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.streams.stream import Stream
@@ -47,6 +48,7 @@ def hand_out(  # noqa: PLR0913 - the arguments of XREADGROUP >
         no_ack=no_ack,
         min_idle_ms=min_idle_ms,
         joined=min_idle_ms is None,
+        wall_ms=ctx.wall_ms,
     )
     entries = polled.entries
     if not entries:
@@ -81,7 +83,7 @@ def fair_share(
     waiters = ctx.retry.waiters if ctx.retry is not None else 1
     if waiters <= 1 or not group.mode.shares:
         return count
-    available = len(group.owed) + group.unread
+    available = count_available(group, ctx.now_ms, ctx.wall_ms)
     if min_idle_ms is not None:
         enough = min(count, group.settings.group_max_poll_entries) * waiters
         idle = longest_idle(group, ctx.now_ms - min_idle_ms)

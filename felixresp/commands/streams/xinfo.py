@@ -17,6 +17,7 @@ from felixresp.commands.row import Row, container, one_key
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Consumer
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.reports import last_delivered, shown_entries_read
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, format_id
 from felixresp.engine.streams.gaps import redis_lag
 from felixresp.engine.streams.nodes import decode_fields
@@ -78,8 +79,8 @@ def groups(ctx: Context, args: Args) -> Reply:
                 (b"name", group.name),
                 (b"consumers", len(group.consumers)),
                 (b"pending", len(group.pending)),
-                (b"last-delivered-id", format_id(group.head)),
-                (b"entries-read", group.entries_read),
+                (b"last-delivered-id", format_id(last_delivered(group))),
+                (b"entries-read", shown_entries_read(group)),
                 (b"lag", lag(group)),
             )
         )
@@ -183,8 +184,8 @@ def _full_group(group: Group, count: int | None, resp: int) -> Reply:
     return Map(
         (
             (b"name", group.name),
-            (b"last-delivered-id", format_id(group.head)),
-            (b"entries-read", group.entries_read),
+            (b"last-delivered-id", format_id(last_delivered(group))),
+            (b"entries-read", shown_entries_read(group)),
             (b"lag", lag(group)),
             (b"pel-count", len(group.pending)),
             (b"nacked-count", len(group.pending) - sum(held.values())),

@@ -12,6 +12,7 @@ from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.consumers.members import sweep_soon
 from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.reports import held_back_by, shown_entries_read
 from felixresp.engine.groups.lapses import expire
 from felixresp.engine.groups.modes import MODES
 from felixresp.engine.ids import EntryID
@@ -67,6 +68,7 @@ def follow_settings(group: Group, now_ms: int) -> None:
     """Pick up changed server settings, except those that the group overrides, and wake
     the readers whose polls were refused."""
     group.configure(group.own_settings)
+    group.look_ahead()
     if group.starved:
         group.ready()
     sweep_soon(group, now_ms)
@@ -87,6 +89,7 @@ def _record(
     if "mode" in own and MODES[own["mode"]] is not group.mode:
         deadline_ms = now_ms + group.visibility_ms
     group.record(Configured(group, own, paused, learned_ms, deadline_ms))
+    group.look_ahead()
     group.ready()
 
 
@@ -133,7 +136,7 @@ def explain(group: Group, id_: EntryID) -> Explained:
             reason=letter.reason,
             history=group.histories.get(id_, ()),
         )
-    if id_ <= group.head or id_ in group.ahead:
+    if id_ in group.ahead or (id_ <= group.head and not group.is_new(id_)):
         return Explained(b"finished")
     return Explained(b"new" if group.stream.contains(id_) else b"absent")
 
@@ -159,7 +162,7 @@ def blocked_by(group: Group) -> Sequence[bytes]:
         reasons.append(b"paused")
     if is_dlq_full(group):
         reasons.append(b"dead-letters")
-    return reasons
+    return reasons + held_back_by(group)
 
 
 def _pending(group: Group, id_: EntryID) -> Explained:
@@ -194,3 +197,12 @@ def move(
     """
     passed = group.stream.count_until(head)
     group.record(GroupMoved(group, head, entries_read, passed, event))
+
+
+def skip_until(group: Group, last_id: EntryID) -> None:
+    """XCLAIM LASTID: finish the new entries up to ``last_id``. Raises NotResident."""
+    over = group.passed_over
+    if last_id > group.head:
+        move(group, last_id, shown_entries_read(group), event=b"")
+    elif masks := over.below(group.stream, last_id + 1, len(over.masks)):
+        group.take_finished(masks)

@@ -28,9 +28,11 @@ from felixresp.engine.changes import (
     HandedBack,
     Lapsed,
     Passed,
+    ReadAhead,
     Ready,
     Redriven,
     Sought,
+    Taken,
     Tally,
 )
 from felixresp.engine.groups.consumers.handouts import HandOut
@@ -55,6 +57,7 @@ def apply_group_created(group: Group, change: GroupCreated) -> None:
 def apply_group_destroyed(group: Group, _change: GroupDestroyed) -> None:
     group.stream.touch()
     group.release_from(MIN_ID)
+    group.drop_lanes()
     group.stream.drop_group(group)
     group.ledger.connections.forget_group(group)
     group.ledger.garbage += group.count_objects()
@@ -72,6 +75,9 @@ def apply_delivered(group: Group, change: Delivered) -> HandOut:
     group.index_pending(ids)
     set_each(group.pending, ids, handout)
     group.dirty.hand_out(handout)
+    if group.passed_over.count and group.dirty.reading is not None:
+        # A snapshot assumes that entries up to its head were delivered before it.
+        group.dirty.pending.update(ids)
     group.passed = change.passed
     group.move_head(change.head, change.entries_read)
     consumer.active_ms = consumer.seen_ms = change.now_ms
@@ -96,6 +102,8 @@ def apply_claimed(group: Group, change: Claimed) -> HandOut:
     group.tallies.update(change.tallies)
     if group.owed:
         group.clear_owed(ids)
+    if group.gate is not None:
+        group.gate.follow(ids)
     group.dirty.pending.update(ids)
     return handout
 
@@ -143,6 +151,8 @@ def apply_handed_back(group: Group, change: HandedBack) -> None:
             group.delay(id_, until_ms)
     group.hold(change.untils)
     group.owe([id_ for id_, until_ms in change.untils.items() if not until_ms])
+    if group.gate is not None:
+        group.gate.follow(change.untils)
 
 
 def apply_due(group: Group, change: Due) -> None:
@@ -164,9 +174,30 @@ def apply_passed(group: Group, change: Passed) -> None:
     group.advance()
 
 
+def apply_read_ahead(group: Group, change: ReadAhead) -> None:
+    group.touch()
+    stream = group.stream
+    for first, bits in change.masks.items():
+        node = stream.nodes[stream.node_index(first)]
+        group.dirty.masks[first] = group.pass_over(node, bits)
+    if group.holes:
+        group.skips_below((), change.head)
+    group.passed = change.passed
+    group.move_head(change.head, change.entries_read)
+    if not change.masks:
+        group.advance()
+
+
+def apply_taken(group: Group, change: Taken) -> None:
+    group.touch()
+    group.passed_over.remove(change.masks, group.dirty.masks)
+    group.advance()
+
+
 def apply_moved(group: Group, change: GroupMoved) -> None:
     group.touch_all()
     group.release_from(group.cursor)
+    group.drop_passed_over()
     back = change.head < group.head
     group.head, group.entries_read = change.head, change.entries_read
     group.stream.heads_max = MAX_ID
@@ -190,6 +221,7 @@ def apply_moved(group: Group, change: GroupMoved) -> None:
 def apply_sought(group: Group, change: Sought) -> None:
     """Void all claims. Dead letters stay, and redriven entries are owed again."""
     group.touch_all()
+    group.drop_passed_over()
     group.forget_vanished()
     group.release_from(MIN_ID)
     redriven = [id_ for id_ in group.pending if id_ in group.dead_letters.redriven]
@@ -363,6 +395,8 @@ GROUP_CHANGES: dict[type[Change], Callable[[Group, Any], object]] = {
     Due: apply_due,
     Finished: apply_finished,
     Passed: apply_passed,
+    ReadAhead: apply_read_ahead,
+    Taken: apply_taken,
     GroupMoved: apply_moved,
     Sought: apply_sought,
     Configured: apply_configured,

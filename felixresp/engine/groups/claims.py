@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from felixresp.engine.changes import (
     Claimed,
     Extended,
+    Forced,
     Tally,
 )
 from felixresp.engine.groups.applying import apply_claimed, apply_extended
@@ -86,6 +87,13 @@ def hand_over(group: Group, change: Claimed, client_id: int) -> HandOut:
     if change.deadline_ms:
         group.arm(handout)
     return handout
+
+
+def force(group: Group, ids: Sequence[EntryID]) -> None:
+    """Make entries pending for FORCE. Their nodes must be in memory."""
+    masks = group.passed_over.among(group.stream, ids)
+    group.record(Forced(group, tuple(ids)))
+    group.take(masks)
 
 
 def deadline_after(group: Group, now_ms: int, visibility_ms: int | None = None) -> int:

@@ -37,7 +37,7 @@ class DirtyRecords:
 
     __slots__ = (
         "_limit", "_mark", "consumers", "dead", "deleted", "gone", "handouts",
-        "pending", "reading", "stored",
+        "masks", "pending", "reading", "stored",
     )  # fmt: skip
 
     def __init__(self, stored: set[EntryID]) -> None:
@@ -47,6 +47,7 @@ class DirtyRecords:
         self._limit = _SLACK
         self.gone: set[EntryID] = set()
         self.dead: set[EntryID] = set()
+        self.masks: dict[EntryID, int] = {}  # Passed-over entries by node; 0 for none.
         self.consumers: dict[int, Consumer] = {}  # By consumer number.
         self._mark = object()  # Carried by the consumers in ``consumers``.
         self.deleted: list[int] = []  # Numbers of deleted consumers.
@@ -95,6 +96,7 @@ class DirtyRecords:
             if consumer.number in changed:
                 self.note(consumer)
         self.deleted += unstored.dropped_consumers
+        self.masks = {**unstored.masks, **self.masks}
 
     def snapshot(self, group: Group) -> GroupSnapshot:
         """Take a snapshot of the group. If many records changed, some remain to be
@@ -122,6 +124,7 @@ class DirtyRecords:
             ),
             dropped_consumers=tuple(self.deleted),
             dropped_pending=tuple(self.gone),
+            masks=self.masks,
         )
         if self.pending or self.handouts or self.dead:
             reading = SnapshotReader(group, self, snapshot)
@@ -134,6 +137,7 @@ class DirtyRecords:
         """Start tracking changes for the next snapshot."""
         self._limit = _SLACK
         self.pending, self.handouts, self.dead = set(), [], set()
+        self.masks = {}
         self.gone.clear()
         self.consumers.clear()
         self._mark = object()
@@ -245,6 +249,7 @@ def all_dirty(group: Group) -> DirtyRecords:
     """Mark all of the group's records dirty, for a store that has none of them."""
     dirty = DirtyRecords(set())
     dirty.pending.update(group.pending)
+    dirty.masks.update({mask.first: mask.bits for mask in group.passed_over.masks})
     dirty.dead.update(group.dead_letters.listed, group.dead_letters.redriven)
     dirty.consumers.update({c.number: c for c in group.consumers.values()})
     return dirty

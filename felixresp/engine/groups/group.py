@@ -5,7 +5,8 @@ forced back. An entry in (cursor, head] is either in ``pending`` or finished. A 
 entry points to its latest hand-out. It awaits redelivery if it is in ``owed``, is in
 backoff if it is in ``delayed``, and is otherwise claimed until that hand-out's
 deadline. Entries above ``head`` are new, except those that were finished, claimed or
-dead-lettered out of order.
+dead-lettered out of order. A group with lanes reads ahead: what it has passed over in
+(cursor, head] is neither pending nor finished, but still new.
 
 The operations are in poll.py, claims.py, settle.py, xclaim.py and admin.py;
 applying.py applies their changes to the group.
@@ -19,9 +20,9 @@ from heapq import heapify, heappop, heappush
 from itertools import groupby, repeat
 from typing import TYPE_CHECKING, Final
 
-from felixresp.engine.changes import Change, Ready, Tally
+from felixresp.engine.changes import Change, Passed, Ready, Taken, Tally
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups.applying import GROUP_CHANGES
+from felixresp.engine.groups.applying import GROUP_CHANGES, apply_taken
 from felixresp.engine.groups.consumers.handouts import (
     Attempt,
     Consumer,
@@ -32,6 +33,12 @@ from felixresp.engine.groups.consumers.handouts import (
 )
 from felixresp.engine.groups.dirty import DirtyRecords, all_dirty
 from felixresp.engine.groups.dlq.dead_letters import DeadLetters
+from felixresp.engine.groups.lanes.gate import Gate, needs_gate
+from felixresp.engine.groups.lanes.passed_over import (
+    NOTHING_PASSED_OVER,
+    Bits,
+    PassedOver,
+)
 from felixresp.engine.groups.modes import AUTO, LEASE, MODES, settings_for
 from felixresp.engine.groups.stats.activity import Activity
 from felixresp.engine.groups.vanished import Vanished
@@ -49,6 +56,7 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.idle import IdleOrder
     from felixresp.engine.groups.stats.overview import EvictedCounts
+    from felixresp.engine.streams.nodes import Node
     from felixresp.engine.streams.stream import Stream
 
 
@@ -80,6 +88,7 @@ class Group:
         "dirty",
         "entries_read",
         "evicted_counts",
+        "gate",
         "head",
         "histories",
         "holes",
@@ -97,6 +106,7 @@ class Group:
         "owed",
         "own_settings",
         "passed",
+        "passed_over",
         "paused",
         "paused_ms",
         "pending",
@@ -114,7 +124,7 @@ class Group:
         "vanished"
     )  # fmt: skip
 
-    def __init__(self, stream: Stream, number: int, name: bytes) -> None:
+    def __init__(self, stream: Stream, number: int, name: bytes) -> None:  # noqa: PLR0915 - the fields
         self.stream = stream
         self.ledger = stream.ledger
         self.number = number
@@ -127,6 +137,7 @@ class Group:
         self.cursor: EntryID = 0
         self.entries_read: int | None = None
         self.passed = 0  # Live entries at or below the head.
+        self.passed_over = NOTHING_PASSED_OVER  # Those of them that are still new.
         self.new_from = 0  # First ID above the head, if known; see learn_new().
         self.consumers: dict[bytes, Consumer] = {}
         self.next_consumer = 1
@@ -147,6 +158,7 @@ class Group:
         # After a crash, acks up to here settle entries whose delivery was lost.
         self.recovered_tail: EntryID = 0
         # The fields below are not stored, except paused_ms.
+        self.gate: Gate | None = None  # Lanes and limits in time, if any are set.
         self.deadlines: list[tuple[int, int, HandOut]] = []
         self.delays: list[tuple[int, EntryID]] = []
         # Disconnected members, in the order in which their grace periods end.
@@ -193,11 +205,9 @@ class Group:
 
     @property
     def unread(self) -> int:
-        """The number of new entries: above the head, and not taken out of order.
-
-        Raises NotResident.
-        """
-        above = self.stream.length - self.passed
+        """The number of new entries: passed over, or above the head and not taken out
+        of order. Raises NotResident."""
+        above = self.stream.length - self.passed + self.passed_over.count
         if self.head >= self.out_of_turn:
             return above
         taken = self.pending.keys() | self.ahead | self.dead_letters.listed.keys()
@@ -215,7 +225,7 @@ class Group:
         Raises NotResident.
         """
         if id_ <= self.head:
-            return False
+            return self.passed_over.holds(self.stream, id_)
         if id_ > self.out_of_turn or not self.mode.leases:
             return True  # In Redis, everything above the head is new.
         if not self.resident:
@@ -260,7 +270,7 @@ class Group:
     def has_acked_ahead(self, until_cursor: int) -> bool:
         """Like is_acked_ahead, given the number of live entries up to the cursor."""
         limit = self.settings.group_max_acked_ahead_ranges
-        above = self.passed - until_cursor
+        above = self.passed - self.passed_over.count - until_cursor
         # Try a bound first: after a large redrive, scanning ``behind`` is slow.
         if above - (len(self.pending) - len(self.behind)) < limit:
             return False
@@ -378,6 +388,21 @@ class Group:
         GROUP_CHANGES[type(change)](self, change)
         self.ledger.changes.append(change)
 
+    def take(self, masks: Bits) -> None:
+        """Record that passed-over entries were just made pending, or finished."""
+        if masks:
+            change = Taken(self, masks)
+            apply_taken(self, change)
+            self.ledger.changes.append(change)
+
+    def take_finished(self, masks: Bits) -> None:
+        """Finish passed-over entries without delivering them. Releasing one ID of a
+        node makes trims look at all of it."""
+        self.release([self.passed_over.of(first).node.last for first in masks])
+        self.take(masks)
+        # Replies wait for this change, which makes the lazy one before it durable.
+        self.record(Passed(self, self.head, self.entries_read, self.passed))
+
     def ready(self) -> None:
         """Wake the blocked readers whose polls were refused."""
         self.starved = False
@@ -432,6 +457,19 @@ class Group:
         self.starved = True
         self.ledger.counts[counter] += 1
 
+    def starve(self) -> None:
+        """Note that the gate held a poll back."""
+        self.starved = True
+
+    def look_ahead(self) -> None:
+        """Have the timer fill the group's lanes, if it has any."""
+        if self.gate is not None:
+            self.gate.look_soon()
+
+    def drop_lanes(self) -> None:
+        if self.gate is not None:
+            self.gate.drop_lanes()
+
     def resume_expiry_at(self, position: tuple[HandOut, int] | None) -> None:
         """Save how far the expiry of a large hand-out got, for the next call."""
         self.lapsing = position
@@ -462,6 +500,35 @@ class Group:
         self.own_settings = own
         self.mode = MODES[own.get("mode", LEASE.name)]
         self.settings = settings_for(self.ledger.settings, own, self.mode)
+        if self.gate is None and needs_gate(self.settings):
+            self.gate = Gate(self)
+        if self.gate is not None:
+            self.gate.configure(self.settings)
+            if not needs_gate(self.settings):
+                self.gate = None
+
+    def pass_over(self, node: Node, bits: int) -> int:
+        """Mark entries of the node as passed over, and return its mask."""
+        if self.passed_over is NOTHING_PASSED_OVER:
+            self.passed_over = PassedOver()
+        return self.passed_over.add(node, bits)
+
+    def forget_deleted(self, deleted: Iterable[tuple[Node, int]]) -> None:
+        """Clear the passed-over bits of deleted entries, given as a mask per node."""
+        over = self.passed_over
+        masks = {node.first: over.bits_of(node) & bits for node, bits in deleted}
+        masks = {first: bits for first, bits in masks.items() if bits}
+        if masks:
+            self.touch()
+            over.remove(masks, self.dirty.masks)
+            self.look_ahead()
+
+    def drop_passed_over(self) -> None:
+        """Drop all masks and lanes, as the head is about to be moved."""
+        self.dirty.masks.update({mask.first: 0 for mask in self.passed_over.masks})
+        self.passed_over = NOTHING_PASSED_OVER
+        self.drop_lanes()
+        self.look_ahead()
 
     def end_attempts(
         self, ids: Iterable[EntryID], now_ms: int, how: bytes, reason: bytes = b""
@@ -501,6 +568,8 @@ class Group:
             order[:] = [id_ for id_ in order if id_ in self.owed]
         if new:
             insert_ids(order, new)
+            if self.gate is not None:
+                self.gate.note_owed(new)
 
     def delay(self, id_: EntryID, until_ms: int) -> None:
         """Hold the pending entry back until ``until_ms``."""
@@ -546,6 +615,8 @@ class Group:
         due_ms = self.next_deadline()
         if due_ms is not None:
             self.arm_at(due_ms)
+        if self.gate is not None:
+            self.gate.arm(is_urgent=True)
 
     def sweep_at(self, due_ms: int | None) -> None:
         """Schedule the next sweep for unused consumers; None for never."""
@@ -622,6 +693,8 @@ class Group:
         if self.stream.releases is not None:
             self.release(ids)
         self._forget(ids)
+        if self.gate is not None:
+            self.gate.follow(ids)
         self.dirty.finish(ids)
         if not pending:  # Everything left in these indexes is stale.
             self._order.clear()
@@ -671,6 +744,8 @@ class Group:
         stop = self.head
         if low < len(order):
             stop = min(stop, order[low] - 1)
+        if self.passed_over.count:
+            stop = min(stop, self.passed_over.masks[0].first - 1)
         self.cursor = max(self.cursor, stop)
         if self.behind and self.behind[0] not in pending:
             _drop_head(self.behind, pending)
@@ -766,6 +841,16 @@ class Group:
         self.new_from, self.paused_ms = new_from, paused_ms
         self.changed = False
 
+    def restore_mask(self, first: EntryID, bits: int) -> None:
+        """Restore the next node's passed-over entries. Raises ValueError or
+        LookupError if they do not fit the stream."""
+        stream, masks = self.stream, self.passed_over.masks
+        node = stream.nodes[stream.node_index(first)]
+        is_next = node.first == first and not (masks and masks[-1].first >= first)
+        if not (is_next and bits) or bits & node.dead or bits >> node.count:
+            raise ValueError(first)
+        self.pass_over(node, bits)
+
     def restore_consumer(self, consumer: Consumer) -> None:
         self.consumers[consumer.name] = consumer
         self.next_consumer = max(self.next_consumer, consumer.number + 1)
@@ -845,6 +930,7 @@ class Group:
     def evict(self, evicted_counts: EvictedCounts) -> None:
         """Free everything that the store holds in separate records."""
         self.resident, self.evicted_counts = False, evicted_counts
+        self.drop_lanes()
         self.consumers = {}
         self.pending, self.tallies, self.histories = {}, {}, {}
         self.dead_letters = DeadLetters()
@@ -864,6 +950,7 @@ class Group:
         self.owe(list(self.delayed))
         self.resident = self.used = True
         self.evicted_counts = None
+        self.look_ahead()
 
 
 def _drop_head(order: list[EntryID], live: Container[EntryID]) -> None:

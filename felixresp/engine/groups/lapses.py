@@ -61,6 +61,12 @@ def expire(group: Group, now_ms: int) -> None:
     group.ledger.counts["claims_lapsed"] += len(lapsing) + len(leaving)
     _end(group, lapsed, now_ms, b"lapse")
     _end(group, left, now_ms, b"disconnect")
+    if group.gate is not None:
+        # A large hand-out counts once, with its last entries.
+        failed = {h for h in expired if due[h] and not h.member_left}
+        group.gate.note_failures(
+            len(failed.intersection([i[2] for i in armed])), now_ms
+        )
     if connected:
         _report_lapses(group, connected, now_ms)
     for handout in due:

@@ -53,6 +53,12 @@ REDIS = Mode(
         "group_max_acked_ahead_ranges": _NO_LIMIT,
         "group_learn_visibility": "no",
         "group_consumer_expiry_ms": _NO_LIMIT,
+        "group_key_field": "",
+        "group_priority_field": "",
+        "group_key_rate": "none",
+        "group_rate": "none",
+        "group_breaker": "none",
+        "group_max_age_ms": 0,
     },
 )
 

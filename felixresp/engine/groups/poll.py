@@ -2,25 +2,21 @@
 
 The order is: reserved entries, owed entries, idle claims (with CLAIM), new entries. A
 poll also finishes the deleted entries that it meets, and dead-letters those that are
-out of attempts.
+out of attempts. With lanes or limits in time, lanes/planning.py chooses the entries.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
-from dataclasses import dataclass
-from itertools import chain
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from felixresp.engine.changes import Claimed, Delivered, Finished, Passed
 from felixresp.engine.due import NEVER
-from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import apply_delivered
 from felixresp.engine.groups.claims import (
     deadline_after,
     hand_over,
     is_held_back,
-    is_spent,
 )
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.consumers.members import reserved_for
@@ -32,11 +28,19 @@ from felixresp.engine.groups.dlq.dead_letters import (
 )
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
+from felixresp.engine.groups.lanes.planning import GatedPlan, is_shut
 from felixresp.engine.groups.lapses import expire
+from felixresp.engine.groups.plans import (
+    NO_REDELIVERY,
+    NOTHING_NEW,
+    New,
+    Redelivery,
+    plan_new,
+    plan_redelivery,
+    ranges_full,
+    redelivery_candidates,
+)
 from felixresp.engine.ids import EntryID
-from felixresp.engine.streams.cache import need
-from felixresp.engine.streams.gaps import entries_read_after, may_be_gone
-from felixresp.engine.streams.nodes import total_bytes
 
 UNBOUNDED_BYTES: Final = 2**62 - 1
 
@@ -64,7 +68,7 @@ class Polled:
 EMPTY: Final = Polled((), ())
 
 
-def poll(  # noqa: PLR0913 - the arguments of XREADGROUP > and XPOLL
+def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
     group: Group,
     member: Member,
     now_ms: int,
@@ -77,11 +81,11 @@ def poll(  # noqa: PLR0913 - the arguments of XREADGROUP > and XPOLL
     visibility_ms: int | None = None,
     with_receipts: bool = False,
     joined: bool = False,
+    wall_ms: int = 0,
 ) -> Polled:
-    """Deliver reserved entries, owed ones, idle claims (with CLAIM), then new entries.
+    """Deliver at most ``count`` entries, up to the one that reaches ``bytes_max``.
 
-    Returns at most ``count``, within the group's limits, and stops after the entry that
-    reaches ``bytes_max``. For ``joined``, see Stream.read_after().
+    For ``joined``, see Stream.read_after(). ``wall_ms`` is for max-age-ms.
     """
     deadlines = group.deadlines
     if (deadlines and deadlines[0][0] <= now_ms) or group.delays or group.departures:
@@ -89,63 +93,81 @@ def poll(  # noqa: PLR0913 - the arguments of XREADGROUP > and XPOLL
     limit = _poll_limit(group, count)
     if limit <= 0:
         return EMPTY
-    held = again = _NO_REDELIVERY
+    held = again = NO_REDELIVERY
     bytes_left = bytes_max
     if group.reserved:
         reserved = reserved_for(group, member, client_id)
-        held = _plan_redelivery(group, reserved, limit, bytes_left)
+        held = plan_redelivery(group, reserved, limit, bytes_left)
         limit -= len(held.ids)
         bytes_left -= sum(map(len, held.entries))
     if limit > 0 and not no_ack:
         limit = _under_cap(group, limit)
-    if (group.owed or min_idle_ms is not None) and limit > 0 and bytes_left > 0:
-        latest_ms = None if min_idle_ms is None else now_ms - min_idle_ms
-        due = _redelivery_candidates(group, held, latest_ms)
-        again = _plan_redelivery(group, due, limit, bytes_left)
-        limit -= len(again.ids)
-        bytes_left -= sum(map(len, again.entries))
-    new = _NOTHING_NEW
-    if (
-        limit > 0
-        and bytes_left > 0
-        and group.stream.length > group.passed
-        and not _ranges_full(group)
-    ):
-        new = _plan_new(group, limit, bytes_left, joined=joined)
-    if held is again and not new.scanned:
-        return EMPTY
-    polled = Polled(new.ids, new.entries)
-    if held is not again:
-        pending = held.ids + again.ids
-        polled = Polled(pending + new.ids, held.entries + again.entries + new.entries)
-        if min_idle_ms is not None:
-            polled.prior_claims = [_prior_claim(group, id_, now_ms) for id_ in pending]
-        _record_undeliverable(group, held, b"reclaim", now_ms)
-        _record_undeliverable(group, again, b"takeover", now_ms)
-    if no_ack:
-        _finish_noack(group, held.ids + again.ids, new)
-        if group.mode.leases:
-            return polled
-        new = _NOTHING_NEW
-    nonce = group.ledger.nonce() if with_receipts else 0
-    deadline_ms = deadline_after(group, now_ms, visibility_ms)
-    delivery = _Delivery(group, member, now_ms, client_id, deadline_ms, nonce)
-    delivery.chosen = visibility_ms is not None
-    delivery.deliver(held.ids, again.ids, new)
+    new = NOTHING_NEW
+    if group.gate is not None or group.passed_over.count:
+        plan = GatedPlan(group, limit, bytes_left)
+        plan.make(held, now_ms, wall_ms, min_idle_ms, no_ack)
+        again, new = plan.again, plan.new
+    elif limit > 0 and bytes_left > 0:
+        if group.owed or min_idle_ms is not None:
+            latest_ms = None if min_idle_ms is None else now_ms - min_idle_ms
+            due = redelivery_candidates(group, held, latest_ms)
+            again = plan_redelivery(group, due, limit, bytes_left)
+            limit -= len(again.ids)
+            bytes_left -= sum(map(len, again.entries))
+        has_new = group.stream.length > group.passed
+        if limit > 0 and bytes_left > 0 and has_new and not ranges_full(group):
+            new = plan_new(group, limit, bytes_left, joined=joined)
+    polled = EMPTY
+    if held is not again or new.scanned or new.ids:
+        polled = Polled(new.ids, new.entries)
+        if held is not again:
+            _add_redeliveries(group, polled, held, again, now_ms, min_idle_ms)
+        if no_ack:
+            _finish_noack(group, held.ids + again.ids, new)
+            new = NOTHING_NEW
+        if not (no_ack and group.mode.leases):
+            nonce = group.ledger.nonce() if with_receipts else 0
+            deadline_ms = deadline_after(group, now_ms, visibility_ms)
+            delivery = _Delivery(group, member, now_ms, client_id, deadline_ms, nonce)
+            delivery.chosen = visibility_ms is not None
+            delivery.deliver(held.ids, again.ids, new)
+    if group.gate is not None:
+        group.gate.arm()
     return polled
+
+
+def _add_redeliveries(
+    group: Group,
+    polled: Polled,
+    held: Redelivery,
+    again: Redelivery,
+    now_ms: int,
+    min_idle_ms: int | None,
+) -> None:
+    """Put the pending entries before the new ones, and settle the undeliverable."""
+    pending = held.ids + again.ids
+    polled.ids = [*pending, *polled.ids]
+    polled.entries = [*held.entries, *again.entries, *polled.entries]
+    if min_idle_ms is not None:
+        polled.prior_claims = [_prior_claim(group, id_, now_ms) for id_ in pending]
+    _record_undeliverable(group, held, b"reclaim", now_ms)
+    _record_undeliverable(group, again, b"takeover", now_ms)
 
 
 def has_nothing(group: Group, now_ms: int) -> bool:
     """Whether a poll without CLAIM would certainly return nothing and expire
     nothing."""
-    return group.resident and not (
-        group.stream.length > group.passed
-        or group.owed
+    if (
+        not group.resident
         or group.delays
         or group.departures
         or group.reserved
         or (group.deadlines and group.deadlines[0][0] <= now_ms)
-    )
+    ):
+        return False
+    if group.stream.length > group.passed or group.owed or group.passed_over.count:
+        return group.gate is not None and is_shut(group.gate, now_ms)
+    return True
 
 
 def idle_since(group: Group, *, no_ack: bool) -> int | None:
@@ -158,125 +180,6 @@ def idle_since(group: Group, *, no_ack: bool) -> int | None:
     return None if id_ is None else group.pending[id_].handed_ms
 
 
-@dataclass(slots=True)
-class _Redelivery:
-    """Pending entries to redeliver, and those found deleted or out of attempts."""
-
-    ids: list[EntryID]
-    entries: list[bytes]
-    gone: list[EntryID]
-    spent: list[EntryID]
-
-
-_NO_REDELIVERY: Final = _Redelivery([], [], [], [])
-
-
-def _redelivery_candidates(
-    group: Group, held: _Redelivery, latest_ms: int | None
-) -> Iterator[EntryID]:
-    """Yield owed entries, then claims idle since ``latest_ms`` or earlier."""
-    if group.mode.redelivers:
-        yield from group.owed_from()
-    if latest_ms is not None:
-        planned = {*held.ids, *held.gone, *held.spent}
-        for id_ in longest_idle(group, latest_ms):
-            if id_ not in planned:
-                yield id_
-
-
-def _plan_redelivery(
-    group: Group, ids: Iterator[EntryID], limit: int, bytes_max: int
-) -> _Redelivery:
-    stream, plan = group.stream, _Redelivery([], [], [], [])
-    for id_ in ids:
-        spent = is_spent(group, group.tally(id_))
-        if spent and not may_be_gone(stream, id_):  # No need to read it.
-            plan.spent.append(id_)
-            continue
-        try:
-            entry = stream.entry(id_)
-        except NotResident:
-            need(
-                stream,
-                chain((id_,), ids),
-                count_max=limit - len(plan.ids),
-                bytes_max=bytes_max,
-                passed=len(plan.gone) + len(plan.spent),
-            )
-            raise
-        if entry is None:
-            plan.gone.append(id_)
-        elif spent:
-            plan.spent.append(id_)
-        else:
-            plan.ids.append(id_)
-            plan.entries.append(entry)
-            bytes_max -= len(entry)
-            if len(plan.ids) == limit or bytes_max <= 0:
-                break
-    return plan
-
-
-class _New:
-    """New entries to deliver for the first time."""
-
-    __slots__ = ("entries", "entries_read", "head", "ids", "scanned")
-
-    def __init__(
-        self,
-        ids: list[EntryID],
-        entries: list[bytes],
-        head: EntryID,
-        scanned: int,
-        entries_read: int | None = None,
-    ) -> None:
-        self.ids = ids
-        self.entries = entries
-        # The group's position afterwards: the head has advanced by ``scanned`` live
-        # entries, and ``entries_read`` is Redis's counter.
-        self.head = head
-        self.scanned = scanned
-        self.entries_read = entries_read
-
-
-_NOTHING_NEW: Final = _New([], [], 0, 0)
-
-
-def _plan_new(group: Group, limit: int, bytes_max: int, *, joined: bool) -> _New:
-    stream, head = group.stream, group.head
-    if head >= group.out_of_turn:
-        unread = stream.length - group.passed
-        ids, entries = stream.nodes[-1].newest(unread, limit)
-        if not ids or total_bytes(entries) >= bytes_max:
-            ids, entries = stream.read_after(head, limit, bytes_max, joined=joined)
-        if not ids:
-            return _NOTHING_NEW
-        read = entries_read_after(group, ids)
-        return _New(ids, entries, ids[-1], len(ids), read)
-    # Slow path: entries above the head were finished, claimed or dead-lettered.
-    taken: list[Container[EntryID]] = [group.dead_letters.listed]
-    if group.mode.leases:  # In Redis these count as new.
-        taken += group.pending, group.ahead
-    plan, step = _New([], [], head, 0), limit
-    while limit > len(plan.ids) and bytes_max > 0:
-        ids, entries = stream.read_after(plan.head, step, bytes_max)
-        if not ids:
-            break
-        step *= 2  # After a rewind, nearly all may be taken.
-        for id_, entry in zip(ids, entries, strict=True):
-            plan.head = id_
-            plan.scanned += 1
-            if not any(id_ in id_set for id_set in taken):
-                plan.ids.append(id_)
-                plan.entries.append(entry)
-                bytes_max -= len(entry)
-                if len(plan.ids) == limit:
-                    break
-    if plan.scanned:
-        plan.entries_read = entries_read_after(group, plan.ids or [plan.head])
-    return plan
-
-
 def _prior_claim(group: Group, id_: EntryID, now_ms: int) -> PriorClaim:
     """Unowned entries have been idle since the epoch, as in Redis."""
     idle_ms = max(now_ms - group.pending[id_].handed_ms, 0)
@@ -284,7 +187,7 @@ def _prior_claim(group: Group, id_: EntryID, now_ms: int) -> PriorClaim:
 
 
 def _record_undeliverable(
-    group: Group, plan: _Redelivery, how: bytes, now_ms: int
+    group: Group, plan: Redelivery, how: bytes, now_ms: int
 ) -> None:
     """Finish the plan's deleted entries and dead-letter those out of attempts. In mode
     redis, deleted entries stay pending."""
@@ -319,16 +222,6 @@ def _under_cap(group: Group, limit: int) -> int:
     return limit
 
 
-def _ranges_full(group: Group) -> bool:
-    # Fast path: nearly every poll returns here, without a call.
-    if len(group.pending) < group.settings.group_max_acked_ahead_ranges:
-        return False
-    if not group.is_acked_ahead:
-        return False
-    group.refuse_poll("polls_blocked_by_acked_ahead")
-    return True
-
-
 class _Delivery:
     """The parameters of one delivery: its member, deadline and receipt nonce."""
 
@@ -354,7 +247,7 @@ class _Delivery:
         self.chosen = False
 
     def deliver(
-        self, reserved: Sequence[EntryID], again: Sequence[EntryID], new: _New
+        self, reserved: Sequence[EntryID], again: Sequence[EntryID], new: New
     ) -> None:
         if reserved or again:
             self._redeliver(reserved, b"reclaim")
@@ -377,12 +270,12 @@ class _Delivery:
         handout.chosen = self.chosen
         group.ledger.handed.append(handout)
 
-    def _deliver_new(self, new: _New) -> None:
+    def _deliver_new(self, new: New) -> None:
         group = self.group
         change = Delivered(
             group,
             self.member,
-            new.ids,
+            new.ids if new.taken is None else sorted(new.ids),
             new.head,
             new.entries_read,
             group.passed + new.scanned,
@@ -395,11 +288,13 @@ class _Delivery:
         ledger = group.ledger
         ledger.changes.append(change)
         ledger.handed.append(handout)
+        if new.taken is not None:
+            group.take(new.taken)
         if self.deadline_ms:
             group.arm(handout)
 
 
-def _finish_noack(group: Group, again: Sequence[EntryID], new: _New) -> None:
+def _finish_noack(group: Group, again: Sequence[EntryID], new: New) -> None:
     """NOACK: finish entries on delivery, so a lost reply loses them. In mode redis this
     applies to new entries only."""
     if again and group.mode.leases:
@@ -407,11 +302,13 @@ def _finish_noack(group: Group, again: Sequence[EntryID], new: _New) -> None:
         group.activity.finished += len(again)
         if group.starved:  # What CLAIM took over was in flight.
             group.ready()
-    if new.scanned:
+    if new.taken is not None:
+        group.take_finished(new.taken)
+    if new.scanned or new.ids:
         _advance_head(group, new)
         group.activity.finished += len(new.ids)
 
 
-def _advance_head(group: Group, new: _New) -> None:
+def _advance_head(group: Group, new: New) -> None:
     passed = group.passed + new.scanned
     group.record(Passed(group, new.head, new.entries_read, passed))

@@ -176,6 +176,7 @@ def _node_to_thin(
     nodes, length = releases.stream.nodes, releases.stream.length
     first = bisect_left(nodes, start, key=_last)
     at = max(first, bisect_left(nodes, releases.first_from(start), key=_last))
+    at = _skip_passed_over(releases, at)
     if at == len(nodes) or not trim.touches(nodes[at], length, gone):
         return None
     # The trim stops at any node that it may not remove.
@@ -185,12 +186,25 @@ def _node_to_thin(
     return nodes[at]
 
 
+def _skip_passed_over(releases: Releases, at: int) -> int:
+    """Check off the nodes from ``at`` on whose entries all wait in a group's lanes."""
+    nodes, start = releases.stream.nodes, at
+    for group in releases.stream.groups.values():
+        at = group.passed_over.skip_whole(nodes, at)
+    if at > start:
+        releases.check_off(nodes[at - 1].last, max(map(_live, nodes[start:at])))
+    return at
+
+
 def _needed(groups: Sequence[Group], ids: Sequence[EntryID]) -> Set[EntryID]:
     """The subset of ``ids`` that a group still needs, whether or not they exist."""
     free, last = set(ids), max(ids, default=0)
     for group in groups:
         free.difference_update(_among(group.pending, free))
         free.difference_update(_among(group.dead_letters.listed, free))
+        if group.passed_over.count:
+            holds = group.passed_over.holds
+            free = {id_ for id_ in free if not holds(group.stream, id_)}
         if last > group.head:
             # In Redis, everything above the head is new.
             done = group.ahead if group.mode.leases else ()
@@ -209,4 +223,5 @@ def _lowest_needed(group: Group) -> EntryID:
     pending = next(group.pending_from(), MAX_ID)
     letters = group.dead_letters.between(MIN_ID, MAX_ID)
     letter = next((letter.id for letter in letters), MAX_ID)
-    return min(pending, letter, group.head + 1)
+    over = group.passed_over
+    return min(pending, letter, over.masks[0].first if over.count else group.head + 1)

@@ -12,15 +12,15 @@ from felixresp.engine.changes import (
     COUNT_MAX,
     Discarded,
     Finished,
-    Forced,
     HandedBack,
     Tally,
 )
 from felixresp.engine.groups.applying import apply_finished
-from felixresp.engine.groups.claims import extend_to, is_spent
+from felixresp.engine.groups.claims import extend_to, force, is_spent
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.passed_over import Bits
 from felixresp.engine.groups.lapses import backoff_until, expire, is_over
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
@@ -57,6 +57,7 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
     """
     pending = group.pending
     late: list[EntryID] = []
+    masks: Bits | None = None
     handout = pending.get(ids[0]) if ids else None
     if handout is not None and handout.live == len(ids) and handout.ids == ids:
         # Fast path: exactly one whole hand-out, so each ID is pending and unique.
@@ -66,27 +67,23 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
             ids = list(dict.fromkeys(ids))
         done = [id_ for id_ in ids if id_ in pending]
     if len(done) != len(ids) and group.mode.leases:
-        listed = group.dead_letters.listed
-        lost: list[EntryID] = []
-        for id_ in ids:
-            if id_ in pending:
-                continue
-            letter = listed.get(id_)
-            if letter is None:
-                lost.append(id_)
-            elif letter.cause == b"attempts":
-                late.append(id_)
-        done += _lost_deliveries(group, lost)
+        found, late = _not_pending(group, ids)
+        masks = group.passed_over.among(group.stream, found)
+        done += found
     if done:
         change = Finished(group, done)
         apply_finished(group, change)
         group.ledger.changes.append(change)
         group.activity.finished += len(done)
+        if masks is not None:
+            group.take(masks)
         if group.starved:
             group.ready()
     if late:
         group.record(Discarded(group, tuple(late)))
         group.activity.finished += len(late)
+    if group.gate is not None and (done or late):
+        group.gate.close_breaker()
     return done + late if late else done
 
 
@@ -100,6 +97,24 @@ def would_ack(group: Group, id_: EntryID) -> bool:
     if letter is not None:
         return letter.cause == b"attempts"
     return bool(_lost_deliveries(group, [id_]))
+
+
+def _not_pending(
+    group: Group, ids: list[EntryID]
+) -> tuple[Sequence[EntryID], list[EntryID]]:
+    """What an ack finishes outside the PEL: lost deliveries, and dead letters."""
+    listed = group.dead_letters.listed
+    lost: list[EntryID] = []
+    late: list[EntryID] = []
+    for id_ in ids:
+        if id_ in group.pending:
+            continue
+        letter = listed.get(id_)
+        if letter is None:
+            lost.append(id_)
+        elif letter.cause == b"attempts":
+            late.append(id_)
+    return _lost_deliveries(group, lost), late
 
 
 def _is_ascending(ids: Sequence[EntryID]) -> bool:
@@ -146,7 +161,7 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
         else:
             wanted.append(id_)
     if forced:
-        group.record(Forced(group, tuple(forced)))
+        force(group, forced)
     nacked = {*wanted, *forced}
     tallies = {
         id_: _nacked_tally(group, id_, options, count)
@@ -166,6 +181,8 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     if untils:
         how = options.mode.lower()
         group.record(HandedBack(group, untils, retried, now_ms, how, options.reason))
+    if group.gate is not None and options.mode == FAIL:
+        group.gate.note_failures(len(tallies) + len(gone), now_ms)
     if group.starved and (untils or dead):
         group.ready()
     return sum(times[id_] for id_ in tallies) + len(gone)
@@ -279,7 +296,8 @@ def _nacked_until(
 def _lost_deliveries(group: Group, ids: Iterable[EntryID]) -> Sequence[EntryID]:
     """The IDs that may have been delivered just before a crash."""
     head, tail, ahead = group.head, group.recovered_tail, group.ahead
-    above = [id_ for id_ in ids if head < id_ <= tail and id_ not in ahead]
+    low = group.cursor if group.passed_over.count else head
+    above = [id_ for id_ in ids if low < id_ <= tail and id_ not in ahead]
     if above:
         need(group.stream, above)
-    return [id_ for id_ in above if group.stream.contains(id_)]
+    return [id_ for id_ in above if group.stream.contains(id_) and group.is_new(id_)]

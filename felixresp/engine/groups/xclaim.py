@@ -6,11 +6,12 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, islice
 
-from felixresp.engine.changes import Claimed, Forced, Tally
+from felixresp.engine.changes import Claimed, Tally
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups.admin import move
+from felixresp.engine.groups.admin import skip_until
 from felixresp.engine.groups.claims import (
     deadline_after,
+    force,
     hand_over,
     is_held_back,
     is_spent,
@@ -50,11 +51,11 @@ def claim(
     """XCLAIM: take the pending entries of ``ids`` that are idle enough."""
     expire(group, now_ms)
     plan = _plan_claim(group, member, dict.fromkeys(ids), options, now_ms)
-    if options.last_id > group.head:
-        move(group, options.last_id, group.entries_read, event=b"")
+    if options.last_id:
+        skip_until(group, options.last_id)
     record_losses(group, plan.gone, letters_for(group, plan.spent, now_ms))
     if plan.forced:
-        group.record(Forced(group, tuple(plan.forced)))
+        force(group, plan.forced)
     for held, tallies in plan.renewed.items():  # These claims survive a lost reply.
         _renew(group, member, held, tallies, options.handed_ms, now_ms)
     if plan.taken:
@@ -281,11 +282,11 @@ def _history_ids(
 
 def _may_take(group: Group, id_: EntryID, options: ClaimOptions, now_ms: int) -> bool:
     """Whether the entry can be claimed. Owed entries match any min-idle-time; delayed
-    ones and those that are not pending need FORCE."""
+    ones and those that are not pending need FORCE, as do owed ones behind a gate."""
     if id_ in group.delayed or id_ not in group.pending:
         return options.force
     if id_ in group.owed:
-        return True
+        return options.force or group.gate is None
     return now_ms - group.pending[id_].handed_ms >= options.min_idle_ms
 
 

@@ -80,4 +80,5 @@ def forget_stream(stream: Stream) -> None:
     stream.schedule = stream.cron = None  # They refer back to the stream.
     for group in stream.groups.values():
         stream.ledger.connections.forget_group(group)
+        group.drop_lanes()
         stream.ledger.garbage += group.count_objects()

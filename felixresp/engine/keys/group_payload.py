@@ -19,6 +19,7 @@ from felixresp.engine.groups.consumers.handouts import Attempt, Consumer
 from felixresp.engine.groups.dirty import read_pending
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import ATTEMPTS_KEPT, Group
+from felixresp.engine.groups.lanes.passed_over import lowest_bit
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.packing import (
     ID_BYTES,
@@ -54,6 +55,9 @@ _PENDING = Layout("16sBqqqqIqqB", 1)
 _LETTER = Layout("16s?qqqqB", 3)
 # Began ms, ended ms, consumer, how it ended, reason.
 _ATTEMPT = Layout("qq", 3)
+_MASKS = Layout("II")  # The group's index, and the number of masks that follow.
+_MASK = Layout("16s", 1)  # The node's first ID, bits.
+_ANY_BYTES = "surrogateescape"  # A setting may name a field that is not UTF-8.
 _NO_ID = bytes(ID_BYTES)
 
 GROUPS_MAX = 65_536  # A group takes far more memory than its record.
@@ -77,6 +81,40 @@ def read_groups(stream: Stream, reader: Reader, now_ms: int) -> None:
     _count_passed(stream)
 
 
+def write_masks(stream: Stream, _now_ms: int) -> Iterator[bytes]:
+    """Serialize the groups' passed-over entries."""
+    for index, group in enumerate(stream.groups.values()):
+        masks = group.passed_over.masks
+        if masks:
+            yield _MASKS.pack(index, len(masks))
+        for mask in masks:
+            bits = mask.bits.to_bytes(mask.bits.bit_length() + 7 >> 3, "little")
+            yield _MASK.pack(pack_id(mask.first), bits)
+
+
+def read_masks(stream: Stream, reader: Reader, _now_ms: int) -> None:
+    """Read the passed-over entries of groups that are loaded. Raises BadPayload,
+    LookupError or ValueError."""
+    groups = list(stream.groups.values())
+    while reader:
+        index, count = reader.read(_MASKS)
+        group = groups[index]
+        if group.passed_over.count or not count:
+            raise BadPayload
+        for _ in range(count):
+            first, bits = reader.read(_MASK)
+            group.restore_mask(unpack_id(first), int.from_bytes(bits, "little"))
+        low, high = group.passed_over.masks[0], group.passed_over.masks[-1]
+        known = sorted((*group.pending, *group.dead_letters.listed))
+        if (
+            low.node.id_at(lowest_bit(low.bits)) <= group.cursor
+            or high.node.id_at(high.bits.bit_length() - 1) > group.head
+            or group.passed_over.among(stream, known)
+        ):
+            raise BadPayload
+        group.store_all()
+
+
 def _write(group: Group, now_ms: int) -> Iterator[bytes]:
     letters = {**group.dead_letters.listed, **group.dead_letters.redriven}
     read = group.entries_read
@@ -94,7 +132,7 @@ def _write(group: Group, now_ms: int) -> Iterator[bytes]:
         group.name,
     )
     for setting in group.own_settings.items():
-        yield _SETTING.pack(*map(str.encode, setting))
+        yield _SETTING.pack(*[text.encode(errors=_ANY_BYTES) for text in setting])
     consumer_refs: dict[int, tuple[int, bytes]] = {}
     for consumer_index, consumer in enumerate(group.consumers.values(), 1):
         consumer_refs[consumer.number] = consumer_index, consumer.name
@@ -201,7 +239,7 @@ def _read(stream: Stream, reader: Reader, now_ms: int) -> Group:
         unpack_id(cursor),
         entries_read,
         reader.ids(ahead),
-        {name.decode(): value.decode() for name, value in own},
+        {name.decode(): value.decode(errors=_ANY_BYTES) for name, value in own},
         paused=paused,
         learned_visibility_ms=learned_ms,
     )

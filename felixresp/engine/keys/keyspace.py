@@ -51,6 +51,7 @@ from felixresp.engine.groups.applying import GROUP_CHANGES
 from felixresp.engine.groups.consumers.handouts import Connections, HandOut
 from felixresp.engine.groups.consumers.members import detach, drop_unused
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.lookahead import run_due
 from felixresp.engine.groups.lapses import expire, undo_delivery
 from felixresp.engine.groups.modes import AUTO, LEASE
 from felixresp.engine.groups.recovery import resume_group
@@ -439,6 +440,7 @@ class Keyspace:
             own = {"mode": self.settings.group_mode}
         group.record(Configured(group, own, False, 0, 0))
         group.activity.positioned_ms = self.now_ms
+        group.look_ahead()
         return group
 
     def destroy_group(self, group: Group) -> None:
@@ -478,7 +480,7 @@ class Keyspace:
         self.ledger.counts["expired_subkeys"] += count
 
     def expire_claims(self, now_ms: int) -> None:
-        """End the due claims and delays of one group per call.
+        """End the due claims and delays of one group per call, and fill its lanes.
 
         When none are left, run the ledger's sweeps. If very many groups or sweeps are
         due, the rest wait for the next call.
@@ -488,8 +490,9 @@ class Keyspace:
             left -= 1
             before = len(self.ledger.changes)
             expire(group, now_ms)
+            has_read = run_due(group, now_ms)
             group.rearm()
-            if len(self.ledger.changes) > before:
+            if has_read or len(self.ledger.changes) > before:
                 return  # Let the server wake this group's blocked readers first.
         while left and (swept := self.ledger.sweeps.pop(now_ms)) is not None:
             left -= 1

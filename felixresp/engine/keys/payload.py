@@ -24,7 +24,13 @@ from felixresp.engine.collections.types import COLLECTION_TYPES
 from felixresp.engine.errors import BadPayload, NotResident, TooLarge
 from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.ids import format_id
-from felixresp.engine.keys.group_payload import GROUPS_MAX, read_groups, write_groups
+from felixresp.engine.keys.group_payload import (
+    GROUPS_MAX,
+    read_groups,
+    read_masks,
+    write_groups,
+    write_masks,
+)
 from felixresp.engine.keys.packing import Layout, Reader, pack_id, unpack_id
 from felixresp.engine.keys.schedule_payload import (
     check_schedule,
@@ -324,6 +330,7 @@ _SECTIONS: dict[int, tuple[_Write, _Read]] = {
     6: (_write_unique, _read_unique),
     8: (write_schedule, read_schedule),
     9: (write_cron, read_cron),
+    12: (write_masks, read_masks),
 }
 
 

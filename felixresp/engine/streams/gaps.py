@@ -126,7 +126,8 @@ def note_added(stream: Stream, id_: EntryID) -> None:
 
     No head is above both ``heads_max`` and the last ID, so most appends skip this loop
     over perhaps a thousand groups. ``heads_max`` is MAX_ID while unknown, and MIN_ID
-    when all heads are within the stream, as they nearly always are.
+    when all heads are within the stream, as they nearly always are. A group whose lanes
+    are up to date sets it to MAX_ID too, to hear of the next entry.
     """
     heads_max = MIN_ID
     for group in stream.groups.values():
@@ -135,6 +136,7 @@ def note_added(stream: Stream, id_: EntryID) -> None:
             group.touch()
             group.count_passed(1)
             group.release_from(id_)
+        group.look_ahead()
     stream.heads_max = heads_max
 
 
@@ -256,6 +258,11 @@ def estimate(stream: Stream, id_: EntryID) -> int | None:
 
 def redis_lag(group: Group) -> int | None:
     """Return Redis's lag, the entries after the group's position; None if unknown."""
+    lag = _lag_above_head(group)
+    return None if lag is None else lag + group.passed_over.count
+
+
+def _lag_above_head(group: Group) -> int | None:
     stream, read = group.stream, group.entries_read
     if not stream.length:
         return 0

@@ -147,6 +147,22 @@ class Node(Evictable):
         stop = start + count if count < unread else self.count
         return ids[start:stop], entries[start:stop]
 
+    def id_at(self, position: int) -> EntryID:
+        """Return one ID of a resident node, without decoding its index."""
+        if self.ids is not None:
+            return self.ids[position]
+        assert self.index is not None
+        return int.from_bytes(self.index[16 * position : 16 * position + 16], "little")
+
+    def entry_at(self, position: int) -> bytes:
+        """Like id_at(), for the raw entry."""
+        if self.entries is not None:
+            return self.entries[position]
+        assert self.index is not None and self.payload is not None  # noqa: PT018
+        at = 16 * self.count + 4 * position
+        start = _offset_at(self.index, at - 4) if position else 0
+        return self.payload[start : _offset_at(self.index, at)]
+
     def lower(self, last: EntryID) -> None:
         """Clamp the IDs of deleted entries to ``last``, so that new IDs still
         ascend."""
@@ -178,6 +194,12 @@ class Node(Evictable):
         """Return the IDs and end offsets of a resident sealed node."""
         assert self.index is not None
         return decode_index(self.index, self.count)
+
+
+def _offset_at(index: bytes, at: int) -> int:
+    return index[at] + 256 * (
+        index[at + 1] + 256 * (index[at + 2] + 256 * index[at + 3])
+    )
 
 
 class View:

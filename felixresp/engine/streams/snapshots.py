@@ -115,6 +115,7 @@ class GroupSnapshot:
     consumers: Sequence[tuple[int, bytes, int, int]]
     dropped_consumers: Sequence[int]
     dropped_pending: Sequence[EntryID]  # Some may be pending again.
+    masks: dict[EntryID, int]  # Passed-over entries, by node; 0 to delete the record.
     pending: dict[EntryID, PendingRecord] = field(default_factory=dict)
     # ``dead`` is the DLQ, and ``histories`` has its attempt histories. Redriven letters
     # have left the DLQ and are kept until they are finished.

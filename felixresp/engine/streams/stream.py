@@ -457,16 +457,19 @@ class Stream(Value):
         self.length -= len(positions)
         ids = sorted(change.ids)
         holes = [(id_, 1) for id_ in ids]
+        nodes = {node: None for node, _ in positions}
         for group in self.groups.values():
             gone = bisect_right(ids, group.head)
             if gone:
                 group.touch()
                 group.count_passed(-gone)
+            if group.passed_over.count:
+                group.forget_deleted([(node, node.dead) for node in nodes])
             if gone < len(ids):
                 note_deleted(group, holes[gone:])
             if group.vanished is not None:
                 group.vanished.delete(ids)
-        return {node: None for node, _ in positions}
+        return nodes
 
     def apply_trimmed(self, change: Trimmed) -> None:
         before = change.before
@@ -479,7 +482,8 @@ class Stream(Value):
             mask = (1 << self.view(partial).position(before)) - 1 & ~partial.dead
         self.touch()
         removed = sum(node.live for node in self.nodes[:whole]) + mask.bit_count()
-        for node in self.nodes[:whole]:
+        dropped = self.nodes[:whole]
+        for node in dropped:
             self.drop_node(node)
         del self.nodes[:whole]
         if partial is not None and mask:
@@ -490,6 +494,11 @@ class Stream(Value):
                 group.touch()
             below = removed if group.head >= before else group.passed
             group.count_passed(-below)
+            if group.passed_over.count:
+                deleted = [(node, -1) for node in dropped]
+                group.forget_deleted(
+                    [*deleted, (partial, mask)] if partial else deleted
+                )
             if removed > below:
                 note_trimmed(group, first, before - 1, removed - below)
             if group.vanished is not None:

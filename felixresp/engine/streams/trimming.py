@@ -123,6 +123,7 @@ def apply_lost(change: Lost) -> None:
     stream.max_deleted_id = max(stream.max_deleted_id, node.last)
     for group in stream.groups.values():
         group.forget_vanished()
+        group.forget_deleted([(node, -1)])
         passed = group.passed
         if group.head >= node.last:
             group.touch()

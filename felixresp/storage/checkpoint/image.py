@@ -40,7 +40,8 @@ from felixresp.storage.formats.records import ValueSnapshot
 from felixresp.storage.formats.script_codec import decode_script, encode_script
 from felixresp.storage.formats.transit_codec import decode_parcel, encode_parcel
 
-_GROUP_TABLES = ("consumers", "pending", "dead")
+_EVICTED_TABLES = ("consumers", "pending", "dead")  # What an evicted group reloads.
+_GROUP_TABLES = (*_EVICTED_TABLES, "masks")
 _COLLECTION_TABLES = ("deltas", "chunks")
 _STREAM_TABLES = (
     "nodes",
@@ -163,7 +164,7 @@ def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
     """Reload evicted groups. Raises Corrupt."""
     for group in groups:
         key = records.group_key(group.stream.number, group.number)
-        rows = reader.prefetch(_GROUP_TABLES, key)
+        rows = reader.prefetch(_EVICTED_TABLES, key)
         try:
             _fill_groups(rows, {key: group}, key)
             group.mark_resident()
@@ -258,6 +259,9 @@ def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Gr
             number = int.from_bytes(key[8:], "big")
             group = records.decode_group(stream, number, data)
             stream.groups[group.name] = groups[key] = group
+    for key, data in reader.rows("masks"):
+        if (owner := groups.get(key[:16])) is not None:
+            owner.restore_mask(*records.decode_mask(key[16:], data))
     return groups
 
 
@@ -411,6 +415,12 @@ def _write_group(writer: Writer, stream: int, group: GroupSnapshot) -> None:
     for consumer, name, seen_ms, active_ms in group.consumers:
         key = records.consumer_key(stream, number, consumer)
         writer.put("consumers", key, records.encode_consumer(name, seen_ms, active_ms))
+    for first, bits in group.masks.items():
+        key = records.entry_key(stream, number, first)
+        if bits:
+            writer.put("masks", key, records.encode_mask(bits))
+        else:
+            writer.delete("masks", key)
     for id_ in group.dropped_pending:
         writer.delete("pending", records.entry_key(stream, number, id_))
     for id_, record in group.pending.items():

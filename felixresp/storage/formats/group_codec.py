@@ -25,8 +25,10 @@ from felixresp.engine.changes import (
     HandedBack,
     Lapsed,
     Passed,
+    ReadAhead,
     Redriven,
     Sought,
+    Taken,
     Tally,
 )
 from felixresp.engine.groups.consumers.handouts import Consumer
@@ -124,6 +126,59 @@ def _read_sought(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     _, number, head, read, passed, now_ms = _SOUGHT.unpack_from(data, at)
     counts = unpack_id(head), _decode_read(read), passed
     return Sought(targets.groups[number], *counts, now_ms), at + _SOUGHT.size
+
+
+# --- passed-over entries
+
+_MASKS: Final = Struct("<I")  # The number of masks.
+_MASK: Final = Struct("<16sI")  # Fields: the node's first id and the bits' length.
+
+
+def encode_bits(bits: int) -> bytes:
+    return bits.to_bytes(bits.bit_length() + 7 >> 3, "little")
+
+
+def _pack_masks(head: bytes, masks: dict[EntryID, int]) -> bytes:
+    parts = [head, _MASKS.pack(len(masks))]
+    for first, bits in masks.items():
+        packed = encode_bits(bits)
+        parts.append(_MASK.pack(pack_id(first), len(packed)))
+        parts.append(packed)
+    return b"".join(parts)
+
+
+def _read_masks(data: bytes, at: int) -> tuple[dict[EntryID, int], int]:
+    (count,) = _MASKS.unpack_from(data, at)
+    at += _MASKS.size
+    masks = {}
+    for _ in range(count):
+        first, length = _MASK.unpack_from(data, at)
+        at += _MASK.size + length
+        masks[unpack_id(first)] = int.from_bytes(data[at - length : at], "little")
+    return masks, at
+
+
+def _write_read_ahead(c: ReadAhead) -> bytes:
+    read = _encode_read(c.entries_read)
+    head = _MOVED.pack(c.KIND, c.target.number, pack_id(c.head), read, c.passed)
+    return _pack_masks(head, c.masks)
+
+
+def _read_read_ahead(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number, head, read, passed = _MOVED.unpack_from(data, at)
+    masks, end = _read_masks(data, at + _MOVED.size)
+    counts = unpack_id(head), _decode_read(read), passed
+    return ReadAhead(targets.groups[number], masks, *counts), end
+
+
+def _write_taken(c: Taken) -> bytes:
+    return _pack_masks(TARGET.pack(c.KIND, c.target.number), c.masks)
+
+
+def _read_taken(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
+    _, number = TARGET.unpack_from(data, at)
+    masks, end = _read_masks(data, at + TARGET.size)
+    return Taken(targets.groups[number], masks), end
 
 
 # --- its settings; records.py writes them too
@@ -458,6 +513,8 @@ GROUP_FORMATS: Formats = {
     GroupDestroyed: (write_target, _read_group_destroyed),
     GroupMoved: (_write_moved, _read_group_moved),
     Passed: (_write_moved, _read_passed),
+    ReadAhead: (_write_read_ahead, _read_read_ahead),
+    Taken: (_write_taken, _read_taken),
     Sought: (_write_sought, _read_sought),
     Configured: (_write_configured, _read_configured),
     ConsumerCreated: (_write_consumer_created, _read_consumer_created),

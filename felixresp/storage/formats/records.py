@@ -47,6 +47,7 @@ from felixresp.storage.formats.group_codec import (
     clamp_tally,
     decode_letter,
     decode_settings,
+    encode_bits,
     encode_letter,
     encode_settings,
 )
@@ -349,6 +350,14 @@ def decode_group(stream: Stream, number: int, data: bytes) -> Group:
         paused_ms=paused_ms,
     )
     return group
+
+
+def encode_mask(bits: int) -> bytes:
+    return _VERSION + encode_bits(bits)
+
+
+def decode_mask(first: bytes, data: bytes) -> tuple[EntryID, int]:
+    return unpack_id(first), int.from_bytes(data[1:], "little")
 
 
 def encode_consumer(name: bytes, seen_ms: int, active_ms: int) -> bytes:

@@ -59,7 +59,7 @@ def test_every_setting_of_a_group_is_shown(pending: Driver) -> None:
     ("patterns", "names"),
     [
         ("mode", ["mode"]),
-        ("MAX-A*", ["max-attempts", "max-acked-ahead-ranges"]),
+        ("MAX-A*", ["max-attempts", "max-acked-ahead-ranges", "max-age-ms"]),
         ("*-ms mode", None),
         ("foo", []),
         ("[", []),

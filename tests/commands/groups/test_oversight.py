@@ -182,6 +182,10 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
         "finished-rate": "0",
         "blocked-since": 0,
         "allowed": ["read", "ack", "pause", "redrive", "discard", "config", "nack"],
+        "keys": 0,
+        "keys-ready": 0,
+        "unseen": 0,
+        "expired": 0,
     }
     assert oldest == {
         "id": "1-1",
@@ -196,7 +200,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
 def test_a_description_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XGROUP DESCRIBE s g"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%28\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
+    assert wire.startswith(b"%32\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
     assert b"$14\r\noldest-pending\r\n%5\r\n$2\r\nid\r\n" in wire
 
 
@@ -327,6 +331,8 @@ def test_the_history_of_an_entry_says_who_held_it_and_how_that_ended(
         "user": "default",
         "until": WALL_MS + VISIBILITY_MS - 7,
         "last-reason": "slow",
+        "key": "",
+        "behind": None,
     }
 
 
@@ -393,7 +399,7 @@ def test_a_cursor_at_the_head_waits_for_nothing(pending: Driver) -> None:
 def test_an_explanation_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XEXPLAIN s g 1-1"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%11\r\n$2\r\nid\r\n$3\r\n1-1\r\n$5\r\nstate\r\n")
+    assert wire.startswith(b"%13\r\n$2\r\nid\r\n$3\r\n1-1\r\n$5\r\nstate\r\n")
     assert b"$7\r\nhistory\r\n*1\r\n%5\r\n$8\r\nconsumer\r\n$1\r\na\r\n" in wire
 
 

@@ -148,8 +148,10 @@ def sweep_soon(group: Group, now_ms: int) -> None:
 
 
 def begin_sweeps(group: Group, now_ms: int) -> None:
-    """Schedule the first sweep of a group loaded from a store or a RESTORE payload."""
+    """Schedule the first sweep and look-ahead of a group loaded from a store or a
+    RESTORE payload."""
     group.start(starting=bool(group.owed))
+    group.look_ahead()
     due_ms = now_ms + group.settings.group_consumer_expiry_ms
     if group.owed:
         group.sweep_at(min(due_ms, now_ms + _STARTING_MS))

@@ -11,13 +11,15 @@ class Activity:
     """Counts since the server started, and times in unix ms (0 for never)."""
 
     __slots__ = (
-        "_finished_at_sample", "_lapses_logged_ms", "at_limit_since_ms", "finished",
-        "lapsed_connected", "last_poll_ms", "polls_capped", "positioned_ms", "skipped",
+        "_finished_at_sample", "_lapses_logged_ms", "at_limit_since_ms", "expired",
+        "finished", "lapsed_connected", "last_poll_ms", "polls_capped", "positioned_ms",
+        "skipped",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.finished = 0  # Entries acknowledged, or delivered with NOACK.
         self.skipped = 0  # Entries deleted from the stream before they were finished.
+        self.expired = 0  # Entries finished because of max-age-ms.
         self.polls_capped = 0  # Polls refused at max-in-flight.
         self.lapsed_connected = 0  # Claims that expired with their worker connected.
         self.last_poll_ms = 0  # Empty polls count too.

@@ -11,6 +11,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.lanes.reports import first_passed_over, held_back_by
 from felixresp.engine.ids import EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
@@ -50,7 +51,7 @@ class EvictedCounts:
         self.letters = len(group.dead_letters.listed)
         self.dlq_rate = group.dead_letters.rate
         self.workers = len(group.consumers)
-        self.taken = group.stream.length - group.passed - _unread(group)
+        self.taken = _not_handed_out(group) - _unread(group)
 
 
 class GroupStatus:
@@ -64,6 +65,8 @@ class GroupStatus:
 
     def __init__(self, group: Group, now_ms: int, ahead_ms: int = 0) -> None:
         self.group = group
+        if group.gate is not None:
+            group.gate.tick(now_ms)
         counts = group.evicted_counts
         if counts is None:
             letters = group.dead_letters
@@ -77,8 +80,7 @@ class GroupStatus:
         else:
             self.owed, self.delayed, self.in_progress = counts.owed, 0, 0
             self.workers, self.dead_letters = counts.workers, counts.letters
-            above = group.stream.length - group.passed
-            self.unread = max(above - counts.taken, 0)
+            self.unread = max(_not_handed_out(group) - counts.taken, 0)
             self.waiting = self.unread + self.owed
             oldest, dlq_rate = counts.oldest, counts.dlq_rate
         if self.unread > 0:
@@ -154,7 +156,10 @@ class GroupStatus:
 
     def _too_slow(self, now_ms: int) -> State | None:
         """UNREAD if there are no workers, BEHIND if there are too few."""
-        if self._has_no_workers(now_ms):
+        reasons = held_back_by(self.group)
+        if b"rate" in reasons or b"breaker" in reasons:
+            return None  # The entries wait on purpose.
+        if b"keys" not in reasons and self._has_no_workers(now_ms):
             return State.UNREAD
         return State.BEHIND if self._is_behind() else None
 
@@ -188,6 +193,8 @@ def blocked_since(group: Group, reason: bytes) -> int:
         return _dead_letter_rate(group).newest_ms
     if reason == b"paused":
         return group.paused_ms
+    if reason == b"breaker" and group.gate is not None:
+        return group.gate.breaker.opened_ms
     return group.activity.at_limit_since_ms
 
 
@@ -211,10 +218,15 @@ def _dead_letter_rate(group: Group) -> DeadLetterRate:
     return counts.dlq_rate if counts else group.dead_letters.rate
 
 
+def _not_handed_out(group: Group) -> int:
+    """Count the entries above the head, and those passed over."""
+    return group.stream.length - group.passed + group.passed_over.count
+
+
 def _unread(group: Group) -> int:
     """Count the new entries. Entries taken out of order are assumed to still exist if
     checking would be slow or need a disk read."""
-    above = group.stream.length - group.passed
+    above = _not_handed_out(group)
     if group.head >= group.out_of_turn:
         return above
     letters = group.dead_letters
@@ -243,6 +255,8 @@ def _vanished(group: Group) -> int:
 def _first_new(group: Group) -> EntryID:
     """The ID of the first new entry. If that needs a disk read, return what the last
     checkpoint cached, or else an upper bound."""
+    if group.passed_over.count:
+        return first_passed_over(group)
     stream, head = group.stream, group.head
     known = next_known(stream, head)
     if known is not None:

@@ -1,0 +1,193 @@
+"""Choose a poll's entries from the lanes, one by one.
+
+Choosing moves lanes and uses up the rate per key, before it is known whether the
+entries' nodes are in memory. So every step can be undone, and a poll that has to load
+nodes asks for all of them and then makes the same choice again.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.claims import is_spent
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.gate import SLICES_MAX
+from felixresp.engine.groups.lanes.lanes import Lane, Lanes, Queue
+from felixresp.engine.groups.lanes.passed_over import Bits, Mask
+from felixresp.engine.groups.plans import Redelivery
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.gaps import may_be_gone
+from felixresp.engine.streams.nodes import Node
+
+_SLACK: Final = 32  # Items that have left, tolerated at the front of a queue.
+
+
+class _Step:
+    """One visit to a lane, with what is needed to undo it."""
+
+    __slots__ = ("after", "at", "before", "id", "is_given", "lane", "queue", "ring")
+
+    def __init__(self, lane: Lane) -> None:
+        self.lane = lane
+        self.ring, self.before, self.after = lane.ring, lane.before, lane.after
+        self.queue: Queue | None = None  # None if an owed entry was removed.
+        self.at = 0
+        self.id: EntryID = 0
+        self.is_given = False  # Else the entry was stale, deleted or out of attempts.
+
+
+class Choice:
+    """Up to ``limit`` entries: owed ones in ``again``, then new ones."""
+
+    __slots__ = (
+        "_group", "_lanes", "_missing", "_no_ack", "_now_ms", "_steps", "again",
+        "bytes_left", "entries", "ids", "limit", "skips_left", "taken",
+    )  # fmt: skip
+
+    def __init__(self, group: Group, lanes: Lanes, now_ms: int, no_ack: bool) -> None:
+        self._group = group
+        self._lanes = lanes
+        self._now_ms = now_ms
+        self._no_ack = no_ack
+        self._steps: list[_Step] = []
+        self._missing: dict[Node, None] = {}
+        self.limit = self.bytes_left = 0
+        self.skips_left = SLICES_MAX * max(group.ledger.lookahead_slice, 100)
+        self.again = Redelivery([], [], [], [])
+        self.ids: list[EntryID] = []
+        self.entries: list[bytes] = []
+        self.taken: Bits = {}
+
+    def _wants_more(self) -> bool:
+        return self.limit > 0 and self.bytes_left > 0 and self.skips_left > 0
+
+    def take_owed(self) -> None:
+        ring = self._lanes.rings[0]
+        while ring.first is not None and self._wants_more():
+            self._take_owed(ring.first)
+
+    def take_new(self) -> None:
+        """Take from the lanes without an owed entry, highest rank first."""
+        rings = self._lanes.rings
+        for at in range(1, len(rings)):
+            ring = rings[at]
+            while ring.first is not None and self._wants_more():
+                self._take_new(ring.first)
+
+    def take_probe(self) -> None:
+        """Prefer a new entry. One without a key need not wait for owed ones."""
+        self.take_new()
+        keyless = self._lanes.by_key.get(b"")
+        while keyless is not None and keyless.queues and self._wants_more():
+            self._take_new(keyless)
+
+    def _take_owed(self, lane: Lane) -> None:
+        group, again, step = self._group, self.again, _Step(lane)
+        id_ = step.id = lane.owed.pop(0)
+        spent = is_spent(group, group.tally(id_))
+        if spent and not may_be_gone(group.stream, id_):  # No need to read it.
+            again.spent.append(id_)
+        else:
+            try:
+                entry = group.stream.entry(id_)
+            except NotResident:
+                stream = group.stream
+                self._miss(stream.nodes[stream.node_index(id_)])
+                step.is_given = True
+            else:
+                if entry is None:
+                    again.gone.append(id_)
+                elif spent:
+                    again.spent.append(id_)
+                else:
+                    again.ids.append(id_)
+                    again.entries.append(entry)
+                    self.bytes_left -= len(entry)
+                    step.is_given = True
+        self._end(step)
+
+    def _take_new(self, lane: Lane) -> None:
+        step, queue = _Step(lane), lane.queues[-1]
+        step.queue, step.at = queue, queue.at
+        mask: Mask = queue.items[queue.at]
+        position: int = queue.items[queue.at + 1]
+        queue.at += 2
+        if queue.at == len(queue.items):
+            lane.queues.pop()
+        bit = 1 << position
+        if mask.bits & bit:
+            step.is_given = True
+            node = mask.node
+            if node.resident:
+                step.id, entry = node.id_at(position), node.entry_at(position)
+                self.ids.append(step.id)
+                self.entries.append(entry)
+                self.bytes_left -= len(entry)
+                self.taken[mask.first] = self.taken.get(mask.first, 0) | bit
+            else:
+                self._miss(node)
+        self._end(step)
+
+    def _miss(self, node: Node) -> None:
+        self._missing[node] = None
+        self.bytes_left -= node.listpack_bytes // node.count
+
+    def _end(self, step: _Step) -> None:
+        """Send a lane that gave an entry to the back, if it is still open."""
+        lanes, lane = self._lanes, step.lane
+        self._steps.append(step)
+        if step.is_given:
+            self.limit -= 1
+            if not self._no_ack:
+                lane.in_flight += 1
+            if lanes.key_rate.count and lane.key:
+                lanes.key_rate.charge(lane.key, self._now_ms)
+            lanes.unlink(lane)
+        else:
+            self.skips_left -= 1
+        lanes.place(lane)
+
+    def undo(self) -> None:
+        lanes = self._lanes
+        while self._steps:
+            step = self._steps.pop()
+            lane, queue = step.lane, step.queue
+            if queue is None:
+                lane.owed.insert(0, step.id)
+            else:
+                if queue.at == len(queue.items):
+                    lane.queues.append(queue)
+                queue.at = step.at
+            if step.is_given and not self._no_ack:
+                lane.in_flight -= 1
+            if step.is_given and lanes.key_rate.count and lane.key:
+                lanes.key_rate.refund()
+            assert step.ring is not None
+            lanes.unlink(lane)
+            lanes.link(lane, step.ring, step.before, step.after)
+            lanes.place(lane)
+
+    def commit(self) -> None:
+        """Make the choice final, or undo it and raise NotResident."""
+        if self._missing:
+            self.undo()
+            raise NotResident(self._group.stream, list(self._missing))
+        lanes = self._lanes
+        for step in self._steps:
+            queue = step.queue
+            if queue is None:
+                del lanes.owing[step.id]
+            else:
+                lanes.hints -= 1
+                if step.at + 2 == len(queue.items):
+                    lanes.queues -= 1
+            if step.is_given and not self._no_ack:
+                lanes.flying[step.id] = step.lane
+            else:
+                lanes.drop_if_unused(step.lane)
+        for step in self._steps:
+            queue = step.queue
+            if queue is not None and queue.at > _SLACK + (len(queue.items) >> 2):
+                del queue.items[: queue.at]
+                queue.at = 0

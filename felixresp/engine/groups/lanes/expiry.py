@@ -1,0 +1,87 @@
+"""Finish the new and owed entries that are older than the group's max-age-ms."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from felixresp.engine.changes import Finished, Passed
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.gate import Gate
+from felixresp.engine.groups.lanes.passed_over import count_bits
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.gaps import estimate
+
+_OWED_MAX: Final = 5000  # Per call, as is the number of masks.
+_MASKS_MAX: Final = 2000
+
+
+def expire_aged(gate: Gate, wall_ms: int) -> bool:
+    """Return False if some old entries are left for the next call.
+
+    Raises NotResident, possibly after some have expired.
+    """
+    group = gate.group
+    before = wall_ms - group.settings.group_max_age_ms << 64
+    if before <= 0:
+        return True
+    if not _expire_owed(gate, before):
+        return False
+    masks = group.passed_over.below(group.stream, before, _MASKS_MAX)
+    if masks:
+        group.take_finished(masks)
+        _count(group, count_bits(masks))
+        if len(masks) == _MASKS_MAX:
+            return False
+    if group.head < before and group.stream.length > group.passed:
+        _expire_unread(group, before)
+    return True
+
+
+def _expire_owed(gate: Gate, before: EntryID) -> bool:
+    group = gate.group
+    ids: list[EntryID] = []
+    for id_ in group.owed_from(gate.aged_until):
+        if id_ >= before or len(ids) == _OWED_MAX:
+            break
+        gate.aged_until = id_ + 1
+        if id_ not in group.dead_letters.redriven:
+            ids.append(id_)
+    if ids:
+        group.record(Finished(group, ids))
+        _count(group, len(ids))
+    return len(ids) < _OWED_MAX
+
+
+def _expire_unread(group: Group, before: EntryID) -> None:
+    """Move the head to the last old entry. Reads the nodes at both ends only."""
+    stream, head = group.stream, group.head
+    nodes, count, last = stream.nodes, 0, head
+    start = stream.node_index(head) if head >= nodes[0].first else 0
+    for at in range(start, len(nodes)):
+        node = nodes[at]
+        if node.first >= before:
+            break
+        if node.last <= head:
+            continue
+        live, top = node.live, node.last
+        if top >= before:
+            view = stream.view(node)
+            live, top = view.live_until(before - 1), view.ids[view.position(before) - 1]
+        if node.first <= head:
+            live -= stream.view(node).live_until(head)
+        if live:
+            count, last = count + live, top
+    if not count:
+        return
+    read, unread = group.entries_read, group.unread
+    if read is None or stream.max_deleted_id >= head or head < stream.first_id():
+        read = estimate(stream, last)
+    else:
+        read += count
+    group.record(Passed(group, last, read, group.passed + count))
+    _count(group, unread - group.unread)
+
+
+def _count(group: Group, entries: int) -> None:
+    group.activity.expired += entries
+    group.ledger.counts["entries_expired"] += entries

@@ -1,0 +1,61 @@
+"""Read an entry's key and priority from its raw bytes."""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import Final
+
+PRIORITY_MAX: Final = 100
+_KEY_BYTES_MAX: Final = 32
+_CR: Final = 13
+_ZERO: Final = 48
+_PRIORITIES: Final = {b"%d" % n: n for n in range(-PRIORITY_MAX, PRIORITY_MAX + 1)}
+
+
+def value_of(entry: bytes, name: bytes) -> bytes:
+    """The value of the entry's first field of that name; empty if there is none."""
+    at, end, is_name, is_found = 5, len(entry), True, False  # After "*2\r\n$".
+    is_id = True
+    while at < end:
+        length = 0
+        while entry[at] != _CR:
+            length = 10 * length + entry[at] - _ZERO
+            at += 1
+        start = at + 2
+        at = start + length + 3  # Skip \r\n and the next type byte.
+        if is_id:  # The number of fields follows.
+            while entry[at] != _CR:
+                at += 1
+            at += 3
+            is_id = False
+        elif is_found:
+            return entry[start : start + length]
+        else:
+            if is_name and length == len(name):
+                is_found = entry[start : start + length] == name
+            is_name = not is_name
+    return b""
+
+
+def key_of(entry: bytes, name: bytes) -> bytes:
+    """The entry's key; empty for none. A long one is replaced by a hash, which is
+    longer than any key that is kept."""
+    key = value_of(entry, name) if name else b""
+    if len(key) <= _KEY_BYTES_MAX:
+        return key
+    return blake2b(key, digest_size=_KEY_BYTES_MAX + 1).digest()
+
+
+def priority_of(entry: bytes, name: bytes) -> int:
+    """The entry's priority, clamped; 0 if it is missing or no whole number."""
+    text = value_of(entry, name) if name else b""
+    if not text:
+        return 0
+    priority = _PRIORITIES.get(text)
+    if priority is not None:
+        return priority
+    digits = text[1:] if text[0] in b"+-" else text
+    if not digits.isdigit():
+        return 0
+    size = min(int(digits.lstrip(b"0")[:4] or b"0"), PRIORITY_MAX)
+    return -size if text.startswith(b"-") else size

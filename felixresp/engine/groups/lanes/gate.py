@@ -1,0 +1,238 @@
+"""What decides when a group's entries go out: lanes, rates, the breaker, an age limit.
+
+Only a group with one of these settings has a gate. Nothing in it is stored. Its lanes
+are built by lookahead.py, and polls pass through it in planning.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from felixresp.config import Settings
+from felixresp.engine.due import NEVER
+from felixresp.engine.groups.lanes.lanes import Lanes
+from felixresp.engine.groups.lanes.pace import Breaker, KeyRate, Rate
+from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+
+_FLOOR_BYTES: Final = 4096  # Each group may use this much, whatever the others use.
+_SOON_MS: Final = 5  # Busy workers read ahead in their polls before the timer does.
+_RETRY_MS: Final = 1000  # While other groups use the server's look-ahead memory.
+SLICES_MAX: Final = 10  # Cheap steps do up to this many slices of work at once.
+
+
+def needs_gate(settings: Settings) -> bool:
+    return bool(
+        settings.group_key_field
+        or settings.group_priority_field
+        or settings.group_max_age_ms
+        or settings.group_rate != "none"
+        or settings.group_breaker != "none"
+    )
+
+
+class Gate:
+    """One group's lanes and limits. ``lanes`` is None until they are first needed."""
+
+    __slots__ = (
+        "_counted_bytes", "_shape", "added", "aged_until", "breaker", "group",
+        "has_lanes", "key_field", "key_rate", "lanes", "now_ms", "prepared_for",
+        "priority_field", "rate",
+    )  # fmt: skip
+
+    def __init__(self, group: Group) -> None:
+        self.group = group
+        self.key_field = self.priority_field = b""
+        self.has_lanes = False
+        self.lanes: Lanes | None = None
+        self._shape = ("", "", 0, "")  # The settings that the lanes were built for.
+        self.rate = Rate()
+        self.key_rate = KeyRate()
+        self.breaker = Breaker()
+        self.now_ms = 0  # The latest time that the gate was told.
+        self.added = 0  # The stream's entries_added at the last look-ahead.
+        self.aged_until: EntryID = MIN_ID  # No owed entry below this can expire.
+        self.prepared_for = -1  # The command whose poll has read ahead.
+        self._counted_bytes = 0  # This group's part of Ledger.lookahead_bytes.
+
+    def configure(self, settings: Settings) -> None:
+        key, priority = settings.group_key_field, settings.group_priority_field
+        self.key_field = key.encode("utf-8", "surrogateescape")
+        self.priority_field = priority.encode("utf-8", "surrogateescape")
+        self.has_lanes = bool(key or priority)
+        key_rate = settings.group_key_rate if key else "none"
+        self.rate.configure(settings.group_rate)
+        self.key_rate.configure(key_rate)
+        self.breaker.configure(settings.group_breaker)
+        if not self.breaker.count:
+            self.close_breaker()
+        shape = key, priority, settings.group_key_max_in_flight, key_rate
+        if shape != self._shape:
+            self._shape = shape
+            self.drop_lanes()
+
+    # --- lanes and their memory
+
+    def build_lanes(self) -> Lanes:
+        group = self.group
+        lanes = Lanes(group.settings.group_key_max_in_flight, self.key_rate)
+        lanes.unknown.extend(group.pending)
+        group.passed_over.rewind()
+        group.ledger.lookahead_groups += 1
+        self.lanes, self.added = lanes, group.stream.entries_added
+        return lanes
+
+    def drop_lanes(self) -> None:
+        if self.lanes is not None:
+            self.lanes.dissolve()
+            self.lanes = None
+            self.group.ledger.lookahead_groups -= 1
+            self.count_memory()
+
+    def count_memory(self) -> int:
+        """Return the group's look-ahead memory, and update the server's total."""
+        lanes = self.lanes
+        size = 0 if lanes is None else lanes.memory_bytes + self.key_rate.memory_bytes
+        self.group.ledger.lookahead_bytes += size - self._counted_bytes
+        self._counted_bytes = size
+        return size
+
+    def free_bytes(self, lanes: Lanes) -> int:
+        """The memory that the lanes may still take.
+
+        The last quarter of the server's is for groups below an equal share.
+        """
+        size, ledger = self.count_memory(), self.group.ledger
+        total, total_max = ledger.lookahead_bytes, ledger.settings.lookahead_max_bytes
+        share = total_max // ledger.lookahead_groups
+        shared = max(total_max // 4 * 3 - total, min(share - size, total_max - total))
+        own = self.group.settings.group_max_lookahead_bytes - size
+        return min(own, max(shared, _FLOOR_BYTES - lanes.memory_bytes))
+
+    @property
+    def unseen(self) -> int:
+        """The entries that are still to be read into lanes."""
+        group = self.group
+        over = group.passed_over
+        masked = over.count if self.lanes is None else over.unseen
+        return masked + group.stream.length - group.passed
+
+    def needs_sweep(self, lanes: Lanes) -> bool:
+        """Whether dropping the stale hints is worth a pass over all lanes."""
+        if lanes.is_sweeping:
+            return True
+        over = self.group.passed_over
+        stale = lanes.hints - over.count + over.unseen
+        if stale <= 0:
+            return False
+        size = lanes.hints + len(lanes.by_key)
+        is_small = size <= self.group.ledger.lookahead_slice
+        return is_small or stale * (4 if self.free_bytes(lanes) > 0 else 16) > size
+
+    def has_work(self) -> bool:
+        """Whether the look-ahead could go on now."""
+        lanes = self.lanes
+        if lanes is None:
+            return self.has_lanes and self.group.resident
+        if lanes.unknown or self.needs_sweep(lanes):
+            return True
+        return self.unseen > 0 and self.free_bytes(lanes) > 0
+
+    # --- what the group tells its gate
+
+    def follow(self, ids: Iterable[EntryID]) -> None:
+        """Note that these pending entries changed state, or were finished."""
+        lanes = self.lanes
+        if lanes is not None:
+            lanes.follow(self.group, ids)
+            if lanes.unknown:
+                self.look_soon()
+
+    def note_owed(self, ids: list[EntryID]) -> None:
+        redriven = self.group.dead_letters.redriven
+        for id_ in ids:
+            if id_ < self.aged_until and id_ not in redriven:
+                self.aged_until = id_
+        self.follow(ids)
+
+    def note_failures(self, count: int, now_ms: int) -> None:
+        breaker = self.breaker
+        if breaker.fail(count, now_ms):
+            self.group.ledger.notices.append(
+                f"{self.group}: its circuit breaker is open after {breaker.failures}"
+                f" failures in a row: one entry goes out every {breaker.pause_ms} ms"
+                f" until one is acknowledged"
+            )
+
+    def close_breaker(self) -> None:
+        if self.breaker.reset():
+            self.group.ledger.notices.append(
+                f"{self.group}: its circuit breaker is closed again"
+            )
+            if self.group.starved:
+                self.group.ready()
+
+    # --- time
+
+    def tick(self, now_ms: int) -> None:
+        """Let past hand-outs leave the rates' windows, which opens lanes."""
+        self.now_ms = max(self.now_ms, now_ms)
+        if self.rate.count:
+            self.rate.tick(now_ms)
+        key_rate, lanes = self.key_rate, self.lanes
+        left = SLICES_MAX * max(self.group.ledger.lookahead_slice, 100)
+        while left and key_rate.next_ms <= now_ms:
+            left -= 1
+            key = key_rate.pop()
+            if lanes is not None and (lane := lanes.by_key.get(key)) is not None:
+                lanes.place(lane)
+
+    def room(self) -> int:
+        """How many entries the rate and the breaker let go."""
+        if self.key_rate.memory_bytes >= self.group.settings.group_max_lookahead_bytes:
+            return 0
+        return min(self.rate.room, self.breaker.room(self.now_ms))
+
+    def charge(self, count: int) -> None:
+        """Count what a poll handed out."""
+        if self.rate.count:
+            self.rate.charge(count, self.now_ms)
+        if self.breaker.is_open:
+            self.breaker.since_ms = self.now_ms
+
+    def is_shut(self) -> bool:
+        """Whether no new or owed entry may go, however far a poll reads ahead."""
+        if not self.room():
+            return True
+        lanes = self.lanes
+        return lanes is not None and not lanes.ready and not self.has_work()
+
+    def look_soon(self) -> None:
+        """Have the group's timer go on with the look-ahead."""
+        if self.has_lanes:
+            self.group.arm_at(self.now_ms + _SOON_MS)
+
+    def arm(self, *, is_urgent: bool = False) -> None:
+        """Set the group's timer for the next look-ahead, and for when refused polls
+        may get something."""
+        group, due_ms = self.group, self.key_rate.last_ms
+        if group.starved:
+            due_ms = self.key_rate.next_ms
+            if not self.rate.room:
+                due_ms = min(due_ms, self.rate.next_ms)
+            if not self.breaker.room(self.now_ms):
+                due_ms = min(due_ms, self.breaker.probe_ms)
+        if self.has_work():
+            due_ms = min(due_ms, self.now_ms + (0 if is_urgent else _SOON_MS))
+        elif self.lanes is not None:
+            size = self.count_memory()
+            if not self.unseen:
+                group.stream.heads_max = MAX_ID  # The next XADD calls look_soon().
+            elif size < group.settings.group_max_lookahead_bytes:
+                due_ms = min(due_ms, self.now_ms + _RETRY_MS)
+        if due_ms != NEVER:
+            group.arm_at(due_ms)

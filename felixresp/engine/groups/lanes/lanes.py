@@ -1,0 +1,286 @@
+"""A group's lanes: its waiting entries by key, and the order in which keys take turns.
+
+A lane is open if its key is within its limits. Each open lane with work stands in the
+ring of its rank. A lane refers to a new entry by mask and position, so choosing reads
+no node. Such a reference is a hint: the entry waits only while its bit is set.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections import deque
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final
+
+from felixresp.engine.due import NEVER
+from felixresp.engine.groups.lanes.fields import PRIORITY_MAX
+from felixresp.engine.groups.lanes.pace import KeyRate
+from felixresp.engine.groups.lanes.passed_over import Mask
+from felixresp.engine.ids import EntryID
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+
+# Memory for a waiting entry, and for a queue with its lane and key.
+ENTRY_BYTES: Final = 28
+QUEUE_BYTES: Final = 520
+_SAMPLE: Final = 32  # Lanes that available() looks at.
+
+
+class Ring:
+    """The open lanes of one rank, as a linked list. The first has stood longest."""
+
+    __slots__ = ("first", "last", "rank")
+
+    def __init__(self, rank: int) -> None:
+        self.rank = rank
+        self.first: Lane | None = None
+        self.last: Lane | None = None
+
+
+class Queue:
+    """The new entries of one key and priority, ascending.
+
+    ``items`` has a mask and a position for each. Those before ``at`` have left.
+    """
+
+    __slots__ = ("at", "items", "ring")
+
+    def __init__(self, ring: Ring) -> None:
+        self.ring = ring
+        self.items: list[Any] = []
+        self.at = 0
+
+
+class Lane:
+    """The entries of one key. The empty key is that of entries without one."""
+
+    __slots__ = (
+        "after", "before", "in_flight", "is_blocked", "key", "owed", "queues", "ring",
+    )  # fmt: skip
+
+    def __init__(self, key: bytes) -> None:
+        self.key = key
+        self.queues: list[Queue] = []  # By ascending priority; none is empty.
+        self.owed: list[EntryID] = []  # Ascending.
+        self.in_flight = 0  # Claimed or delayed.
+        self.is_blocked = False  # It has work, but is not open.
+        self.ring: Ring | None = None
+        self.before: Lane | None = None
+        self.after: Lane | None = None
+
+
+class Lanes:
+    """All lanes of one group."""
+
+    __slots__ = (
+        "_sweep_end", "_unswept", "blocked", "by_key", "flying", "hints",
+        "in_flight_max", "key_rate", "owing", "queues", "ready", "rings", "unknown",
+    )  # fmt: skip
+
+    def __init__(self, in_flight_max: int, key_rate: KeyRate) -> None:
+        self.in_flight_max = in_flight_max or NEVER
+        self.key_rate = key_rate
+        self.by_key: dict[bytes, Lane] = {}
+        self.rings = [Ring(PRIORITY_MAX + 1)]  # Highest first: lanes with owed entries.
+        # The lane of each pending entry: in flight, owed, or its key is not read yet.
+        self.flying: dict[EntryID, Lane] = {}
+        self.owing: dict[EntryID, Lane] = {}
+        self.unknown: deque[EntryID] = deque()
+        self.ready = self.blocked = 0  # Lanes with work that are open, and the others.
+        self.hints = self.queues = 0
+        self._unswept: list[tuple[Lane, Queue]] = []
+        self._sweep_end = NEVER  # In the last of them; the items above are swept.
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory for new entries. That for pending ones has their limits."""
+        return ENTRY_BYTES * self.hints + QUEUE_BYTES * self.queues
+
+    def lane(self, key: bytes) -> Lane:
+        lane = self.by_key.get(key)
+        if lane is None:
+            lane = self.by_key[key] = Lane(key)
+        return lane
+
+    def allowance(self, lane: Lane) -> int:
+        """How many more entries the lane's limits let go."""
+        if not lane.key:
+            return NEVER
+        left = self.in_flight_max - lane.in_flight
+        return min(left, self.key_rate.room(lane.key)) if self.key_rate.count else left
+
+    def available(self) -> int:
+        """Estimate how many entries may go now, from the first open lanes."""
+        entries = seen = 0
+        for ring in self.rings:
+            lane = ring.first
+            while lane is not None and seen < _SAMPLE:
+                work = len(lane.owed)
+                for queue in lane.queues:
+                    work += len(queue.items) - queue.at >> 1
+                entries += min(work, self.allowance(lane))
+                seen += 1
+                lane = lane.after
+        return entries * self.ready // max(seen, 1)
+
+    # --- rings
+
+    def place(self, lane: Lane) -> None:
+        """Put the lane in the ring of its rank, at the back, unless it is there."""
+        ring: Ring | None = None
+        is_blocked = False
+        if lane.owed or lane.queues:
+            is_blocked = self.allowance(lane) <= 0
+            if not is_blocked:
+                ring = self.rings[0] if lane.owed else lane.queues[-1].ring
+        if is_blocked != lane.is_blocked:
+            lane.is_blocked = is_blocked
+            self.blocked += 1 if is_blocked else -1
+        if ring is not lane.ring:
+            self.unlink(lane)
+            if ring is not None:
+                self.link(lane, ring, ring.last, None)
+
+    def link(
+        self, lane: Lane, ring: Ring, before: Lane | None, after: Lane | None
+    ) -> None:
+        lane.ring, lane.before, lane.after = ring, before, after
+        if before is None:
+            ring.first = lane
+        else:
+            before.after = lane
+        if after is None:
+            ring.last = lane
+        else:
+            after.before = lane
+        self.ready += 1
+
+    def unlink(self, lane: Lane) -> None:
+        ring, before, after = lane.ring, lane.before, lane.after
+        if ring is None:
+            return
+        if before is None:
+            ring.first = after
+        else:
+            before.after = after
+        if after is None:
+            ring.last = before
+        else:
+            after.before = before
+        lane.ring = lane.before = lane.after = None
+        self.ready -= 1
+
+    def dissolve(self) -> None:
+        """Break the reference cycles, so that dropping the lanes frees them."""
+        for ring in self.rings:
+            while ring.first is not None:
+                self.unlink(ring.first)
+
+    def drop_if_unused(self, lane: Lane) -> None:
+        if not (lane.in_flight or lane.queues or lane.owed):
+            self.by_key.pop(lane.key, None)
+
+    # --- new entries
+
+    def add(self, key: bytes, priority: int, mask: Mask, position: int) -> None:
+        """Append a new entry to its lane."""
+        lane = self.lane(key)
+        queues, at = lane.queues, len(lane.queues)
+        while at and queues[at - 1].ring.rank > priority:
+            at -= 1
+        if at and queues[at - 1].ring.rank == priority:
+            queue = queues[at - 1]
+        else:
+            queue = Queue(self._ring(priority))
+            queues.insert(at, queue)
+            self.queues += 1
+            self.place(lane)
+        queue.items.append(mask)
+        queue.items.append(position)
+        self.hints += 1
+
+    def _ring(self, rank: int) -> Ring:
+        rings, at = self.rings, 1
+        while at < len(rings) and rings[at].rank > rank:
+            at += 1
+        if at == len(rings) or rings[at].rank != rank:
+            rings.insert(at, Ring(rank))
+        return rings[at]
+
+    # --- pending entries
+
+    def follow(self, group: Group, ids: Iterable[EntryID]) -> None:
+        """Bring the lanes up to date with the state of these entries in the group."""
+        pending, owed = group.pending, group.owed
+        for id_ in ids:
+            is_pending = id_ in pending
+            is_owed = is_pending and id_ in owed
+            if is_pending and id_ in (self.owing if is_owed else self.flying):
+                continue
+            lane = self.flying.pop(id_, None)
+            if lane is not None:
+                lane.in_flight -= 1
+            elif (lane := self.owing.pop(id_, None)) is not None:
+                del lane.owed[bisect_left(lane.owed, id_)]
+            if lane is None:
+                if is_pending:
+                    self.unknown.append(id_)
+            elif is_pending:
+                self.hold(lane, id_, is_owed=is_owed)
+            else:
+                self.place(lane)
+                self.drop_if_unused(lane)
+
+    def hold(self, lane: Lane, id_: EntryID, *, is_owed: bool) -> None:
+        """Count a pending entry for its lane."""
+        if is_owed:
+            insort(lane.owed, id_)
+            self.owing[id_] = lane
+        else:
+            lane.in_flight += 1
+            self.flying[id_] = lane
+        self.place(lane)
+
+    # --- stale hints
+
+    @property
+    def is_sweeping(self) -> bool:
+        return bool(self._unswept)
+
+    def sweep(self, count: int) -> None:
+        """Check about ``count`` more hints and drop the stale ones. A sweep goes over
+        all queues, each from its end, as polls take from the front meanwhile."""
+        if not self._unswept:
+            lanes = reversed(self.by_key.values())
+            self._unswept = [(lane, queue) for lane in lanes for queue in lane.queues]
+        while self._unswept and count > 0:
+            lane, queue = self._unswept[-1]
+            end = max(min(self._sweep_end, len(queue.items)), queue.at)
+            start = max(end - 2 * count, queue.at)
+            self._filter(lane, queue, start, end)
+            count -= 1 + (end - start >> 1)
+            self._sweep_end = start
+            if start == queue.at:
+                self._unswept.pop()
+                self._sweep_end = NEVER
+
+    def _filter(self, lane: Lane, queue: Queue, start: int, end: int) -> None:
+        items = queue.items
+        kept: list[Any] = []
+        for at in range(start, end, 2):
+            mask: Mask = items[at]
+            position: int = items[at + 1]
+            if mask.bits >> position & 1:
+                kept.append(mask)
+                kept.append(position)
+        if len(kept) == end - start:
+            return
+        self.hints -= end - start - len(kept) >> 1
+        items[start:end] = kept
+        if len(items) == queue.at:
+            lane.queues.remove(queue)
+            self.queues -= 1
+            self.place(lane)
+            self.drop_if_unused(lane)

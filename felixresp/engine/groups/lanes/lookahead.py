@@ -1,0 +1,209 @@
+"""Fill a group's lanes, a slice at a time, in polls and by the group's timer.
+
+New lanes first get the keys of the pending entries, then the passed-over entries, then
+those above the head. A step raises NotResident before it changes anything.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from felixresp.engine.changes import ReadAhead
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.applying import apply_read_ahead
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.fields import key_of, priority_of
+from felixresp.engine.groups.lanes.gate import SLICES_MAX, Gate
+from felixresp.engine.groups.lanes.lanes import ENTRY_BYTES, QUEUE_BYTES, Lanes
+from felixresp.engine.groups.lanes.passed_over import Bits
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.cache import evicted_nodes, need
+from felixresp.engine.streams.gaps import entries_read_after, fitting
+from felixresp.engine.streams.nodes import Node
+from felixresp.engine.streams.stream import Stream
+
+_SLICE_BYTES: Final = 4 * 1024 * 1024
+
+
+def run_due(group: Group, now_ms: int) -> bool:
+    """Do a slice of the gate's background work, and wake the readers that it lets go
+    on. Returns whether there was any. Raises NotResident."""
+    gate = group.gate
+    if gate is None:
+        return False
+    gate.tick(now_ms)
+    has_work = gate.has_work()
+    if has_work:
+        read_ahead(gate)
+    if group.starved and not gate.is_shut():
+        group.ready()
+    return has_work
+
+
+def read_ahead(gate: Gate) -> Lanes:
+    """Read one slice into the lanes, plus what was appended since the last one.
+
+    Raises NotResident.
+    """
+    group = gate.group
+    stream, size = group.stream, group.ledger.lookahead_slice
+    lanes = gate.lanes or gate.build_lanes()
+    left = size + min(max(stream.entries_added - gate.added, 0), SLICES_MAX * size)
+    if gate.needs_sweep(lanes):
+        lanes.sweep(SLICES_MAX * size)
+    # All nodes are asked for before the first step, so that a second try does the same.
+    ids = _unknown_ids(gate, lanes, left) if lanes.unknown else []
+    left = 0 if len(ids) < len(lanes.unknown) else left - len(ids)
+    free_bytes = gate.free_bytes(lanes)
+    left = min(left, -(-free_bytes // ENTRY_BYTES))
+    nodes = _unseen_nodes(group, left) if left > 0 else []
+    if nodes:
+        stream.first_id()  # For entries-read.
+    if ids:
+        _read_pending(gate, lanes, ids)
+    if nodes:
+        reading = _Reading(gate, lanes, left, free_bytes)
+        if group.passed_over.unseen:
+            reading.read_passed_over(nodes)
+        if not group.passed_over.unseen:
+            reading.read_new(nodes)
+    gate.added = stream.entries_added
+    return lanes
+
+
+def _unknown_ids(gate: Gate, lanes: Lanes, count: int) -> list[EntryID]:
+    """The next pending IDs whose keys are to be read. Raises NotResident."""
+    ids = list(islice(lanes.unknown, count))
+    if gate.key_field:
+        stream = gate.group.stream
+        del ids[fitting(stream, ids, _SLICE_BYTES)[0] :]
+        need(stream, ids)
+    return ids
+
+
+def _read_pending(gate: Gate, lanes: Lanes, ids: list[EntryID]) -> None:
+    group, field = gate.group, gate.key_field
+    for id_ in ids:
+        lanes.unknown.popleft()
+        if id_ in group.pending and id_ not in lanes.flying and id_ not in lanes.owing:
+            entry = group.stream.entry(id_) if field else None
+            lane = lanes.lane(b"" if entry is None else key_of(entry, field))
+            lanes.hold(lane, id_, is_owed=id_ in group.owed)
+
+
+def _unseen_nodes(group: Group, count: int) -> list[Node]:
+    """The nodes that hold the next ``count`` unseen entries. Raises NotResident."""
+    stream, over, head = group.stream, group.passed_over, group.head
+    nodes: list[Node] = []
+    bytes_left, is_cold = _SLICE_BYTES, False
+    index = over.index_from(over.next_first) if over.unseen else len(over.masks)
+    at = _index_above(stream, head) if stream.length > group.passed else -1
+    while count > 0 and bytes_left > 0:
+        if index < len(over.masks):
+            mask = over.masks[index]
+            index += 1
+            seen = over.next_bit if mask.first == over.next_first else 0
+            node, found = mask.node, (mask.bits >> seen).bit_count()
+        elif 0 <= at < len(stream.nodes):
+            node = stream.nodes[at]
+            at += 1
+            found = node.live if node.first > head else 0
+        else:
+            break
+        if node.live and not (nodes and nodes[-1] is node):
+            nodes.append(node)
+            is_cold = is_cold or not node.resident
+            if len(nodes) > 1:  # The first may be seen to its end.
+                bytes_left -= node.listpack_bytes
+        count -= found
+    if is_cold:
+        raise NotResident(stream, evicted_nodes(nodes, 2**62, 2**62))
+    return nodes
+
+
+def _index_above(stream: Stream, id_: EntryID) -> int:
+    """The index of the first node that ends above ``id_``."""
+    if id_ < stream.nodes[0].first:
+        return 0
+    at = stream.node_index(id_)
+    return at if stream.nodes[at].last > id_ else at + 1
+
+
+class _Reading:
+    """One slice, which ends after ``left`` entries or when the memory is used up."""
+
+    __slots__ = ("_bytes_max", "_gate", "_lanes", "_left")
+
+    def __init__(self, gate: Gate, lanes: Lanes, left: int, free_bytes: int) -> None:
+        self._gate = gate
+        self._lanes = lanes
+        self._left = left
+        self._bytes_max = lanes.memory_bytes + free_bytes
+
+    def _is_over(self) -> bool:
+        return self._left <= 0 or self._lanes.memory_bytes >= self._bytes_max
+
+    def read_passed_over(self, nodes: list[Node]) -> None:
+        gate = self._gate
+        stream, over = gate.group.stream, gate.group.passed_over
+        for node in nodes:
+            bits = over.bits_of(node)
+            if not bits:
+                return
+            mask, view = over.of(node.first), stream.view(node)
+            start = over.next_bit if node.first == over.next_first else 0
+            for position in range(start, bits.bit_length()):
+                if bits >> position & 1:
+                    if self._is_over():
+                        return
+                    entry = view.entry(position)
+                    priority = priority_of(entry, gate.priority_field)
+                    key = key_of(entry, gate.key_field)
+                    self._lanes.add(key, priority, mask, position)
+                    over.see(mask, position)
+                    self._left -= 1
+
+    def read_new(self, nodes: list[Node]) -> None:
+        """Move the head over the next entries, and put the new ones into lanes."""
+        group = self._gate.group
+        for node in nodes:
+            while node.last > group.head:
+                if self._is_over():
+                    return
+                if not self._read_node(group, node):
+                    break
+
+    def _read_node(self, group: Group, node: Node) -> bool:
+        """Read from one node; False if it has no live entry above the head."""
+        gate, lanes = self._gate, self._lanes
+        view, has_taken = group.stream.view(node), group.head < group.out_of_turn
+        ids: list[EntryID] = []
+        found: list[tuple[bytes, int, int]] = []
+        bits, free_bytes = 0, self._bytes_max - lanes.memory_bytes
+        for position in range(view.position(group.head + 1), node.count):
+            if self._left <= 0 or free_bytes <= 0:
+                break
+            if node.dead and not view.is_live(position):
+                continue
+            ids.append(view.ids[position])
+            self._left -= 1
+            if has_taken and not group.is_new(ids[-1]):
+                continue
+            entry = view.entry(position)
+            key = key_of(entry, gate.key_field)
+            found.append((key, priority_of(entry, gate.priority_field), position))
+            bits |= 1 << position
+            free_bytes -= ENTRY_BYTES + QUEUE_BYTES  # At most.
+        if not ids:
+            return False
+        masks: Bits = {node.first: bits} if bits else {}
+        read, passed = entries_read_after(group, ids), group.passed + len(ids)
+        change = ReadAhead(group, masks, ids[-1], read, passed)
+        apply_read_ahead(group, change)
+        group.ledger.changes.append(change)
+        if bits:
+            mask = group.passed_over.of(node.first)
+            for key, priority, position in found:
+                lanes.add(key, priority, mask, position)
+        return True

@@ -1,0 +1,167 @@
+"""The entries that a group's head has passed over: read ahead, but still new.
+
+Each node that has any gets a mask like ``Node.dead``. Deleting an entry clears its bit,
+so every bit stands for a live entry. The masks are stored; the lanes are built from
+them.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.nodes import Node
+
+if TYPE_CHECKING:
+    from felixresp.engine.streams.stream import Stream
+
+
+Bits = dict[EntryID, int]  # Masks, by the first ID of their node.
+
+_FEW: Final = 64  # More emptied masks than this are removed in one pass.
+_first: Final = attrgetter("first")
+
+
+class Mask:
+    """Bit i is set where entry i of the node is passed over."""
+
+    __slots__ = ("bits", "count", "first", "node")
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.first = node.first
+        self.bits = 0
+        self.count = 0
+
+
+class PassedOver:
+    """One group's masks, in stream order. None of them is empty."""
+
+    __slots__ = ("_by_first", "count", "masks", "next_bit", "next_first", "unseen")
+
+    def __init__(self) -> None:
+        self.masks: list[Mask] = []
+        self._by_first: dict[EntryID, Mask] = {}
+        self.count = 0
+        # While lanes are rebuilt: the entries that they lack, and the first of those.
+        self.unseen = 0
+        self.next_first: EntryID = 0
+        self.next_bit = 0
+
+    def of(self, first: EntryID) -> Mask:
+        return self._by_first[first]
+
+    def bits_of(self, node: Node) -> int:
+        mask = self._by_first.get(node.first)
+        return 0 if mask is None else mask.bits
+
+    def index_from(self, first: EntryID) -> int:
+        """The index of the first mask whose node starts at or above ``first``."""
+        return bisect_left(self.masks, first, key=_first)
+
+    def add(self, node: Node, bits: int) -> int:
+        """Set bits above all others, and return the node's mask."""
+        if self.masks and self.masks[-1].node is node:
+            mask = self.masks[-1]
+        else:
+            mask = self._by_first[node.first] = Mask(node)
+            self.masks.append(mask)
+        count = bits.bit_count()
+        mask.bits |= bits
+        mask.count += count
+        self.count += count
+        return mask.bits
+
+    def remove(self, cleared: Bits, changed: Bits) -> None:
+        """Clear bits that are all set. The masks' new bits go to ``changed``."""
+        emptied: list[Mask] = []
+        for first, bits in cleared.items():
+            mask, count = self._by_first[first], bits.bit_count()
+            mask.bits ^= bits
+            mask.count -= count
+            self.count -= count
+            changed[first] = mask.bits
+            if self.unseen and first >= self.next_first:
+                seen = self.next_bit if first == self.next_first else 0
+                self.unseen -= (bits >> seen).bit_count()
+            if not mask.count:
+                emptied.append(mask)
+                del self._by_first[first]
+        if len(emptied) > _FEW:
+            self.masks = [mask for mask in self.masks if mask.count]
+            return
+        for mask in emptied:
+            del self.masks[0 if self.masks[0] is mask else self.index_from(mask.first)]
+
+    def rewind(self) -> None:
+        """Count every entry as unseen, for new lanes."""
+        self.unseen, self.next_first, self.next_bit = self.count, 0, 0
+
+    def see(self, mask: Mask, position: int) -> None:
+        """Note that the first unseen entry is in a lane now."""
+        self.unseen -= 1
+        self.next_first, self.next_bit = mask.first, position + 1
+
+    def holds(self, stream: Stream, id_: EntryID) -> bool:
+        """Whether the entry is passed over. Raises NotResident."""
+        return bool(self.among(stream, (id_,)))
+
+    def among(self, stream: Stream, ids: Iterable[EntryID]) -> Bits:
+        """The bits of those ``ids`` that are passed over. Raises NotResident."""
+        found: Bits = {}
+        if not self.count:
+            return found
+        lowest, highest = self.masks[0].first, self.masks[-1].node.last
+        for id_ in ids:
+            if not lowest <= id_ <= highest:
+                continue
+            node = stream.nodes[stream.node_index(id_)]
+            bits = self.bits_of(node)
+            if bits and id_ <= node.last:
+                view = stream.view(node)
+                position = view.position(id_)
+                if view.ids[position] == id_ and bits >> position & 1:
+                    found[node.first] = found.get(node.first, 0) | 1 << position
+        return found
+
+    def below(self, stream: Stream, before: EntryID, masks_max: int) -> Bits:
+        """The bits of the entries below ``before``, from at most ``masks_max`` masks.
+
+        Raises NotResident.
+        """
+        found: Bits = {}
+        for mask in self.masks:
+            if mask.first >= before or len(found) == masks_max:
+                break
+            bits = mask.bits
+            if mask.node.last >= before:
+                bits &= (1 << stream.view(mask.node).position(before)) - 1
+            if bits:
+                found[mask.first] = bits
+        return found
+
+    def skip_whole(self, nodes: list[Node], at: int) -> int:
+        """The index of the first node from ``at`` on with an entry that is not passed
+        over."""
+        if at == len(nodes):
+            return at
+        for index in range(self.index_from(nodes[at].first), len(self.masks)):
+            mask = self.masks[index]
+            if mask.node is not nodes[at] or mask.count < mask.node.live:
+                break
+            at += 1
+        return at
+
+
+NOTHING_PASSED_OVER: Final = PassedOver()  # Shared by groups that never read ahead.
+
+
+def lowest_bit(bits: int) -> int:
+    return (bits & -bits).bit_length() - 1
+
+
+def count_bits(masks: Bits) -> int:
+    return sum([bits.bit_count() for bits in masks.values()])

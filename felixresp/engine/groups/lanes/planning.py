@@ -1,0 +1,230 @@
+"""Plan the poll of a group that has a gate, or entries that were passed over."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from felixresp.engine.due import NEVER
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.choice import Choice
+from felixresp.engine.groups.lanes.expiry import expire_aged
+from felixresp.engine.groups.lanes.gate import Gate
+from felixresp.engine.groups.lanes.lookahead import read_ahead
+from felixresp.engine.groups.lanes.passed_over import Bits
+from felixresp.engine.groups.plans import (
+    NO_REDELIVERY,
+    NOTHING_NEW,
+    New,
+    Redelivery,
+    idle_claims,
+    plan_new,
+    plan_redelivery,
+    ranges_full,
+)
+from felixresp.engine.streams.nodes import Node, total_bytes
+
+
+def prepare(gate: Gate, now_ms: int, wall_ms: int) -> bool:
+    """Finish old entries and read ahead. Returns whether entries may be handed out.
+
+    Reads once for each poll, however often that is restarted. Raises NotResident.
+    """
+    group = gate.group
+    gate.tick(now_ms)
+    if group.settings.group_max_age_ms and not expire_aged(gate, wall_ms):
+        return False
+    if not gate.has_lanes:
+        return True
+    lanes = gate.lanes
+    if lanes is None or gate.prepared_for != group.ledger.commands_done:
+        lanes = read_ahead(gate)
+        gate.prepared_for = group.ledger.commands_done
+    return not lanes.unknown
+
+
+def count_available(group: Group, now_ms: int, wall_ms: int) -> int:
+    """About how many new and owed entries may go now. Raises NotResident."""
+    gate = group.gate
+    if gate is None:
+        return len(group.owed) + group.unread
+    if not group.paused:
+        prepare(gate, now_ms, wall_ms)
+    lanes = gate.lanes
+    count = len(group.owed) + group.unread if lanes is None else lanes.available()
+    return max(min(count, gate.room()), 1)  # The poll has to run, to set the timer.
+
+
+def is_shut(gate: Gate, now_ms: int) -> bool:
+    """Whether a poll would get nothing. If so, the group wakes its readers once that
+    may have changed."""
+    gate.tick(now_ms)
+    if not gate.is_shut():
+        return False
+    gate.group.starve()
+    gate.arm()
+    return True
+
+
+class GatedPlan:
+    """What a poll delivers after the reserved entries: ``again``, then ``new``."""
+
+    __slots__ = ("_bytes_left", "_group", "_limit", "_room", "again", "new")
+
+    def __init__(self, group: Group, limit: int, bytes_max: int) -> None:
+        self._group = group
+        self._limit = limit
+        self._bytes_left = bytes_max
+        self._room = NEVER  # For owed and new entries; idle claims need none.
+        self.again = NO_REDELIVERY
+        self.new = NOTHING_NEW
+
+    def make(
+        self,
+        held: Redelivery,
+        now_ms: int,
+        wall_ms: int,
+        min_idle_ms: int | None,
+        no_ack: bool,
+    ) -> None:
+        """Plan, and use up turns and rates: the caller must deliver unless this raises
+        NotResident."""
+        group, gate = self._group, self._group.gate
+        latest_ms = None if min_idle_ms is None else now_ms - min_idle_ms
+        if gate is None:
+            self._plan_in_order(held, latest_ms, is_probe=False)
+            return
+        is_complete = prepare(gate, now_ms, wall_ms)
+        room = self._room = gate.room() if is_complete else 0
+        if gate.lanes is None:
+            self._plan_in_order(held, latest_ms, is_probe=gate.breaker.is_open)
+        else:
+            choice = Choice(group, gate.lanes, now_ms, no_ack)
+            self._plan_in_lanes(choice, held, latest_ms, gate.breaker.is_open)
+            is_complete = is_complete and choice.skips_left > 0
+        gate.prepared_for = -1
+        if self._room < room:
+            gate.charge(room - self._room)
+            if group.starved and not gate.is_shut():  # This poll opened more lanes.
+                group.ready()
+        elif self._limit > 0:
+            group.starve()
+        if not is_complete:
+            group.arm_at(now_ms)
+
+    def _wanted(self) -> int:
+        return min(self._limit, self._room) if self._bytes_left > 0 else 0
+
+    def _use(self, count: int, entries: list[bytes]) -> None:
+        self._limit -= count
+        self._room -= count
+        self._bytes_left -= total_bytes(entries)
+
+    def _add_again(self, more: Redelivery) -> None:
+        if more.ids or more.gone or more.spent:
+            again = self.again
+            self.again = Redelivery(
+                again.ids + more.ids,
+                again.entries + more.entries,
+                again.gone + more.gone,
+                again.spent + more.spent,
+            )
+
+    def _plan_idle(self, held: Redelivery, latest_ms: int | None) -> None:
+        if latest_ms is not None and self._limit > 0 and self._bytes_left > 0:
+            due = idle_claims(self._group, held, latest_ms)
+            idle = plan_redelivery(self._group, due, self._limit, self._bytes_left)
+            self._add_again(idle)
+            self._limit -= len(idle.ids)
+            self._bytes_left -= total_bytes(idle.entries)
+
+    def _plan_in_lanes(
+        self, choice: Choice, held: Redelivery, latest_ms: int | None, is_probe: bool
+    ) -> None:
+        takes_new = not ranges_full(self._group)
+        wanted = choice.limit = self._wanted()
+        choice.bytes_left = self._bytes_left
+        if is_probe and takes_new:
+            choice.take_probe()
+        choice.take_owed()
+        self._limit -= wanted - choice.limit
+        self._room -= wanted - choice.limit
+        self._bytes_left = choice.bytes_left
+        self._add_again(choice.again)
+        try:
+            self._plan_idle(held, latest_ms)
+        except NotResident:
+            choice.undo()
+            raise
+        wanted = choice.limit = self._wanted()
+        choice.bytes_left = self._bytes_left
+        if takes_new:
+            choice.take_new()
+        choice.commit()
+        self._room -= wanted - choice.limit
+        if choice.ids:
+            group = self._group
+            self.new = New(
+                choice.ids, choice.entries, group.head, 0, group.entries_read
+            )
+            self.new.taken = choice.taken
+
+    def _plan_in_order(
+        self, held: Redelivery, latest_ms: int | None, *, is_probe: bool
+    ) -> None:
+        """Without lanes: as a plain poll, but a probe prefers a new entry."""
+        group = self._group
+        if is_probe:
+            self._plan_new()
+        if group.owed and group.mode.redelivers and self._wanted() > 0:
+            due = group.owed_from()
+            owed = plan_redelivery(group, due, self._wanted(), self._bytes_left)
+            self._add_again(owed)
+            self._use(len(owed.ids), owed.entries)
+        self._plan_idle(held, latest_ms)
+        if not is_probe:
+            self._plan_new()
+
+    def _plan_new(self) -> None:
+        """What was passed over goes first, then what is above the head."""
+        group = self._group
+        if self._wanted() <= 0 or ranges_full(group):
+            return
+        new = self.new = _plan_passed_over(group, self._wanted(), self._bytes_left)
+        self._use(len(new.ids), new.entries)
+        if self._wanted() > 0 and group.stream.length > group.passed:
+            more = plan_new(group, self._wanted(), self._bytes_left, joined=False)
+            self._use(len(more.ids), more.entries)
+            if more.scanned:
+                new.ids += more.ids
+                new.entries += more.entries
+                new.head, new.scanned = more.head, more.scanned
+                new.entries_read = more.entries_read
+
+
+def _plan_passed_over(group: Group, limit: int, bytes_max: int) -> New:
+    """The lowest passed-over entries. Raises NotResident."""
+    new = New([], [], group.head, 0, group.entries_read)
+    taken: Bits = {}
+    missing: dict[Node, None] = {}
+    for mask in islice(group.passed_over.masks, limit):
+        node, bits = mask.node, mask.bits
+        while bits and limit > 0 and bytes_max > 0:
+            bit = bits & -bits
+            bits ^= bit
+            limit -= 1
+            if not node.resident:
+                missing[node] = None
+                bytes_max -= node.listpack_bytes // node.count
+                continue
+            new.ids.append(node.id_at(bit.bit_length() - 1))
+            new.entries.append(node.entry_at(bit.bit_length() - 1))
+            bytes_max -= len(new.entries[-1])
+        if bits == mask.bits:
+            break
+        taken[mask.first] = mask.bits ^ bits
+    if missing:
+        raise NotResident(group.stream, list(missing))
+    if taken:
+        new.taken = taken
+    return new

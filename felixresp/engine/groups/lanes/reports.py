@@ -1,0 +1,101 @@
+"""What commands show of a group's lanes and limits, and of its position."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from felixresp.engine.groups.lanes.fields import key_of, value_of
+from felixresp.engine.groups.lanes.passed_over import lowest_bit
+from felixresp.engine.ids import MIN_ID, EntryID
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+
+class LaneCounts(NamedTuple):
+    keys: int  # Lanes.
+    ready: int  # Open lanes with work.
+    blocked: int  # Lanes with work that are not open.
+    unseen: int  # Entries still to be read into lanes.
+
+
+def count_lanes(group: Group) -> LaneCounts:
+    gate = group.gate
+    if gate is None or not gate.has_lanes:
+        return LaneCounts(0, 0, 0, 0)
+    lanes = gate.lanes
+    if lanes is None:
+        return LaneCounts(0, 0, 0, gate.unseen)
+    return LaneCounts(len(lanes.by_key), lanes.ready, lanes.blocked, gate.unseen)
+
+
+def held_back_by(group: Group) -> list[bytes]:
+    """The gate's reasons why polls return fewer entries than wait."""
+    gate = group.gate
+    if gate is None:
+        return []
+    lanes = gate.lanes
+    is_full = lanes is not None and gate.free_bytes(lanes) <= 0
+    reasons = (
+        (b"keys", lanes is not None and lanes.blocked and not lanes.ready),
+        (b"rate", not gate.rate.room),
+        (b"breaker", gate.breaker.is_open),
+        (
+            b"lookahead",
+            is_full and gate.unseen,
+        ),
+    )
+    return [reason for reason, applies in reasons if applies]
+
+
+def last_delivered(group: Group) -> EntryID:
+    """The head as clients see it: below every new entry. Raises NotResident.
+
+    It is an entry's ID or 0-0, never an ID less one, whose sequence could be 2^64 - 1.
+    """
+    if not group.passed_over.count:
+        return group.head
+    stream, mask = group.stream, group.passed_over.masks[0]
+    position = lowest_bit(mask.bits)
+    if position:
+        return stream.view(mask.node).ids[position - 1]
+    at = stream.node_index(mask.first)
+    return stream.nodes[at - 1].last if at else MIN_ID
+
+
+def shown_cursor(group: Group) -> EntryID:
+    """The cursor as clients see it. Group.cursor stays below the node of the first new
+    entry, so that moving it reads nothing. Raises NotResident."""
+    gap = next(group.pending_from(group.cursor + 1), None)
+    if group.gate is None and not group.passed_over.count:
+        return group.cursor
+    head = last_delivered(group)
+    return head if gap is None else min(head, gap - 1)
+
+
+def shown_entries_read(group: Group) -> int | None:
+    """Redis's entries-read, without what was only read ahead."""
+    read = group.entries_read
+    return None if read is None else max(read - group.passed_over.count, 0)
+
+
+def key_and_blocker(group: Group, id_: EntryID) -> tuple[bytes, EntryID | None]:
+    """The entry's key, and the lowest ID of that key in flight if the entry waits for
+    the key's limit. Raises NotResident."""
+    gate = group.gate
+    entry = group.stream.entry(id_) if gate is not None and gate.key_field else None
+    if gate is None or entry is None:
+        return b"", None
+    key, lanes = value_of(entry, gate.key_field), gate.lanes
+    if lanes is None or not key or not (id_ in group.owed or group.is_new(id_)):
+        return key, None
+    lane = lanes.by_key.get(key_of(entry, gate.key_field))
+    if lane is None or lane.in_flight < lanes.in_flight_max:
+        return key, None
+    return key, min(each for each, of in lanes.flying.items() if of is lane)
+
+
+def first_passed_over(group: Group) -> EntryID:
+    """The lowest passed-over ID; a lower bound if its node is not in memory."""
+    mask = group.passed_over.masks[0]
+    return mask.node.id_at(lowest_bit(mask.bits)) if mask.node.resident else mask.first

@@ -1,0 +1,156 @@
+"""Plan the parts of a poll: which pending entries go out again, and which new ones.
+
+Planning only reads, and may raise NotResident. poll.py records the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from dataclasses import dataclass
+from itertools import chain
+from typing import Final
+
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.claims import is_spent
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.idle import longest_idle
+from felixresp.engine.groups.lanes.passed_over import Bits
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.cache import need
+from felixresp.engine.streams.gaps import entries_read_after, may_be_gone
+from felixresp.engine.streams.nodes import total_bytes
+
+
+@dataclass(slots=True)
+class Redelivery:
+    """Pending entries to redeliver, and those found deleted or out of attempts."""
+
+    ids: list[EntryID]
+    entries: list[bytes]
+    gone: list[EntryID]
+    spent: list[EntryID]
+
+
+NO_REDELIVERY: Final = Redelivery([], [], [], [])
+
+
+def redelivery_candidates(
+    group: Group, held: Redelivery, latest_ms: int | None
+) -> Iterator[EntryID]:
+    """Yield owed entries, then claims idle since ``latest_ms`` or earlier."""
+    if group.mode.redelivers:
+        yield from group.owed_from()
+    if latest_ms is not None:
+        yield from idle_claims(group, held, latest_ms)
+
+
+def idle_claims(group: Group, held: Redelivery, latest_ms: int) -> Iterator[EntryID]:
+    """Yield what CLAIM takes over, apart from what is planned in ``held``."""
+    planned = {*held.ids, *held.gone, *held.spent}
+    for id_ in longest_idle(group, latest_ms):
+        if id_ not in planned:
+            yield id_
+
+
+def plan_redelivery(
+    group: Group, ids: Iterator[EntryID], limit: int, bytes_max: int
+) -> Redelivery:
+    stream, plan = group.stream, Redelivery([], [], [], [])
+    for id_ in ids:
+        spent = is_spent(group, group.tally(id_))
+        if spent and not may_be_gone(stream, id_):  # No need to read it.
+            plan.spent.append(id_)
+            continue
+        try:
+            entry = stream.entry(id_)
+        except NotResident:
+            need(
+                stream,
+                chain((id_,), ids),
+                count_max=limit - len(plan.ids),
+                bytes_max=bytes_max,
+                passed=len(plan.gone) + len(plan.spent),
+            )
+            raise
+        if entry is None:
+            plan.gone.append(id_)
+        elif spent:
+            plan.spent.append(id_)
+        else:
+            plan.ids.append(id_)
+            plan.entries.append(entry)
+            bytes_max -= len(entry)
+            if len(plan.ids) == limit or bytes_max <= 0:
+                break
+    return plan
+
+
+class New:
+    """New entries to deliver for the first time."""
+
+    __slots__ = ("entries", "entries_read", "head", "ids", "scanned", "taken")
+
+    def __init__(
+        self,
+        ids: list[EntryID],
+        entries: list[bytes],
+        head: EntryID,
+        scanned: int,
+        entries_read: int | None = None,
+    ) -> None:
+        self.ids = ids
+        self.entries = entries
+        # The group's position afterwards: the head has advanced by ``scanned`` live
+        # entries, and ``entries_read`` is Redis's counter.
+        self.head = head
+        self.scanned = scanned
+        self.entries_read = entries_read
+        self.taken: Bits | None = None  # Those of ``ids`` that were passed over.
+
+
+NOTHING_NEW: Final = New([], [], 0, 0)
+
+
+def plan_new(group: Group, limit: int, bytes_max: int, *, joined: bool) -> New:
+    stream, head = group.stream, group.head
+    if head >= group.out_of_turn:
+        unread = stream.length - group.passed
+        ids, entries = stream.nodes[-1].newest(unread, limit)
+        if not ids or total_bytes(entries) >= bytes_max:
+            ids, entries = stream.read_after(head, limit, bytes_max, joined=joined)
+        if not ids:
+            return NOTHING_NEW
+        read = entries_read_after(group, ids)
+        return New(ids, entries, ids[-1], len(ids), read)
+    # Slow path: entries above the head were finished, claimed or dead-lettered.
+    taken: list[Container[EntryID]] = [group.dead_letters.listed]
+    if group.mode.leases:  # In Redis these count as new.
+        taken += group.pending, group.ahead
+    plan, step = New([], [], head, 0), limit
+    while limit > len(plan.ids) and bytes_max > 0:
+        ids, entries = stream.read_after(plan.head, step, bytes_max)
+        if not ids:
+            break
+        step *= 2  # After a rewind, nearly all may be taken.
+        for id_, entry in zip(ids, entries, strict=True):
+            plan.head = id_
+            plan.scanned += 1
+            if not any(id_ in id_set for id_set in taken):
+                plan.ids.append(id_)
+                plan.entries.append(entry)
+                bytes_max -= len(entry)
+                if len(plan.ids) == limit:
+                    break
+    if plan.scanned:
+        plan.entries_read = entries_read_after(group, plan.ids or [plan.head])
+    return plan
+
+
+def ranges_full(group: Group) -> bool:
+    # Fast path: nearly every poll returns here, without a call.
+    if len(group.pending) < group.settings.group_max_acked_ahead_ranges:
+        return False
+    if not group.is_acked_ahead:
+        return False
+    group.refuse_poll("polls_blocked_by_acked_ahead")
+    return True

@@ -1,0 +1,119 @@
+"""The stream ``s`` with the group ``g``, driven by commands, with or without a store.
+
+Entry n has the ID n-0, and tests name it by n.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.group import Group
+from tests.commands.decode import NIL
+from tests.commands.driver import Driver, FakeServer
+from tests.storage.house import House
+
+POLL = "XREADGROUP GROUP g w COUNT {} {} STREAMS s >"
+
+
+def pairs(flat: Sequence[Any]) -> dict[str, Any]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+def numbers(reply: Any) -> list[int]:
+    """The entries of an XREADGROUP reply."""
+    return [] if reply == NIL else [int(e[0].partition("-")[0]) for e in reply[0][1]]
+
+
+class Jobs(Driver):
+    def __init__(self, settings: str = "", house: House | None = None) -> None:
+        super().__init__()
+        self.house, self.last = house, 0
+        self.settings.stream_node_max_entries = 3
+        if house is not None:
+            self.settings = house.settings
+            self._attach(house)
+        self.script("XGROUP CREATE s g 0 MKSTREAM")
+        self.configure(f"backoff none {settings}")
+
+    @property
+    def group(self) -> Group:
+        return self.keyspace.stream(0, b"s").groups[b"g"]
+
+    def run(self, *args: Any, **given: Any) -> Any:
+        self._commit()
+        answer = super().run(*args, **given)
+        self.keyspace.ledger.changes += self.changes
+        self._commit()
+        return answer
+
+    def _commit(self) -> None:
+        if self.house is None:
+            self.keyspace.take()
+        elif self.keyspace.ledger.changes:
+            self.house.now_ms = self.now_ms
+            self.house.commit()
+
+    def _attach(self, house: House) -> None:
+        class Server(FakeServer):
+            def load(self, missing: NotResident) -> None:
+                house.store.read_groups(missing.groups)
+                house.store.read(missing.stream, missing.nodes)
+
+        self.keyspace, house.now_ms = house.keyspace, self.now_ms
+        self.server = Server(self.settings, self.server.users, self.server.statistics)
+        self.client = self.connect()
+
+    def restart(self, *, crash: bool) -> None:
+        """What is opened must be what was there."""
+        house, size = self.house, self.keyspace.ledger.lookahead_slice
+        self._commit()
+        house.committed_ms = self.now_ms
+        before = house.describe()
+        house.crash() if crash else house.stop()
+        assert house.describe() == before
+        self._attach(house)
+        self.keyspace.ledger.lookahead_slice = size
+        house.resume()
+
+    def configure(self, settings: str) -> None:
+        self.script(f"XGROUP CONFIG SET s g {settings}")
+
+    def add(self, *entries: str) -> None:
+        """Each is ``key`` or ``key:priority``, for the fields k and p."""
+        for entry in entries:
+            key, _, priority = entry.partition(":")
+            self.last += 1
+            fields = b"n", b"k", b"k", key.encode(), b"p", priority.encode()
+            self.run([b"XADD", b"s", b"%d-0" % self.last, *fields])
+
+    def poll(self, count: int = 100, options: str = "") -> list[int]:
+        return numbers(self.show(POLL.format(count, options)))
+
+    def ack(self, *entries: int) -> int:
+        return self.show(f"XACK s g {' '.join(map(str, entries))}")
+
+    def nack(self, entry: int, mode: str = "FAIL", options: str = "") -> None:
+        assert self.show(f"XNACK s g {mode} IDS 1 {entry} {options}") == 1
+
+    def describe(self) -> dict[str, Any]:
+        return pairs(self.show("XGROUP DESCRIBE s g"))
+
+    def info(self) -> dict[str, Any]:
+        return pairs(self.show("XINFO GROUPS s")[0])
+
+    def explain(self, entry: int) -> dict[str, Any]:
+        return pairs(self.show(f"XEXPLAIN s g {entry}"))
+
+    def wait(self, ms: int = 10) -> bool:
+        """Let time pass and run the timers. Returns whether readers were woken."""
+        self.now_ms += ms
+        self._commit()
+        ledger = self.keyspace.ledger
+        while (due_ms := ledger.next_deadline()) is not None and due_ms <= self.now_ms:
+            try:
+                self.keyspace.expire_claims(self.now_ms)
+            except NotResident as missing:
+                self.server.load(missing)
+        return any(change.WAKES for change in ledger.changes)

@@ -1,0 +1,96 @@
+"""The look-ahead's limits: slices, memory, and nodes that are not in memory."""
+
+from __future__ import annotations
+
+from .jobs import Jobs, numbers
+
+
+def fill(jobs: Jobs, keys: list[bytes], key: bytes = b"s") -> None:
+    stream = jobs.keyspace.stream(0, key)
+    for name in keys:
+        stream.append(stream.last_id + (1 << 64), [b"k", name])
+    jobs.last = stream.last_id >> 64
+
+
+def test_the_timer_reads_past_a_long_lane_in_slices() -> None:
+    jobs = Jobs()
+    fill(jobs, [b"a"] * 3000 + [b"b"])
+    jobs.configure("key-field k")
+
+    assert jobs.poll() == [1]
+    assert jobs.describe()["unseen"] == 2001
+    assert jobs.poll() == []
+    assert jobs.wait()
+    assert jobs.poll() == [3001]
+    fill(jobs, [b"a"] * 9000)
+    jobs.wait()
+    assert jobs.group.gate.unseen == 0
+
+
+def test_at_its_limit_a_group_reads_ahead_only_as_entries_leave() -> None:
+    jobs = Jobs("key-field k max-lookahead-bytes 64kb")
+    fill(jobs, [b"a"] * 2400 + [b"b"])
+    jobs.wait()
+    assert jobs.poll() == [1]
+
+    found = jobs.describe()
+    assert (found["blocked-by"], found["lag"]) == (["keys", "lookahead"], 2400)
+    assert 0 < found["unseen"] < 100
+    jobs.ack(1)
+    jobs.poll(100, "NOACK")
+    assert 2401 in jobs.poll()
+
+
+def test_trims_leave_no_stale_hints_that_fill_the_look_ahead() -> None:
+    jobs = Jobs("key-field k max-lookahead-bytes 64kb")
+    jobs.add("a")
+    jobs.poll()
+    for _ in range(20):
+        fill(jobs, [b"a"] * 500)
+        jobs.script("XTRIM s MAXLEN 1000")
+        assert jobs.poll() == []
+    jobs.add("b")
+
+    assert jobs.poll() == [jobs.last]
+
+
+def test_all_groups_share_a_bound_and_each_still_moves() -> None:
+    jobs, names = Jobs(), [f"g{n}" for n in range(8)]
+    jobs.script("CONFIG SET lookahead-max-bytes 64kb group-key-field k")
+    fill(jobs, [b"%d" % n for n in range(300)])
+    for name in names:
+        jobs.script(f"XGROUP CREATE s {name} 0")
+        jobs.wait()
+    ledger = jobs.keyspace.ledger
+
+    assert 60_000 < ledger.lookahead_bytes < 65_536 + 8 * 4700
+    request, served = "XREADGROUP GROUP g7 w NOACK STREAMS s >", []
+    while entries := numbers(jobs.show(request)):
+        served += entries
+    assert served == list(range(1, 301))
+    jobs.script("XGROUP DESTROY s g\nDEL s")
+    assert (ledger.lookahead_bytes, ledger.lookahead_groups) == (0, 0)
+
+
+def test_cold_lanes_cost_one_load_and_no_turn() -> None:
+    jobs = Jobs("key-field k key-rate '1 1000' rate '300 1000'")
+    fill(jobs, [b"%d" % (n // 3) for n in range(900)])
+    jobs.wait()
+    jobs.chill(b"s")
+
+    assert jobs.poll(1000) == list(range(1, 900, 3))
+    assert len(jobs.server.loaded) == 1
+
+
+def test_a_trim_of_acked_entries_spares_waiting_ones_without_reading_them() -> None:
+    jobs = Jobs("key-field k")
+    fill(jobs, [b"a", b""] * 150)
+    jobs.ack(*jobs.poll(1000))
+
+    assert jobs.show("XTRIM s MAXLEN 0 ACKED") == 151
+    assert jobs.show("XDELEX s ACKED IDS 1 5") == [2]
+    jobs.ack(*jobs.poll())
+    jobs.chill(b"s")
+    jobs.script("XADD s MAXLEN 0 ACKED 999 k a")
+    assert jobs.show("XLEN s") == 149
+    assert sum(len(missing.nodes) for missing in jobs.server.loaded) <= 1
