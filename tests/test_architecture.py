@@ -47,6 +47,7 @@ MAY_LOAD = {  # within a part: the rooms that each room builds on
     "commands/users": ("commands",),
     "commands/collections": ("commands", "commands/keys"),
     "commands/keys": ("commands",),
+    "commands/sorted_sets": ("commands", "commands/collections"),
     "commands/streams": ("commands",),
     "commands/groups": ("commands", "commands/streams"),
     "commands/clients": ("commands", "commands/users"),

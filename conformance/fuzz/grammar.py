@@ -7,7 +7,7 @@ time that passes between two commands: IDs are explicit (``*`` only follows an I
 ahead), a time is set or asked for in hours, a client blocks until it is woken.
 """
 
-from . import hashes_and_sets
+from . import hashes_and_sets, sorted_sets
 
 # How often, and the command. One that a server does not know is left out.
 COMMANDS = r"""
@@ -174,6 +174,8 @@ RULES = {
 }
 COMMANDS += hashes_and_sets.COMMANDS
 RULES |= hashes_and_sets.RULES
+COMMANDS += sorted_sets.COMMANDS
+RULES |= sorted_sets.RULES
 # An option that holds such a rule came with this command.
 NEEDS = {"policy": "xdelex", "compared": "delex", "digested": "delex"}
 

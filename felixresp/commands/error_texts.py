@@ -125,6 +125,7 @@ LCS_TOO_LARGE = (
     b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
 )
 BAD_DIGEST = b"ERR must be exactly 16 hexadecimal characters"
+MUST_BE_POSITIVE = b"ERR value is out of range, must be positive"
 NOT_A_FLOAT = b"ERR value is not a valid float"
 INCREMENT_OVERFLOW = b"ERR increment or decrement would overflow"
 DECREMENT_OVERFLOW = b"ERR decrement would overflow"

@@ -10,6 +10,7 @@ from felixresp.commands.collections import (
     list_search,
     lists,
     sets,
+    sort,
 )
 from felixresp.commands.command import Command, table_of
 from felixresp.commands.groups import (
@@ -39,6 +40,7 @@ from felixresp.commands.operations import (
     slowlog,
 )
 from felixresp.commands.scripts import functions, scripts
+from felixresp.commands.sorted_sets import algebra, members, pops, ranges
 from felixresp.commands.streams import (
     configuration,
     entries,
@@ -58,6 +60,7 @@ _ROWS = (
     *list_search.ROWS,
     *acl.ROWS,
     *admin.ROWS,
+    *algebra.ROWS,
     *bitfields.ROWS,
     *bits.ROWS,
     *caching.ROWS,
@@ -75,13 +78,17 @@ _ROWS = (
     *increx.ROWS,
     *latency.ROWS,
     *lcs.ROWS,
+    *members.ROWS,
     *memory.ROWS,
     *pending.ROWS,
+    *pops.ROWS,
     *pubsub.ROWS,
+    *ranges.ROWS,
     *reading.ROWS,
     *functions.ROWS,
     *scripts.ROWS,
     *sets.ROWS,
+    *sort.ROWS,
     *settings.ROWS,
     *slowlog.ROWS,
     *strings.ROWS,

@@ -41,13 +41,6 @@ def parse_double(text: bytes, *, saturate: bool = False) -> float:
     return nan if out_of_range and not saturate else number
 
 
-def parse_leniently(text: bytes, *, saturate: bool = False) -> float:
-    """As for the ends of a range and SORT: leading space is skipped, a NUL byte ends
-    the text, and no text is zero."""
-    text = text.partition(b"\0")[0]
-    return parse_double(text.lstrip(), saturate=saturate) if text else 0.0
-
-
 def format_double(number: float) -> bytes:
     if number != 0 and abs(number) <= _INTEGRAL_MAX:
         whole = int(number)

@@ -24,6 +24,8 @@ NEWER = {
     "blpop",
     "brpop",
     "brpoplpush",
+    "bzpopmax",
+    "bzpopmin",
     "cluster|info",
     "cluster|keyslot",
     "cluster|links",
@@ -39,6 +41,8 @@ NEWER = {
     "ssubscribe",
     "subscribe",
     "wait",
+    "zrank",
+    "zrevrank",
 }
 
 

@@ -14,7 +14,12 @@ from felixresp.commands.collections.blocking_pops import (
 )
 from felixresp.commands.collections.lookup import create, to_write
 from felixresp.commands.context import Answer, Context
-from felixresp.commands.error_texts import SYNTAX, CommandError, wrong_arity
+from felixresp.commands.error_texts import (
+    MUST_BE_POSITIVE,
+    SYNTAX,
+    CommandError,
+    wrong_arity,
+)
 from felixresp.commands.row import Row, key_range, keys_counted, one_key
 from felixresp.engine.collections.list_value import (
     POP_LEFT,
@@ -25,7 +30,6 @@ from felixresp.engine.collections.list_value import (
 )
 from felixresp.protocol.reply import NIL_ARRAY, Reply
 
-_NOT_POSITIVE: Final = b"ERR value is out of range, must be positive"
 _ONE: Final[list[bytes]] = []  # The words of a pop of one element.
 
 
@@ -47,9 +51,9 @@ def _pop(ctx: Context, argv: Sequence[bytes], left: bool) -> Reply:
         return element
     if len(argv) > 3:
         raise wrong_arity(b"lpop" if left else b"rpop")
-    count = integer(argv[2], _NOT_POSITIVE)
+    count = integer(argv[2], MUST_BE_POSITIVE)
     if count < 0:
-        raise CommandError(_NOT_POSITIVE)
+        raise CommandError(MUST_BE_POSITIVE)
     value = to_write(ctx, argv[1], ListValue)
     if value is None:
         return NIL_ARRAY

@@ -13,14 +13,18 @@ from felixresp.commands.collections.sampling import (
     scan_members,
 )
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import NUMKEYS_TOO_HIGH, SYNTAX, CommandError
+from felixresp.commands.error_texts import (
+    MUST_BE_POSITIVE,
+    NUMKEYS_TOO_HIGH,
+    SYNTAX,
+    CommandError,
+)
 from felixresp.commands.row import Row, key_range, keys_counted, one_key
 from felixresp.engine.collections.deltas import PUT, REMOVE
 from felixresp.engine.collections.members import Members
 from felixresp.engine.collections.set_value import SetValue, in_order
 from felixresp.protocol.reply import Reply, Set
 
-_NEGATIVE_COUNT: Final = b"ERR value is out of range, must be positive"
 _NUMKEYS_NOT_POSITIVE: Final = b"ERR numkeys should be greater than 0"
 _NEGATIVE_LIMIT: Final = b"ERR LIMIT can't be negative"
 
@@ -63,9 +67,9 @@ def spop(ctx: Context, args: Args) -> Reply:
     if args.remaining() > 1:
         raise CommandError(SYNTAX)
     counted = bool(args)
-    count = args.int(error=_NEGATIVE_COUNT) if counted else 1
+    count = args.int(error=MUST_BE_POSITIVE) if counted else 1
     if count < 0:
-        raise CommandError(_NEGATIVE_COUNT)
+        raise CommandError(MUST_BE_POSITIVE)
     value = to_write(ctx, key, SetValue)
     if value is None or not count:
         return Set(()) if counted else None

@@ -179,6 +179,11 @@ class Selector:
             and (group is None or self.covers_group(key, group))
         )
 
+    def may_read_any_key(self, command: bytes) -> bool:
+        every = self.keys.get(b"*")
+        readable = self.all_keys or (every is not None and every.read)
+        return readable and command in self.allowed
+
     def _allows_first_arg(self, name: bytes, request: Sequence[bytes]) -> bool:
         first_args = self.first_args.get(name)
         return (

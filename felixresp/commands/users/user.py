@@ -85,6 +85,9 @@ class User:
             selector.may_see(command, key, group) for selector in self.selectors
         )
 
+    def may_read_any_key(self, command: bytes) -> bool:
+        return any(selector.may_read_any_key(command) for selector in self.selectors)
+
     def may_hear(self, subscriptions: Subscriptions) -> bool:
         """Whether all these subscriptions are still allowed."""
         return all(

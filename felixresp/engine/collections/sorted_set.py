@@ -79,6 +79,14 @@ class SortedSet(MemberCollection):
             ranking.add(score, member)
         return ranking.count - before
 
+    def missing(self, words: list[bytes]) -> list[bytes]:
+        """A member that was added again keeps its newer score."""
+        absent: list[bytes] = []
+        for at in range(0, len(words), 2):
+            if self.score(words[at]) is None:
+                absent += words[at : at + 2]
+        return absent
+
     def words(self, page: Page) -> list[bytes]:
         return put_words(list(page), list(page.values()))
 
