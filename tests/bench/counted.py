@@ -50,7 +50,7 @@ class Script:
     """The clients; what they send is counted where it has a name."""
 
     def __init__(self, server: Server) -> None:
-        sockets = server._listener._sockets
+        sockets = server.listener._sockets
         assert sockets is not None
         self._turn = partial(sockets.run_turns, 0)
         self._clients = [

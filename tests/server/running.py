@@ -171,7 +171,7 @@ class RunningServer:
         await self.server.stopped.wait()
         if self._killed:
             self.server._timer.cancel()
-            self.server._listener.close()
+            self.server.listener.close()
             for connection in self.server.connections():
                 connection.kill()
             await asyncio.sleep(0)  # their sockets are closed

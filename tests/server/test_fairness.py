@@ -117,7 +117,7 @@ def test_a_refused_client_frees_its_descriptor_before_the_next_comes() -> None:
     def come_and_count(server: Server) -> int:
         for _ in range(20):
             running.connect_raw()
-        sockets = server._listener._sockets
+        sockets = server.listener._sockets
         assert sockets is not None
         before = list(filter(None, sockets.transports))
         (listener,) = sockets._listeners.values()

@@ -47,7 +47,7 @@ def standstill(running: RunningServer) -> Iterator[None]:
         server.clock.ns = lambda: ns() + LONG_MS * 10**6
         loop_, ring = running._loop, server.timers.timer._on_timer
         if (
-            server._listener._sockets is None
+            server.listener._sockets is None
         ):  # asyncio's timers ring after it has read.
             loop_.call_soon_threadsafe(loop_.call_later, 0, ring)
         else:
