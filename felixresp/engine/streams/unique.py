@@ -131,11 +131,12 @@ def _record(change: UniqueSet) -> None:
     change.target.ledger.changes.append(change)
 
 
-def _waits(stream: Stream, id_: EntryID, wall_ms: int) -> bool:  # noqa: ARG001
+def _waits(stream: Stream, id_: EntryID, wall_ms: int) -> bool:
     """Whether every group has yet to hand out the entry. Raises NotResident."""
     if stream.schedule is not None and stream.schedule.due_ms(id_) is not None:
         return True
     for group in stream.groups.values():
-        if not group.is_new(id_):
+        age_ms = group.settings.group_max_age_ms
+        if (age_ms and id_ >> 64 < wall_ms - age_ms) or not group.is_new(id_):
             return False
     return stream.contains(id_)

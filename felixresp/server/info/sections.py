@@ -37,6 +37,7 @@ _GROUP_COUNTS = (
     "entries_dead_by_attempts",
     "entries_dead_by_consumer",
     "entries_skipped",
+    "entries_expired",
     "consumers_expired",
     "groups_evicted",
     "polls_capped",
@@ -177,6 +178,7 @@ def _memory(server: Server) -> Section:
         "lazyfree_pending_objects": 0,
         "lazyfreed_objects": 0,
         "cached_nodes_bytes": server.partition.keyspace.ledger.cache.bytes,
+        "lookahead_bytes": server.partition.keyspace.ledger.lookahead_bytes,
     }
 
 

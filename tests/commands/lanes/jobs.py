@@ -88,6 +88,12 @@ class Jobs(Driver):
             fields = b"n", b"k", b"k", key.encode(), b"p", priority.encode()
             self.run([b"XADD", b"s", b"%d-0" % self.last, *fields])
 
+    def fill(self, keys: list[bytes]) -> None:
+        """Like add(), but faster."""
+        for key in keys:
+            self.last += 1
+            self.group.stream.append(self.last << 64, [b"k", key])
+
     def poll(self, count: int = 100, options: str = "") -> list[int]:
         return numbers(self.show(POLL.format(count, options)))
 

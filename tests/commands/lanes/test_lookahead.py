@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from .jobs import Jobs, numbers
-
-
-def fill(jobs: Jobs, keys: list[bytes], key: bytes = b"s") -> None:
-    stream = jobs.keyspace.stream(0, key)
-    for name in keys:
-        stream.append(stream.last_id + (1 << 64), [b"k", name])
-    jobs.last = stream.last_id >> 64
 
 
 def test_the_timer_reads_past_a_long_lane_in_slices() -> None:
     jobs = Jobs()
-    fill(jobs, [b"a"] * 3000 + [b"b"])
+    jobs.fill([b"a"] * 3000 + [b"b"])
     jobs.configure("key-field k")
 
     assert jobs.poll() == [1]
@@ -22,14 +17,14 @@ def test_the_timer_reads_past_a_long_lane_in_slices() -> None:
     assert jobs.poll() == []
     assert jobs.wait()
     assert jobs.poll() == [3001]
-    fill(jobs, [b"a"] * 9000)
+    jobs.fill([b"a"] * 9000)
     jobs.wait()
     assert jobs.group.gate.unseen == 0
 
 
 def test_at_its_limit_a_group_reads_ahead_only_as_entries_leave() -> None:
     jobs = Jobs("key-field k max-lookahead-bytes 64kb")
-    fill(jobs, [b"a"] * 2400 + [b"b"])
+    jobs.fill([b"a"] * 2400 + [b"b"])
     jobs.wait()
     assert jobs.poll() == [1]
 
@@ -46,7 +41,7 @@ def test_trims_leave_no_stale_hints_that_fill_the_look_ahead() -> None:
     jobs.add("a")
     jobs.poll()
     for _ in range(20):
-        fill(jobs, [b"a"] * 500)
+        jobs.fill([b"a"] * 500)
         jobs.script("XTRIM s MAXLEN 1000")
         assert jobs.poll() == []
     jobs.add("b")
@@ -57,7 +52,7 @@ def test_trims_leave_no_stale_hints_that_fill_the_look_ahead() -> None:
 def test_all_groups_share_a_bound_and_each_still_moves() -> None:
     jobs, names = Jobs(), [f"g{n}" for n in range(8)]
     jobs.script("CONFIG SET lookahead-max-bytes 64kb group-key-field k")
-    fill(jobs, [b"%d" % n for n in range(300)])
+    jobs.fill([b"%d" % n for n in range(300)])
     for name in names:
         jobs.script(f"XGROUP CREATE s {name} 0")
         jobs.wait()
@@ -74,7 +69,7 @@ def test_all_groups_share_a_bound_and_each_still_moves() -> None:
 
 def test_cold_lanes_cost_one_load_and_no_turn() -> None:
     jobs = Jobs("key-field k key-rate '1 1000' rate '300 1000'")
-    fill(jobs, [b"%d" % (n // 3) for n in range(900)])
+    jobs.fill([b"%d" % (n // 3) for n in range(900)])
     jobs.wait()
     jobs.chill(b"s")
 
@@ -84,7 +79,7 @@ def test_cold_lanes_cost_one_load_and_no_turn() -> None:
 
 def test_a_trim_of_acked_entries_spares_waiting_ones_without_reading_them() -> None:
     jobs = Jobs("key-field k")
-    fill(jobs, [b"a", b""] * 150)
+    jobs.fill([b"a", b""] * 150)
     jobs.ack(*jobs.poll(1000))
 
     assert jobs.show("XTRIM s MAXLEN 0 ACKED") == 151
@@ -94,3 +89,32 @@ def test_a_trim_of_acked_entries_spares_waiting_ones_without_reading_them() -> N
     jobs.script("XADD s MAXLEN 0 ACKED 999 k a")
     assert jobs.show("XLEN s") == 149
     assert sum(len(missing.nodes) for missing in jobs.server.loaded) <= 1
+
+
+@pytest.mark.parametrize("finish", ["NOACK", "max-age-ms"])
+def test_retention_deletes_what_lanes_finish_without_an_ack(finish) -> None:
+    jobs = Jobs("priority-field p")
+    jobs.script("XCFGSET s RETENTION QUEUE")
+    jobs.add(*[":0"] * 4, *[":1"] * 4, *[":0"] * 4)
+    jobs.wait(1000)
+    assert jobs.show("XLEN s") == 12
+    if finish == "NOACK":
+        jobs.poll(4, "NOACK")
+    else:
+        jobs.configure(f"max-age-ms {10**6}")
+        jobs.wall_ms = 10**6 + 5
+        jobs.poll(1)
+    jobs.wait(1000)
+
+    assert jobs.show("XLEN s") == jobs.describe()["backlog"] == 8
+
+
+def test_the_timer_does_not_read_ahead_while_writes_are_barred() -> None:
+    jobs = Jobs("key-field k")
+    jobs.add("a")
+    jobs.keyspace.ledger.sweeps_keep_entries = True
+    jobs.wait()
+    assert jobs.group.gate.unseen == 1
+    jobs.keyspace.ledger.sweeps_keep_entries = False
+    jobs.wait(1000)
+    assert jobs.group.gate.unseen == 0

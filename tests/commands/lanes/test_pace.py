@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from felixresp.engine.groups.lanes.pace import Rate
+from felixresp.engine.groups.poll import has_nothing
 
-from .jobs import Jobs
+from .jobs import POLL, Jobs, numbers
 
 with_and_without_lanes = pytest.mark.parametrize("lanes", ["", "priority-field p"])
 
@@ -118,3 +119,27 @@ def test_old_entries_expire_unless_claimed_or_redriven(lanes) -> None:
     jobs.nack(3)
     assert (jobs.poll(), jobs.describe()["expired"]) == ([], 9)
     assert jobs.info()["entries-read"] == 12
+
+
+def test_a_reader_is_woken_to_expire_what_fills_the_look_ahead() -> None:
+    jobs = Jobs("key-field k max-lookahead-bytes 64kb max-age-ms 5000")
+    jobs.wall_ms = 0
+    jobs.fill([b"a"] * 2400 + [b"b"])
+    jobs.wait()
+    assert jobs.poll() == [1]
+    block = jobs.run(POLL.format(1, "BLOCK 0"))
+    jobs.wall_ms = 7000
+
+    assert not has_nothing(jobs.group, jobs.now_ms)
+    assert numbers(jobs.again(POLL.format(1, "BLOCK 0"), block)) == [2401]
+
+
+def test_an_entry_that_is_too_old_absorbs_no_new_job() -> None:
+    jobs = Jobs("key-field k max-age-ms 1000")
+    jobs.script("XCFGSET s UNIQUE-FIELD u")
+    first = jobs.show("XADD s * u 1")
+    jobs.wait()
+    jobs.wall_ms += 1000
+    assert jobs.show("XADD s * u 1") == first
+    jobs.wall_ms += 1
+    assert jobs.show("XADD s * u 1") != first

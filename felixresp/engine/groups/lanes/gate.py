@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _FLOOR_BYTES: Final = 4096  # Each group may use this much, whatever the others use.
 _SOON_MS: Final = 5  # Busy workers read ahead in their polls before the timer does.
-_RETRY_MS: Final = 1000  # While other groups use the server's look-ahead memory.
+_RETRY_MS: Final = 1000  # While writes are barred, or other groups use the memory.
 SLICES_MAX: Final = 10  # Cheap steps do up to this many slices of work at once.
 
 
@@ -209,7 +209,10 @@ class Gate:
         if not self.room():
             return True
         lanes = self.lanes
-        return lanes is not None and not lanes.ready and not self.has_work()
+        if lanes is None or lanes.ready or self.has_work():
+            return False
+        # Only a poll finishes old entries, which makes room for unseen ones.
+        return not (self.group.settings.group_max_age_ms and self.unseen)
 
     def look_soon(self) -> None:
         """Have the group's timer go on with the look-ahead."""
@@ -227,7 +230,10 @@ class Gate:
             if not self.breaker.room(self.now_ms):
                 due_ms = min(due_ms, self.breaker.probe_ms)
         if self.has_work():
-            due_ms = min(due_ms, self.now_ms + (0 if is_urgent else _SOON_MS))
+            delay_ms = 0 if is_urgent else _SOON_MS
+            if group.ledger.sweeps_keep_entries:
+                delay_ms = _RETRY_MS
+            due_ms = min(due_ms, self.now_ms + delay_ms)
         elif self.lanes is not None:
             size = self.count_memory()
             if not self.unseen:

@@ -33,7 +33,7 @@ def run_due(group: Group, now_ms: int) -> bool:
     if gate is None:
         return False
     gate.tick(now_ms)
-    has_work = gate.has_work()
+    has_work = gate.has_work() and not group.ledger.sweeps_keep_entries
     if has_work:
         read_ahead(gate)
     if group.starved and not gate.is_shut():

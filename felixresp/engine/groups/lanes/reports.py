@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from felixresp.engine.groups.lanes.fields import key_of, value_of
-from felixresp.engine.groups.lanes.passed_over import lowest_bit
+from felixresp.engine.groups.lanes.passed_over import NOTHING_PASSED_OVER, lowest_bit
 from felixresp.engine.ids import MIN_ID, EntryID
 
 if TYPE_CHECKING:
@@ -66,10 +66,9 @@ def last_delivered(group: Group) -> EntryID:
 def shown_cursor(group: Group) -> EntryID:
     """The cursor as clients see it. Group.cursor stays below the node of the first new
     entry, so that moving it reads nothing. Raises NotResident."""
-    gap = next(group.pending_from(group.cursor + 1), None)
-    if group.gate is None and not group.passed_over.count:
+    if group.passed_over is NOTHING_PASSED_OVER:
         return group.cursor
-    head = last_delivered(group)
+    head, gap = last_delivered(group), next(group.pending_from(group.cursor + 1), None)
     return head if gap is None else min(head, gap - 1)
 
 
