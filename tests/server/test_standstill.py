@@ -46,9 +46,7 @@ def standstill(running: RunningServer) -> Iterator[None]:
         yield
         server.clock.ns = lambda: ns() + LONG_MS * 10**6
         loop_, ring = running._loop, server.timers.timer._on_timer
-        if (
-            server.listener._sockets is None
-        ):  # asyncio's timers ring after it has read.
+        if server.listener._sockets is None:  # asyncio's timers ring after it has read.
             loop_.call_soon_threadsafe(loop_.call_later, 0, ring)
         else:
             loop_.call_soon_threadsafe(ring)

@@ -62,14 +62,15 @@ class DeltaLog:
     """What is stored of one large collection, and what the next checkpoint adds."""
 
     def __init__(self, value: MemberCollection, members: Members) -> None:
-        self.value = value
+        # None once it is dropped: only the garbage collector could free the cycle.
+        self.value: MemberCollection | None = value
+        self._upkeep = value.ledger.upkeep
         self.members = members
         self.extent = Extent(0, 0)
         self.unsaved = Delta()
         self.given_back: list[Delta] = []  # By a failed checkpoint; oldest first.
         self.loading = False
         self.next_to_load = 0
-        self.released = False
         self.compacting = False  # Until the compaction's end is stored.
         self._cursor = -1  # Of the compaction's scan; -1 while there is none.
         self._changes = 0
@@ -82,9 +83,8 @@ class DeltaLog:
         if self._changes >= _CHANGES_PER_PAGE:
             self._changes = 0
             # Free faster than collections grow, however little time the timer gets.
-            upkeep = self.value.ledger.upkeep
-            upkeep.free_part()
-            upkeep.free_part()
+            self._upkeep.free_part()
+            self._upkeep.free_part()
             self.compact_if_due()
             if self._cursor >= 0:
                 self.copy_page()
@@ -99,11 +99,12 @@ class DeltaLog:
         if log_bytes > 2 * live_bytes + _SLACK_BYTES:
             self.compacting = self.unsaved.begins_compaction = True
             self._cursor = 0
-            self.value.ledger.upkeep.compacting[self] = None
+            self._upkeep.compacting[self] = None
 
     def copy_page(self) -> int:
         """Advance the compaction by one page, and return the bytes copied."""
         value = self.value
+        assert value is not None
         value.touch()
         self._cursor, page = self.members.scan(self._cursor)
         unsaved = self.unsaved.members
@@ -114,30 +115,33 @@ class DeltaLog:
         if not self._cursor:
             self._cursor = -1
             self.unsaved.ends_compaction = True
-            value.ledger.upkeep.compacting.pop(self, None)
+            self._upkeep.compacting.pop(self, None)
         return copied_bytes
 
-    def snapshot(self) -> DeltaSnapshot:
+    def snapshot(self, value: MemberCollection) -> DeltaSnapshot:
         deltas = [*self.given_back, self.unsaved]
         self.given_back, self.unsaved = [], Delta()
-        return DeltaSnapshot(self, deltas)
+        return DeltaSnapshot(value, self, deltas)
 
     def release(self) -> None:
-        self.released = True
-        self.value.ledger.upkeep.compacting.pop(self, None)
+        self.value = None
+        self._upkeep.compacting.pop(self, None)
         self.discard([*self.given_back, self.unsaved])
         self.given_back, self.unsaved = [], Delta()
 
     def discard(self, deltas: list[Delta]) -> None:
         for delta in deltas:
-            self.value.ledger.upkeep.discard(delta.members.pages)
+            self._upkeep.discard(delta.members.pages)
 
 
 class DeltaSnapshot(CollectionSnapshot):
     """Owns its deltas, so the checkpoint's thread can read them."""
 
-    def __init__(self, log: DeltaLog, deltas: list[Delta]) -> None:
-        super().__init__(log.value, b"")
+    def __init__(
+        self, value: MemberCollection, log: DeltaLog, deltas: list[Delta]
+    ) -> None:
+        super().__init__(value, b"")
+        self._collection = value
         self._log = log
         self._deltas = deltas
         self._written = log.extent
@@ -179,7 +183,7 @@ class DeltaSnapshot(CollectionSnapshot):
             del self._deltas[1]
 
     def _records(self, delta: Delta, *, removals: bool) -> Iterator[bytes]:
-        value = self._log.value
+        value = self._collection
         put: Page = {}
         removed: list[bytes] = []
         size_bytes = 0
@@ -204,11 +208,11 @@ class DeltaSnapshot(CollectionSnapshot):
         log.extent = self._written
         if self._deltas[0].ends_compaction:
             log.compacting = False
-        if not log.released:
+        if log.value is not None:
             log.compact_if_due()
 
     def give_back(self) -> None:
-        if self._log.released:
+        if self._log.value is None:
             self._log.discard(self._deltas)
         else:
             self._log.given_back = self._deltas

@@ -152,7 +152,7 @@ class MemberCollection(Collection):
 
     def snapshot(self) -> CollectionSnapshot:
         if self._log is not None:
-            return self._log.snapshot()
+            return self._log.snapshot(self)
         return CollectionSnapshot(self, _PACKED + self._packed_words())
 
     def load(self, body: bytes) -> None:

@@ -37,6 +37,7 @@ from felixresp.storage.postgresql.reserve import Reserve
 LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"
 _STATE: Final = b"state"
 _ROWS: Final = 5000  # Per fetch.
+_SWEPT_PREFIXES: Final = 100  # Per statement: thousands of keys may have been dropped.
 _WRITE_BYTES: Final = MiB  # Per statement.
 _WRITE_SILENCE_S: Final = 5.0
 _SLOWEST_BYTES_PER_S: Final = 64 * 1024
@@ -64,9 +65,13 @@ delete from felixresp.record using unnest($1::text[], $2::bytea[]) as gone(part,
 where partition = 0 and record.part = gone.part and record.key = gone.key
 """
 _SWEEP: Final = """
-delete from felixresp.record where partition = 0 and part = $1 and key = any(array(
-    select key from felixresp.record
-    where partition = 0 and part = $1 and key >= $2 and key < $3 limit $4))
+delete from felixresp.record where ctid = any(array(
+    select found.ctid
+    from unnest($1::text[], $2::bytea[], $3::bytea[]) as span (part, low, high),
+    lateral (
+        select ctid from felixresp.record
+        where partition = 0 and part = span.part and key >= low and key < high limit $4
+    ) as found limit $4))
 """
 # This lock lets commits pass, and makes a takeover wait for the checkpoint's end.
 _OWNED: Final = """
@@ -299,16 +304,23 @@ class _Writer:
         """Delete a slice of the garbage; True when there is more."""
         self.flush()
         left = _GARBAGE_MAX
-        for (prefix,) in self.fetch(
+        rows = self.fetch(
             "select key from felixresp.record where partition = 0 and part = 'garbage'"
-        ):
-            for name in image.names_under(prefix):
-                done = self.run(_SWEEP, name, prefix, _end(prefix), left)
-                left -= int(done.split()[-1])
-                if left <= 0:
-                    return True
-                self._pause()
-            self.delete("garbage", prefix)
+        )
+        for at in range(0, len(rows), _SWEPT_PREFIXES):
+            prefixes = [prefix for (prefix,) in rows[at : at + _SWEPT_PREFIXES]]
+            spans = [
+                (name, prefix, _end(prefix))
+                for prefix in prefixes
+                for name in image.names_under(prefix)
+            ]
+            done = self.run(_SWEEP, *map(list, zip(*spans, strict=True)), left)
+            left -= int(done.split()[-1])
+            if left <= 0:
+                return True
+            self._pause()
+            for prefix in prefixes:
+                self.delete("garbage", prefix)
         return False
 
     def run(self, query: str, *args: object) -> str:

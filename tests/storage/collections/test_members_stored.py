@@ -1,0 +1,322 @@
+"""Hashes, sets and sorted sets through checkpoints, failures and restarts."""
+
+import gc
+from collections import Counter
+from random import Random
+
+import pytest
+
+from felixresp.engine.collections.collection import CollectionSnapshot
+from felixresp.engine.collections.deltas import PUT, REMOVE
+from felixresp.engine.collections.hash_value import EXPIRE, UPDATE, Hash, pack_time
+from felixresp.engine.collections.set_value import SetValue
+from felixresp.engine.collections.sorted_set import SortedSet, pack_score
+from felixresp.engine.keys.databases import swap
+from felixresp.storage.base import Corrupt
+from felixresp.storage.checkpoint import image
+from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
+from felixresp.storage.checkpoint.image import WriteFailed
+from tests.state import describe
+from tests.storage.house import JournalHouse, small
+from tests.storage.postgresql.house import PostgresHouse
+
+SETTINGS = {"checkpoint_bytes": 2**30, "journal_segment_bytes": 2**20}
+
+
+def edit(house, cls, key, op, words):
+    keyspace = house.keyspace
+    value = keyspace.get(0, key)
+    if value is None:
+        value = cls(keyspace.ledger, keyspace.ledger.number(), 0, key)
+        keyspace.add(value)
+    keyspace.edit(value, op, words, b"")
+    return value
+
+
+def fill(house, numbers, data=b"v" * 30, key=b"h"):
+    words = [word for number in numbers for word in (b"%d" % number, data)]
+    return edit(house, Hash, key, PUT, words)
+
+
+def save(house):
+    house.commit()
+    assert house.store.checkpoint(wait=True)
+
+
+def stored(house):
+    """The records of the last checkpoint, by part and key."""
+    with house.store._checkpointer._image.reader() as reader:
+        parts = ("values", "deltas", "garbage")
+        return {(p, key): data for p in parts for key, data in reader.rows(p)}
+
+
+def size_of(records):
+    return sum(map(len, records.values()))
+
+
+class Model:
+    """Plain dicts that get the same random changes as the keyspace."""
+
+    def __init__(self, house, seed):
+        self.house = house
+        self.random = Random(seed)
+        self.keys = {}  # (db, key): (type, members)
+
+    def check(self):
+        found = describe(self.house.keyspace)["keys"]
+        assert {at: v["members"] for at, v in found.items()} == {
+            at: members for at, (_, members) in self.keys.items()
+        }
+
+    def change(self):
+        random = self.random
+        key = random.choice((b"a", b"a", b"b", b"c"))
+        fresh = random.choice((Hash, Hash, SetValue, SortedSet)), {}
+        cls, members = self.keys.get((0, key), fresh)
+        count = random.choice((1, 1, 5, 40, 150))
+        names = [b"%020d" % random.randrange(400) for _ in range(count)]
+        present = [name for name in names if name in members]
+        choice = random.random()
+        if choice < 0.35 and present:
+            edit(self.house, cls, key, REMOVE, present)
+            for name in present:
+                members.pop(name, None)
+        elif choice < 0.5 and present and cls is Hash:
+            self._expire(key, members, present[0])
+        else:
+            self._put(cls, key, members, names)
+        self.keys[0, key] = cls, members
+        if not members:
+            del self.keys[0, key]
+
+    def _put(self, cls, key, members, names):
+        number = self.random.randrange(1000)
+        data, held = b"%d" % number * 9, float(number)
+        if cls is Hash:
+            words, held = [word for name in names for word in (name, data)], data
+        elif cls is SortedSet:
+            words = [word for name in names for word in (name, pack_score(held))]
+        else:
+            words, held = names, b""
+        edit(self.house, cls, key, PUT, words)
+        members.update(dict.fromkeys(names, held))
+
+    def _expire(self, key, members, name):
+        expire_ms = self.random.randrange(1, 10**12)
+        edit(self.house, Hash, key, EXPIRE, [name, pack_time(expire_ms)])
+        edit(self.house, Hash, key, UPDATE, [name, b"kept"])
+        members[name] = b"kept", expire_ms
+
+    def handle_key(self):
+        keyspace, keys = self.house.keyspace, self.keys
+        key, other = self.random.sample((b"a", b"b", b"c"), 2)
+        action = self.random.choice(("drop", "rename", "copy", "copy", "swap", "flush"))
+        if action == "swap":
+            swap(keyspace, 0, 1)
+            self.keys = {(1 - db, key): held for (db, key), held in keys.items()}
+        elif action == "flush":
+            keyspace.flush(0)
+            self.keys = {at: held for at, held in keys.items() if at[0]}
+        elif (value := keyspace.get(0, key)) is None:
+            return
+        elif action == "drop":
+            keyspace.drop(value)
+            del keys[0, key]
+        elif action == "rename":
+            keyspace.rename(value, 0, other)
+            keys[0, other] = keys.pop((0, key))
+        else:
+            self.house.copy(key, other, outside=True)
+            keys[0, other] = keys[0, key][0], dict(keys[0, key][1])
+
+    def end_checkpoint(self):
+        """It succeeds, fails, or is committed but not confirmed."""
+        checkpointer = self.house.store._checkpointer
+        records = checkpointer._image
+        write, outcome = records.write, self.random.random()
+
+        def fail(*arguments):
+            if outcome < 0.15:
+                write(*arguments)
+            raise WriteFailed
+
+        if outcome < 0.3:
+            records.write = fail
+        checkpointer.finish()
+        records.write = write
+
+    def step(self):
+        house, choice = self.house, self.random.random()
+        checkpointer, upkeep = house.store._checkpointer, house.keyspace.ledger.upkeep
+        upkeep.unpacked_max = 1
+        if choice < 0.72:
+            self.change()
+        elif choice < 0.75:
+            self.handle_key()
+        elif choice < 0.8 and upkeep.compacting:
+            upkeep.compact_page()
+        elif choice < 0.98 and checkpointer.running:
+            self.end_checkpoint()
+        else:
+            house.commit()
+            house.finish()
+            if choice >= 0.98:
+                self.check()
+                house.crash()
+                self.check()
+            elif not checkpointer.running:
+                checkpointer.begin()
+
+    def run(self, steps):
+        self.house.open()
+        for _ in range(steps):
+            self.step()
+        self.house.commit()
+        self.house.finish()
+        self.house.stop()
+        self.check()
+        self.house.close()
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_random_changes_survive_cuts_failures_and_crashes(tmp_path, seed):
+    Model(JournalHouse(tmp_path, small(**SETTINGS)), seed).run(500)
+
+
+def test_so_they_do_in_postgresql(database):
+    Model(PostgresHouse(database, small(**SETTINGS)), 9).run(100)
+
+
+def test_a_change_of_a_large_hash_writes_only_that_change(house):
+    fill(house, range(5000))
+    save(house)
+    before, journal_bytes = stored(house), house.store.written_bytes
+
+    for number in range(100):
+        fill(house, [number], b"changed")
+    save(house)
+
+    written = dict(stored(house).items() - before.items())
+    assert size_of(written) < 100 * 15
+    assert house.store.written_bytes - journal_bytes < 100 * 48
+
+
+def test_deltas_are_compacted_without_rewriting_the_hash_at_once(house):
+    fill(house, range(1500))
+    save(house)
+    whole_bytes, random, sizes, writes = size_of(stored(house)), Random(1), [], []
+
+    for _ in range(40):
+        before = stored(house)
+        fill(house, random.sample(range(1500), 100))
+        save(house)
+        sizes.append(size_of(after := stored(house)))
+        writes.append(size_of(dict(after.items() - before.items())))
+
+    assert max(sizes) < 4 * whole_bytes
+    assert max(writes) < whole_bytes / 3
+
+
+def test_a_resting_server_finishes_a_compaction(house):
+    fill(house, range(2000))
+    fill(house, [0], b"x" * 500_000)
+    save(house)
+    fill(house, [0], b"")
+    save(house)
+    assert size_of(stored(house)) > 500_000
+
+    house.checkpoint()
+
+    assert size_of(stored(house)) < 100_000
+
+
+def test_values_that_come_and_go_cost_a_checkpoint_nothing(house, monkeypatch):
+    calls = Counter()
+    write = image.write
+
+    def count(writer, values, dropped):
+        hashes = [value for value in values if isinstance(value, CollectionSnapshot)]
+        calls.update(values=len(hashes), dropped=len(dropped))
+        write(writer, values, dropped)
+
+    monkeypatch.setattr(image, "write", count)
+    fill(house, [1], key=b"stored")
+    save(house)
+    house.keyspace.drop(house.keyspace.get(0, b"stored"))
+    for size in (1, 200) * 20:
+        house.keyspace.drop(fill(house, range(size)))
+    save(house)
+
+    assert calls == {"values": 1, "dropped": 1}
+    assert stored(house) == {}
+
+
+def test_dropped_hashes_leave_no_records(database):
+    house = PostgresHouse(database, small(**SETTINGS))
+    house.open()
+    kept = fill(house, range(200))
+    save(house)
+    before = stored(house)
+    for number in range(120):
+        fill(house, [1], key=b"%d" % number).make_large()
+    save(house)
+
+    for value in list(house.keyspace.databases[0].values()):
+        if value is not kept:
+            house.keyspace.drop(value)
+    save(house)
+
+    assert stored(house) == before
+    house.finish()
+    house.close()
+
+
+@pytest.mark.parametrize(
+    "drop",
+    [
+        lambda keyspace, value: keyspace.drop(value),
+        lambda keyspace, _: keyspace.flush(None),
+        lambda keyspace, _: keyspace.set_string(0, b"h", b"text"),
+        lambda keyspace, _: keyspace.expire_due(10),
+    ],
+    ids=["DEL", "FLUSHALL", "SET", "expiry"],
+)
+def test_a_large_hash_is_freed_a_page_at_a_time(house, drop):
+    value = fill(house, range(5000))
+    house.keyspace.set_expiry(value, 5)
+    upkeep = house.keyspace.ledger.upkeep
+
+    drop(house.keyspace, value)
+
+    sizes = [len(page) for pages in upkeep.trash for page in pages]
+    assert sum(sizes) == 2 * 5000  # The members, and the delta that was not stored.
+    assert max(sizes) < 256
+    assert value not in [getattr(o, "value", None) for o in gc.get_referents(value)]
+    fill(house, range(5000), key=b"next")
+    assert upkeep.trash == []
+
+
+def test_a_missing_delta_refuses_the_start(house):
+    fill(house, range(5000))
+    save(house)
+    second = sorted(key for part, key in stored(house) if part == "deltas")[1]
+    with house.store._checkpointer._image._writer(lambda: None) as writer:
+        writer.delete("deltas", second)
+
+    with pytest.raises(Corrupt, match="is damaged"):
+        house.crash()
+
+
+def test_a_backup_has_small_and_large_hashes(house, tmp_path):
+    fill(house, range(5000))
+    fill(house, range(3), key=b"small")
+    edit(house, Hash, b"h", EXPIRE, [b"7", pack_time(1234)])
+    save(house)
+    with house.store._checkpointer._image.reader() as reader:
+        (tmp_path / "backup").write_bytes(b"".join(write_chunks(reader)))
+
+    restored = type(house.keyspace)(house.settings)
+    image.load(BackupFile(tmp_path / "backup").reader(), restored)
+
+    assert describe(restored) == house.describe()
+    assert restored.next_expiry_ms() == 1234
