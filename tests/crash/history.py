@@ -10,6 +10,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from tests.crash.jobs import Jobs
+
 
 @dataclass(frozen=True, slots=True)
 class Poll:
@@ -38,6 +40,7 @@ class History:
     added_ns: list[int] = field(default_factory=list)  # when the answers came
     polls: list[Poll] = field(default_factory=list)
     acks: list[Ack] = field(default_factory=list)
+    jobs: Jobs = field(default_factory=Jobs)
     errors: list[str] = field(default_factory=list)
     reconnects: int = 0
 
@@ -48,6 +51,7 @@ class History:
         self.added_ns += other.added_ns
         self.polls += other.polls
         self.acks += other.acks
+        self.jobs.merge(other.jobs)
         self.errors += other.errors
         self.reconnects += other.reconnects
 
@@ -62,6 +66,7 @@ class Final:
     lag: int | None
     pending: int
     returned: tuple[bytes, ...]  # what one more poll got
+    jobs: Sequence[bytes] = ()  # what is left in the queues of jobs.py
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +85,7 @@ def violations(
     """One line for each promise that was broken."""
     yield from history.errors
     yield from _lost(history, final)
+    yield from history.jobs.violations(final.jobs)
     yield from _returned(history.polls, history.acks)
     yield from _early(history.polls, events, visibility_ms)
     yield from _finished_twice(history.acks)

@@ -10,6 +10,7 @@ import random
 import threading
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import cycle
 from types import TracebackType
 from typing import Any, NamedTuple, Self
@@ -20,12 +21,14 @@ from redis.exceptions import RedisError
 from redis.retry import Retry
 
 from tests.crash.history import Ack, Event, Final, History, Poll
+from tests.crash.jobs import QUEUES, Queue
 from tests.wire import REPLY_TIMEOUT_S, entry_ids
 
 STREAM, GROUP = "kill:stream", "kill:group"
 COUNT = 10
 BLOCK_MS = 200
 ABANDONED = 0.05  # of what a worker receives: not acked, comes back by lapse
+WORKERS_PER_QUEUE = 2
 RETRIES = 50
 PROGRESS_TIMEOUT_S = 60.0
 _ERRORS_MAX = 20  # a client that meets more ends
@@ -91,6 +94,16 @@ class Load:
             self._thread(self._worker, self._working, f"w{number}", port)
             for number, port in zip(range(workers), cycle(ports), strict=False)
         ]
+        places = cycle(ports)
+        for number, queue in enumerate(QUEUES):
+            pusher, taker = partial(self._pusher, queue), partial(self._taker, queue)
+            self._producers.append(
+                self._thread(pusher, self._producing, f"q{number}", next(places))
+            )
+            self._workers += [
+                self._thread(taker, self._working, f"t{number}", next(places))
+                for _ in range(WORKERS_PER_QUEUE)
+            ]
 
     def __enter__(self) -> Self:
         with Client(self._ports[0]).redis as client:
@@ -214,6 +227,22 @@ class Load:
 
         return turn
 
+    def _pusher(
+        self, queue: Queue, client: Client, history: History, name: str
+    ) -> Callable[[], None]:
+        def turn() -> None:
+            job = f"{name}-{len(history.jobs.sent)}".encode()
+            history.jobs.sent.add(job)
+            queue.push(client.call, job)
+            history.jobs.answered.add(job)
+
+        return turn
+
+    def _taker(
+        self, queue: Queue, client: Client, history: History, _name: str
+    ) -> Callable[[], None]:
+        return lambda: history.jobs.received.update(queue.take(client.call))
+
     def _worker(
         self, client: Client, history: History, name: str
     ) -> Callable[[], None]:
@@ -243,6 +272,7 @@ class Load:
 def read_final(port: int) -> Final:
     """What the server has when all is done. Raises Broken."""
     with Client(port).redis as client:
+        jobs = [job for queue in QUEUES for job in queue.left(client.execute_command)]
         entries: dict[bytes, bytes] = {}
         start = "-"
         while page := client.xrange(STREAM, start, "+", 1000):
@@ -258,6 +288,7 @@ def read_final(port: int) -> Final:
         lag=group["lag"],
         pending=group["pending"],
         returned=tuple(entry_ids(returned)),
+        jobs=jobs,
     )
 
 

@@ -61,6 +61,7 @@ class Report:
             f"lag at the end           {self.final.lag}",
             f"last delivered id        {self.final.last_delivered_id.decode()}",
             f"last id                  {self.final.last_id.decode()}",
+            *self.history.jobs.lines(),
             f"violations               {len(broken)}",
             *(f"  {line}" for line in broken[:20]),
         ]

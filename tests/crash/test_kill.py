@@ -10,4 +10,5 @@ def test_nothing_answered_is_lost_when_the_server_is_killed_under_load() -> None
 
     assert report.violations == []
     assert report.final.entries
+    assert report.history.jobs.received
     assert report.history.reconnects

@@ -1,0 +1,60 @@
+"""Commands over a real store, whose cache keeps next to nothing."""
+
+from felixresp.engine.collections.list_value import ListValue
+from felixresp.engine.streams.nodes import Slice
+from felixresp.protocol.encoder import encode_parts, part_data
+from tests.commands.driver import Driver, FakeServer
+
+
+class LoadingServer(FakeServer):
+    def load(self, missing):
+        self.loaded.append(missing)
+        self.house.store.read(missing.stream, missing.nodes)
+
+
+class Stored(Driver):
+    def __init__(self, house):
+        super().__init__()
+        self.house = house
+        self.settings = house.settings
+        self.server = LoadingServer(
+            self.settings, self.server.users, self.server.statistics
+        )
+        self.server.house = house
+
+    def begin(self, *words):
+        """Run and commit a command; return its reply's parts, which may be deferred."""
+        self.keyspace = self.house.keyspace
+        self.house.commit()
+        request = [w if isinstance(w, bytes) else str(w).encode() for w in words]
+        answer = self._dispatch(self.context(), request)
+        self.handed = list(self.keyspace.ledger.handed)
+        self.house.commit()
+        parts = []
+        encode_parts(answer, 2, parts)
+        return parts
+
+    def send(self, parts):
+        sent = []
+        for part in parts:
+            if isinstance(part, Slice):
+                if not part.node.resident:
+                    self.house.store.read(part.stream, [part.node])
+                sent.append(part.bytes())
+                part.release()
+            else:
+                sent.append(part_data(part))
+        return b"".join(sent)
+
+    def call(self, *words):
+        return self.send(self.begin(*words))
+
+    def chunks(self, key):
+        value = self.house.keyspace.get(0, key)
+        return value.elements().chunks if isinstance(value, ListValue) else []
+
+    def chill(self):
+        """Store everything, and evict it."""
+        self.house.commit()
+        assert self.house.store.checkpoint(wait=True)
+        self.house.keyspace.ledger.cache.shrink(0)

@@ -1,0 +1,112 @@
+"""Lists whose chunks have left memory: what is loaded, and what stays."""
+
+import pytest
+
+from felixresp.commands.context import Unfinished
+from felixresp.commands.dispatch import dispatch
+from felixresp.engine.collections.list_elements import READ_AHEAD
+from felixresp.protocol.encoder import encode
+from tests.storage.house import JournalHouse, small
+
+from .stored import Stored
+
+JOBS = [b"%04d" % number * 1024 for number in range(400)]  # Four to a chunk.
+
+
+@pytest.fixture
+def stored(tmp_path):
+    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
+    house.open()
+    stored = Stored(house)
+    stored.call("RPUSH", "q", *JOBS)
+    stored.chill()
+    yield stored
+    house.store.close()
+
+
+def resident(stored):
+    return [at for at, chunk in enumerate(stored.chunks(b"q")) if chunk.resident]
+
+
+def records(stored, part):
+    with stored.house.store.image.reader() as reader:
+        return len(list(reader.rows(part)))
+
+
+@pytest.mark.parametrize(("pop", "jobs"), [("LPOP", JOBS), ("RPOP", JOBS[::-1])])
+def test_pops_read_ahead(stored, pop, jobs):
+    assert [stored.call(pop, "q") for _ in range(100)] == [
+        encode(job, 2) for job in jobs[:100]
+    ]
+    assert [len(load.nodes) for load in stored.server.loaded] == [READ_AHEAD] * 2
+
+
+def test_a_search_keeps_none_of_what_it_passed(stored):
+    assert stored.call("LPOS", "q", JOBS[390]) == b":390\r\n"
+    assert stored.call("LREM", "q", 0, JOBS[200]) == b":1\r\n"
+
+    assert resident(stored) == []
+    assert max(len(load.nodes) for load in stored.server.loaded) == READ_AHEAD
+
+
+def test_a_search_yields_and_answers_for_the_list_as_it_is_at_the_end(stored):
+    context, request = stored.context(), [b"LREM", b"q", b"0", JOBS[2]]
+    for _ in range(3):
+        context.unfinished = dispatch(context, request)
+        assert isinstance(context.unfinished, Unfinished)
+    stored.call("LPUSH", "q", *[JOBS[2]] * 20)
+    stored.call("LSET", "q", 22, "replaced")
+
+    assert stored._dispatch(context, request) == 20
+    expected = [*JOBS[:2], b"replaced", *JOBS[3:]]
+    assert stored.call("LRANGE", "q", 0, -1) == encode(expected, 2)
+
+
+def test_a_range_is_read_as_it_is_sent_even_if_the_list_is_gone(stored):
+    parts = stored.begin("LRANGE", "q", 1, -2)
+    assert resident(stored) == []
+    stored.call("DEL", "q")
+    stored.chill()
+
+    assert stored.send(parts) == encode(JOBS[1:-1], 2)
+    assert records(stored, "chunks") == records(stored, "payloads") == 0
+
+
+def test_replay_of_pops_and_trims_reads_no_chunk(stored):
+    stored.call("LPOP", "q", 9)
+    stored.call("LTRIM", "q", 50, -50)
+    stored.call("LREM", "q", 1, JOBS[200])
+    stored.house.settings.cache_max_bytes = 2**30
+    stored.house.crash()
+
+    assert resident(stored) == []
+    assert records(stored, "payloads") == len(stored.chunks(b"q")) == 74
+    assert stored.call("LRANGE", "q", 0, -1) == encode(JOBS[59:200] + JOBS[201:351], 2)
+
+
+def test_many_splits_at_one_place_keep_the_order(stored):
+    for job in JOBS[:100]:
+        stored.call("LINSERT", "q", "AFTER", JOBS[4], b"+" + job)
+    stored.house.stop()
+
+    added = [b"+" + job for job in reversed(JOBS[:100])]
+    assert stored.call("LRANGE", "q", 0, -1) == encode(JOBS[:5] + added + JOBS[5:], 2)
+
+
+def test_a_dump_has_the_cold_chunks(stored):
+    stored.call("LPOP", "q")
+    stored.call("RESTORE", "r", 0, stored.run("DUMP q"))
+    stored.chill()
+
+    assert not any(chunk.resident for chunk in stored.chunks(b"r"))
+    assert stored.call("LRANGE", "r", 0, -1) == encode(JOBS[1:], 2)
+
+
+def test_a_queue_that_keeps_emptying_keeps_its_counts_and_leaves_no_record(stored):
+    for _ in range(50):
+        stored.call("LPUSH", "short", "a", "b")
+        stored.call("RPOP", "short", 2)
+
+    ledger = stored.keyspace.ledger
+    flow = ledger.upkeep.flows.by_key[0, b"short"]
+    assert (flow.pushed, flow.popped, ledger.dropped) == (100, 100, [])
