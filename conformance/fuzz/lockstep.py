@@ -17,7 +17,7 @@ from ..script import TOKEN, argument
 from ..servers import Target
 from ..wire import Connection, ConnectionClosed, NoReply, Reply, request, without_newer
 from .hashes_and_sets import UNORDERED
-from .sentences import Move
+from .sentences import BLOCKING_POP, Move
 
 # Times that two servers took for themselves are equal when they are this near. A time
 # is: the value of one of these fields; in a list that begins with an entry's ID and
@@ -178,7 +178,7 @@ def _batches(moves: Iterable[Move]) -> Iterator[tuple[str, list[str]]]:
 
 
 def _may_block(command: str) -> bool:
-    return " BLOCK " in command
+    return " BLOCK " in command or BLOCKING_POP.match(command) is not None
 
 
 def _read(connection: Connection) -> Reply:

@@ -21,6 +21,7 @@ NODE_BYTES = (4096, 4096, 4096, 0, 60, 200, 1000)
 _RULE = re.compile(r"<([\w-]+)>")
 _FIXED = re.compile(r"^(SPOP|SRANDMEMBER|HRANDFIELD|[HS]SCAN) | \* |\{(id|now)")
 _BLOCKING = re.compile(r" BLOCK \d+")
+BLOCKING_POP = re.compile(r"\bB([LR]|Z)(M?POP|MOVE)[^;]*(?= ;|$)")
 # A time so short that it may pass between two commands, or not.
 _SHORT_TIME = re.compile(
     r"\b(BLOCK|IDLE|CLAIM|P?X|EX|X(AUTO)?CLAIM( \S+){3}|P?SETEX \S+|H?P?EXPIRE \S+)"
@@ -67,7 +68,7 @@ def _parse(words: Iterator[str], end: str = "") -> Choice:
 
 def is_fixed(move: Move) -> bool:
     """Whether one word less could show the time, or a client's ID."""
-    return any(_FIXED.search(command) for command in move.commands)
+    return any(_FIXED.search(c) or BLOCKING_POP.match(c) for c in move.commands)
 
 
 def is_timeless(command: str) -> bool:
@@ -112,7 +113,7 @@ class Speaker:
         connection = self._connection
         said = self._say(self._random.choices(self._commands, self._often)[0])
         if connection == "a":
-            said = _BLOCKING.sub("", said)
+            said = BLOCKING_POP.sub("PING", _BLOCKING.sub("", said))
         commands = said.split(" ; ")
         move = Move(connection, tuple(commands))
         if is_fixed(move) or self._random.random() >= MISTAKEN_SHARE:

@@ -38,9 +38,21 @@ def _move(call: Call) -> Sequence[bytes]:
 
 
 QUEUES = (
-    Queue(lambda call, job: call("LPUSH", "kill:popped", job), _pop, _listed("kill:popped")),
-    Queue(lambda call, job: call("RPUSH", "kill:several", job), _pop_several, _listed("kill:several")),
-    Queue(lambda call, job: call("RPUSH", "kill:moved", job), _move, _listed("kill:moved", "kill:active")),
+    Queue(
+        lambda call, job: call("LPUSH", "kill:popped", job),
+        _pop,
+        _listed("kill:popped"),
+    ),
+    Queue(
+        lambda call, job: call("RPUSH", "kill:several", job),
+        _pop_several,
+        _listed("kill:several"),
+    ),
+    Queue(
+        lambda call, job: call("RPUSH", "kill:moved", job),
+        _move,
+        _listed("kill:moved", "kill:active"),
+    ),
 )
 
 

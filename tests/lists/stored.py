@@ -56,5 +56,6 @@ class Stored(Driver):
     def chill(self):
         """Store everything, and evict it."""
         self.house.commit()
+        self.house.finish()
         assert self.house.store.checkpoint(wait=True)
         self.house.keyspace.ledger.cache.shrink(0)

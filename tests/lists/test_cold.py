@@ -1,11 +1,14 @@
 """Lists whose chunks have left memory: what is loaded, and what stays."""
 
+import lmdb
 import pytest
 
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
 from felixresp.engine.collections.list_elements import READ_AHEAD
 from felixresp.protocol.encoder import encode
+from felixresp.storage.local.store import JournalStore
+from tests.server.running import RunningServer
 from tests.storage.house import JournalHouse, small
 
 from .stored import Stored
@@ -110,3 +113,21 @@ def test_a_queue_that_keeps_emptying_keeps_its_counts_and_leaves_no_record(store
     ledger = stored.keyspace.ledger
     flow = ledger.upkeep.flows.by_key[0, b"short"]
     assert (flow.pushed, flow.popped, ledger.dropped) == (100, 100, [])
+
+
+@pytest.mark.parametrize("first", ["LPOP q 12", "LREM q 0 none"])
+def test_a_damaged_chunk_is_lost_and_the_rest_is_served(stored, first, capfd):
+    house = stored.house
+    key = (1).to_bytes(8, "big") + stored.chunks(b"q")[1].first.to_bytes(16, "big")
+    house.store.close()
+    with lmdb.open(str(house.directory / "lmdb"), max_dbs=1) as environment:
+        payloads = environment.open_db(b"payloads")
+        with environment.begin(write=True, db=payloads) as txn:
+            assert txn.delete(key)
+
+    with RunningServer(JournalStore(house.directory, house.settings)) as running:
+        client = running.connect()
+        popped = client.call(*first.split()) or []
+        assert popped + client.call("LRANGE", "q", 0, -1) == JOBS[:4] + JOBS[8:]
+    assert "4 elements of 'q' in database 0 are lost" in "".join(capfd.readouterr())
+    house.stop()

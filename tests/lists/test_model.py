@@ -9,6 +9,7 @@ from felixresp.engine.collections.list_chunks import CHUNK_BYTES
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import NIL_ARRAY, OK
 from tests.storage.house import JournalHouse, small
+from tests.storage.postgresql.house import PostgresHouse
 
 from .stored import Stored
 
@@ -79,7 +80,9 @@ class Run:
         model[at] = pivot = b"%d" % self.dice.getrandbits(60) + new
         self.check(OK, "LSET", key, at, pivot)
         model.insert(model.index(pivot) + (not left), new)
-        self.check(len(model), "LINSERT", key, "BEFORE" if left else "AFTER", pivot, new)
+        self.check(
+            len(model), "LINSERT", key, "BEFORE" if left else "AFTER", pivot, new
+        )
 
     def matches(self, model, left):
         element = self.dice.choice(ELEMENTS)
@@ -136,6 +139,7 @@ class Run:
     def store(self, _key, _model, _left):
         house, what = self.house, self.dice.randrange(6)
         house.commit()
+        house.finish()
         if what == 0:
             where = "felixresp.storage.formats.records.encode_state"
             with patch(where, side_effect=OSError):
@@ -148,6 +152,7 @@ class Run:
 
     def restart(self, _key, _model, clean):
         self.house.commit()
+        self.house.finish()
         self.house.stop() if clean else self.house.crash()
         self.house.resume()
         self.put_back(self.in_transit)
@@ -155,6 +160,10 @@ class Run:
         for key, model in self.lists.items():
             self.check(model, "LRANGE", key, 0, -1)
         self.house.tick()
+
+
+def one_chunk():
+    return small(checkpoint_bytes=2**30, cache_max_bytes=CHUNK_BYTES + 4000)
 
 
 def play(house, seed, steps):
@@ -168,13 +177,18 @@ def play(house, seed, steps):
         run.stored.chill()
         assert house.keyspace.ledger.cache.bytes == 0
     finally:
-        house.store.close()
+        house.close()
     return run
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 def test_lists_follow_the_model_with_a_cache_of_one_chunk(tmp_path, seed):
-    settings = small(checkpoint_bytes=2**30, cache_max_bytes=CHUNK_BYTES + 4000)
-    run = play(JournalHouse(tmp_path, settings), seed, 300)
+    run = play(JournalHouse(tmp_path, one_chunk()), seed, 300)
+
+    assert run.cold_steps > 10
+
+
+def test_lists_follow_the_model_over_postgresql(database):
+    run = play(PostgresHouse(database, one_chunk()), 2, 150)
 
     assert run.cold_steps > 10
