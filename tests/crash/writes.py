@@ -8,6 +8,7 @@ parts commands. What is asked must be answered differently once the command ran.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from zlib import crc32
@@ -72,6 +73,9 @@ both  | XADD $ 1-1 f v                       | XDELEX $ IDS 1 1-1               
 both  | XADD $ 1-1 f v                       | XCFGSET $ IDMP-MAXSIZE 7                  | XINFO STREAM $
 both  | XADD $ 9999999999999-1 f v           | XIDMPRECORD $ p i 9999999999999-1         | XINFO STREAM $
 both  | XADD $ 1-1 f v                       | XCFGSET $ RETENTION ACKED                 | XCFGGET $
+both  | XADD $ 1-1 f v ; XCFGSET $ DUE-FIELD d | XADD $ * d +9999999                       | XSCHEDULE LIST $
+both  | XADD $ 1-1 f v                       | XCRON SET $ c '0 0 29 2 *' FIELDS f v     | XCRON LIST $
+both  | XCRON SET $ c '0 0 29 2 *' FIELDS f v | XCRON DEL $ c                             | XCRON LIST $
 both  | READ                                 | XACKADD $ g 1-1 $2 f v                    | XPENDING $ g ; XLEN $2
 both  | READ                                 | XACKDEL $ g IDS 1 1-1                     | XPENDING $ g
 
@@ -140,7 +144,7 @@ def _commands(text: str, key: str) -> list[list[bytes]]:
 
 
 def _words(command: str) -> list[bytes]:
-    return [DUMP if word == "DUMP" else word.encode() for word in command.split()]
+    return [DUMP if word == "DUMP" else word.encode() for word in shlex.split(command)]
 
 
 ALL = [

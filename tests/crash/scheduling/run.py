@@ -114,7 +114,7 @@ def _produce(
             if done.wait(0.002):
                 return
             due_ms = time.time_ns() // 10**6 + chance.randrange(_DELAY_MS_MAX)
-            fields = "job", job, "due", due_ms, "pad", "x" * chance.randrange(500)
+            fields = "job", job, "due", due_ms, "pad", "x" * chance.randrange(2000)
             ticket = client.call("XADD", "jobs", "IDMP", "p", job, "*", *fields)
             outcome.added.add(job)
             # An entry that was due at once has an ID, which XDEL would find too.
@@ -142,7 +142,7 @@ def _under_load(
         cron = "XCRON", "SET", "jobs", "tick", "* * * * * *", "STAMP", "at"
         client.call(*cron, "FIELDS", "cron", "tick")
         client.call("XCFGSET", "jobs", "DUE-FIELD", "due")
-        client.call("CONFIG", "SET", "cache-max-bytes", 0)
+        client.call("CONFIG", "SET", "cache-max-bytes", "1mb")
         threads = [
             pool.submit(_produce, ports, outcome, seed, done),
             pool.submit(_read, ports, outcome, done),
@@ -164,7 +164,7 @@ def _under_load(
 
 
 def on_one_server(kills: int, seed: int = 0) -> Outcome:
-    flags = *kill.FLAGS, "--cache-max-bytes=0"
+    flags = *kill.FLAGS, "--cache-max-bytes=1mb"
     with tempfile.TemporaryDirectory() as directory:
         server = ServerProcess.start(Path(directory), *flags)
 
