@@ -22,6 +22,7 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.glob import matches
 from felixresp.commands.groups.allowed import allowed
+from felixresp.commands.groups.held_by import held_by, visible_holds
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
 from felixresp.commands.row import Row, container, one_key
 from felixresp.config import SETTINGS, InvalidSetting, Setting
@@ -395,7 +396,7 @@ def _explain_cursor(ctx: Context, group: Group) -> list[_Pair]:
         pairs.append((b"waits-for", Map(tuple(_explain_entry(ctx, group, gap)))))
     else:
         pairs.append((b"waits-for", None))
-    return pairs
+    return pairs + held_by(group.stream, visible_holds(ctx, b"xexplain", group.stream))
 
 
 def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:

@@ -16,12 +16,14 @@ from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.glob import Match, matcher, only_match
+from felixresp.commands.groups.held_by import held_by
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.row import Row
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
+from felixresp.engine.groups.stats.holds import hold_of
 from felixresp.engine.groups.stats.overview import STATES, GroupStatus
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
@@ -216,6 +218,7 @@ class _Overview:
                     row.add_hour(group.ledger.rates.hour(group.number))
                 if in_full:
                     row.keep(status)
+                    row.holds.append(hold_of(status))
             yield 1
         yield 1
 
@@ -269,6 +272,7 @@ class _Overview:
         yield b"scheduled", schedule.length if schedule else 0
         yield b"next-due", 0 if due_ms == NEVER else due_ms
         yield b"cron-schedules", len(cron.jobs) if cron else 0
+        yield from held_by(stream, row.holds)
 
     def _show_group(self, status: GroupStatus) -> Iterator[_Pair]:
         group, ctx = status.group, self._ctx

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from felixresp.engine.groups.stats.holds import Hold
 from felixresp.engine.groups.stats.overview import GroupStatus, State
 from felixresp.engine.rates import MINUTES
 from felixresp.engine.streams.stream import Stream
@@ -17,8 +18,18 @@ class StreamRow:
     """A stream and the aggregate of its groups."""
 
     __slots__ = (
-        "added_rate", "dead_letters", "finished_hour", "finished_rate", "group_count",
-        "groups", "in_progress", "needs_attention", "oldest_ms", "state", "stream",
+        "added_rate",
+        "dead_letters",
+        "finished_hour",
+        "finished_rate",
+        "group_count",
+        "groups",
+        "holds",
+        "in_progress",
+        "needs_attention",
+        "oldest_ms",
+        "state",
+        "stream",
         "waiting",
     )  # fmt: skip
 
@@ -31,6 +42,7 @@ class StreamRow:
         self.waiting = self.in_progress = self.dead_letters = self.group_count = 0
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
+        self.holds: list[Hold | None] = []
         self.finished_hour: Sequence[int] = ()
 
     def add(self, group: GroupStatus) -> None:

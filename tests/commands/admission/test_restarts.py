@@ -22,6 +22,11 @@ class StoredDriver(Driver):
         self.house.commit()
         return answer
 
+    def pass_time(self, ms=0):
+        super().pass_time(ms)
+        self.keyspace.ledger.changes += self.changes
+        self.house.commit()
+
     def restart(self, how):
         if how == "checkpoint":
             self.house.checkpoint()
@@ -102,3 +107,18 @@ def test_a_lost_delivery_is_acked_only_without_a_unique_field(
 
     assert bool(driver.show(line.format(id_))) == acked
     assert (id_ in str(driver.show("XREADGROUP GROUP g c STREAMS s >"))) != acked
+
+
+@pytest.mark.parametrize("how", ["crash", "checkpoint"])
+def test_tickets_and_cron_runs_stay_unique(driver, how):
+    driver.script("XCFGSET s DUE-FIELD at\nXCRON SET s c '* * * * *' FIELDS u cron")
+    driver.run("XADD s * u soon at +5")
+    ticket = driver.show("XADD s * u late at +900000")
+    driver.pass_time(60_000)
+
+    driver.restart(how)
+    driver.pass_time(60_000)
+
+    assert driver.show("XADD s * u late") == ticket
+    assert driver.show("XADD s * u soon") == f"{driver.wall_ms - 60_000}-1"
+    assert driver.show("XLEN s") == 2

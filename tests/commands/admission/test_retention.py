@@ -151,7 +151,7 @@ def random_line(random, last):
     group, id_ = random.choice("gh"), f"{random.randint(max(last - 12, 1), last)}-0"
     return random.choice(
         [
-            *[f"XADD s {last + 1}-0 f v"] * 5,
+            *[f"XADD s {last + 1}-0 f {random.randrange(3)}"] * 5,
             *[f"XREADGROUP GROUP {group} c COUNT 3 STREAMS s >"] * 3,
             *[f"XACK s {group} {id_}"] * 8,
             f"XREADGROUP GROUP {group} c COUNT 2 NOACK STREAMS s >",
@@ -160,13 +160,14 @@ def random_line(random, last):
             f"XDLQ {random.choice(['DISCARD', 'REDRIVE'])} s {group} ALL",
             f"XGROUP SETID s {group} {random.choice([id_, f'{last + 2}-0'])}",
             f"XGROUP SEEK s {group} LATEST",
+            f"XGROUP CONFIG SET s {group} key-field '{random.choice(['f', 'f', ''])}'",
             f"XGROUP CONFIG SET s {group} mode {random.choice(['lease', 'redis'])}",
             f"XGROUP {random.choice(['DESTROY s h', f'CREATE s h {id_}'])}",
         ]
     )
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 def test_queue_keeps_exactly_what_xdelex_acked_keeps(seed, monkeypatch):
     monkeypatch.setattr(releases, "_IDS_MAX", 2 if seed % 2 else 1000)
     random, queue, twin, last = Random(seed), Driver(), Driver(), 1

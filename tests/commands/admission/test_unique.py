@@ -130,3 +130,42 @@ def test_restore_refuses_what_no_command_could_have_made(driver, forge):
     assert crc32(payload[:-4]) == int.from_bytes(payload[-4:], "little")
 
     assert driver.error([b"RESTORE", b"t", b"0", payload]) == "ERR Bad data format"
+
+
+def test_a_value_follows_its_ticket_and_is_freed_by_a_cancel(driver, first):
+    driver.run("XCFGSET s DUE-FIELD at")
+    assert driver.show("XADD s * u a at +5") == first
+    ticket = driver.show("XADD s * u b at +5")
+    cancelled = driver.show("XADD s * u c at +5")
+    driver.script(f"XDEL s {cancelled}\nXREADGROUP GROUP g c STREAMS s >")
+    assert driver.show("XADD s * u b") == ticket
+    assert driver.show("XADD s * u c") != cancelled
+
+    driver.pass_time(5)
+
+    assert driver.show("XADD s * u b at +9") == f"{driver.wall_ms}-0"
+    driver.run("XREADGROUP GROUP g c STREAMS s >")
+    assert driver.show("XADD s * u b") == f"{driver.wall_ms}-1"
+
+
+def test_an_entry_too_old_for_a_group_absorbs_nothing(driver, first):
+    driver.run("XGROUP CONFIG SET s other max-age-ms 10")
+    driver.pass_time(10)
+    assert driver.show("XADD s * u a") == first
+
+    driver.pass_time(1)
+
+    assert driver.show("XADD s * u a") != first
+
+
+def test_an_entry_in_a_lane_still_waits_and_counts_as_backlog(driver):
+    driver.script("""
+        XGROUP CREATE s g 0 MKSTREAM
+        XGROUP CONFIG SET s g key-field k
+        XCFGSET s UNIQUE-FIELD u MAX-BACKLOG 3
+    """)
+    _, waiting, _ = (driver.show(f"XADD s * k {k} u {n}") for n, k in enumerate("aab"))
+    driver.run("XREADGROUP GROUP g c STREAMS s >")
+
+    assert driver.show("XADD s * u 1") == waiting
+    assert driver.error("XADD s * u 2").startswith("FULL")

@@ -112,3 +112,13 @@ def test_in_a_cluster_both_keys_share_a_slot(driver):
 
     assert driver.error("XACKADD s g 1-0 t f v").startswith("CROSSSLOT")
     assert driver.show("XACKADD s g 1-0 {s}t f v") == f"{driver.wall_ms}-0"
+
+
+def test_the_next_step_may_be_for_later(driver):
+    driver.run("CONFIG SET stream-due-field at")
+    assert "due field" in driver.error("XACKADD s g 1-0 t at soon")
+    assert (driver.show("EXISTS t"), pending(driver)) == (0, 1)
+
+    driver.script("XACKADD s g 1-0 t at +5")
+
+    assert (driver.show("XSCHEDULE LEN t"), pending(driver)) == (1, 0)

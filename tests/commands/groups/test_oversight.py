@@ -384,6 +384,8 @@ def test_the_cursor_waits_for_the_lowest_pending_entry(pending: Driver) -> None:
         "tail": "4-1",
         "pending-above-cursor": 2,
         "blocked-by": [],
+        "retention": "limits",
+        "held-by": ["group", "g", "id", "1-1", "state", "pending"],
     }
 
 

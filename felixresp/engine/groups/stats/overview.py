@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import first_passed_over, held_back_by
-from felixresp.engine.ids import EntryID
+from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
 
@@ -43,12 +43,23 @@ _LOOKS_MAX: Final = 1000  # Most entries to check for deletion in one call.
 class EvictedCounts:
     """The counts of an evicted group. Such a group has nothing in flight."""
 
-    __slots__ = ("dlq_rate", "letters", "oldest", "owed", "taken", "workers")
+    __slots__ = (
+        "dlq_rate",
+        "first_letter",
+        "letters",
+        "oldest",
+        "owed",
+        "taken",
+        "workers",
+    )
 
     def __init__(self, group: Group) -> None:
         self.owed = len(group.owed)
         self.oldest = next(group.pending_from(), 0)
         self.letters = len(group.dead_letters.listed)
+        letters = group.dead_letters.between(next_known(group.stream, 0) or 0, MAX_ID)
+        letter = next(letters, None)
+        self.first_letter = 0 if letter is None else letter.id
         self.dlq_rate = group.dead_letters.rate
         self.workers = len(group.consumers)
         self.taken = _not_handed_out(group) - _unread(group)
@@ -84,7 +95,7 @@ class GroupStatus:
             self.waiting = self.unread + self.owed
             oldest, dlq_rate = counts.oldest, counts.dlq_rate
         if self.unread > 0:
-            new = _first_new(group)
+            new = first_new(group)
             oldest = min(oldest, new) if oldest else new
         # When the oldest unfinished entry was added; 0 if there is none.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
@@ -252,7 +263,7 @@ def _vanished(group: Group) -> int:
         return 0
 
 
-def _first_new(group: Group) -> EntryID:
+def first_new(group: Group) -> EntryID:
     """The ID of the first new entry. If that needs a disk read, return what the last
     checkpoint cached, or else an upper bound."""
     if group.passed_over.count:
