@@ -49,11 +49,11 @@ RULES = {
     "aggregate": "AGGREGATE ( SUM | MIN | MAX | COUNT )",
     "scored": "<score> <ranked> | <score> <ranked> | <score> <ranked> <scored>",
     "score": "0 | 1 | 1 | 2 | 3 | -1 | -0 | 2.5 | 0.1 | 1e-7 | 1e23 | 1766736077.123456 | 0x10 | inf | -inf",
-    "ranked": r'a | b | c | d | e | 1 | 10 | 2.5 | "" | "a\x00"',
+    "ranked": 'a | aa | b | c | d | 1 | 10 | 2.5 | ""',
     "rank": "0 | 0 | 1 | 2 | 5 | -1 | -1 | -2 | -100 | 100",
     "min": "-inf | -inf | <score> | (<score>",
     "max": "+inf | +inf | <score> | (<score>",
     "window": "LIMIT ( 0 | 0 | 1 | 2 | 9 | -1 ) <count>",
-    "level": "0 <ranked> 0 <ranked> | 0 <ranked> <level> | 0 <ranked> <level>",
+    "level": r'0 <ranked> 0 "a\x00" | 0 <ranked> <level> | 0 <ranked> <level>',
     "lex": r'- | - | + | + | (a | (c | "(" | "\x5b" | "\x5ba" | "\x5bb" | "\x5bd"',
 }

@@ -59,6 +59,24 @@ both  |                                      | SETBIT $ 9 1                     
 both  | SET $ v                              | BITFIELD $ SET u8 0 65                    | GET $
 both  | SET $ v                              | BITOP NOT $2 $                            | GET $2
 
+both  |                                      | ZADD $ 1 a                                | ZSCORE $ a
+both  | ZADD $ 1 a 2 b                       | ZINCRBY $ 2 a                             | ZSCORE $ a
+both  | ZADD $ 1 a 2 b                       | ZREM $ a                                  | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | ZREMRANGEBYRANK $ 0 0                     | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | ZREMRANGEBYSCORE $ 1 1                    | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | ZREMRANGEBYLEX $ - [a                     | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | ZPOPMIN $                                 | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | ZPOPMAX $                                 | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | ZMPOP 1 $ MIN                             | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | ZRANGESTORE $2 $ 0 0                      | ZRANGE $2 0 -1
+both  | ZADD $ 1 a 2 b                       | ZUNIONSTORE $2 1 $                        | ZRANGE $2 0 -1
+both  | ZADD $ 1 a 2 b                       | ZINTERSTORE $2 1 $                        | ZRANGE $2 0 -1
+both  | ZADD $ 1 a 2 b                       | ZDIFFSTORE $2 1 $                         | ZRANGE $2 0 -1
+both  | ZADD $ 1 a 2 b                       | SORT $ ALPHA STORE $2                     | LRANGE $2 0 -1
+both  | ZADD $ 1 a 2 b                       | BZPOPMIN $ 0                              | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | BZPOPMAX $ 0                              | ZRANGE $ 0 -1
+both  | ZADD $ 1 a 2 b                       | BZMPOP 0 1 $ MIN                          | ZRANGE $ 0 -1
+
 both  |                                      | XADD $ 1-1 f v                            | XRANGE $ - +
 both  | XADD $ 1-1 f v                       | XDEL $ 1-1                                | XRANGE $ - +
 both  | XADD $ 1-1 f v                       | XTRIM $ MAXLEN 0                          | XRANGE $ - +
