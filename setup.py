@@ -48,7 +48,7 @@ PARTS = 8  # The core is compiled as this many files, in parallel.
 METADATA_ONLY = {"dist_info", "egg_info"}
 HOT = {
     ".": ["build_info", "clock", "config"],
-    "commands": ["args", "context", "dispatch", "fast_path", "lookup"],
+    "commands": ["args", "command", "context", "dispatch", "fast_path", "lookup"],
     "commands/clients": ["exec_loop"],
     "commands/collections": [
         "field_expiry",
@@ -61,7 +61,9 @@ HOT = {
         "sets",
     ],
     "commands/groups": ["xdlq_filters", "xdlq_reasons", "xoverview_totals"],
+    "commands/keys": ["generic", "strings"],
     "commands/operations": ["statistics"],
+    "commands/sorted_sets": ["algebra", "members", "pops", "ranges", "scores"],
     "commands/streams": ["delivery"],
     "commands/users": ["user"],
     "engine": [
@@ -123,7 +125,7 @@ HOT = {
     "engine/groups/stats": ["activity", "overview"],
     "engine/keys": ["key_order", "keyspace", "string_value"],
     "engine/streams": ["cache", "gaps", "nodes", "stream"],
-    "protocol": ["encoder", "fast_parser", "parser", "reply"],
+    "protocol": ["doubles", "encoder", "fast_parser", "parser", "reply"],
     "server": [
         "blocking",
         "group_commit",
