@@ -30,6 +30,9 @@ COMMANDS = r"""
  1 ZPOPMIN <zset> [<count>]
  1 ZPOPMAX <zset> [<count>]
  1 ZMPOP <zsets> ( MIN | MAX ) [COUNT <count>]
+ 1 BZPOPMIN <zset> [<zset>] <until>
+ 1 BZPOPMAX <zset> [<zset>] <until>
+ 1 BZMPOP <until> <zsets> ( MIN | MAX ) [COUNT <count>]
  2 ZUNION <weighed> [<aggregate>] [WITHSCORES] [WITHSCORES]
  2 ZINTER <weighed> [<aggregate>] [WITHSCORES] [WITHSCORES]
  1 ZDIFF <zsets> [WITHSCORES]

@@ -184,9 +184,10 @@ def zscan(ctx: Context, args: Args) -> Reply:
         return [b"0", []]
     following, found, _ = scan_members(value, cursor, args)
     words: list[bytes] = []
+    short = value.encoding() == b"listpack"  # Otherwise Redis writes 17 digits here.
     # Redis returns a small sorted set in order, and clients' tests rely on that.
     for score, member in sorted(zip(found.values(), found, strict=True)):
-        words += [member, format_double(score)]
+        words += [member, format_double(score) if short else b"%.17g" % score]
     return [following, words]
 
 
