@@ -28,7 +28,8 @@ Pair = Callable[[str, str], tuple[ServerProcess, ServerProcess]]
 
 def launch(kind: str, directory: Path, *flags: str) -> ServerProcess:
     if kind == FELIXRESP:
-        return ServerProcess.start(directory, *flags)
+        lasting = "--group-visibility-timeout-ms=3600000"  # No claim expires in a test.
+        return ServerProcess.start(directory, lasting, *flags)
     require(REFERENCE_REDIS if kind == NEW else "redis-server")
     program = str(servers.authority()) if kind == NEW else "redis-server"
     port = free_port()

@@ -68,9 +68,11 @@ def test_the_tables_have_every_line_that_the_log_may_have(pattern: str) -> None:
 def test_the_tables_have_no_line_that_the_log_never_has() -> None:
     texts = {text for node in _sources() for text in _patterns(node)}
     told = [x for x in texts if len(x.replace(_DIFFERS, "")) > _TELLING_LETTERS]
+    # Compiled once: there are more patterns than re caches.
+    searches = [re.compile(text).search for text in told]
 
     assert LINES
-    assert [x for x in LINES if not any(re.search(text, x) for text in told)] == []
+    assert [x for x in LINES if not any(search(x) for search in searches)] == []
 
 
 @needs("systemd-analyze")

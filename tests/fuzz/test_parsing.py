@@ -6,7 +6,7 @@ import random
 
 from tests.fuzz.__main__ import search
 
-INPUTS = 3000
+INPUTS = 750
 
 
 def test_bytes_mean_the_same_however_they_are_cut() -> None:

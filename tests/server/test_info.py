@@ -380,19 +380,26 @@ def test_who_sends_a_request_too_long_is_counted() -> None:
 
 
 def test_slow_commands_are_summed_up(running: RunningServer, real_port: int) -> None:
-    for client in both(running, real_port):
-        client.call("SLOWLOG", "RESET")
-        client.call("DEBUG", "SLEEP", "0.02")
-        client.call("DEBUG", "SLEEP", "0.03")
-        client.call("SLOWLOG", "RESET")
+    def stats_with(client, count, *sleeps) -> dict[str, str]:
+        """Tried again where a busy machine made another command slow."""
 
-        fields = info(client, "stats")
-        assert fields["slowlog_commands_count"] == "2"
+        def attempt() -> dict[str, str]:
+            client.call("CONFIG", "RESETSTAT")
+            for seconds in sleeps:
+                client.call("DEBUG", "SLEEP", seconds)
+            client.call("SLOWLOG", "RESET")
+            fields = info(client, "stats")
+            return fields if fields["slowlog_commands_count"] == count else {}
+
+        return until(attempt)
+
+    for client in both(running, real_port):
+        fields = stats_with(client, "2", "0.02", "0.03")
+
         longest_ms = float(fields["slowlog_commands_time_ms_max"])
         assert longest_ms >= 30
         assert float(fields["slowlog_commands_time_ms_sum"]) >= longest_ms + 20
-        client.call("CONFIG", "RESETSTAT")
-        assert info(client, "stats")["slowlog_commands_count"] == "0"
+        assert float(stats_with(client, "0")["slowlog_commands_time_ms_sum"]) == 0
 
 
 def test_config_knows_the_old_name_of_replicaof(

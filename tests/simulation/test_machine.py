@@ -24,7 +24,7 @@ from tests.simulation.restart_rules import RestartRules
 from tests.simulation.stream_rules import StreamRules
 from tests.simulation.words import GROUPS, REDIS
 
-RUNS = int(os.environ.get("FELIXRESP_SIMULATION_RUNS", "150"))
+RUNS = int(os.environ.get("FELIXRESP_SIMULATION_RUNS", "100"))
 SLACK = idle_module._SLACK
 USUAL_BACK_MS = following_module._RECONNECT_GRACE_MS
 

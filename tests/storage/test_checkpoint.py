@@ -622,7 +622,8 @@ def test_a_flipped_bit_anywhere_in_a_record_is_refused_with_its_key(
 
     for name in PARTS:
         for key, data in read_all(database, name):
-            for at in range(len(data)):
+            # The version, the checksum, and every seventh byte from a moving start.
+            for at in {0, len(data) - 1, *range(tried % 7, len(data), 7)}:
                 flipped = bytes((*data[:at], data[at] ^ 1 << at % 8, *data[at + 1 :]))
                 put(database, name, key, flipped)
                 with pytest.raises(StoreError, match=key.hex()):

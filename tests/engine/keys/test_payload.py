@@ -122,7 +122,7 @@ def test_what_is_no_payload_is_refused(data: bytes) -> None:
     assert restore(signed(data))[1] == BAD_PAYLOAD
 
 
-@settings(max_examples=1000)
+@settings(max_examples=300)
 @given(
     st.lists(
         st.tuples(

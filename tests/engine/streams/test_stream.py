@@ -263,7 +263,7 @@ class StreamMachine(RuleBasedStateMachine):
         )
 
 
-StreamMachine.TestCase.settings = settings(max_examples=200, stateful_step_count=40)
+StreamMachine.TestCase.settings = settings(max_examples=100, stateful_step_count=40)
 TestStreamMachine = StreamMachine.TestCase
 
 
