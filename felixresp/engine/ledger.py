@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from felixresp.engine.changes import Change
     from felixresp.engine.groups.consumers.handouts import Connections, HandOut
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.groups.lanes.lanes import Remains
     from felixresp.engine.streams.cache import NodeCache
     from felixresp.engine.streams.producers import Producers
     from felixresp.engine.streams.releases import Releases
@@ -62,8 +63,8 @@ class Ledger:
         # Deadlines end claims and delays. Sweeps drop idle consumers, expired
         # idempotent IDs and, under retention QUEUE, finished entries.
         self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed)
-        self.sweeps: DeadlineQueue[Group | Producers | Releases] = DeadlineQueue(
-            _is_swept
+        self.sweeps: DeadlineQueue[Group | Producers | Releases | Remains] = (
+            DeadlineQueue(_is_swept)
         )
         self.timetable = Timetable()
         # Claims due after this time do not expire yet: an earlier ack may still be
@@ -217,5 +218,5 @@ def _is_armed(deadline_ms: int, group: Group) -> bool:
     return group.armed_ms == deadline_ms and group.exists
 
 
-def _is_swept(due_ms: int, swept: Group | Producers | Releases) -> bool:
+def _is_swept(due_ms: int, swept: Group | Producers | Releases | Remains) -> bool:
     return swept.sweep_ms == due_ms and swept.exists

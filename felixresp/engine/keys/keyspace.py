@@ -51,6 +51,7 @@ from felixresp.engine.groups.applying import GROUP_CHANGES
 from felixresp.engine.groups.consumers.handouts import Connections, HandOut
 from felixresp.engine.groups.consumers.members import detach, drop_unused
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.lanes.lanes import Remains
 from felixresp.engine.groups.lanes.lookahead import run_due
 from felixresp.engine.groups.lapses import expire, undo_delivery
 from felixresp.engine.groups.modes import AUTO, LEASE
@@ -492,7 +493,9 @@ class Keyspace:
             expire(group, now_ms)
             has_read = run_due(group, now_ms)
             group.rearm()
-            if has_read or len(self.ledger.changes) > before:
+            if has_read:  # A long look-ahead must not hold up the sweeps.
+                break
+            if len(self.ledger.changes) > before:
                 return  # Let the server wake this group's blocked readers first.
         while left and (swept := self.ledger.sweeps.pop(now_ms)) is not None:
             left -= 1
@@ -502,6 +505,9 @@ class Keyspace:
             if isinstance(swept, Releases):
                 left = max(left - _NODE_COST * sweep_queue(swept, now_ms), 0)
                 continue
+            if isinstance(swept, Remains):
+                swept.free_some(now_ms)
+                return
             if not swept.resident:
                 swept.sweep_at(now_ms)
                 raise NotResident(swept.stream, (), (swept,))

@@ -118,3 +118,15 @@ def test_the_timer_does_not_read_ahead_while_writes_are_barred() -> None:
     jobs.keyspace.ledger.sweeps_keep_entries = False
     jobs.wait(1000)
     assert jobs.group.gate.unseen == 0
+
+
+def test_many_dropped_lanes_are_freed_in_steps() -> None:
+    jobs = Jobs("key-field k")
+    jobs.fill([b"%d" % n for n in range(4500)])
+    jobs.wait()
+    lanes = jobs.group.gate.lanes
+    jobs.script("DEL s")
+
+    assert 0 < lanes.ready < 4500
+    jobs.wait()
+    assert (lanes.ready, lanes.by_key) == (0, {})

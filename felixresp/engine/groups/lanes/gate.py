@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.config import Settings
 from felixresp.engine.due import NEVER
-from felixresp.engine.groups.lanes.lanes import Lanes
+from felixresp.engine.groups.lanes.lanes import Lanes, Remains
 from felixresp.engine.groups.lanes.pace import Breaker, KeyRate, Rate
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
 
@@ -88,7 +88,7 @@ class Gate:
 
     def drop_lanes(self) -> None:
         if self.lanes is not None:
-            self.lanes.dissolve()
+            Remains(self.lanes, self.group.ledger).free_some(self.now_ms)
             self.lanes = None
             self.group.ledger.lookahead_groups -= 1
             self.count_memory()

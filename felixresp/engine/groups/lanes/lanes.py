@@ -20,11 +20,13 @@ from felixresp.engine.ids import EntryID
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.ledger import Ledger
 
 
 # Memory for a waiting entry, and for a queue with its lane and key.
 ENTRY_BYTES: Final = 28
 QUEUE_BYTES: Final = 520
+_FREED_MAX: Final = 2000  # Lanes freed in one step.
 _SAMPLE: Final = 32  # Lanes that available() looks at.
 
 
@@ -75,8 +77,9 @@ class Lanes:
     """All lanes of one group."""
 
     __slots__ = (
-        "_sweep_end", "_unswept", "blocked", "by_key", "flying", "hints",
-        "in_flight_max", "key_rate", "owing", "queues", "ready", "rings", "unknown",
+        "_sweep_end", "_sweep_queues", "_unswept", "blocked", "by_key", "flying",
+        "hints", "in_flight_max", "key_rate", "owing", "queues", "ready", "rings",
+        "unknown",
     )  # fmt: skip
 
     def __init__(self, in_flight_max: int, key_rate: KeyRate) -> None:
@@ -90,8 +93,10 @@ class Lanes:
         self.unknown: deque[EntryID] = deque()
         self.ready = self.blocked = 0  # Lanes with work that are open, and the others.
         self.hints = self.queues = 0
-        self._unswept: list[tuple[Lane, Queue]] = []
-        self._sweep_end = NEVER  # In the last of them; the items above are swept.
+        # What a sweep has left: lanes, the last one's queues, the last one's items.
+        self._unswept: list[Lane] = []
+        self._sweep_queues: list[Queue] = []
+        self._sweep_end = NEVER
 
     @property
     def memory_bytes(self) -> int:
@@ -172,12 +177,6 @@ class Lanes:
         lane.ring = lane.before = lane.after = None
         self.ready -= 1
 
-    def dissolve(self) -> None:
-        """Break the reference cycles, so that dropping the lanes frees them."""
-        for ring in self.rings:
-            while ring.first is not None:
-                self.unlink(ring.first)
-
     def drop_if_unused(self, lane: Lane) -> None:
         if not (lane.in_flight or lane.queues or lane.owed):
             self.by_key.pop(lane.key, None)
@@ -253,18 +252,22 @@ class Lanes:
         """Check about ``count`` more hints and drop the stale ones. A sweep goes over
         all queues, each from its end, as polls take from the front meanwhile."""
         if not self._unswept:
-            lanes = reversed(self.by_key.values())
-            self._unswept = [(lane, queue) for lane in lanes for queue in lane.queues]
+            self._unswept = list(self.by_key.values())[::-1]
         while self._unswept and count > 0:
-            lane, queue = self._unswept[-1]
-            end = max(min(self._sweep_end, len(queue.items)), queue.at)
-            start = max(end - 2 * count, queue.at)
-            self._filter(lane, queue, start, end)
-            count -= 1 + (end - start >> 1)
-            self._sweep_end = start
-            if start == queue.at:
+            lane = self._unswept[-1]
+            queues = self._sweep_queues = self._sweep_queues or lane.queues.copy()
+            count -= 1
+            if queues:
+                queue = queues[-1]
+                end = max(min(self._sweep_end, len(queue.items)), queue.at)
+                start = self._sweep_end = max(end - 2 * count - 2, queue.at)
+                self._filter(lane, queue, start, end)
+                count -= end - start >> 1
+                if start == queue.at:
+                    queues.pop()
+                    self._sweep_end = NEVER
+            if not queues:
                 self._unswept.pop()
-                self._sweep_end = NEVER
 
     def _filter(self, lane: Lane, queue: Queue, start: int, end: int) -> None:
         items = queue.items
@@ -284,3 +287,24 @@ class Lanes:
             self.queues -= 1
             self.place(lane)
             self.drop_if_unused(lane)
+
+
+class Remains:
+    """Lanes that a group has dropped. They are freed in steps, as one of the ledger's
+    sweeps: the links between them are reference cycles, and there may be 100,000."""
+
+    __slots__ = ("_lanes", "_ledger", "exists", "sweep_ms")
+
+    def __init__(self, lanes: Lanes, ledger: Ledger) -> None:
+        self._lanes = lanes
+        self._ledger = ledger
+        self.exists = True
+        self.sweep_ms = 0
+
+    def free_some(self, now_ms: int) -> None:
+        lanes = self._lanes
+        for _ in range(min(len(lanes.by_key), _FREED_MAX)):
+            lanes.unlink(lanes.by_key.popitem()[1])
+        if lanes.by_key:
+            self.sweep_ms = now_ms
+            self._ledger.sweeps.push(now_ms, self)
