@@ -14,7 +14,11 @@ _DECIMAL: Final = re.compile(
 _HEXADECIMAL: Final = re.compile(
     rb"[+-]?0x([\da-f]+(?:\.[\da-f]*)?|\.[\da-f]+)(?:p[+-]?\d+)?", re.IGNORECASE
 )
-_INFINITE: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
+_INFINITIES: Final = {
+    sign + name: -inf if sign == b"-" else inf
+    for sign in (b"", b"+", b"-")
+    for name in (b"inf", b"infinity")
+}
 _HALF: Final = 1 << 63
 _SCALE: Final = 10**20  # Makes every decimal place that Grisu2 reaches a whole number.
 _TENS: Final = [10**power for power in range(42)]
@@ -24,11 +28,12 @@ _POWERS: Final[dict[int, tuple[int, int, int]]] = {}  # By binary exponent.
 def parse_double(text: bytes, *, saturate: bool = False) -> float:
     """Parse as C's strtod does; NaN if invalid. A number beyond a double's range is
     invalid too, or with ``saturate`` becomes infinity or zero."""
+    infinity = _INFINITIES.get(text.lower())
+    if infinity is not None:
+        return infinity
     found = _DECIMAL.fullmatch(text)
     if found is not None:
         number = float(text)
-    elif _INFINITE.fullmatch(text):
-        return -inf if text[0] == 45 else inf
     else:
         found = _HEXADECIMAL.fullmatch(text)
         if found is None:
@@ -36,7 +41,7 @@ def parse_double(text: bytes, *, saturate: bool = False) -> float:
         try:
             number = float.fromhex(text.decode())
         except OverflowError:
-            number = -inf if text[0] == 45 else inf
+            number = -inf if text.startswith(b"-") else inf
     out_of_range = isinf(number) or (number == 0 and found[1].strip(b"0."))
     return nan if out_of_range and not saturate else number
 
