@@ -25,7 +25,7 @@ from felixresp.server.partition import Partition
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
 from tests.needs import needs
-from tests.postgresql import ALONE, Postgres, new_database, store_flags
+from tests.postgresql import ALONE, Postgres, new_database, path_of, store_flags
 from tests.server_process import HOST, ServerProcess
 from tests.storage.house import JournalHouse, small
 from tests.storage.postgresql.house import PostgresHouse
@@ -137,10 +137,11 @@ def test_what_is_in_postgresql_is_backed_up_there(
         assert done.returncode == 1
         told = re.search(r"with (pg_dump \S+)", done.stderr)
         assert told, done.stderr
-        dump = shlex.split(told[1])
-        dumped = subprocess.run([*dump, database], capture_output=True, check=True)
+        program, *options = shlex.split(told[1])
+        dump = path_of(program), *options, database
+        dumped = subprocess.run(dump, capture_output=True, check=True)
     with new_database(postgres) as other:
-        words = "psql", "--quiet", "--set=ON_ERROR_STOP=1", other
+        words = path_of("psql"), "--quiet", "--set=ON_ERROR_STOP=1", other
         subprocess.run(words, input=dumped.stdout, check=True, capture_output=True)
 
         assert main(["move", other, str(tmp_path / "new"), allow]) == 0
