@@ -8,8 +8,9 @@ import pytest
 
 from felixresp.engine.groups.recovery import evict_idle_groups
 from tests.storage.house import JournalHouse, small
+from tests.waiting import Deadline
 
-from .jobs import Jobs, numbers
+from .jobs import Jobs, numbers, pairs
 
 
 @pytest.fixture
@@ -57,10 +58,14 @@ def test_entries_taken_during_a_checkpoint_are_not_in_it(jobs) -> None:
     assert jobs.poll(2) == [91, 92]
     jobs.ack(91)
     jobs.nack(92)
-    jobs.house.store.checkpoint(wait=True)
+    deadline = Deadline()
+    while jobs.house.store.saving:
+        deadline.check()
+        jobs.house.tick()
     jobs.restart(crash=True)
 
     assert (jobs.info()["pending"], jobs.explain(91)["state"]) == (91, "finished")
+    assert pairs(jobs.show("XINFO CONSUMERS s g")[0])["pending"] == 90
 
 
 def test_an_evicted_group_keeps_its_masks_and_frees_its_lanes(jobs) -> None:
