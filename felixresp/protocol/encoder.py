@@ -17,6 +17,7 @@ from felixresp.protocol.reply import (
     Encoded,
     Entries,
     Error,
+    FlatMap,
     Map,
     NilArray,
     Push,
@@ -171,6 +172,12 @@ def _map(reply: Map, resp: int, parts: Parts) -> None:
     _items([item for pair in reply.pairs for item in pair], resp, parts)
 
 
+def _flat_map(reply: FlatMap, resp: int, parts: Parts) -> None:
+    count = len(reply.words)
+    parts.append(b"*%d\r\n" % count if resp == 2 else b"%%%d\r\n" % (count // 2))
+    _items(reply.words, resp, parts)
+
+
 def _streams(reply: Streams, resp: int, parts: Parts) -> None:
     pair = b"*2\r\n" if resp == 2 else b""
     if len(reply.pairs) == 1:  # The common case: one part instead of four.
@@ -218,6 +225,7 @@ _WRITERS: dict[type, _Writer] = {
     Encoded: _encoded,
     Entries: _entries,
     Error: _error,
+    FlatMap: _flat_map,
     Map: _map,
     NilArray: _nil_array,
     Push: _push,

@@ -36,6 +36,16 @@ class Map:
 
 
 @dataclass(slots=True, init=False)
+class FlatMap:
+    """A map whose keys and values alternate in one list, which is cheaper to build."""
+
+    words: Sequence[bytes]
+
+    def __init__(self, words: Sequence[bytes]) -> None:
+        self.words = words
+
+
+@dataclass(slots=True, init=False)
 class Streams:
     """XREAD's reply: a map in RESP3, an array of pairs in RESP2."""
 
@@ -121,6 +131,7 @@ Reply = (
     | Error
     | Simple
     | Map
+    | FlatMap
     | Streams
     | Set
     | Verbatim

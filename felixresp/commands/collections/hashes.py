@@ -27,8 +27,8 @@ from felixresp.commands.keys.strings import READ_BYTES
 from felixresp.commands.long_double import add, format_number, read_number
 from felixresp.commands.row import Row, one_key
 from felixresp.engine.collections.deltas import PUT, REMOVE
-from felixresp.engine.collections.hash_value import UPDATE, Hash, live_pairs
-from felixresp.protocol.reply import OK, Map, Reply
+from felixresp.engine.collections.hash_value import UPDATE, Hash, live_words
+from felixresp.protocol.reply import OK, FlatMap, Reply
 
 _NOT_AN_INTEGER: Final = b"ERR hash value is not an integer"
 _NOT_A_FLOAT: Final = b"ERR hash value is not a float"
@@ -147,21 +147,21 @@ def hlen(ctx: Context, args: Args) -> Reply:
     return 0 if value is None else value.length()
 
 
-def _pairs(ctx: Context, key: bytes) -> list[tuple[bytes, bytes]]:
+def _words(ctx: Context, key: bytes) -> list[bytes]:
     value = to_read(ctx, key, Hash)
-    return [] if value is None else live_pairs(value.members().pages, ctx.wall_ms)
+    return [] if value is None else live_words(value.members().pages, ctx.wall_ms)
 
 
 def hgetall(ctx: Context, args: Args) -> Reply:
-    return Map(_pairs(ctx, args.bytes()))
+    return FlatMap(_words(ctx, args.bytes()))
 
 
 def hkeys(ctx: Context, args: Args) -> Reply:
-    return [field for field, _ in _pairs(ctx, args.bytes())]
+    return _words(ctx, args.bytes())[::2]
 
 
 def hvals(ctx: Context, args: Args) -> Reply:
-    return [data for _, data in _pairs(ctx, args.bytes())]
+    return _words(ctx, args.bytes())[1::2]
 
 
 def hscan(ctx: Context, args: Args) -> Reply:
@@ -170,10 +170,8 @@ def hscan(ctx: Context, args: Args) -> Reply:
     if value is None:
         return [b"0", []]
     following, found, with_values = scan_members(value, cursor, args)
-    words: list[bytes] = []
-    for field, data in live_pairs([found], ctx.wall_ms):
-        words += [field, data] if with_values else [field]
-    return [following, words]
+    words = live_words([found], ctx.wall_ms)
+    return [following, words if with_values else words[::2]]
 
 
 def hrandfield(ctx: Context, args: Args) -> Reply:

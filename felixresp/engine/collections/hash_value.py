@@ -29,16 +29,17 @@ def pack_time(unix_ms: int) -> bytes:
     return unix_ms.to_bytes(_TIME_BYTES, "little")
 
 
-def live_pairs(pages: list[Page], wall_ms: int) -> list[tuple[bytes, bytes]]:
-    """Return the fields that have not expired, with their values."""
-    pairs: list[tuple[bytes, bytes]] = []
+def live_words(pages: list[Page], wall_ms: int) -> list[bytes]:
+    """Return the fields that have not expired, each followed by its value."""
+    words: list[bytes] = []
     for page in pages:
         for field, held in page.items():
             if type(held) is bytes:
-                pairs.append((field, held))
+                words.append(field)
+                words.append(held)
             elif held[1] > wall_ms:
-                pairs.append((field, held[0]))
-    return pairs
+                words += [field, held[0]]
+    return words
 
 
 def _data(held: Any) -> bytes:
@@ -152,11 +153,7 @@ class Hash(MemberCollection):
     # --- formats
 
     def words(self, page: Page) -> list[bytes]:
-        words: list[bytes] = []
-        for field, held in page.items():
-            words.append(field)
-            words.append(_data(held))
-        return words
+        return live_words([page], 0)
 
     def edits(self, page: Page) -> list[Edit]:
         times: list[bytes] = []
