@@ -101,10 +101,6 @@ FAMILIES = {
 }
 MISSING: Mapping[str, Sequence[str]] = {
     "generic": ("MIGRATE", "SORT", "SORT_RO"),
-    "scripting": (
-        "FCALL", "FCALL_RO", "FUNCTION DELETE", "FUNCTION DUMP", "FUNCTION KILL",
-        "FUNCTION LOAD", "FUNCTION RESTORE", "FUNCTION STATS", "SCRIPT DEBUG",
-    ),
     "server": (
         "HOTKEYS GET", "HOTKEYS HELP", "HOTKEYS RESET", "HOTKEYS START", "HOTKEYS STOP",
         "MODULE LOAD", "MODULE LOADEX", "MODULE UNLOAD", "PSYNC",

@@ -72,6 +72,7 @@ class Player:
     def clear(self) -> None:
         """Empty the server of what another case left."""
         self.observer.call(b"FLUSHALL")
+        self.observer.call(b"FUNCTION", b"FLUSH")
         self.observer.call(b"ACL", b"DELUSER", *USERS)
         self.observer.call(b"ACL", b"LOG", b"RESET")
         for setting, value in SETTINGS.items():

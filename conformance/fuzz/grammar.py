@@ -7,7 +7,7 @@ time that passes between two commands: IDs are explicit (``*`` only follows an I
 ahead), a time is set or asked for in hours, a client blocks until it is woken.
 """
 
-from . import hashes_and_sets, lists, sorted_sets
+from . import hashes_and_sets, lists, scripts, sorted_sets
 
 # How often, and the command. One that a server does not know is left out.
 COMMANDS = r"""
@@ -178,6 +178,7 @@ COMMANDS += sorted_sets.COMMANDS
 RULES |= sorted_sets.RULES
 COMMANDS += lists.COMMANDS
 RULES |= lists.RULES
+COMMANDS += scripts.COMMANDS
 # An option that holds such a rule came with this command.
 NEEDS = {"policy": "xdelex", "compared": "delex", "digested": "delex"}
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from random import Random
 
+from . import scripts
 from .grammar import COMMANDS, NEEDS, RULES, STRAY
 
 CONNECTIONS = ("a", "a", "b", "c", "d")  # a does not block
@@ -173,6 +174,8 @@ class Speaker:
 _PARSED: Mapping[str, Choice] = {name: parse(text) for name, text in RULES.items()}
 _MADE: Mapping[str, Callable[[Speaker], str]] = {
     "command": Speaker._command,
+    "lua": lambda speaker: scripts.script(speaker._random),
+    "library": lambda speaker: scripts.library(speaker._random),
     "new": Speaker._new,
     "id": Speaker._id,
     "above": Speaker._above,

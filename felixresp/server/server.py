@@ -528,6 +528,9 @@ class Server:
             connection.context.keyspace = self.partition.keyspace
             connection.attachment = None
         if not lost:
+            for connection in self.connections():
+                if connection.context.unfinished:  # It would go on in the old keyspace.
+                    connection.kill()
             self.unblocker.note_all()
             return
         for connection in self.connections():

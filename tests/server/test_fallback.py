@@ -22,7 +22,7 @@ def _no_epoll(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(params=["journal", "memory late"])
 def running(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RunningServer]:
     with RunningServer(STORES[request.param](tmp_path)) as server:
-        assert server.look(lambda s: s._listener._sockets) is None
+        assert server.look(lambda s: s.listener._sockets) is None
         yield server
 
 

@@ -22,6 +22,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import _APPLY, Keyspace
 from felixresp.engine.keys.payload import write_value
 from felixresp.engine.keys.string_value import String
+from felixresp.engine.scripts import Function, Script
 from felixresp.engine.streams.producers import History, Tracked
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import StreamSettings
@@ -78,6 +79,16 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
         "payload": payloads,
         "now_ms": st.integers(0, 2**42),
     },
+    changes.ScriptStored: {
+        "script": st.builds(
+            Script,
+            st.integers(0, 2),
+            texts,
+            texts,
+            st.lists(st.builds(Function, texts, st.none() | texts, st.integers(0, 31))),
+        )
+    },
+    changes.ScriptDropped: {"origin": st.integers(0, 2), "name": texts},
     changes.Swapped: {"first": dbs, "second": dbs},
     changes.ExpirySet: {"expire_ms": st.none() | times},
     changes.Edited: {"op": st.integers(0, 255), "words": st.lists(texts, max_size=5)},
@@ -211,6 +222,8 @@ class Targets:
             changes.StringSet: self.string,
             changes.StringWritten: self.string,
             changes.Swapped: self.keyspace,
+            changes.ScriptStored: self.keyspace,
+            changes.ScriptDropped: self.keyspace,
         }
         target = others.get(kind, self.stream)
         if kind in GROUP_CHANGES:
@@ -234,6 +247,8 @@ def looks(change: Change) -> list[object]:
 def _plain(value: object) -> object:
     if isinstance(value, Stream | String):
         return type(value), value.number
+    if isinstance(value, Script):
+        return value.origin, value.name, value.text, value.functions
     if isinstance(value, Group):
         return value.number, value.name, value.stream.number
     if isinstance(value, Consumer):

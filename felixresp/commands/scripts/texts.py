@@ -15,6 +15,7 @@ TOO_MANY_LIBRARIES = b"ERR There may be 10000 libraries, of 64 MiB together"
 OUT_OF_TIME = b"ERR The script ran longer than script-time-limit-ms"
 OUT_OF_MEMORY = b"ERR The script needed more memory than script-max-memory"
 UNDONE = b"; its writes are undone"
+ENTRIES_DAMAGED = b"ERR Some of these entries are damaged, and were dropped"
 NO_DEBUGGER = b"ERR There is no debugger for scripts"
 
 # --- running

@@ -8,6 +8,7 @@ import pytest
 from redis.lock import Lock
 
 from felixresp.commands.scripts.lock_scripts import SCRIPTS
+from felixresp.engine.scripts import LOADED, Script
 from felixresp.protocol.reply import OK
 from tests.commands.driver import WALL_MS, Driver
 
@@ -28,7 +29,8 @@ TEXTS = [
 @pytest.fixture
 def driver(driver: Driver) -> Driver:
     """Every script is loaded, and a lock is held for 10 s."""
-    driver.server.scripts.update(SCRIPTS)
+    for sha1 in SCRIPTS:
+        driver.keyspace.scripts.restore(Script(LOADED, sha1, b""))
     driver.run("SET lock token PX 10000")
     return driver
 
@@ -177,14 +179,7 @@ def test_script_errors(driver: Driver, words: str, text: str) -> None:
     assert driver.error(words) == text
 
 
-@pytest.mark.parametrize("command", ["SCRIPT LOAD 'return 1'", "EVAL 'return 1' 0"])
-def test_another_script_is_refused_with_what_is_served(
-    driver: Driver, command: str
-) -> None:
-    assert "Served are the scripts of redis-py's Lock" in driver.error(command)
-
-
-def test_there_are_no_functions(driver: Driver) -> None:
+def test_without_libraries_nothing_is_listed(driver: Driver) -> None:
     assert driver.run("FUNCTION LIST LIBRARYNAME x WITHCODE") == []
     assert driver.run("FUNCTION FLUSH ASYNC") == OK
     assert driver.error("FUNCTION FLUSH SYNC SYNC").startswith("ERR unknown subcommand")

@@ -7,7 +7,8 @@ from typing import Any, Final
 
 from felixresp.commands.scripts.lua.arguments import truncate
 from felixresp.commands.scripts.lua.state import ITEM_BYTES, State
-from felixresp.commands.scripts.texts import REPLY_TOO_DEEP
+from felixresp.commands.scripts.script_run import CallError
+from felixresp.commands.scripts.texts import ENTRIES_DAMAGED, REPLY_TOO_DEEP
 from felixresp.engine.errors import NotResident
 from felixresp.engine.streams.nodes import Slice
 from felixresp.protocol.encoder import encode_parts, part_data
@@ -59,6 +60,8 @@ def _encoded(state: State, reply: Reply) -> bytes:
                 if not part.node.resident:
                     state.run.ctx.server.load(NotResident(part.stream, [part.node]))
                     state.run.tick()
+                if not part.node.resident:
+                    raise CallError(ENTRIES_DAMAGED)
                 pieces.append(part.bytes())
             else:
                 pieces.append(part_data(part))

@@ -129,8 +129,8 @@ class Structs:
                 given = to_number(values.pop()) if values else None
                 if given is None:
                     raise LibraryError(_NO_SIZE)
-                size = truncate(given)
-            if at < 0 or size < 0 or at + size > len(data):
+                size = _unsigned(given)
+            if at < 0 or at + size > len(data):
                 raise checked.error(2, b"data string too short")
             if layout.option == b"s":
                 size = data.find(b"\0", at) + 1 - at
@@ -155,6 +155,13 @@ class Structs:
         return total
 
 
+def _unsigned(number: float) -> int:
+    """Convert to 64 bits without a sign, as Redis does on x86-64."""
+    if number >= 2.0**63:
+        return int(number) if number < 2.0**64 else 0
+    return truncate(number) % 2**64
+
+
 def _packed(layout: _Format, args: Checked, position: int) -> bytes:
     if layout.option in b"cs":
         text = args.text(position)
@@ -163,10 +170,7 @@ def _packed(layout: _Format, args: Checked, position: int) -> bytes:
         return text + b"\0" if layout.option == b"s" else text[: layout.size or None]
     number = args.number(position)
     if layout.option in _INTEGERS:
-        whole = truncate(number)
-        if number >= 2.0**63:
-            whole = int(number) if number < 2.0**64 else 0
-        low_bits = whole % (1 << 8 * min(layout.size, 8))
+        low_bits = _unsigned(number) % (1 << 8 * min(layout.size, 8))
         return low_bits.to_bytes(layout.size, layout.order)
     try:
         return struct.pack(layout.float_format(), number)
