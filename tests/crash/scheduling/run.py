@@ -17,8 +17,8 @@ from typing import Any
 
 from tests.crash import kill
 from tests.crash.owners import Servers
-from tests.server_process import ServerProcess
-from tests.waiting import Deadline, until
+from tests.server_process import START_TIMEOUT_S, ServerProcess
+from tests.waiting import until
 from tests.wire import Lost, Wire
 
 _DELAY_MS_MAX = 1500
@@ -87,7 +87,7 @@ class _Client:
         self.retried = False  # The last request was sent more than once.
 
     def call(self, *words: Any) -> Any:
-        deadline = Deadline()
+        give_up_s = time.monotonic() + START_TIMEOUT_S
         for attempt in count():
             self.retried = attempt > 0
             try:
@@ -95,7 +95,7 @@ class _Client:
                 return self._wire.call(*words)
             except Lost:
                 self.close()
-                deadline.check()
+                assert time.monotonic() < give_up_s, "no server answers"
                 time.sleep(0.02)
         raise AssertionError
 
