@@ -59,8 +59,11 @@ class Elements:
         return size
 
     def end(self, left: bool) -> bytes:
-        """Return the first or the last element. Raises NotResident."""
+        """Return the element that a pop is about to take. Raises NotResident."""
         near = self.head if left else self.tail
+        if not near and self.chunks:
+            self._open(left)
+            near = self.head if left else self.tail
         if not near and not self.chunks:
             near = self.tail if left else self.head
         if near:
@@ -180,15 +183,19 @@ class Elements:
                 return
         start = 0 if left else self.length - count
         self._remove_range(start, start + count)
-        chunks = self.chunks
-        if chunks and not (self.head if left else self.tail):
-            at = 0 if left else len(chunks) - 1
-            if chunks[at].payload is not None:
-                if left:
-                    self.set_head(chunks[at].elements())
-                else:
-                    self.set_tail(chunks[at].elements())
-                self._release(chunks.pop(at))
+        if self.chunks and not (self.head if left else self.tail):
+            self._open(left)
+
+    def _open(self, left: bool) -> None:
+        """Make the outermost chunk the end, which is empty, if it is resident."""
+        at = 0 if left else len(self.chunks) - 1
+        chunk = self.chunks[at]
+        if chunk.payload is not None:
+            if left:
+                self.set_head(chunk.elements())
+            else:
+                self.set_tail(chunk.elements())
+            self._release(self.chunks.pop(at))
 
     def _remove_range(self, start: int, stop: int) -> None:
         before = self.length - len(self.tail)
