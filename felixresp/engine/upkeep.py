@@ -10,7 +10,7 @@ from felixresp.engine.flows import Flows
 if TYPE_CHECKING:
     from felixresp.engine.collections.collection import Collection
     from felixresp.engine.collections.deltas import DeltaLog
-    from felixresp.engine.collections.hash_value import Hash
+    from felixresp.engine.collections.hash_value import Expiries, Hash
 
 UNPACKED_MAX: Final = 10_000
 
@@ -27,7 +27,7 @@ class Upkeep:
         self.trash: list[list[Any]] = []
         # Hashes with fields that expire, and when the next field of each does.
         self.expiring: dict[Hash, None] = {}
-        self.expiries: DeadlineQueue[Hash] = DeadlineQueue(_is_armed)
+        self.expiries: DeadlineQueue[tuple[Hash, Expiries]] = DeadlineQueue(_is_armed)
 
     def note_unpacked(self, value: Collection) -> None:
         """Add a value to the ring of unpacked ones, and pack the one that leaves it."""
@@ -60,5 +60,7 @@ class Upkeep:
         return next(iter(self.compacting)).copy_page()
 
 
-def _is_armed(due_ms: int, value: Hash) -> bool:
-    return value.expiries is not None and value.expiries.armed_ms == due_ms
+def _is_armed(due_ms: int, entry: tuple[Hash, Expiries]) -> bool:
+    """A hash may get the same time over and over, so the time alone does not tell."""
+    value, expiries = entry
+    return value.expiries is expiries and expiries.armed_ms == due_ms

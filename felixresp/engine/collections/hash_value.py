@@ -120,7 +120,7 @@ class Hash(MemberCollection):
         if expiries is not None:
             expiries.armed_ms = int(expiries.fields.chunks[0].scores[0])
             self.ledger.upkeep.expiring[self] = None
-            self.ledger.upkeep.expiries.push(expiries.armed_ms, self)
+            self.ledger.upkeep.expiries.push(expiries.armed_ms, (self, expiries))
 
     def _set_expiry(self, field: bytes, expire_ms: int) -> None:
         data = _data(self.members().get(field))

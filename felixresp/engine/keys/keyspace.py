@@ -468,7 +468,8 @@ class Keyspace:
     def expire_due_fields(self, wall_ms: int) -> None:
         """Remove some expired fields of hashes. Reads hide the remaining ones."""
         left, due = _FIELD_EXPIRIES_MAX, self.ledger.upkeep.expiries
-        while left > 0 and (value := due.pop(wall_ms)) is not None:
+        while left > 0 and (entry := due.pop(wall_ms)) is not None:
+            value = entry[0]
             fields = value.expired(wall_ms, left)
             left -= max(len(fields), 1)
             if fields:

@@ -160,6 +160,13 @@ def test_fields_expire_in_slices_and_the_key_with_the_last(driver):
     assert not keyspace.ledger.upkeep.expiring
 
 
+def test_the_same_expiry_again_takes_no_more_memory(driver):
+    for _ in range(500):
+        driver.run("HSETEX h EXAT 4000000000 FIELDS 1 a 1")
+
+    assert len(driver.keyspace.ledger.upkeep.expiries) < 100
+
+
 def test_packed_words_read_back_or_are_refused():
     random = Random(3)
     for _ in range(1000):
