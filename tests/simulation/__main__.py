@@ -1,5 +1,5 @@
 """``python -m tests.simulation 20000`` runs so many examples, in parallel;
-``python -m tests.simulation mutants`` shows that ten planted bugs are found."""
+``python -m tests.simulation mutants`` shows that the planted bugs are found."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.simulation import mutants
 from tests.simulation.promises import Promise
-from tests.simulation.runs import MACHINES, Report, as_json, run_here, run_many, summed
+from tests.simulation.runs import SHARES, Report, as_json, run_here, run_many, summed
 
 
 def main() -> int:
@@ -18,7 +18,7 @@ def main() -> int:
         prog="python -m tests.simulation", description=__doc__
     )
     parser.add_argument("what", help="how many examples, or: mutants, or: one")
-    parser.add_argument("--machine", choices=MACHINES, default="group", help="of one")
+    parser.add_argument("--machine", choices=SHARES, default="group", help="of one")
     parser.add_argument("--examples", type=int, default=5000, help="at most, of a hunt")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--workers", type=int, default=os.cpu_count() or 1)

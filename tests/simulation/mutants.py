@@ -1,4 +1,4 @@
-"""Ten bugs, planted one at a time in a copy of the sources: each must be found.
+"""Bugs, planted one at a time in a copy of the sources: each must be found.
 
 A bug is an exact piece of source text, or several, and what stands there instead.
 A piece that is not there exactly once any more is an error, so that no bug is
@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.simulation.runs import ROOT, Report, run_apart
+from tests.simulation.runs import ROOT, SCHEDULING, Report, run_apart
+from tests.simulation.scheduling.mutants import BUGS
 
 ENGINE = Path("felixresp") / "engine"
 ROUND = 500  # examples with one seed
@@ -28,6 +29,7 @@ class Edit(NamedTuple):
 class Mutant(NamedTuple):
     bug: str
     edits: Sequence[Edit]
+    machine: str = "group"
 
 
 MUTANTS = (
@@ -181,6 +183,7 @@ MUTANTS = (
             )
         ],
     ),
+    *[Mutant(bug, [Edit(*edit)], SCHEDULING) for bug, *edit in BUGS],
 )
 
 
@@ -192,7 +195,7 @@ def hunt(mutant: Mutant, examples: int, first_seed: int) -> Report:
         run = 0
         while True:
             count = min(ROUND, examples - run)
-            report = run_apart("group", count, first_seed, root)
+            report = run_apart(mutant.machine, count, first_seed, root)
             run += report.examples
             if report.broken or run >= examples or not report.examples:
                 report.examples = run

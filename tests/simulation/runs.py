@@ -25,6 +25,7 @@ from hypothesis.stateful import (
 )
 
 from tests.simulation.promises import Broken
+from tests.simulation.scheduling import run as scheduling
 
 ROOT = Path(__file__).parents[2]
 MACHINES = {
@@ -33,7 +34,8 @@ MACHINES = {
     "deferred": "test_memory:DeferredMachine",
     "journal": "test_journal:JournalMachine",
 }
-SHARES = {"group": 6, "memory": 2, "deferred": 1, "journal": 1}  # of ten examples
+SCHEDULING = "scheduling"  # Seeded by itself; its examples are long.
+SHARES = {"group": 30, "memory": 10, "deferred": 5, "journal": 4, SCHEDULING: 1}
 CHUNK = 250
 STEPS = 50
 
@@ -52,9 +54,24 @@ class Report:
 
 def run_here(machine: str, examples: int, seed_: int, *, shrink: bool) -> Report:
     """Stops at the first failure; shrinking it takes much longer."""
-    module, _, name = MACHINES[machine].partition(":")
-    base = getattr(import_module(f"tests.simulation.{module}"), name)
     report = Report(machine, seed_)
+    try:
+        if machine == SCHEDULING:
+            for example in range(examples):
+                report.examples += 1
+                report.counts += scheduling.run(seed_ * CHUNK + example)
+        else:
+            _run_machine(report, examples, shrink=shrink)
+    except Broken as broken:
+        report.broken, report.told = broken.promise.name, _tell(broken)
+    except Exception as crash:
+        report.broken, report.told = "crash", _tell(crash) + format_exc()
+    return report
+
+
+def _run_machine(report: Report, examples: int, *, shrink: bool) -> None:
+    module, _, name = MACHINES[report.machine].partition(":")
+    base = getattr(import_module(f"tests.simulation.{module}"), name)
 
     class Counted(base):  # type: ignore[misc, valid-type]
         def setup(self, *args: object) -> None:
@@ -67,7 +84,7 @@ def run_here(machine: str, examples: int, seed_: int, *, shrink: bool) -> Report
             report.counts["steps"] += 1
             report.counts.update(self.seen())
 
-    found: type[RuleBasedStateMachine] = seed(seed_)(Counted)
+    found: type[RuleBasedStateMachine] = seed(report.seed)(Counted)
     phases = [Phase.generate, Phase.shrink] if shrink else [Phase.generate]
     wanted = settings(
         base.TestCase.settings,
@@ -77,13 +94,7 @@ def run_here(machine: str, examples: int, seed_: int, *, shrink: bool) -> Report
         database=None,
         print_blob=False,
     )
-    try:
-        run_state_machine_as_test(found, settings=wanted)
-    except Broken as broken:
-        report.broken, report.told = broken.promise.name, _tell(broken)
-    except Exception as crash:
-        report.broken, report.told = "crash", _tell(crash) + format_exc()
-    return report
+    run_state_machine_as_test(found, settings=wanted)
 
 
 def run_apart(

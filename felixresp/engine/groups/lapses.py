@@ -62,11 +62,11 @@ def expire(group: Group, now_ms: int) -> None:
     _end(group, lapsed, now_ms, b"lapse")
     _end(group, left, now_ms, b"disconnect")
     if group.gate is not None:
-        # A large hand-out counts once, with its last entries.
+        # A reply may be several hand-outs. It counts once, with its last entries.
         failed = {h for h in expired if due[h] and not h.member_left}
-        group.gate.note_failures(
-            len(failed.intersection([i[2] for i in armed])), now_ms
-        )
+        failed.intersection_update([item[2] for item in armed])
+        replies = {(h.member, h.handed_ms, h.nonce) for h in failed}
+        group.gate.note_failures(len(replies), now_ms)
     if connected:
         _report_lapses(group, connected, now_ms)
     for handout in due:

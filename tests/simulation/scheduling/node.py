@@ -1,0 +1,125 @@
+"""Commands on a journal store, without a server: the test says when timers fire.
+
+As in the server, a lazy change is written only with the next one that a reply waits
+for, so a crash loses it.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from felixresp.engine.changes import Change
+from felixresp.engine.errors import NotResident
+from felixresp.engine.keys.due_entries import append_due
+from felixresp.engine.streams.nodes import Slice
+from felixresp.protocol.encoder import encode_parts
+from felixresp.protocol.reply import Encoded
+from felixresp.storage.base import Batch
+from felixresp.system.time_zones import find_zone
+from tests.commands.decode import plain
+from tests.commands.driver import Driver, FakeServer
+from tests.simulation.test_journal import StillDisk
+from tests.storage.house import JournalHouse, small
+
+
+class LoadingServer(FakeServer):
+    house: JournalHouse
+
+    def load(self, missing: NotResident) -> None:
+        self.house.store.read_groups(missing.groups)
+        self.house.store.read(missing.stream, missing.nodes)
+
+
+class Node(Driver):
+    def __init__(self, directory: Path, slice_: int, **settings: Any) -> None:
+        super().__init__()
+        self.slice = slice_  # Entries that one turn appends or reads ahead.
+        self.settings = small(checkpoint_seconds=1, **settings)
+        users, statistics = self.server.users, self.server.statistics
+        self.server = LoadingServer(self.settings, users, statistics)
+        self.house = JournalHouse(directory, self.settings, StillDisk())
+        self.server.house = self.house
+        self.lazy: list[Change] = []
+        self.committed = False  # Since the test last looked.
+        self.waiting: set[str] = (
+            set()
+        )  # Groups whose last poll got nothing, until woken.
+        self.house.open()
+        self._resume()
+
+    def call(self, *words: object) -> Any:
+        request = [w if isinstance(w, bytes) else str(w).encode() for w in words]
+        self.keyspace.now_ms = self.keyspace.ledger.caught_up_ms = self.now_ms
+        self.keyspace.expire_due(self.wall_ms)
+        parts: list[Any] = []
+        encode_parts(self._dispatch(self.context(), request), 2, parts)
+        self._take_changes()
+        return plain(Encoded(b"".join(map(self._resolve, parts))))
+
+    def _resolve(self, part: bytes | Slice) -> bytes:
+        if not isinstance(part, Slice):
+            return part
+        if not part.node.resident:
+            self.house.store.read(part.stream, [part.node])
+        data = part.bytes()
+        part.release()
+        return data
+
+    def fire_timers(self) -> bool:
+        """One turn's background work. Returns whether more is due."""
+        keyspace, now_ms = self.keyspace, self.now_ms
+        keyspace.now_ms = keyspace.ledger.caught_up_ms = now_ms
+        keyspace.expire_due(self.wall_ms)
+        more = append_due(
+            keyspace, self.wall_ms, self.server.load, find_zone, self.slice
+        )
+        self._take_changes()
+        if self._deadline_is_due():
+            self.house.run(lambda: keyspace.expire_claims(now_ms))
+            self._take_changes()
+        return more or self._deadline_is_due()
+
+    def _deadline_is_due(self) -> bool:
+        due_ms = self.keyspace.ledger.next_deadline()
+        return due_ms is not None and due_ms <= self.now_ms
+
+    def commit(self) -> None:
+        if self.lazy:
+            self.house.store.submit([Batch(0, self.house.epoch, self.lazy)])
+        self.lazy, self.committed = [], True
+
+    def continue_checkpoint(self) -> None:
+        self.commit()
+        self.house.tick(600)
+
+    def crash(self) -> None:
+        checkpoint = self.house.store._checkpointer._checkpoint
+        if checkpoint is not None and checkpoint.running:
+            checkpoint.finish()
+        self.house.crash()
+        self._resume()
+
+    def restart(self) -> None:
+        self.commit()
+        self.house.stop()
+        self._resume()
+
+    def _resume(self) -> None:
+        self.keyspace, self.lazy = self.house.keyspace, []
+        self.waiting.clear()
+        self.keyspace.take()
+        self.keyspace.ledger.lookahead_slice = self.slice
+        self.keyspace.now_ms = self.now_ms
+        self.keyspace.resume(self.now_ms, crashed=not self.house.found.clean)
+        self._take_changes()
+
+    def _take_changes(self) -> None:
+        changes = self.keyspace.take()
+        self.keyspace.ledger.handed.clear()
+        self.keyspace.ledger.seal()
+        if any(change.WAKES for change in changes):
+            self.waiting.clear()
+        self.lazy += [change for change in changes if change.DURABLE]
+        if any(change.DURABLE and change.MUST_WAIT for change in changes):
+            self.commit()

@@ -1,0 +1,95 @@
+"""Check each entry of a poll's reply against the model, and hand it out there too.
+
+The model does not predict which of two equal lanes goes first. It says what may go.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from tests.simulation.promises import Promise, require
+from tests.simulation.scheduling.model import CLAIMED, VISIBILITY_MS, Group, Pending
+
+
+@dataclass
+class Turns:
+    """For each open lane: its rank, and the lanes that went while it stood there."""
+
+    standing: dict[str, tuple[int, set[str]]] = field(default_factory=dict)
+
+    def follow(self, group: Group, now_ms: int) -> None:
+        before = self.standing
+        self.standing = {
+            key: before[key] if before.get(key, [None])[0] == rank else (rank, set())
+            for key, rank in group.open_lanes(now_ms).items()
+        }
+
+    def take(self, key: str, rank: int) -> None:
+        self.standing.pop(key, None)
+        for other, (other_rank, went) in self.standing.items():
+            if other_rank == rank:
+                require(
+                    Promise.FAIR_TURNS, key not in went, f"{key!r} before {other!r}"
+                )
+                went.add(key)
+
+
+@dataclass
+class Poll:
+    group: Group
+    now_ms: int
+    handout: int
+    no_ack: bool
+    turns: Turns | None  # Only if the engine has read all entries into lanes.
+
+    def check(self, ids: list[int], count: int) -> None:
+        group, now_ms = self.group, self.now_ms
+        for id_ in ids:
+            self._check_allowed(id_)
+            self._check_order(id_)
+            if self.turns is not None and group.probe_ms is None:
+                self._check_choice(id_, self.turns)
+            self._hand_out(id_)
+        if self.turns is not None and len(ids) < count:
+            require(Promise.NOTHING_HELD_BACK, not group.may_hand_out(now_ms), group)
+
+    def _check_allowed(self, id_: int) -> None:
+        group, now_ms = self.group, self.now_ms
+        require(Promise.NOT_AFTER_ACK, id_ in group.new | group.owed, id_)
+        require(Promise.BOUND, not group.is_exhausted(id_), id_)
+        key = group.key(id_)
+        require(Promise.KEY_LIMIT, not group.key_is_full(key, with_deleted=False), key)
+        require(Promise.RATE, not group.rate_is_used(now_ms), id_)
+        require(Promise.RATE, not group.rate_is_used(now_ms, key), key)
+        require(Promise.BREAKER, not group.breaker_holds(now_ms), id_)
+
+    def _check_order(self, id_: int) -> None:
+        group = self.group
+        key, rank = group.key(id_), group.rank(id_)
+        lane = [other for other in group.new | group.owed if group.key(other) == key]
+        first = min(other for other in lane if group.rank(other) == rank)
+        require(Promise.KEY_ORDER, id_ == first, f"{id_} before {first}")
+        # Without lanes, a probe passes the owed entries.
+        if id_ in group.new and (key or group.probe_ms is None):
+            require(Promise.OWED_FIRST, not group.owed.intersection(lane), id_)
+
+    def _check_choice(self, id_: int, turns: Turns) -> None:
+        group = self.group
+        ranks, rank = group.open_lanes(self.now_ms), group.rank(id_)
+        require(Promise.PRIORITY, rank >= max(ranks.values(), default=rank), ranks)
+        turns.follow(group, self.now_ms)
+        turns.take(group.key(id_), rank)
+
+    def _hand_out(self, id_: int) -> None:
+        group = self.group
+        group.handed.append((self.now_ms, group.key(id_)))
+        if group.probe_ms is not None and group.limits.breaker is not None:
+            group.probe_ms = self.now_ms + group.limits.breaker[1]
+        if self.no_ack:
+            group.finish(id_)
+            return
+        group.new.discard(id_)
+        item = group.pending.setdefault(id_, Pending(group.entries[id_]))
+        item.state, item.until_ms = CLAIMED, self.now_ms + VISIBILITY_MS
+        item.attempts += 1
+        item.handout = self.handout
