@@ -47,10 +47,10 @@ BUGS = (
         "pass",
     ),
     (
-        "no timer for the rate of a key",
-        "groups/lanes/gate.py",
-        "        if due_ms != NEVER:\n",
-        "        if due_ms != NEVER and self.has_work():\n",
+        "an opened lane wakes nobody",
+        "groups/lanes/lookahead.py",
+        "if group.starved and not gate.is_shut():",
+        "if not group.starved and not gate.is_shut():",
     ),
     (
         "an old entry is handed out",
