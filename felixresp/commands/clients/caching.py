@@ -130,7 +130,7 @@ def caching(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("CLIENT|CACHING <YES | NO>",
         caching, 3, "noscript loading stale @connection", None,
         "connection", "6.0.0", "O(1)",

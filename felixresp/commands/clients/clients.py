@@ -416,7 +416,7 @@ def _authenticate(ctx: Context, args: Args, name: bytes, password: bytes) -> Non
     ctx.client.user, ctx.client.gave_password = user, not user.open
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("AUTH [username] password",
         auth, -2, "noscript loading stale fast no_auth allow_busy @connection", None,
         "connection", "1.0.0", "O(N) where N is the number of passwords",

@@ -169,7 +169,7 @@ def _subscriber_counts(ctx: Context, args: Args, kind: Kind) -> Reply:
     return found
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("PUBLISH channel message",
         publish, 3, "pubsub loading stale fast", None,
         "pubsub", "2.0.0",

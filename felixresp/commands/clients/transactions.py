@@ -99,7 +99,7 @@ def forget_watched(ctx: Context) -> None:
     watched.clear()
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("DISCARD",
         discard, 1, "noscript loading stale fast allow_busy immediate @transaction",
         None,

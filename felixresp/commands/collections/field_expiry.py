@@ -326,7 +326,7 @@ _TIMES: Final = (
     " | PXAT unix-time-milliseconds"
 )
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row(f"HEXPIRE key seconds {_CONDITION} {_FIELDS}",
         hexpire, -6, "write fast @hash", one_key("RW update"),
         "hash", "7.4.0", NAMED, "Lets fields expire after some seconds."),

@@ -196,7 +196,7 @@ _UNORDERED: Final = "nondeterministic_output_order"
 _ALL_FIELDS: Final = "O(N) where N is the number of the hash's fields"
 NAMED: Final = "O(N) where N is the number of fields named"
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("HDEL key field [field ...]",
         hdel, -3, "write fast @hash", one_key("RW delete"),
         "hash", "2.0.0", NAMED, "Removes fields from a hash."),

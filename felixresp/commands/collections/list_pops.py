@@ -183,7 +183,7 @@ _POPS: Final = "RW access delete"
 _MOVES: Final = key_range(1, 2, 1, _POPS, "RW insert")
 _MANY: Final = "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]"
 _ENDS: Final = "source destination <LEFT | RIGHT> <LEFT | RIGHT>"
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("LPOP key [count]",
         lpop, -2, "write fast @list", one_key(_POPS),
         "list", "1.0.0", "O(N) for N elements", "Pops a list's first elements."),

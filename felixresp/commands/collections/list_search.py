@@ -157,7 +157,7 @@ def _not_negative(word: bytes, error: bytes) -> int:
 
 
 _SEARCHES: Final = "O(N) for the N elements that are searched"
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("LPOS key element [RANK rank:integer] [COUNT num-matches:integer]"
         " [MAXLEN len:integer]",
         lpos, -3, "readonly @list", one_key("RO access"),

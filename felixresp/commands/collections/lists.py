@@ -120,7 +120,7 @@ def _range(first: int, last: int, length: int) -> tuple[int, int]:
 _PUSHES: Final = "write denyoom fast @list"
 _PER_ELEMENT: Final = "O(1) for each element"
 _FROM_AN_END: Final = "O(N) for the distance N from the nearer end"
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("LPUSH key element [element ...]",
         lpush, -3, _PUSHES, one_key("RW insert"),
         "list", "1.0.0", _PER_ELEMENT, "Adds elements at the front of a list."),

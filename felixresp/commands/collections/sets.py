@@ -214,7 +214,7 @@ _SMALLEST: Final = "O(N*M) where N is the size of the smallest of the M sets"
 _NAMED: Final = "O(N) where N is the number of members named"
 _COUNTED: Final = "O(N) where N is the count"
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("SADD key member [member ...]",
         sadd, -3, "write denyoom fast @set", one_key("RW insert"),
         "set", "1.0.0", _NAMED, "Adds members to a set."),

@@ -201,7 +201,7 @@ _OPTIONS = (
     "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]]"
     " [ASC | DESC] [ALPHA]"
 )
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row(f"SORT {_OPTIONS} [STORE destination]",
         sort, -2, "write denyoom @set @sortedset @list @dangerous",
         Keys(1, 1, 1, ("RO access", "OW update"),

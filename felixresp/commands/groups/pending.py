@@ -408,7 +408,7 @@ def _counted_ids(args: Args) -> Sequence[bytes]:
     return [args.bytes() for _ in range(count)]
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XACK key group <id | receipt> [<id | receipt> ...]",
         xack, -4, "write fast @stream @consume", one_key("RW update"),
         "stream", "5.0.0", "O(1) for every ID",

@@ -268,7 +268,7 @@ def _parse_all(args: Args) -> tuple[Filters, int, bool]:
     return filters, limit, dry_run
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("XDLQ", "stream", "0.1.0",
               "Commands on dead letters: entries a group gave up on."),
     Row("XDLQ|DISCARD key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"

@@ -444,7 +444,7 @@ def _attempt(attempt: Attempt) -> list[_Pair]:
     ]
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XEXPLAIN key group [id]",
         xexplain, -3, "readonly @stream @consume", one_key("RO access"),
         "stream", "0.1.0", "O(log N)",

@@ -156,7 +156,7 @@ def _until(ctx: Context, handout: HandOut) -> int:
     return handout.deadline_ms and ctx.on_the_wall(handout.deadline_ms)
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XGROUP|CLAIMS key group consumer [COUNT count]",
         claims, -5, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(N) where N is the number of the consumer's claims",

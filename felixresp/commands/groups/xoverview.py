@@ -301,7 +301,7 @@ class _Overview:
         yield b"expired", group.activity.expired
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
         " [COUNT count] [WORST count] [HOUR]",
         xoverview, -1, "readonly @stream @consume", None,

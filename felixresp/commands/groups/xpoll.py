@@ -134,7 +134,7 @@ def _parse(args: Args) -> _Request:
     return request
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XPOLL key group consumer [COUNT count] [BLOCK ms] [VISIBILITY ms] [RECLAIM]",
         xpoll, -4, "write blocking @stream @consume", one_key("RO access"),
         "stream", "0.1.0", "O(log N + M) where M is the number of entries handed out",

@@ -184,7 +184,7 @@ def _use_of_bitfield(request: Sequence[bytes]) -> str:
     return "RO access" if at == len(request) else "RW access update"
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("BITFIELD key [<GET encoding offset |"
         " [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding"
         " offset increment>> [<GET encoding offset |"

@@ -151,7 +151,7 @@ def _combine(operation: _Operation, strings: Sequence[String | None]) -> bytes:
     return b"".join(parts)
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("BITCOUNT key [start end [BYTE | BIT]]",
         bitcount, -2, "readonly @bitmap", one_key("RO access"),
         "bitmap", "2.6.0", "O(N) where N is the number of bytes looked at",

@@ -76,7 +76,7 @@ def _use_of_delex(request: Sequence[bytes]) -> str:
     return "RM delete" if options.isdisjoint(COMPARISONS) else "RW delete"
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("DELEX key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE"
         " ifdne-digest]",
         delex, -2, "write fast @string",

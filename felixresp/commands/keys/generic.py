@@ -384,7 +384,7 @@ def _expire_ms(ctx: Context, ttl: bytes, *, absolute: bool) -> int | None:
     return ttl_ms if absolute else min(ttl_ms + ctx.wall_ms, INT64_MAX)
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("COPY source destination [DB destination-db] [REPLACE]",
         copy, -3, "write denyoom @keyspace",
         key_range(1, 2, 1, "RO access", "OW update"),

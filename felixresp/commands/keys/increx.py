@@ -175,7 +175,7 @@ _FLOAT: Final = _Kind(
 )
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("INCREX key [BYFLOAT increment | BYINT increment] [SATURATE]"
         " [LBOUND lowerbound] [UBOUND upperbound]"
         " [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT"

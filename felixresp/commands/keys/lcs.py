@@ -136,7 +136,7 @@ def _byte_mask(byte: int, data: bytes) -> int:
     return int(data[::-1].translate(digits) or b"0", 2)
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("LCS key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
         lcs, -3, "readonly @string", key_range(1, 2, 1, "RO access"),
         "string", "7.0.0", "O(N*M) where N and M are the lengths of the values",

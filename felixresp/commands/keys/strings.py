@@ -351,7 +351,7 @@ def _use_of_set(request: Sequence[bytes]) -> str:
     return "OW update" if options.isdisjoint(COMPARISONS) else "RW update"
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("APPEND key value",
         append, 3, "write denyoom fast @string", one_key("RW insert"),
         "string", "2.0.0", "O(1)", "Appends to a string key's value."),

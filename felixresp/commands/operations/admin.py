@@ -310,7 +310,7 @@ def failover(_ctx: Context, args: Args) -> Reply:
     raise CommandError(NO_REPLICAS)
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("BACKUP <START | READ>",
         backup, 2, "admin noscript no_async_loading", None,
         "server", "0.1.0",

@@ -251,7 +251,7 @@ def asking(ctx: Context, _args: Args) -> Reply:
     return OK
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("ASKING",
         asking, 1, "fast @connection", None,
         "cluster", "3.0.0", "O(1)",

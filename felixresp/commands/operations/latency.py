@@ -151,7 +151,7 @@ def help_(_ctx: Context, _args: Args) -> Reply:
     return [Simple(line) for line in _HELP]
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("LATENCY", "server", "2.8.13", "Commands on slow events."),
     Row("LATENCY|DOCTOR",
         doctor, 2, "admin noscript loading stale", None,

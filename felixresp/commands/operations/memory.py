@@ -162,7 +162,7 @@ def _mib(size_bytes: int) -> str:
     return f"{size_bytes / MiB:.0f} MiB"
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("MEMORY", "server", "4.0.0", "Commands on memory."),
     Row("MEMORY|DOCTOR",
         doctor, 2, "", None,

@@ -234,7 +234,7 @@ def sentinel_commands(plain: Mapping[bytes, Command]) -> Mapping[bytes, Command]
     return table
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("SENTINEL", "sentinel", "2.8.4",
               "Commands for clients of Redis Sentinel, at sentinel-port."),
     Row("SENTINEL|CKQUORUM master",

@@ -175,7 +175,7 @@ def _constants(ctx: Context) -> Mapping[str, str]:
     }
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("CONFIG", "server", "2.0.0", "Commands on settings."),
     Row("CONFIG|GET parameter [parameter ...]",
         get, -3, "admin noscript loading stale", None,

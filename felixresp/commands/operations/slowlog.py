@@ -172,7 +172,7 @@ def _hide(argv: list[bytes], first: int, end: int) -> None:
         argv[index] = _REDACTED
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("SLOWLOG", "server", "2.2.12", "Commands on slow commands."),
     Row("SLOWLOG|GET [count]",
         get, -2, "admin loading stale", None,

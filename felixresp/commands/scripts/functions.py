@@ -228,7 +228,7 @@ def help_(_ctx: Context, _args: Args) -> Reply:
 
 
 _EVERYWHERE = "request_policy:all_shards response_policy:all_succeeded"
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("FCALL function numkeys [key [key ...]] [arg [arg ...]]",
         fcall, -3, RUNS_SCRIPT, keys_counted(2, "RW access update"),
         "scripting", "7.0.0", "Depends on the function", "Runs a function.",

@@ -157,7 +157,7 @@ def help_(_ctx: Context, _args: Args) -> Reply:
 RUNS_SCRIPT = "noscript stale skip_monitor no_mandatory_keys @scripting"
 _WORST = "We cannot tell how the keys will be used so we assume the worst, "
 ANY_USE, ANY_READ = _WORST + "RW and UPDATE", _WORST + "RO and ACCESS"
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("EVAL script numkeys [key [key ...]] [arg [arg ...]]",
         eval_, -3, RUNS_SCRIPT, keys_counted(2, "RW access update"),
         "scripting", "2.6.0", "Depends on the script", "Runs a Lua script.",

@@ -201,7 +201,7 @@ _READ = keys_counted(1, "RO access")
 _STORED = destination_and_counted("OW update", "RO access")
 _ALL = "O(N + M log M) for N members in all keys and M in the result"
 _SMALLEST = "O(N*K + M log M) for N members in the smallest of K keys, M in the result"
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row(f"ZDIFF {_KEYS} [WITHSCORES]",
         zdiff, -3, "readonly @sortedset", _READ,
         "sorted-set", "6.2.0", _ALL,

@@ -191,7 +191,7 @@ def zscan(ctx: Context, args: Args) -> Reply:
     return [following, words]
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("ZADD key [NX | XX] [GT | LT] [CH] [INCR] score:double member"
         " [score:double member ...]",
         zadd, -4, "write denyoom fast @sortedset", one_key("RW update"),

@@ -104,7 +104,7 @@ def _pop_first(
 _POPPED = "RW access delete"
 _EACH = "O(log N) for every member"
 _FIRST = "O(K + M log N) for K keys and M members"
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("BZMPOP timeout:double numkeys key [key ...] <MIN | MAX> [COUNT count]",
         bzmpop, -5, "write blocking @sortedset", keys_counted(2, _POPPED),
         "sorted-set", "7.0.0", _FIRST, "As ZMPOP, and waits if there is no member."),

@@ -217,7 +217,7 @@ def _remove(ctx: Context, args: Args, wanted: _Range, event: bytes) -> int:
 
 _READING = "O(log N + M) where M is the number of members returned"
 _REMOVING = "O(M log N) where M is the number of members removed"
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("ZCOUNT key min:double max:double",
         zcount, 4, "readonly fast @sortedset", one_key("RO access"),
         "sorted-set", "2.0.0", "O(log N)", "Counts the members in a range of scores."),

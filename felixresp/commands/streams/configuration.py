@@ -98,7 +98,7 @@ _OPTIONS: dict[bytes, tuple[Callable[[Args], Any], Callable[[Any], Any]]] = {
     b"MAX-BACKLOG": (Args.int, partial(_within, 0, COUNT_MAX, MAX_BACKLOG_NEGATIVE)),
 }
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XCFGGET key",
         xcfgget, 2, "readonly fast @stream", one_key("RO access"),
         "stream", "0.3.0", "O(1)", "A stream's own settings."),

@@ -449,7 +449,7 @@ def _policy_and_ids(args: Args) -> tuple[bytes, Sequence[bytes]]:
     return policy or KEEPREF, raw_ids
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED]"
         " [IDMPAUTO pid | IDMP pid iid] [<MAXLEN | MINID> [= | ~] threshold"
         " [LIMIT count]] <* | id> field value [field value ...]",

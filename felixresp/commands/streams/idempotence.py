@@ -74,7 +74,7 @@ def xidmprecord(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XIDMPRECORD key pid iid id",
         xidmprecord, 5, "write denyoom fast @stream", one_key("RW update"),
         "stream", "8.6.2", "O(1)",

@@ -318,7 +318,7 @@ def _positive(args: Args, error: bytes) -> int:
     return value
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XREAD [COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize]"
         " [BLOCK milliseconds] STREAMS key [key ...] <id | $ | +> [<id | $ | +> ...]",
         xread, -4, "readonly blocking @stream", keys_after(b"STREAMS", 1, "RO access"),

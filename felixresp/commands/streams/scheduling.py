@@ -160,7 +160,7 @@ def _fields(entry: bytes) -> Reply:
     return Entries(int(entry[start + 1 : end]), [entry[end + 2 :]])
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("XSCHEDULE", "stream", "0.2.0", "Commands on entries for later."),
     Row("XSCHEDULE|HELP",
         schedule_help, 2, "loading stale @stream", None,

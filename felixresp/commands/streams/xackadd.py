@@ -30,7 +30,7 @@ def xackadd(ctx: Context, args: Args) -> Reply:
     return reply
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     Row("XACKADD key group <id | receipt> target:key field value [field value ...]",
         xackadd, -7, "write denyoom fast @stream @consume",
         key_range(1, 4, 3, "RW update"),

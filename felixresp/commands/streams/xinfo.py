@@ -250,7 +250,7 @@ def _full_consumer(
     )
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("XINFO", "stream", "5.0.0", "Facts about streams and groups."),
     Row("XINFO|CONSUMERS key group",
         consumers, 4, "readonly @stream @consume", one_key("RO access", at=2),

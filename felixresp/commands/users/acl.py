@@ -260,7 +260,7 @@ def _users_file(ctx: Context) -> bytes:
     return file.encode("utf-8", "surrogateescape")
 
 
-ROWS = (
+ROWS: tuple[Row, ...] = (
     container("ACL", "server", "6.0.0", "Users and their rights."),
     Row("ACL|CAT [category]",
         cat, -2, "noscript loading stale", None,
