@@ -12,6 +12,15 @@ groups:
             felixresp queues lists them.
             full: the dead-letter queue is full; redrive or discard dead letters.
             stuck: too many jobs were acknowledged after the oldest unfinished one; inspect it with XEXPLAIN.
+      - alert: BreakerOpen
+        expr: felixresp_streams{state="breaker"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Queues on {{ $labels.instance }} with an open circuit breaker: {{ $value }}"
+          description: >-
+            Their jobs keep failing, so only single probes are delivered. felixresp queues lists them, and
+            felixresp explain shows a failure. Fix its cause: the first acknowledged job closes the breaker.
       - alert: NobodyWorks
         expr: felixresp_streams{state="unread"} > 0
         for: 5m

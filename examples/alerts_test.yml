@@ -9,6 +9,7 @@ tests:
       - {series: 'felixresp_up{instance="down"}', values: "1 1 0x120"}
       - {series: 'felixresp_writable{instance="a"}', values: "1 1 0x120"}
       - {series: 'felixresp_streams{instance="a", state="full"}', values: "0 0 1x120"}
+      - {series: 'felixresp_streams{instance="a", state="breaker"}', values: "0 0 1x120"}
       - {series: 'felixresp_streams{instance="a", state="unread"}', values: "0 0 2x120"}
       - {series: 'felixresp_streams{instance="a", state="behind"}', values: "0 0 1x120"}
       - {series: 'felixresp_streams{instance="a", state="paused"}', values: "0 0 1x120"}
@@ -31,6 +32,7 @@ tests:
         eval_time: 110m
         exp_samples:
           - {labels: '{alertname="QueueStandsStill"}', value: 1}
+          - {labels: '{alertname="BreakerOpen"}', value: 1}
           - {labels: '{alertname="NobodyWorks"}', value: 1}
           - {labels: '{alertname="WorkPilesUp"}', value: 1}
           - {labels: '{alertname="PausedAndForgotten"}', value: 1}

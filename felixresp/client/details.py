@@ -1,5 +1,5 @@
-"""Dataclasses for the replies of XGROUP DESCRIBE, WORKERS, CLAIMS and HOUR, of XDLQ and
-of XEXPLAIN.
+"""Dataclasses for the replies of XGROUP DESCRIBE, WORKERS, CLAIMS and HOUR, of XDLQ,
+XEXPLAIN, XSCHEDULE and XCRON.
 
 Parse a reply with ``read_map(Description, reply)``. Times are Unix milliseconds and
 durations are milliseconds. A field that the server omits is 0 or empty.
@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+
+from felixresp.client.overview import Group
 
 REASONS_MAX = 1000  # The server's limit: a list this long may be incomplete.
 
@@ -49,6 +51,28 @@ class Description:
     finished_rate: float = 0.0
     blocked_since: int = 0
     allowed: Sequence[str] = ()
+    keys: int = 0
+    keys_ready: int = 0
+    unseen: int = 0
+    expired: int = 0
+
+    def as_row(self, name: bytes) -> Group:
+        """Build the row of a group that XOVERVIEW left out: it lists only the worst."""
+        return Group(
+            name=name,
+            state=self.state,
+            since=self.since,
+            waiting=self.lag,
+            in_work=self.claimed,
+            delayed=self.delayed,
+            finished_rate=self.finished_rate,
+            dead_letters=self.dead_letters,
+            blocked_by=self.blocked_by,
+            keys=self.keys,
+            rate=self.settings.get("rate", b"none").decode(),
+            key_rate=self.settings.get("key-rate", b"none").decode(),
+            expired=self.expired,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +161,8 @@ class EntryStory:
     until: int = 0
     last_reason: bytes = b""
     history: Sequence[Attempt] = ()
+    key: bytes = b""  # The value of the group's key-field.
+    behind: bytes = b""  # The entry of that key that this one waits for.
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,3 +175,24 @@ class Position:
     pending_above_cursor: int = 0
     blocked_by: Sequence[str] = ()
     waits_for: EntryStory | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Scheduled:
+    """A row of XSCHEDULE LIST."""
+
+    id: bytes = b""
+    due: int = 0
+    fields: Sequence[tuple[bytes, bytes]] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Cron:
+    """A row of XCRON LIST. ``next`` is 0 if the schedule has stopped."""
+
+    name: bytes = b""
+    line: bytes = b""
+    tz: bytes = b""
+    stamp: bytes = b""
+    next: int = 0
+    fields: Sequence[tuple[bytes, bytes]] = ()

@@ -35,6 +35,22 @@ class Group:
     dead_hour: int = 0
     workers: int = 0
     last_poll: int = 0
+    blocked_by: Sequence[str] = ()  # Of keys, rate, breaker and lookahead.
+    keys: int = 0
+    keys_blocked: int = 0
+    rate: str = "none"  # Or "COUNT MS".
+    key_rate: str = "none"
+    expired: int = 0
+    deliverable: int | None = None  # None if the server does not tell.
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """The oldest entry that a group needs: a new or pending one, or a dead letter."""
+
+    group: bytes = b""
+    id: bytes = b""
+    state: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +73,14 @@ class Stream:
     finished_hour: Sequence[int] = ()
     groups: Sequence[Group] = ()
     group_count: int = 0
+    scheduled: int = 0
+    next_due: int = 0  # Of the next scheduled entry or cron run.
+    cron_schedules: int = 0
+    retention: str = ""
+    held_by: Hold | None = None
+    due_field: bytes = b""
+    unique_field: bytes = b""
+    max_backlog: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +99,7 @@ class Overview:
     finished_hour: Sequence[int] = ()
     rows: Sequence[Stream] = ()
     worst: Sequence[Stream] = ()  # The streams that need attention.
+    scheduled: int = 0
 
     @property
     def to_look_at(self) -> int:

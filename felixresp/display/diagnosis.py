@@ -9,6 +9,7 @@ from enum import Enum
 
 from felixresp.client.overview import Group, Overview, Stream
 from felixresp.display.formatting import age, counted, number, rate, timestamp
+from felixresp.display.scheduling import limit_notes
 
 
 class Severity(Enum):
@@ -64,6 +65,7 @@ _SIGNS = {
 BADGES: Mapping[str, Badge] = {
     "full": Badge(Severity.BAD, "DLQ full", NextStep.LETTERS),
     "stuck": Badge(Severity.BAD, "Stalled", NextStep.WHY),
+    "breaker": Badge(Severity.BAD, "Breaker open", NextStep.WHY),
     "unread": Badge(Severity.BAD, "No workers", NextStep.WORKERS),
     "behind": Badge(Severity.WARN, "Falling behind", NextStep.WHY),
     "cap": Badge(Severity.WARN, "At limit", NextStep.WORKERS),
@@ -123,8 +125,8 @@ def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
     describe = _SENTENCES.get(group.state)
     text = describe(stream, group, now) if describe else _counts(group)
     if group.state == "dying" and reason:
-        return f"{text} Top reason: “{reason}”."
-    return text
+        text += f" Top reason: “{reason}”."
+    return " ".join((text, *limit_notes(group)))
 
 
 def _full(_stream: Stream, group: Group, _now: int) -> str:
@@ -139,6 +141,13 @@ def _stuck(_stream: Stream, group: Group, _now: int) -> str:
     return (
         "Too many jobs were acknowledged out of order. No new jobs are delivered until"
         f" the oldest unfinished one is done.{_and_waiting(group)}"
+    )
+
+
+def _breaker(_stream: Stream, group: Group, _now: int) -> str:
+    return (
+        "Too many jobs failed in a row, so only single probes are delivered. Fix the"
+        f" cause: the first acknowledged job closes the breaker.{_and_waiting(group)}"
     )
 
 
@@ -174,6 +183,7 @@ def _paused(_stream: Stream, group: Group, _now: int) -> str:
 _SENTENCES: Mapping[str, Callable[[Stream, Group, int], str]] = {
     "full": _full,
     "stuck": _stuck,
+    "breaker": _breaker,
     "unread": _unread,
     "behind": _behind,
     "cap": _cap,

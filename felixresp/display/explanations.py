@@ -7,15 +7,20 @@ from collections.abc import Mapping, Sequence
 
 from felixresp.client.details import Attempt, EntryStory, Letter, Position
 from felixresp.display.escaping import printable
-from felixresp.display.formatting import age, timestamp
+from felixresp.display.formatting import age, due, timestamp
 
 _EARLIEST_MS = 1_262_304_000_000  # 2010: an ID below this is not a timestamp.
-_WITHOUT_HISTORY = {
-    "new": ("New", "The job has not been delivered yet."),
-    "finished": (
-        "Done",
-        "Acknowledged, discarded or skipped. Its history is not kept.",
+_TICKET_GONE = (
+    "Not in the stream",
+    (
+        "No entry or scheduled job has this ID. The job was deleted or cancelled, or"
+        " was scheduled and got a new ID when it came due."
     ),
+)
+# The limits that hold back any waiting job of a group.
+_WAITS_FOR = {
+    "breaker": "The circuit breaker is open, so only single probes are delivered.",
+    "rate": "The job waits for the group's rate limit.",
 }
 _BLOCKS_REDELIVERY = frozenset(("paused", "dead-letters"))  # These stop redelivery too.
 _NEXT = "The next worker that polls gets the job"
@@ -42,28 +47,63 @@ def entry_state(
     attempts_max: int,
     now: int,
     blocked_by: Sequence[str] = (),
+    *,
+    has_tickets: bool = False,
 ) -> tuple[str, str]:
     """Return a label for the job's state, and an explanation.
 
     ``letter`` is the job's dead letter, if any; ``attempts_max`` 0 means no limit;
-    ``blocked_by`` lists why the group is not delivering.
+    ``blocked_by`` lists why the group is not delivering; ``has_tickets`` is set if the
+    stream schedules jobs.
     """
-    if story.state in _WITHOUT_HISTORY:
-        return _WITHOUT_HISTORY[story.state]
+    if has_tickets and not story.present and story.state in ("finished", "absent"):
+        return _TICKET_GONE
+    if story.state in ("scheduled", "new", "finished"):
+        return _without_history(story, now, blocked_by)
     if not story.present:
         listed = ", but still in the dead-letter queue" if letter else ""
         return "Deleted", f"The entry is no longer in the stream{listed}."
     if story.state == "dead":
         return "Dead", _dead_letter_text(story, letter, now)
+    return _pending(story, attempts_max, now, blocked_by)
+
+
+def _without_history(
+    story: EntryStory, now: int, blocked_by: Sequence[str]
+) -> tuple[str, str]:
+    if story.state == "scheduled":
+        text = f"The job is due at {due(story.until, now)}, and then gets a new ID."
+        return "Scheduled", f"{text} Until then, XDEL cancels it."
+    if story.state == "new":
+        why = _waits_for(story, blocked_by)
+        return "New", f"The job has not been delivered yet. {why}".rstrip()
+    return "Done", "Acknowledged, discarded or skipped. Its history is not kept."
+
+
+def _pending(
+    story: EntryStory, attempts_max: int, now: int, blocked_by: Sequence[str]
+) -> tuple[str, str]:
     next_attempt = _attempt(story.attempts + 1, attempts_max)
     if story.state == "delayed":
         until = timestamp(story.until, now)
         return "Delayed", f"The job is delayed until {until}. Next is {next_attempt}."
     if story.state == "owed":
+        if why := _waits_for(story, blocked_by):
+            return "Awaiting redelivery", f"{why} Next is {next_attempt}."
         is_delivering = _BLOCKS_REDELIVERY.isdisjoint(blocked_by)
         when = _NEXT if is_delivering else "The job goes first when delivery resumes"
         return "Awaiting redelivery", f"{when}: {next_attempt}."
     return "In progress", _in_progress_text(story, attempts_max, now)
+
+
+def _waits_for(story: EntryStory, blocked_by: Sequence[str]) -> str:
+    """Name the limit that holds a waiting job back; empty if none does."""
+    key = f"“{printable(story.key)}”"
+    if story.behind:
+        return f"The job waits behind {printable(story.behind)}, of the same key {key}."
+    if story.key and "keys" in blocked_by and "lookahead" not in blocked_by:
+        return f"The job waits for the rate limit of its key {key}."
+    return next((text for name, text in _WAITS_FOR.items() if name in blocked_by), "")
 
 
 def _dead_letter_text(story: EntryStory, letter: Letter | None, now: int) -> str:

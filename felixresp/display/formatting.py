@@ -53,3 +53,17 @@ def timestamp(ms: int, now_ms: int) -> str:
 def _utc(ms: int) -> datetime:
     """Convert to a datetime, clamped to the range that it supports."""
     return datetime.fromtimestamp(min(max(0, ms // 1000), _LATEST_S), UTC)
+
+
+def due(ms: int, now_ms: int) -> str:
+    """Format a time to come, as ``14:30:00, in 2 h 5 min``."""
+    wait = f", in {age(ms - now_ms)}" if ms >= now_ms + 1000 else ""
+    return f"{timestamp(ms, now_ms)}{wait}"
+
+
+def period(ms: int) -> str:
+    """Format a configured duration exactly, as ``90 s`` or ``250 ms``."""
+    for seconds, name in _UNITS:
+        if ms and not ms % (seconds * 1000):
+            return f"{ms // (seconds * 1000):,} {name}"
+    return f"{ms:,} ms"

@@ -40,6 +40,9 @@ _GAUGES: Sequence[_Spec] = (
     ("cache_bytes", "cached_nodes_bytes", 1, "Size of the evictable entry cache."),
     ("journal_bytes", "aof_current_size", 1, "Journal since the last checkpoint."),
     ("standby_servers", "servers_standing_by", 1, "Standbys available for failover."),
+    ("scheduled_entries", "scheduled_entries", 1, "Entries that are not due yet."),
+    ("cron_schedules", "cron_schedules", 1, "Cron schedules."),
+    ("lookahead_bytes", "lookahead_bytes", 1, "Memory of all groups' lanes."),
 )
 _COUNTERS: Sequence[_Spec] = (
     ("connections", "total_connections_received", 1, "Connections accepted."),
@@ -57,6 +60,7 @@ _COUNTERS: Sequence[_Spec] = (
         "Expired claims of connected workers: the visibility timeout is too short.",
     ),
     ("skipped_entries", "entries_skipped", 1, "Entries that were deleted unfinished."),
+    ("expired_entries", "entries_expired", 1, "Entries that max-age-ms finished."),
     ("unreadable_entries", "unreadable_entries", 1, "Entries lost on a damaged disk."),
 )
 # Label values, and the INFO fields behind them.
@@ -77,6 +81,16 @@ _GROUP_GAUGES: Sequence[_Spec] = (
     ("consumers", "workers", 1, "Consumers in the group."),
     ("oldest_entry_age_seconds", "oldest", 1e-3, "Age of the oldest unfinished entry."),
     ("last_poll_timestamp_seconds", "last_poll", 1e-3, "Time of the last poll."),
+    ("deliverable_entries", "deliverable", 1, "Entries that more workers could take."),
+    ("keys", "keys", 1, "Keys with unfinished entries."),
+    ("blocked_keys", "keys_blocked", 1, "Keys whose entries wait for a limit."),
+)
+_STREAM_GAUGES: Sequence[_Spec] = (
+    ("entries", "length", 1, "Entries in the stream."),
+    ("scheduled_entries", "scheduled", 1, "Entries that are not due yet."),
+    ("cron_schedules", "cron_schedules", 1, "Cron schedules."),
+    ("next_due_timestamp_seconds", "next_due", 1e-3, "Next due time; 0 for none."),
+    ("max_backlog_entries", "max_backlog", 1, "MAX-BACKLOG; 0 for no limit."),
 )
 
 
@@ -207,20 +221,35 @@ def _of_queues(overviews: Sequence[Overview]) -> Iterator[Metric]:
     help_text = "Streams that have no series of their own."
     yield _gauge("unlisted_streams", help_text, max(totals.streams - len(streams), 0))
     yield from _of_streams(streams)
-    yield from _of_groups(_groups(streams))
+    groups = _groups(streams)
+    yield from _of_groups(groups)
+    yield from _of_limits(groups)
 
 
 def _of_streams(streams: Mapping[str, Stream]) -> Iterator[Metric]:
-    length = GaugeMetricFamily(
-        "felixresp_stream_entries", "Entries in the stream.", labels=["stream"]
+    rows = {(name,): stream for name, stream in streams.items()}
+    yield from _gauges("stream", _STREAM_GAUGES, ["stream"], rows)
+    retention = GaugeMetricFamily(
+        "felixresp_stream_retention",
+        "1 for the stream's retention.",
+        labels=["stream", "retention"],
+    )
+    held = GaugeMetricFamily(
+        "felixresp_stream_held_entry_timestamp_seconds",
+        "Time in the ID of the oldest entry that a group needs.",
+        labels=["stream", "group", "state"],
     )
     added = CounterMetricFamily(
         "felixresp_stream_added_entries", "Entries enqueued.", labels=["stream"]
     )
     for name, stream in streams.items():
-        length.add_metric([name], stream.length)
         added.add_metric([name], stream.added)
-    yield from (length, added)
+        if stream.retention:
+            retention.add_metric([name, stream.retention], 1)
+        if hold := stream.held_by:
+            added_ms = int(hold.id.partition(b"-")[0])
+            held.add_metric([name, _label(hold.group), hold.state], added_ms / 1000)
+    yield from (added, retention, held)
 
 
 def _groups(streams: Mapping[str, Stream]) -> Mapping[tuple[str, str], Group]:
@@ -246,10 +275,48 @@ def _of_groups(groups: Mapping[tuple[str, str], Group]) -> Iterable[Metric]:
         state.add_metric([*names, group.state], 1)
         finished.add_metric(names, group.finished)
     yield from (state, finished)
-    for name, field, unit, help_text in _GROUP_GAUGES:
-        gauge = GaugeMetricFamily(f"felixresp_group_{name}", help_text, labels=labels)
-        for names, group in groups.items():
-            gauge.add_metric(names, getattr(group, field) * unit)
+    yield from _gauges("group", _GROUP_GAUGES, labels, groups)
+
+
+def _of_limits(groups: Mapping[tuple[str, str], Group]) -> Iterable[Metric]:
+    labels = ["stream", "group"]
+    blocked = GaugeMetricFamily(
+        "felixresp_group_blocked_by",
+        "1 for each limit that holds entries back: keys, rate, breaker or lookahead.",
+        labels=[*labels, "limit"],
+    )
+    rates = GaugeMetricFamily(
+        "felixresp_group_rate_limit_per_second",
+        "The group's rate and key-rate, where set.",
+        labels=[*labels, "setting"],
+    )
+    expired = CounterMetricFamily(
+        "felixresp_group_expired_entries",
+        "Entries that max-age-ms finished.",
+        labels=labels,
+    )
+    for names, group in groups.items():
+        expired.add_metric(names, group.expired)
+        for limit in group.blocked_by:
+            blocked.add_metric([*names, limit], 1)
+        for setting, value in (("rate", group.rate), ("key-rate", group.key_rate)):
+            count, _, ms = value.partition(" ")
+            if ms:
+                rates.add_metric([*names, setting], int(count) * 1000 / int(ms))
+    return blocked, rates, expired
+
+
+def _gauges(
+    subject: str, specs: Sequence[_Spec], labels: Sequence[str], rows: Mapping[Any, Any]
+) -> Iterator[Metric]:
+    """Yield a gauge for each spec. The keys of ``rows`` are the labels' values."""
+    for name, field, unit, help_text in specs:
+        gauge = GaugeMetricFamily(
+            f"felixresp_{subject}_{name}", help_text, labels=labels
+        )
+        for names, row in rows.items():
+            if (value := getattr(row, field)) is not None:
+                gauge.add_metric(names, value * unit)
         yield gauge
 
 

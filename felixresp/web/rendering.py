@@ -8,7 +8,7 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from felixresp.display import diagnosis, escaping, explanations, formatting
+from felixresp.display import diagnosis, escaping, explanations, formatting, scheduling
 from felixresp.web.charts import chart
 from felixresp.web.field_values import read_value
 from felixresp.web.links import in_url, link, name_in_url
@@ -30,12 +30,14 @@ class Rendering:
             "age": formatting.age,
             "brief": escaping.printable_value,
             "clock": _clock,
+            "due": formatting.due,
             "id_time": explanations.entry_time,
             "in_url": in_url,
             "iso": _iso,
             "minute": lambda ms: _clock(ms)[:5],
             "timestamp": formatting.timestamp,
             "number": formatting.number,
+            "preview": scheduling.preview,
             "rate": formatting.rate,
             "text": escaping.printable,
             "url_name": name_in_url,
@@ -47,6 +49,8 @@ class Rendering:
             "link": lambda route, **values: link(root, route, values),
             "attempt_end": explanations.attempt_end,
             "badge": diagnosis.badge,
+            "limit_notes": scheduling.limit_notes,
+            "stream_notes": scheduling.stream_notes,
             "sentence": diagnosis.sentence,
             "server": server,
         }

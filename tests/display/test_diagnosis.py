@@ -51,6 +51,9 @@ SENTENCES = {
     " discarded. 18,442 jobs are waiting.",
     "stuck": "Too many jobs were acknowledged out of order. No new jobs are delivered"
     " until the oldest unfinished one is done. 18,442 jobs are waiting.",
+    "breaker": "Too many jobs failed in a row, so only single probes are delivered."
+    " Fix the cause: the first acknowledged job closes the breaker."
+    " 18,442 jobs are waiting.",
     "unread": "No worker has polled since 02:31:20. 18,442 jobs are waiting.",
     "behind": "42 enqueued and 17 acknowledged per second. 18,442 jobs are waiting.",
     "cap": "9,990 jobs in progress and 10 delayed, the max-in-flight limit. The oldest"

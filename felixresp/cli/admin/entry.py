@@ -5,15 +5,17 @@ from __future__ import annotations
 import os
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
-from felixresp.cli.admin.dead_search import server_time
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, Terminal
 from felixresp.client.connection import Client, checked
-from felixresp.client.details import Description, EntryStory, Letter
+from felixresp.client.details import Description, EntryStory, Letter, Scheduled
+from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.overview import exactly, read_overview
 from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import printable, shell_quoted, value_lines
 from felixresp.display.explanations import attempt_end, entry_state
@@ -32,10 +34,11 @@ _INDENT = "  "
 class Entry:
     story: EntryStory
     letter: Letter | None
-    fields: Sequence[tuple[bytes, bytes]] | None  # None if the entry was deleted.
+    fields: Sequence[tuple[bytes, bytes]] | None  # None if deleted or unreadable.
     attempts_max: int
     now: int
     blocked_by: Sequence[str] = ()  # Why the group is not delivering.
+    has_tickets: bool = False  # The stream schedules jobs.
 
 
 def add_parser(commands: Subparsers) -> None:
@@ -52,16 +55,34 @@ def add_parser(commands: Subparsers) -> None:
 def show_entry(server: Client, args: Namespace) -> int:
     key, group, id_ = map(os.fsencode, (args.key, args.group, args.id))
     entry = _ask(server, key, group, id_)
-    if args.json:
-        print(json_line(entry))
-        return 0
-    terminal = Terminal()
-    for line in _lines(terminal, entry, f"{printable(key)} {printable(group)}"):
-        print(line)
-    if entry.story.state == "dead":
+    _print(entry, f"{printable(key)} {printable(group)}", as_json=args.json)
+    if entry.story.state == "dead" and not args.json:
         target = f"{shell_quoted(key)} {shell_quoted(group)} {shell_quoted(id_)}"
         print(f"\nRedrive it: felixresp dead redrive {target}")
     return 0
+
+
+def show_ticket(server: Client, args: Namespace, now: int) -> int:
+    """Show a scheduled job of a stream without groups, which XEXPLAIN cannot."""
+    key, id_ = os.fsencode(args.key), os.fsencode(args.id)
+    job = _scheduled(server, key, id_)
+    if job is None:
+        msg = f"{printable(key)} has no group, and no scheduled job {printable(id_)}"
+        raise FatalError(msg)
+    story = EntryStory(id=job.id, state="scheduled", until=job.due)
+    entry = Entry(story, None, job.fields, 0, now, has_tickets=True)
+    _print(entry, printable(key), as_json=args.json)
+    return 0
+
+
+def _print(entry: Entry, target: str, *, as_json: bool) -> None:
+    for line in [json_line(entry)] if as_json else _lines(Terminal(), entry, target):
+        print(line)
+
+
+def _scheduled(server: Client, key: bytes, id_: bytes) -> Scheduled | None:
+    rows = server.ask("XSCHEDULE", "LIST", key, id_, id_)
+    return read_map(Scheduled, rows[0]) if rows else None
 
 
 def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
@@ -71,25 +92,39 @@ def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
             ("XDLQ", "LIST", key, group, id_, id_),
             ("XRANGE", key, id_, id_),
             ("XGROUP", "DESCRIBE", key, group),
+            ("XOVERVIEW", "MATCH", exactly(key)),
         ]
     )
-    story, letters, entries, described = checked(replies)
-    fields = entries[0][1] if entries else None
+    explained, letters, entries, described, found = checked(replies)
+    story, overview = read_map(EntryStory, explained), read_overview(found)
+    flat = entries[0][1] if entries else None
+    fields: Sequence[tuple[bytes, bytes]] | None
+    fields = flat and list(zip(flat[::2], flat[1::2], strict=True))
+    if story.state == "scheduled":
+        with suppress(ReplyError):  # The user may not list the schedule.
+            job = _scheduled(server, key, story.id)
+            fields = job.fields if job else None
     description = read_map(Description, described)
     return Entry(
-        read_map(EntryStory, story),
+        story,
         read_map(Letter, letters[0]) if letters else None,
-        fields and list(zip(fields[::2], fields[1::2], strict=True)),
+        fields,
         int(description.settings.get("max-attempts", 0)),
-        server_time(server),
+        overview.now,
         description.blocked_by,
+        any(stream.due_field for stream in overview.rows),
     )
 
 
 def _lines(terminal: Terminal, entry: Entry, target: str) -> Iterator[str]:
     story = entry.story
     label, why = entry_state(
-        story, entry.letter, entry.attempts_max, entry.now, entry.blocked_by
+        story,
+        entry.letter,
+        entry.attempts_max,
+        entry.now,
+        entry.blocked_by,
+        has_tickets=entry.has_tickets,
     )
     yield f"{terminal.paint(label, BOLD)}  {printable(story.id)} of {target}"
     yield from terminal.paragraph(why)

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import os
+import re
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from felixresp.cli.admin.entry import show_entry
+from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.admin.queue_tables import group_lines
+from felixresp.cli.admin.stream_details import (
+    ask_timetable,
+    setting_lines,
+    stream_lines,
+)
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -19,23 +25,33 @@ from felixresp.client.details import Description, Position, Worker
 from felixresp.client.errors import FatalError
 from felixresp.client.overview import Group, Stream, exactly, read_overview
 from felixresp.client.reply_maps import read_map
+from felixresp.client.timetable import Timetable
 from felixresp.display.diagnosis import finding
 from felixresp.display.escaping import printable, shell_quoted, wrapped
-from felixresp.display.explanations import finished_part, oldest_unfinished
+from felixresp.display.explanations import finished_part, oldest_unfinished, quoted
 from felixresp.display.formatting import age, counted, number, timestamp
+from felixresp.display.scheduling import group_limits, stream_settings
 
 _DESCRIPTION = "Explain the state of a queue, a group or a job, and what to do next."
 _EPILOG = """
 examples:
   felixresp explain mail
   felixresp explain mail senders 1797906491730-0
+
+An ID may be the ticket of a scheduled job. If the queue has one group or
+none, the group can be left out.
 """
+_ID = re.compile(r"[0-9]+-[0-9]+")
 _WORKERS_MAX = 10
 # Advice for each state: a text, and a command with {} for the key and the group.
 _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
     "full": (
         ("See why jobs failed", "felixresp dead list {}"),
         ("Redrive the dead letters", "felixresp dead redrive {} --all"),
+    ),
+    "breaker": (
+        ("Fix what makes the jobs fail; the next probe then closes the breaker", ""),
+        ("Or turn the breaker off", "redis-cli XGROUP CONFIG SET {} breaker none"),
     ),
     "unread": (("Start workers, or check why they do not poll", ""),),
     "behind": (("Start more workers, or check why jobs are slow", ""),),
@@ -59,6 +75,7 @@ class Explained:
     description: Description
     position: Position
     workers: Sequence[Worker]
+    timetable: Timetable
 
 
 def parser() -> ArgumentParser:
@@ -80,33 +97,43 @@ def run(argv: Sequence[str]) -> int:
 def _run(server: Client, args: Namespace) -> int:
     if args.id is not None:
         return show_entry(server, args)
-    for line in _lines(server, args):
-        print(line)
-    return 0
-
-
-def _lines(server: Client, args: Namespace) -> Iterable[str]:
-    key, terminal = os.fsencode(args.key), Terminal()
+    key = os.fsencode(args.key)
     overview = read_overview(server.ask("XOVERVIEW", "MATCH", exactly(key)))
     if not overview.rows:
         msg = f"there is no queue {printable(key)}"
         raise FatalError(msg)
     stream = overview.rows[0]
+    names = [os.fsdecode(group.name) for group in stream.groups]
+    if len(names) <= 1 and args.group not in names and _ID.fullmatch(args.group or ""):
+        args.id = args.group
+        if not names:
+            return show_ticket(server, args, overview.now)
+        args.group = names[0]
+        return show_entry(server, args)
+    for line in _lines(server, args, stream, overview.now):
+        print(line)
+    return 0
+
+
+def _lines(server: Client, args: Namespace, stream: Stream, now: int) -> Iterable[str]:
+    terminal, timetable = Terminal(), ask_timetable(server, stream)
     if args.group is not None:
         name = os.fsencode(args.group)
     elif args.json:
-        return [json_line(stream)]
+        return [json_line(stream, timetable=timetable)]
     elif len(stream.groups) == 1:
         name = stream.groups[0].name
     else:
-        return _groups(terminal, stream, overview.now)
-    explained = _ask(server, stream, name)
+        return _groups(terminal, stream, timetable, now)
+    explained = _ask(server, stream, name, timetable)
     if args.json:
         return [json_line(explained)]
-    return _group(terminal, explained, overview.now)
+    return _group(terminal, explained, now)
 
 
-def _ask(server: Client, stream: Stream, name: bytes) -> Explained:
+def _ask(
+    server: Client, stream: Stream, name: bytes, timetable: Timetable
+) -> Explained:
     replies = server.ask_all(
         [
             ("XGROUP", "DESCRIBE", stream.key, name),
@@ -120,29 +147,18 @@ def _ask(server: Client, stream: Stream, name: bytes) -> Explained:
         stream,
         next(
             (one for one in stream.groups if one.name == name),
-            _group_row(name, described),
+            described.as_row(name),
         ),
         described,
         read_map(Position, replies[1]),
         [read_map(Worker, row) for row in replies[2]],
+        timetable,
     )
 
 
-def _group_row(name: bytes, described: Description) -> Group:
-    """Build the row of a group that XOVERVIEW left out: it lists only the worst."""
-    return Group(
-        name=name,
-        state=described.state,
-        since=described.since,
-        waiting=described.lag,
-        in_work=described.claimed,
-        delayed=described.delayed,
-        finished_rate=described.finished_rate,
-        dead_letters=described.dead_letters,
-    )
-
-
-def _groups(terminal: Terminal, stream: Stream, now: int) -> Iterator[str]:
+def _groups(
+    terminal: Terminal, stream: Stream, timetable: Timetable, now: int
+) -> Iterator[str]:
     if not stream.groups:
         entries = counted(stream.length, "entry", "entries")
         yield f"No group reads {printable(stream.key)}. It has {entries}."
@@ -150,6 +166,8 @@ def _groups(terminal: Terminal, stream: Stream, now: int) -> Iterator[str]:
         yield from _state(terminal, stream, group, now)
     if more := stream.group_count - len(stream.groups):
         yield f"and {counted(more, 'more group')}"
+    yield from stream_lines(terminal, stream, timetable, now)
+    yield from setting_lines(terminal, stream_settings(stream))
     if stream.groups:
         target = f"{shell_quoted(stream.key)} {shell_quoted(stream.groups[0].name)}"
         yield f"Details: felixresp explain {target}"
@@ -180,12 +198,16 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     if explained.workers:
         yield ""
         yield from _workers(terminal, explained.workers, now)
-    target = (
-        f"{shell_quoted(explained.stream.key)} {shell_quoted(explained.group.name)}"
-    )
+    stream = explained.stream
+    yield from stream_lines(terminal, stream, explained.timetable, now)
+    settings = *stream_settings(stream), *group_limits(described.settings)
+    yield from setting_lines(terminal, settings)
+    target = f"{shell_quoted(stream.key)} {shell_quoted(explained.group.name)}"
     advice = _ADVICE.get(explained.group.state, ())
     if advice:
         yield ""
+    if explained.group.state == "breaker" and entry and entry.last_reason:
+        yield f"Job {printable(entry.id)} failed{quoted(entry.last_reason)}."
     for text, command in advice:
         yield f"{text}: {command.format(target)}" if command else f"{text}."
 

@@ -8,8 +8,9 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
 from felixresp.client.overview import Group, Overview, Stream
 from felixresp.display.diagnosis import Finding, Severity, badge, headline
-from felixresp.display.escaping import printable, shell_quoted
+from felixresp.display.escaping import printable, shell_quoted, wrapped
 from felixresp.display.formatting import age, counted, number, rate, timestamp
+from felixresp.display.scheduling import held_by, limit_notes, stream_notes
 
 _NOTHING = "-"
 _BAD = badge("full").sign
@@ -29,6 +30,9 @@ def lines(
     if overview.rows:
         yield ""
         yield from _table(terminal, overview)
+    if notes := list(_notes(terminal, overview, found)):
+        yield ""
+        yield from notes
     if len(overview.rows) < overview.matching:
         counts = f"{number(len(overview.rows))} of {number(overview.matching)}"
         yield ""
@@ -49,6 +53,26 @@ def _next_commands(first: Finding, more: int) -> Iterator[str]:
         yield f"and {number(more)} more: felixresp queues --state attention --all"
     target = f"{shell_quoted(first.stream.key)} {shell_quoted(first.group.name)}"
     yield f"Details: felixresp explain {target}"
+
+
+def _notes(
+    terminal: Terminal, overview: Overview, found: Sequence[Finding]
+) -> Iterator[str]:
+    """Yield what the table cannot show: why jobs wait on purpose, and what is held."""
+    told = {(one.stream.key, one.group.name) for one in found}
+    for stream in overview.rows:
+        key, notes = printable(stream.key), list(stream_notes(stream, overview.now))
+        # A busy queue always holds its newest entries, which is not worth a line.
+        if stream.length > stream.waiting + stream.in_work or not stream.groups:
+            notes.append(held_by(stream))
+        texts = {key: " ".join(notes).strip()} | {
+            f"{key} {printable(group.name)}": " ".join(limit_notes(group))
+            for group in stream.groups
+            if (stream.key, group.name) not in told
+        }
+        for name, text in texts.items():
+            if text:
+                yield from wrapped(f"{name}: {text}", terminal.columns)
 
 
 def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
@@ -72,10 +96,15 @@ def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
         Column("Acked/s", drop_order=2, paint=figure),
         Column("Workers", drop_order=6, paint=figure),
     )
-    rows = [row for stream in overview.rows for row in _rows(stream)]
+    rows = [(row, one.scheduled) for one in overview.rows for row in _rows(one)]
     if overview.streams > 1:
-        rows.append(_totals(overview))
-    yield from terminal.table(columns, rows)
+        rows.append((_totals(overview), overview.scheduled))
+    if overview.scheduled:
+        scheduled = Column("Scheduled", drop_order=5, paint=figure)
+        cells = [(*row, number(count)) for row, count in rows]
+        yield from terminal.table((*columns, scheduled), cells)
+    else:
+        yield from terminal.table(columns, [row for row, _ in rows])
 
 
 def _rows(stream: Stream) -> Iterator[Sequence[str]]:

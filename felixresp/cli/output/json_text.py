@@ -10,9 +10,11 @@ from dataclasses import fields, is_dataclass
 from typing import Any
 
 
-def json_line(data: Any) -> str:
-    """Serialize as ASCII only, which is safe to print to a terminal."""
-    return json.dumps(_plain(data), allow_nan=False)
+def json_line(data: Any, **more: Any) -> str:
+    """Serialize as ASCII only, which is safe to print to a terminal. ``more`` adds keys
+    to an object."""
+    plain = _plain(data)
+    return json.dumps(plain | _plain(more) if more else plain, allow_nan=False)
 
 
 def _plain(data: Any) -> Any:

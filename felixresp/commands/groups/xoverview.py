@@ -24,7 +24,7 @@ from felixresp.commands.row import Row
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
 from felixresp.engine.groups.stats.holds import hold_of
-from felixresp.engine.groups.stats.overview import STATES, GroupStatus
+from felixresp.engine.groups.stats.overview import STATES, GroupStatus, State
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
 from felixresp.engine.streams.stream import Stream
@@ -179,6 +179,7 @@ class _Overview:
         ]
         if options.worst:
             reply.append((b"worst", (yield from self._rows(worst))))
+        reply.append((b"scheduled", self._sums.scheduled))
         return Map(tuple(reply))
 
     def _rows(self, top: _TopK, skip: int = 0) -> Steps:
@@ -235,9 +236,11 @@ class _Overview:
         sums = self._sums
         yield b"now", self._now_ms + self._ahead_ms
         yield b"streams", sums.streams
-        states = [(STATES[state], count) for state, count in sums.states.items()]
-        states += (_ATTENTION, sums.needing_attention), (_DEAD, sums.with_dead_letters)
-        yield b"states", Map(tuple(states))
+        states = {STATES[state]: count for state, count in sums.states.items()}
+        states |= {_ATTENTION: sums.needing_attention, _DEAD: sums.with_dead_letters}
+        breaker = STATES[State.BREAKER]
+        states[breaker] = states.pop(breaker)  # Released fields keep their positions.
+        yield b"states", Map(tuple(states.items()))
         yield b"matching", self._matching
         yield b"waiting", sums.waiting
         yield b"in-work", sums.in_progress
@@ -273,6 +276,9 @@ class _Overview:
         yield b"next-due", 0 if due_ms == NEVER else due_ms
         yield b"cron-schedules", len(cron.jobs) if cron else 0
         yield from held_by(stream, row.holds)
+        yield b"due-field", stream.settings.due_field
+        yield b"unique-field", stream.settings.unique_field
+        yield b"max-backlog", stream.settings.max_backlog
 
     def _show_group(self, status: GroupStatus) -> Iterator[_Pair]:
         group, ctx = status.group, self._ctx
@@ -299,6 +305,7 @@ class _Overview:
         yield b"rate", settings.group_rate.encode()
         yield b"key-rate", settings.group_key_rate.encode()
         yield b"expired", group.activity.expired
+        yield b"deliverable", status.count_deliverable()
 
 
 ROWS: tuple[Row, ...] = (

@@ -84,6 +84,7 @@ class Sums:
         self.streams = self.needing_attention = self.with_dead_letters = 0
         self.waiting = self.in_progress = self.dead_letters = self.oldest_ms = 0
         self.added_rate = self.finished_rate = 0.0
+        self.scheduled = 0
 
     def add(self, row: StreamRow) -> None:
         self.streams += 1
@@ -93,6 +94,8 @@ class Sums:
         self.waiting += row.waiting
         self.in_progress += row.in_progress
         self.dead_letters += row.dead_letters
+        if row.stream.schedule is not None:
+            self.scheduled += row.stream.schedule.length
         self.added_rate += row.added_rate
         self.finished_rate += row.finished_rate
         if row.oldest_ms:

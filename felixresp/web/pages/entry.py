@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from felixresp.client.details import Attempt, Description, EntryStory, Letter
 from felixresp.client.errors import ReplyError
-from felixresp.client.reply_maps import read_map
+from felixresp.client.overview import exactly, read_overview
+from felixresp.client.reply_maps import named, read_map
 from felixresp.display.escaping import whole_characters
 from felixresp.display.explanations import entry_state
 from felixresp.web.field_values import Value, read_value
@@ -35,7 +36,10 @@ async def entry(visit: Visit) -> Page:
     group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
     letter = await _letter(visit, target, id_) if story.state == "dead" else None
     attempts_max = int(group.settings.get("max-attempts", 0))
-    label, why = entry_state(story, letter, attempts_max, now, group.blocked_by)
+    has_tickets = not story.present and await _has_tickets(visit, target[0])
+    label, why = entry_state(
+        story, letter, attempts_max, now, group.blocked_by, has_tickets=has_tickets
+    )
     context = {
         "key": target[0],
         "name": target[1],
@@ -46,9 +50,17 @@ async def entry(visit: Visit) -> Page:
         "buttons": _buttons(story, group.allowed),
         "attempts_max": attempts_max,
         "rows": _rows(story),
-        **await _fields(visit, target[0], id_),
+        **await _fields(visit, target[0], story),
     }
     return Page("entry.html", context, now)
+
+
+async def _has_tickets(visit: Visit, key: bytes) -> bool:
+    try:
+        found = read_overview(await visit.ask("XOVERVIEW", "MATCH", exactly(key)))
+    except ReplyError:
+        return False
+    return any(stream.due_field for stream in found.rows)
 
 
 async def _letter(
@@ -58,14 +70,19 @@ async def _letter(
     return read_map(Letter, rows[0]) if rows else None
 
 
-async def _fields(visit: Visit, key: bytes, id_: bytes) -> dict[str, object]:
+async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, object]:
     """Fetch the fields. A user may view a group without permission to read its
     stream."""
+    flat: Sequence[bytes]
     try:
-        found = await visit.ask("XRANGE", key, id_, id_)
+        if story.state == "scheduled":
+            found = await visit.ask("XSCHEDULE", "LIST", key, story.id, story.id)
+            flat = named(found[0])["fields"] if found else ()
+        else:
+            found = await visit.ask("XRANGE", key, story.id, story.id)
+            flat = found[0][1] if found else ()
     except ReplyError as error:
         return {"fields": (), "left_out": 0, "fields_error": str(error)}
-    flat: Sequence[bytes] = found[0][1] if found else ()
     pairs: list[tuple[bytes, Value]] = []
     budget = _TEXT_MAX
     for name, value in zip(flat[::2], flat[1::2], strict=True):

@@ -32,7 +32,7 @@ _SORTS = (
     "finished-rate",
     "dead-letters",
 )
-_ALARM_STATES = ("full", "stuck", "unread")  # These turn the favicon red.
+_ALARM_STATES = ("full", "stuck", "breaker", "unread")  # These turn the favicon red.
 _HOUR_MS = 3_600_000
 # Above this, looking up the top failure reason would be slow.
 _LETTERS_MAX = 10_000

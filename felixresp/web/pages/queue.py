@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from felixresp.client.details import Claim, Description, Hour, Position, Worker
+from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Stream, exactly, read_overview
 from felixresp.client.reply_maps import named, read_map
+from felixresp.client.timetable import Timetable, read_timetable, timetable_requests
 from felixresp.display.diagnosis import badge, needs_attention, sentence
 from felixresp.display.escaping import printable
 from felixresp.display.explanations import entry_state
 from felixresp.display.formatting import age, counted, number, timestamp
+from felixresp.display.scheduling import group_limits, held_by, stream_settings
 from felixresp.web.pages.overview import REFRESH_S
 from felixresp.web.visit import Message, Page, Visit
 
@@ -34,6 +37,9 @@ async def queue(visit: Visit) -> Page | Message:
         "group": None,
         "others": [group for group in stream.groups if group.name != name],
         "more": await _unlisted_groups(visit, stream, name),
+        "timetable": await _timetable(visit, stream),
+        "held_by": held_by(stream),
+        "stream_settings": stream_settings(stream),
     }
     if name is not None:
         context |= await _group(visit, (key, name), found.now)
@@ -57,6 +63,7 @@ async def _group(
     return {
         "group": group,
         "name": target[1],
+        "row": group.as_row(target[1]),
         "is_begun": group.cursor != b"0-0",
         "has_delivered": group.head != b"0-0",
         "attempts_max": attempts_max,
@@ -72,6 +79,16 @@ async def _group(
         "claims": [read_map(Claim, row) for row in claims],
         "settings": settings(group),
     }
+
+
+async def _timetable(visit: Visit, stream: Stream) -> Timetable:
+    replies = {}
+    for name, request in timetable_requests(stream).items():
+        try:
+            replies[name] = await visit.ask(*request)
+        except ReplyError as error:
+            replies[name] = error
+    return read_timetable(replies)
 
 
 async def _unlisted_groups(
@@ -114,7 +131,7 @@ def _healthy(count: int, other: str = "") -> str:
 
 def settings(group: Description) -> Sequence[tuple[str, str]]:
     """Return the settings that govern delivery and retries, with their labels."""
-    values = {name: value.decode() for name, value in group.settings.items()}
+    values = {name: printable(value) for name, value in group.settings.items()}
     attempts = values.get("max-attempts", "0")
     return [
         ("Visibility timeout", age(group.visibility_ms)),
@@ -122,6 +139,7 @@ def settings(group: Description) -> Sequence[tuple[str, str]]:
         ("Backoff", _backoff(values.get("backoff", "auto").split())),
         ("Max in flight", number(int(values.get("max-in-flight", 0)))),
         ("Max dead letters", number(int(values.get("max-dead-letters", 0)))),
+        *group_limits(group.settings),
     ]
 
 

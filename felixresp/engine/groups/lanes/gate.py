@@ -40,8 +40,8 @@ class Gate:
 
     __slots__ = (
         "_counted_bytes", "_shape", "added", "aged_until", "breaker", "group",
-        "has_lanes", "key_field", "key_rate", "lanes", "now_ms", "prepared_for",
-        "priority_field", "rate",
+        "has_lanes", "key_field", "key_rate", "lanes", "limited_ms", "now_ms",
+        "prepared_for", "priority_field", "rate",
     )  # fmt: skip
 
     def __init__(self, group: Group) -> None:
@@ -54,6 +54,7 @@ class Gate:
         self.key_rate = KeyRate()
         self.breaker = Breaker()
         self.now_ms = 0  # The latest time that the gate was told.
+        self.limited_ms = 0  # When a poll last took all that the rate or keys allowed.
         self.added = 0  # The stream's entries_added at the last look-ahead.
         self.aged_until: EntryID = MIN_ID  # No owed entry below this can expire.
         self.prepared_for = -1  # The command whose poll has read ahead.
@@ -203,6 +204,13 @@ class Gate:
             self.rate.charge(count, self.now_ms)
         if self.breaker.is_open:
             self.breaker.since_ms = self.now_ms
+        if self.waits_for_keys() or not self.rate.room:
+            self.limited_ms = self.now_ms
+
+    def waits_for_keys(self) -> bool:
+        """Whether entries wait in lanes, and all their keys are at a limit."""
+        lanes = self.lanes
+        return lanes is not None and lanes.blocked > 0 and not lanes.ready
 
     def is_shut(self) -> bool:
         """Whether no new or owed entry may go, however far a poll reads ahead."""

@@ -37,7 +37,7 @@ def held_back_by(group: Group) -> list[bytes]:
     lanes = gate.lanes
     is_full = lanes is not None and gate.free_bytes(lanes) <= 0
     reasons = (
-        (b"keys", lanes is not None and lanes.blocked and not lanes.ready),
+        (b"keys", gate.waits_for_keys()),
         (b"rate", not gate.rate.room),
         (b"breaker", gate.breaker.is_open),
         (

@@ -11,7 +11,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups.lanes.reports import first_passed_over, held_back_by
+from felixresp.engine.groups.lanes.reports import first_passed_over
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
@@ -26,13 +26,14 @@ class State(IntEnum):
 
     FULL = 0  # The DLQ is full, so nothing is delivered.
     STUCK = 1  # Too many out-of-order acks, so new entries are held back.
-    UNREAD = 2  # Entries wait, and no worker polls.
-    BEHIND = 3  # Entries are added faster than they are finished.
-    CAP = 4  # At max-in-flight, with entries waiting.
-    DYING = 5  # Entries were dead-lettered within the last hour.
-    PAUSED = 6
-    RUNS = 7
-    IDLE = 8
+    BREAKER = 2  # The circuit breaker is open, and entries are unfinished.
+    UNREAD = 3  # Entries wait, and no worker polls.
+    BEHIND = 4  # Entries are added faster than they are finished.
+    CAP = 5  # At max-in-flight, with entries waiting.
+    DYING = 6  # Entries were dead-lettered within the last hour.
+    PAUSED = 7
+    RUNS = 8
+    IDLE = 9
 
 
 STATES: Final = {state: state.name.lower().encode() for state in State}
@@ -114,6 +115,20 @@ class GroupStatus:
             return self.waiting > 0
         return self.state < State.PAUSED
 
+    def count_deliverable(self) -> int:
+        """Estimate how many of the waiting entries more workers could take now."""
+        group, gate = self.group, self.group.gate
+        if group.paused or self.state == State.FULL:
+            return 0
+        count = self.owed if self.state == State.STUCK else self.waiting
+        count = min(count, group.settings.group_max_in_flight - group.in_flight)
+        if gate is not None:
+            count, lanes = min(count, gate.room()), gate.lanes
+            if lanes is not None:
+                unseen = gate.unseen if gate.free_bytes(lanes) > 0 else 0
+                count = min(count, lanes.available() + unseen)
+        return max(count, 0)
+
     def since_ms(self, now_ms: int) -> int:
         """When the group entered its current state; 0 if unknown."""
         group, rates = self.group, self.group.ledger.rates
@@ -121,6 +136,8 @@ class GroupStatus:
         match self.state:
             case State.FULL:
                 since_ms = _dead_letter_rate(group).newest_ms
+            case State.BREAKER:
+                since_ms = blocked_since(group, b"breaker")
             case State.UNREAD:
                 since_ms = self._unpolled_since_ms() + MINUTE_MS
             case State.BEHIND:
@@ -157,6 +174,10 @@ class GroupStatus:
         group.activity.note_limit(now_ms, is_reached=is_full or is_ahead)
         if self.dead_letters >= group.settings.group_max_dead_letters:
             return State.FULL
+        # A probe in progress or in backoff must not make the state flap.
+        is_open = group.gate is not None and group.gate.breaker.is_open
+        if is_open and not group.paused and self.waiting + group.in_flight > 0:
+            return State.BREAKER
         if self.waiting <= 0:
             return None
         if group.paused:  # Nothing else matters until the group is resumed.
@@ -167,11 +188,14 @@ class GroupStatus:
 
     def _too_slow(self, now_ms: int) -> State | None:
         """UNREAD if there are no workers, BEHIND if there are too few."""
-        reasons = held_back_by(self.group)
-        if b"rate" in reasons or b"breaker" in reasons:
+        gate = self.group.gate
+        if gate is not None and (gate.waits_for_keys() or not gate.rate.room):
             return None  # The entries wait on purpose.
-        if b"keys" not in reasons and self._has_no_workers(now_ms):
+        if self._has_no_workers(now_ms):
             return State.UNREAD
+        # Between two polls a limit is open, yet more workers would not help.
+        if gate is not None and gate.limited_ms > max(now_ms - MINUTE_MS, 0):
+            return None
         return State.BEHIND if self._is_behind() else None
 
     def _has_no_workers(self, now_ms: int) -> bool:

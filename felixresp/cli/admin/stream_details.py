@@ -1,0 +1,78 @@
+"""The part of ``felixresp explain`` on a stream: its settings, the jobs to come, and
+what it keeps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from felixresp.cli.output.table import Column
+from felixresp.cli.output.terminal import GREY, Terminal
+from felixresp.client.connection import Client
+from felixresp.client.overview import Stream
+from felixresp.client.timetable import Timetable, read_timetable, timetable_requests
+from felixresp.display.escaping import printable, wrapped
+from felixresp.display.formatting import due, number
+from felixresp.display.scheduling import held_by, preview, stream_notes
+
+_FIELDS = Column("Fields", is_name=True, drop_order=2)
+_SCHEDULED = Column("Ticket"), Column("Due", is_name=True), _FIELDS
+_CRON = (
+    Column("Cron schedule", is_name=True),
+    Column("Line", is_name=True),
+    Column("Zone", is_name=True, drop_order=1),
+    Column("Next", is_name=True),
+    _FIELDS,
+)
+
+
+def ask_timetable(server: Client, stream: Stream) -> Timetable:
+    requests = timetable_requests(stream)
+    replies = server.ask_all(requests.values())
+    return read_timetable(dict(zip(requests, replies, strict=True)))
+
+
+def setting_lines(
+    terminal: Terminal, settings: Sequence[tuple[str, str]]
+) -> Iterator[str]:
+    if settings:
+        yield ""
+    width = max((len(label) for label, _ in settings), default=0)
+    for label, value in settings:
+        yield f"{terminal.paint(label.ljust(width), GREY)}  {value}"
+
+
+def stream_lines(
+    terminal: Terminal, stream: Stream, timetable: Timetable, now: int
+) -> Iterator[str]:
+    if text := " ".join((*stream_notes(stream, now), held_by(stream))).strip():
+        yield ""
+        yield from wrapped(text, terminal.columns)
+    jobs = [
+        (printable(job.id), due(job.due, now), preview(job.fields))
+        for job in timetable.scheduled
+    ]
+    yield from _table(terminal, _SCHEDULED, jobs, stream.scheduled)
+    schedules = [
+        (
+            *map(printable, (one.name, one.line, one.tz)),
+            due(one.next, now) if one.next else "stopped",
+            preview(one.fields),
+        )
+        for one in timetable.cron
+    ]
+    yield from _table(terminal, _CRON, schedules, stream.cron_schedules)
+    if timetable.refused:
+        yield f"To list the schedule, you need +{' +'.join(timetable.refused)}."
+
+
+def _table(
+    terminal: Terminal,
+    columns: Sequence[Column],
+    rows: Sequence[Sequence[str]],
+    total: int,
+) -> Iterator[str]:
+    if rows:
+        yield ""
+        yield from terminal.table(columns, rows)
+        if total > len(rows):
+            yield f"and {number(total - len(rows))} more"
