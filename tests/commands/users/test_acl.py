@@ -141,7 +141,7 @@ def test_cat_lists_the_commands_of_felixresps_own_categories(driver: Driver) -> 
     assert {"xreadgroup", "xack", "xdlq|list", "xgroup|delconsumer"} <= set(consume)
     assert {"xgroup|create", "xgroup|destroy", "xdlq|redrive"} <= set(manage)
     assert not set(consume) & set(manage)
-    assert driver.show("ACL CAT hash") == []
+    assert driver.show("ACL CAT geo") == []
 
 
 def test_deluser_closes_the_users_connections_and_its_own_last(

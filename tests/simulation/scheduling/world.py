@@ -50,7 +50,7 @@ class World:
             slice_,
             group_visibility_timeout_ms=VISIBILITY_MS,
             group_backoff="none",
-            group_learn_visibility=False,
+            group_learn_visibility="no",
         )
         self.model = Stream()
         self.durable = Stream()
