@@ -67,6 +67,7 @@ class Final:
     pending: int
     returned: tuple[bytes, ...]  # what one more poll got
     jobs: Sequence[bytes] = ()  # what is left in the queues of jobs.py
+    half_done: Sequence[str] = ()  # what shows that a script was stored in part
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,7 @@ def violations(
     yield from history.errors
     yield from _lost(history, final)
     yield from history.jobs.violations(final.jobs)
+    yield from final.half_done
     yield from _returned(history.polls, history.acks)
     yield from _early(history.polls, events, visibility_ms)
     yield from _finished_twice(history.acks)

@@ -21,14 +21,13 @@ from redis.exceptions import RedisError
 from redis.retry import Retry
 
 from tests.crash.history import Ack, Event, Final, History, Poll
-from tests.crash.jobs import QUEUES, Queue
+from tests.crash.jobs import QUEUES, Queue, half_done_scripts, load_scripts
 from tests.wire import REPLY_TIMEOUT_S, entry_ids
 
 STREAM, GROUP = "kill:stream", "kill:group"
 COUNT = 10
 BLOCK_MS = 200
 ABANDONED = 0.05  # of what a worker receives: not acked, comes back by lapse
-WORKERS_PER_QUEUE = 2
 RETRIES = 50
 PROGRESS_TIMEOUT_S = 60.0
 _ERRORS_MAX = 20  # a client that meets more ends
@@ -102,12 +101,13 @@ class Load:
             )
             self._workers += [
                 self._thread(taker, self._working, f"t{number}", next(places))
-                for _ in range(WORKERS_PER_QUEUE)
+                for _ in range(queue.workers)
             ]
 
     def __enter__(self) -> Self:
         with Client(self._ports[0]).redis as client:
             client.xgroup_create(STREAM, GROUP, "0", mkstream=True)
+            load_scripts(client)
         self._producing.set()
         self._working.set()
         for thread in (*self._producers, *self._workers):
@@ -233,7 +233,7 @@ class Load:
         def turn() -> None:
             job = f"{name}-{len(history.jobs.sent)}".encode()
             history.jobs.sent.add(job)
-            queue.push(client.call, job)
+            queue.push(client.redis, job)
             history.jobs.answered.add(job)
 
         return turn
@@ -241,7 +241,7 @@ class Load:
     def _taker(
         self, queue: Queue, client: Client, history: History, _name: str
     ) -> Callable[[], None]:
-        return lambda: history.jobs.received.update(queue.take(client.call))
+        return lambda: history.jobs.received.update(queue.take(client.redis))
 
     def _worker(
         self, client: Client, history: History, name: str
@@ -272,7 +272,8 @@ class Load:
 def read_final(port: int) -> Final:
     """What the server has when all is done. Raises Broken."""
     with Client(port).redis as client:
-        jobs = [job for queue in QUEUES for job in queue.left(client.execute_command)]
+        jobs = [job for queue in QUEUES for job in queue.left(client)]
+        half_done = list(half_done_scripts(client))
         entries: dict[bytes, bytes] = {}
         start = "-"
         while page := client.xrange(STREAM, start, "+", 1000):
@@ -289,6 +290,7 @@ def read_final(port: int) -> Final:
         pending=group["pending"],
         returned=tuple(entry_ids(returned)),
         jobs=jobs,
+        half_done=half_done,
     )
 
 
