@@ -36,7 +36,9 @@ def check_trusted(ctx: Context) -> None:
     allowed, client = ctx.settings.enable_scripts, ctx.client
     if allowed == "no":
         raise CommandError(texts.TURNED_OFF)
-    if allowed != "yes" and not client.gave_password and not is_local(client.address):
+    if allowed == "yes" or client.gave_password or client.address.startswith(b"127."):
+        return
+    if not is_local(client.address):
         raise CommandError(texts.NOT_AUTHENTICATED)
 
 
