@@ -139,3 +139,30 @@ def test_an_entry_may_take_the_id_of_a_cancelled_ticket(house: JournalHouse) -> 
     house.stop()
 
     assert house.run(lambda: house.stream().contains(ticket))
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_large_schedule_is_copied_in_slices_as_it_was(
+    house: JournalHouse, is_deleted: bool
+) -> None:
+    tickets = [add(house, 9) for _ in range(2999)]
+    house.commit()
+    house.store.checkpoint(wait=False)
+    stream = house.stream()
+    house.keyspace.ledger.read_before(stream)
+    reader = stream.schedule.reader
+    house.tick()
+    assert 0 < len(reader.records) < 1000
+
+    add(house, 5)
+    house.delete(*tickets[-9:-3])  # One page goes, and two others change.
+    if is_deleted:
+        house.keyspace.drop(stream)
+    house.store._checkpointer.finish()
+    house.commit()
+    before = house.describe()
+    house.crash()
+
+    assert house.describe() == before
+    assert len(reader.records) == len(reader.nodes) == 1000
+    assert is_deleted or stream.schedule.reader is None

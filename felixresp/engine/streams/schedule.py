@@ -10,6 +10,7 @@ from __future__ import annotations
 import sys
 from array import array
 from bisect import bisect_right
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import heapify, heappop, heappush
 from operator import attrgetter
@@ -79,12 +80,44 @@ class Page:
         return self.due_ms << _ID_BITS | self.node.first
 
 
+class PageReader:
+    """Copies the dirty pages for a snapshot, in slices. A page that is about to change
+    meanwhile is copied first."""
+
+    __slots__ = ("_order", "_schedule", "_unread", "nodes", "records")
+
+    def __init__(self, schedule: Schedule, changed: dict[Page, bool]) -> None:
+        self._schedule = schedule
+        self._unread = changed
+        self._order = deque(changed)
+        self.records: list[tuple[EntryID, EntryID, int, bytes]] = []
+        self.nodes: list[NodeSnapshot] = []
+
+    def read_some(self, count: int) -> int:
+        """Copy up to ``count`` more pages, and return how many were visited."""
+        count = min(count, len(self._order))
+        for _ in range(count):
+            self.read(self._order.popleft())
+        if not self._order:  # Else the schedule would keep the payloads in memory.
+            self._schedule.reader = None
+        return count
+
+    def read(self, page: Page) -> None:
+        if page not in self._unread:
+            return
+        page.saved, node = True, page.node
+        dues = page.packed_dues()
+        self.records.append((node.first, node.last, node.listpack_bytes, dues))
+        if self._unread.pop(page):
+            self.nodes.append(NodeSnapshot.of(node))
+
+
 class Schedule:
     """The entries for later of one stream."""
 
     __slots__ = (
-        "_changed", "_dropped", "_heap", "_unstored", "armed_ms", "armings", "length",
-        "pages", "stream",
+        "_changed", "_dropped", "_heap", "armed_ms", "armings", "length",
+        "pages", "reader", "stream",
     )  # fmt: skip
 
     def __init__(self, stream: Stream) -> None:
@@ -94,10 +127,11 @@ class Schedule:
         self.armed_ms = NEVER  # Its time in the timetable; no entry is due earlier.
         self.armings = 0  # Identifies its live entry there.
         self._heap: list[int] = []  # The pages' ranks, and stale ones.
-        # Dirty since the last snapshot: due times, payloads, and first tickets.
-        self._changed: dict[Page, None] = {}
-        self._unstored: dict[Node, None] = {}
+        # Dirty since the last snapshot: pages, True if their payloads are too, and the
+        # first tickets of dropped ones.
+        self._changed: dict[Page, bool] = {}
         self._dropped: list[EntryID] = []
+        self.reader: PageReader | None = None  # While a snapshot is being copied.
 
     def memory_bytes(self) -> int:
         nodes = [page.node for page in self.pages]
@@ -206,17 +240,18 @@ class Schedule:
         if not change.opens and pages[-1].node.ids is None:  # Only in recovery.
             self._view(pages[-1])
             stream.ledger.cache.unseal(pages[-1].node)
-            self._unstored.pop(pages[-1].node, None)
         stream.touch()
+        if pages and self.reader is not None:
+            self.reader.read(pages[-1])
         if change.opens:
             if pages and pages[-1].node.ids is not None:
                 pages[-1].node.seal()
-                self._note_sealed(pages[-1].node)
+                self._note_sealed(pages[-1])
             pages.append(Page(Node(change.ticket)))
         page = pages[-1]
         page.node.append(change.ticket, change.entry, len(change.entry))
         page.dues.append(due_ms)
-        self._changed[page] = self._unstored[page.node] = None
+        self._changed[page] = True
         stream.last_id = change.ticket
         self._count(1)
         if due_ms < page.due_ms:
@@ -232,11 +267,12 @@ class Schedule:
     def _clear(self, page: Page, positions: bytes) -> None:
         node = page.node
         self.stream.touch()
+        if self.reader is not None:
+            self.reader.read(page)
         self._count(-len(positions))
         if len(positions) == node.live:
             del self.pages[self._index(node.first)]
             self._changed.pop(page, None)
-            self._unstored.pop(node, None)
             if page.saved:
                 self._dropped.append(node.first)
             self.stream.ledger.cache.forget(node)
@@ -244,7 +280,7 @@ class Schedule:
         for at in positions:
             page.dues[at] = NEVER
         node.live -= len(positions)
-        self._changed[page] = None
+        self._changed.setdefault(page, False)
         if (due_ms := min(page.dues)) != page.due_ms:
             page.due_ms = due_ms
             self._enqueue(page)
@@ -256,8 +292,7 @@ class Schedule:
         for page in self.pages:
             page.saved = page.node.stored
             if not page.saved:
-                self._changed[page] = None
-                self._note_sealed(page.node)
+                self._note_sealed(page)
         self._count(sum(page.node.live for page in self.pages))
         self._build_heap()
         self.arm(self.next_ms())
@@ -265,24 +300,22 @@ class Schedule:
     def detach(self) -> None:
         """Release everything, as the stream was removed."""
         for page in self.pages:
+            if self.reader is not None:
+                self.reader.read(page)
             self.stream.ledger.cache.forget(page.node)
         self._count(-self.length)
         self.armings += 1
-        for held in (self.pages, self._heap, self._changed, self._unstored):
+        for held in (self.pages, self._heap, self._changed):
             held.clear()
 
     # --- checkpoints
 
     def snapshot(self) -> ScheduleSnapshot:
-        """Return the changes since the last snapshot, for the caller to store."""
-        records = []
-        for page in self._changed:
-            page.saved, node = True, page.node
-            dues = page.packed_dues()
-            records.append((node.first, node.last, node.listpack_bytes, dues))
-        nodes = [NodeSnapshot.of(node) for node in self._unstored]
-        snapshot = ScheduleSnapshot(records, nodes, self._dropped)
-        self._changed, self._unstored, self._dropped = {}, {}, []
+        """Return the changes since the last snapshot, for the caller to store. Its
+        ``rest`` copies the pages."""
+        reader = self.reader = PageReader(self, self._changed)
+        snapshot = ScheduleSnapshot(reader.records, reader.nodes, self._dropped, reader)
+        self._changed, self._dropped = {}, []
         return snapshot
 
     def take_back(self, unstored: ScheduleSnapshot) -> None:
@@ -290,10 +323,10 @@ class Schedule:
         pages = {page.node.first: page for page in self.pages}
         for first, _, _, _ in unstored.records:
             if first in pages:
-                self._changed[pages[first]] = None
+                self._changed.setdefault(pages[first], False)
         for each in unstored.nodes:
             if each.first in pages:
-                self._unstored[pages[each.first].node] = None
+                self._changed[pages[each.first]] = True
         self._dropped += unstored.dropped
 
     # --- helpers
@@ -302,10 +335,10 @@ class Schedule:
         self.length += more
         self.stream.ledger.timetable.scheduled += more
 
-    def _note_sealed(self, node: Node) -> None:
-        node.stored = False
-        self.stream.ledger.cache.sealed(node)
-        self._unstored[node] = None
+    def _note_sealed(self, page: Page) -> None:
+        page.node.stored = False
+        self.stream.ledger.cache.sealed(page.node)
+        self._changed[page] = True
 
     def _index(self, id_: EntryID) -> int:
         """Return the index of the last page that starts at or below ``id_``, or -1."""

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.group import Group
     from felixresp.engine.streams.producers import History, Tracked
+    from felixresp.engine.streams.schedule import PageReader
     from felixresp.engine.streams.stream import Stream
     from felixresp.engine.streams.stream_settings import StreamSettings
 
@@ -149,6 +150,7 @@ class ScheduleSnapshot(NamedTuple):
     records: Sequence[tuple[EntryID, EntryID, int, bytes]]
     nodes: Sequence[NodeSnapshot]  # Those whose payloads the store lacks.
     dropped: Sequence[EntryID]  # First tickets.
+    rest: PageReader  # Fills in ``records`` and ``nodes``.
 
 
 @dataclass(slots=True)

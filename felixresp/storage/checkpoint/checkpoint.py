@@ -21,6 +21,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.scripts import ScriptsSnapshot
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
+from felixresp.engine.streams.schedule import PageReader
 from felixresp.engine.streams.snapshots import NodeSnapshot, StreamSnapshot
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.transit import TransitSnapshot
@@ -91,8 +92,8 @@ class Checkpoint:
         self._keyspace = keyspace
         self._image = image
         self._values: list[ValueSnapshot] = [TransitSnapshot(keyspace.ledger.transit)]
-        # Groups that take more than one slice.
-        self._unread: list[SnapshotReader] = []
+        # Groups and schedules, which may take more than one slice.
+        self._unread: list[SnapshotReader | PageReader] = []
         self._complete = False
         self._hurry = Event()
         self._thread: Thread | None = None
@@ -131,9 +132,9 @@ class Checkpoint:
             if isinstance(value, StreamSnapshot):
                 self._load_pinned(value.stream, value.dropped_nodes)
                 left -= len(value.nodes) + len(value.dropped_nodes)
-                left -= len(value.schedule.records) if value.schedule else 0
                 left -= sum(len(group.pending) for group in value.groups)
                 self._unread += [g.rest for g in value.groups if g.rest is not None]
+                self._unread += [value.schedule.rest] if value.schedule else []
             elif isinstance(value, CollectionSnapshot):
                 if isinstance(value, ListSnapshot):
                     self._load_pinned(value.value, value.gone)
