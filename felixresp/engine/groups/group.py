@@ -219,6 +219,12 @@ class Group:
         """The number of new and pending entries. Raises NotResident."""
         return self.unread + len(self.pending)
 
+    def has_backlog(self, count: int) -> bool:
+        """Whether the backlog is ``count`` or more. Raises NotResident."""
+        # Try a bound first: after a rewind, the exact number is slow.
+        most = self.stream.length - self.passed + self.passed_over.count
+        return most + len(self.pending) >= count and self.backlog >= count
+
     def is_new(self, id_: EntryID) -> bool:
         """Whether the group has yet to hand out the entry, provided that it exists.
 
@@ -261,9 +267,12 @@ class Group:
         """Whether too many entries were acknowledged out of order, above the cursor.
 
         There are never more finished ranges than pending entries, so a small PEL rules
-        it out. Raises NotResident.
+        it out. Lanes are exempt: one busy key's owed entries would stop all others.
+        Raises NotResident.
         """
         if len(self.pending) < self.settings.group_max_acked_ahead_ranges:
+            return False
+        if self.gate is not None and self.gate.has_lanes:
             return False
         return self.has_acked_ahead(self.stream.count_until(self.cursor))
 

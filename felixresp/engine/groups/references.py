@@ -125,8 +125,8 @@ def thin(
     """
     groups = stream.resident_groups()
     releases = stream.releases = stream.releases or Releases(stream)
-    node = _node_to_thin(releases, trim, start, gone)
     reached = min((max(g.head, g.out_of_turn) for g in groups), default=MAX_ID)
+    node = _node_to_thin(releases, trim, start, gone, reached)
     if node is None or node.first > reached:
         return 0, None
     view, last = stream.view(node), node.last
@@ -170,13 +170,15 @@ def sweep_queue(releases: Releases, now_ms: int) -> int:
 
 
 def _node_to_thin(
-    releases: Releases, trim: Trim, start: EntryID, gone: int
+    releases: Releases, trim: Trim, start: EntryID, gone: int, reached: EntryID
 ) -> Node | None:
     """The first node from ``start`` on that may contain unneeded entries."""
     nodes, length = releases.stream.nodes, releases.stream.length
     first = bisect_left(nodes, start, key=_last)
     at = max(first, bisect_left(nodes, releases.first_from(start), key=_last))
-    at = _skip_passed_over(releases, at)
+    # Not from a node that was checked: the skip would cover the same nodes again.
+    if at < len(nodes) and nodes[at].last >= releases.checked_until:
+        at = _skip_passed_over(releases, at, reached)
     if at == len(nodes) or not trim.touches(nodes[at], length, gone):
         return None
     # The trim stops at any node that it may not remove.
@@ -186,11 +188,12 @@ def _node_to_thin(
     return nodes[at]
 
 
-def _skip_passed_over(releases: Releases, at: int) -> int:
-    """Check off the nodes from ``at`` on whose entries all wait in a group's lanes."""
+def _skip_passed_over(releases: Releases, at: int, reached: EntryID) -> int:
+    """Check off the nodes from ``at`` on whose entries all wait in a group's lanes.
+    Some group needs everything above ``reached`` anyway."""
     nodes, start = releases.stream.nodes, at
     for group in releases.stream.groups.values():
-        at = group.passed_over.skip_whole(nodes, at)
+        at = group.passed_over.skip_whole(nodes, at, reached)
     if at > start:
         releases.check_off(nodes[at - 1].last, max(map(_live, nodes[start:at])))
     return at

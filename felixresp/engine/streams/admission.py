@@ -52,7 +52,7 @@ def admit(
     if stream is None:
         return Admission(digest, 0, due_ms)
     twin = unique.waiting_twin(stream, digest, wall_ms)
-    if not twin and limited and 0 < settings.max_backlog <= _backlog(stream, due_ms):
+    if not twin and limited and settings.max_backlog and _is_full(stream, due_ms):
         raise BacklogFull
     return Admission(digest, twin, due_ms)
 
@@ -88,10 +88,12 @@ def _due_ms(value: bytes, wall_ms: int) -> int:
     return due_ms if due_ms > wall_ms else 0
 
 
-def _backlog(stream: Stream, due_ms: int) -> int:
-    """For later, the number scheduled. For now, the largest backlog of a group, or
-    without groups the stream's length."""
+def _is_full(stream: Stream, due_ms: int) -> bool:
+    """For later, the number scheduled counts. For now, the largest backlog of a group,
+    or without groups the stream's length."""
+    limit = stream.settings.max_backlog
     if due_ms:
-        return stream.schedule.length if stream.schedule else 0
-    groups = stream.resident_groups()
-    return max([group.backlog for group in groups], default=stream.length)
+        return stream.schedule is not None and stream.schedule.length >= limit
+    if not stream.groups:
+        return stream.length >= limit
+    return any(group.has_backlog(limit) for group in stream.resident_groups())

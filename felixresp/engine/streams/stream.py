@@ -153,6 +153,7 @@ class Stream(Value):
             size += self.schedule.memory_bytes()
         if self.cron is not None:
             size += self.cron.memory_bytes()
+        size += sum([g.gate.count_memory() for g in self.groups.values() if g.gate])
         return size if self.producers is None else size + self.producers.bytes
 
     # --- verbs
@@ -507,8 +508,12 @@ class Stream(Value):
     def apply_stream_set(self, change: StreamSet) -> None:
         self.touch()
         self._lower(change.last_id)
-        if self.unique is not None and change.last_id < self.last_id:
-            self.unique.forget_above(change.last_id)
+        if change.last_id < self.last_id:
+            if self.unique is not None:
+                self.unique.forget_above(change.last_id)
+            for group in self.groups.values():
+                group.drop_lanes()  # A new entry may take a deleted one's position.
+                group.look_ahead()
         self.last_id = change.last_id
         # Keep the counter's jump out of this minute's rate.
         moved = self.ledger.rates.moved

@@ -130,3 +130,69 @@ def test_many_dropped_lanes_are_freed_in_steps() -> None:
     assert 0 < lanes.ready < 4500
     jobs.wait()
     assert (lanes.ready, lanes.by_key) == (0, {})
+
+
+def test_a_new_entry_does_not_inherit_the_lane_of_a_deleted_one() -> None:
+    jobs = Jobs("key-field k key-max-in-flight 2")
+    jobs.fill([b"a"] * 600 + [b"b", b"c"])  # Too many for a sweep after one delete.
+    jobs.wait()
+    jobs.script("XDEL s 602\nXSETID s 602 MAXDELETEDID 1\nXSETID s 601")
+    jobs.add("a")
+    jobs.wait()
+
+    assert jobs.poll() == [1, 601, 2]
+
+
+def test_the_redriven_entries_of_one_key_do_not_stop_the_others() -> None:
+    jobs = Jobs("key-field k key-max-in-flight 0 max-acked-ahead-ranges 4")
+    jobs.add("held", *"aaaaaa")
+    for entry in jobs.poll()[1:]:
+        jobs.nack(entry, "FATAL")
+    jobs.add(*"bbbbbb")
+    jobs.ack(*jobs.poll())
+    jobs.configure("key-max-in-flight 1")
+    jobs.script("XDLQ REDRIVE s g ALL")
+    jobs.add("b")
+
+    assert jobs.poll() == [2, 14]
+    assert "acked-ahead" not in jobs.describe()["blocked-by"]
+
+
+def test_the_windows_of_key_rates_count_towards_the_servers_bound() -> None:
+    jobs = Jobs("key-field k key-rate '1 1000'")
+    jobs.script("CONFIG SET lookahead-max-bytes 64kb")
+    jobs.fill([b"%d" % n for n in range(500)])
+    while jobs.poll(10, "NOACK"):
+        pass
+
+    assert jobs.keyspace.ledger.lookahead_bytes < 65_536 + 8000
+    assert jobs.describe()["blocked-by"] == ["lookahead"]
+    assert jobs.wait(1000)
+    assert len(jobs.poll(5)) == 5
+
+
+def test_memory_usage_counts_the_lanes() -> None:
+    jobs = Jobs()
+    jobs.fill([b"%d" % n for n in range(100)])
+    before = jobs.show("MEMORY USAGE s")
+    jobs.configure("key-field k")
+    jobs.wait()
+
+    grown = jobs.show("MEMORY USAGE s") - before
+    assert grown == jobs.keyspace.ledger.lookahead_bytes > 100 * 500
+
+
+@pytest.mark.parametrize("option", ["", "NOACK"])
+def test_a_trim_does_not_go_over_the_lanes_beyond_a_slower_group(option) -> None:
+    jobs = Jobs("key-field k")
+    jobs.fill([b"a"] * 300)
+    jobs.wait()
+    jobs.script(f"""
+        XGROUP CREATE s slow 0
+        XREADGROUP GROUP slow w COUNT 4 {option} STREAMS s >
+        XACK s slow 4
+        XADD s MAXLEN 0 ACKED 999 k a
+    """)
+
+    assert jobs.group.stream.releases.checked_until >> 64 == 6
+    assert jobs.show("XLEN s") == 301

@@ -16,6 +16,8 @@ SETTINGS = (
     "key-max-in-flight 0", "key-max-in-flight 1", "key-max-in-flight 2",
     "key-rate '2 300'", "key-rate none", "rate '5 200'", "rate none", "breaker '2 200'",
     "breaker none", "max-age-ms 25", "max-age-ms 0", "key-field k", "priority-field p",
+    "mode redis", "mode lease", "mode lease", "mode lease", "max-in-flight 4",
+    "max-in-flight 100",
 )  # fmt: skip
 
 
@@ -35,6 +37,15 @@ def command(rng: Random, last: int, pending: list[int]) -> str:
         f"XTRIM s MAXLEN 20 {rng.choice(['', 'ACKED'])}": 1,
         f"XGROUP {rng.choice(['SETID', 'SEEK'])} s g {some}": 0.5,
         f"XGROUP CONFIG SET s g {rng.choice(SETTINGS)}": 2,
+        f"XCLAIM s g other 0 {held} LASTID {some}": 0.3,
+        f"XNACK s g FAIL IDS 1 {some} FORCE": 0.5,
+        "XAUTOCLAIM s g other 0 0 COUNT 2": 0.5,
+        f"XACKDEL s g {rng.choice(['DELREF', 'ACKED'])} IDS 1 {held}": 1,
+        f"XDELEX s {rng.choice(['DELREF', 'ACKED'])} IDS 1 {some}": 1,
+        f"XACKADD s g {held} next n {held}": 1,
+        "XGROUP DELCONSUMER s g w": 0.3,
+        f"XCFGSET s RETENTION {rng.choice(['LIMITS', 'ACKED', 'QUEUE'])}": 0.5,
+        "XREADGROUP GROUP g w COUNT 2 STREAMS s 0": 0.5,
     }
     return rng.choices(list(weights), list(weights.values()))[0]
 
@@ -96,6 +107,7 @@ def test_a_restart_finds_what_was_there_and_the_backlog_drains(seed, size) -> No
         check_lanes(jobs)
         if rng.random() < 0.03:
             jobs.restart(crash=rng.random() < 0.7)
+    jobs.configure("mode lease max-in-flight 1000")
     jobs.configure("key-field k rate none key-rate none breaker none max-age-ms 0")
     jobs.wait(5000)
     lag = jobs.info()["lag"]

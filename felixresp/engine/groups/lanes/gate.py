@@ -194,9 +194,22 @@ class Gate:
 
     def room(self) -> int:
         """How many entries the rate and the breaker let go."""
-        if self.key_rate.memory_bytes >= self.group.settings.group_max_lookahead_bytes:
+        if self.key_rate.count and self.is_window_full():
             return 0
         return min(self.rate.room, self.breaker.room(self.now_ms))
+
+    def is_window_full(self) -> bool:
+        """Whether the key rate's window has used up the memory that the group, or the
+        server, grants. Unlike lanes it grows by hand-outs, so only a wait helps."""
+        size, ledger = self.key_rate.memory_bytes, self.group.ledger
+        if size >= self.group.settings.group_max_lookahead_bytes:
+            return True
+        total_max = ledger.settings.lookahead_max_bytes
+        share = total_max // max(ledger.lookahead_groups, 1)
+        if size < max(share, _FLOOR_BYTES):
+            return False
+        self.count_memory()
+        return ledger.lookahead_bytes >= total_max // 4 * 3
 
     def charge(self, count: int) -> None:
         """Count what a poll handed out."""

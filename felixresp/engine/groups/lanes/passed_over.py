@@ -143,13 +143,15 @@ class PassedOver:
                 found[mask.first] = bits
         return found
 
-    def skip_whole(self, nodes: list[Node], at: int) -> int:
+    def skip_whole(self, nodes: list[Node], at: int, until: EntryID) -> int:
         """The index of the first node from ``at`` on with an entry that is not passed
-        over."""
+        over, or that starts above ``until``."""
         if at == len(nodes):
             return at
         for index in range(self.index_from(nodes[at].first), len(self.masks)):
             mask = self.masks[index]
+            if mask.first > until:
+                break
             if mask.node is not nodes[at] or mask.count < mask.node.live:
                 break
             at += 1

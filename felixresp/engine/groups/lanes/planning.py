@@ -141,10 +141,9 @@ class GatedPlan:
     def _plan_in_lanes(
         self, choice: Choice, held: Redelivery, latest_ms: int | None, is_probe: bool
     ) -> None:
-        takes_new = not ranges_full(self._group)
         wanted = choice.limit = self._wanted()
         choice.bytes_left = self._bytes_left
-        if is_probe and takes_new:
+        if is_probe:
             choice.take_probe()
         choice.take_owed()
         self._limit -= wanted - choice.limit
@@ -158,8 +157,7 @@ class GatedPlan:
             raise
         wanted = choice.limit = self._wanted()
         choice.bytes_left = self._bytes_left
-        if takes_new:
-            choice.take_new()
+        choice.take_new()
         choice.commit()
         self._room -= wanted - choice.limit
         if choice.ids:
