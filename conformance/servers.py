@@ -107,14 +107,16 @@ def redis(server: Path, *flags: str) -> Iterator[Target]:
 
 
 @contextmanager
-def felixresp(mode: str = LEASE, postgresql: str = "") -> Iterator[Target]:
+def felixresp(
+    mode: str = LEASE, postgresql: str = "", flags: Sequence[str] = ()
+) -> Iterator[Target]:
     """``mode`` is the mode of groups that are created. Its data is in a directory, or
     in a new database of the PostgreSQL at this URL."""
     with _directory() as directory, _database(postgresql) as store:
         port = _free_port()
         command = [sys.executable, "-m", "felixresp", "--port", str(port)]
         command += ["--dir", directory, "--durability", "none", "--group-mode", mode]
-        command += ["--journal-segment-bytes", "1mb", *store]
+        command += ["--journal-segment-bytes", "1mb", *store, *flags]
         with _running(command, "felixresp", port):
             yield target("felixresp", "127.0.0.1", port)
 

@@ -13,7 +13,7 @@ import pytest
 
 from conformance import servers
 from conformance.fuzz.lockstep import alike
-from conformance.fuzz.search import Found, Search, shrink
+from conformance.fuzz.search import SCHEDULING_FLAGS, Found, Search, shrink
 from conformance.fuzz.sentences import Move
 from conformance.wire import Reply
 from tests.needs import REFERENCE_REDIS, require
@@ -43,6 +43,18 @@ def test_random_commands_are_answered_as_by_redis(
     found = [search.run(seed, protocol) for seed in seeds]
 
     assert [str(one) for one in found if isinstance(one, Found)] == []
+
+
+def test_scheduling_settings_that_do_not_apply_change_no_reply() -> None:
+    require(REFERENCE_REDIS)
+    start = partial(servers.felixresp, "redis", flags=SCHEDULING_FLAGS)
+    with (
+        servers.redis(servers.authority()) as reference,
+        Search(start, reference) as one,
+    ):
+        found = [one.run(seed, 2) for seed in FIXED_SEEDS]
+
+    assert [str(each) for each in found if isinstance(each, Found)] == []
 
 
 def test_a_sequence_is_cut_down_to_what_the_difference_needs() -> None:

@@ -16,7 +16,7 @@ from random import randrange
 
 from .. import servers
 from ..servers import ServerDidNotStart
-from .search import Found, Search
+from .search import SCHEDULING_FLAGS, Found, Search
 
 PROTOCOLS = {"2": (2,), "3": (3,), "both": (2, 3)}
 
@@ -43,11 +43,15 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("--commands", type=int, default=100_000, help="per protocol")
     parser.add_argument("--seed", type=int, default=randrange(10**9))
     parser.add_argument("--resp", choices=PROTOCOLS, default="both")
+    parser.add_argument(
+        "--scheduling", action="store_true", help="with settings that must not show"
+    )
     options = parser.parse_args(argv)
     authority = servers.authority()
     if authority is None:
         parser.error(servers.MISSING)
-    felixresp = partial(servers.felixresp, "redis")
+    flags = SCHEDULING_FLAGS if options.scheduling else ()
+    felixresp = partial(servers.felixresp, "redis", flags=flags)
     try:
         with (
             servers.redis(authority) as reference,

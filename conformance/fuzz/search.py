@@ -16,6 +16,18 @@ from .sentences import Move, Speaker, is_fixed, is_timeless
 
 SEQUENCE_MOVES = 300
 SHOWN_BYTES = 300  # of a reply, around its first difference
+# Scheduling settings that must change no reply: no entry has the unique field, no
+# stream reaches the limit, and a group in mode redis ignores the rest.
+SCHEDULING_FLAGS = (
+    "--stream-unique-field=once",
+    "--stream-max-backlog=1000000",
+    "--group-key-field=f",
+    "--group-priority-field=f",
+    "--group-key-rate=1 86400000",
+    "--group-rate=1 86400000",
+    "--group-breaker=1 86400000",
+    "--group-max-age-ms=1",
+)
 Differs = Callable[[list[Move]], bool]
 
 

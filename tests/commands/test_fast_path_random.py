@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from random import Random
 
 import pytest
@@ -36,7 +37,21 @@ MULTI
 MULTI
 EXEC
 EXEC
+XCFGSET s DUE-FIELD d UNIQUE-FIELD f
+XCFGSET s RETENTION QUEUE MAX-BACKLOG 4
+XCFGSET s DUE-FIELD '' UNIQUE-FIELD '' MAX-BACKLOG 0
+XCRON SET s tick '* * * * * *' FIELDS f v
+XACKADD s g {WALL_MS}-1 s f v
+XGROUP CONFIG SET s g mode redis
 """.strip().splitlines()  # fmt: skip
+
+# A third of the runs starts with one of these.
+SCHEDULING = """
+XCFGSET s DUE-FIELD d UNIQUE-FIELD v MAX-BACKLOG 5
+XGROUP CONFIG SET s g key-field f priority-field d
+XGROUP CONFIG SET s g key-field v key-max-in-flight 2 key-rate '2 5000'
+XGROUP CONFIG SET s g rate '2 5000' breaker '1 3000' max-age-ms 1500
+""".strip().splitlines()
 
 KEYS = [*["s"] * 8, "none", "text"]
 GROUPS = [*["g"] * 5, *["plain"] * 3, "none"]
@@ -56,7 +71,8 @@ def words(random: Random) -> list[str]:
     match random.randrange(10):
         case 0 | 1 | 2:
             id_ = pick([*["*"] * 99, "5", LAST_ID])
-            return ["XADD", key, id_, *some("fv", k=pick([2, 2, 2, 4, 3]))]
+            due = pick([*[""] * 6, "d +1000", "d 7"]).split()
+            return ["XADD", key, id_, *some("fv", k=pick([2, 2, 2, 4, 3])), *due]
         case 3 | 4:
             read = [pick(["XREADGROUP", "xreadgroup"]), "GROUP", group, pick("ab")]
             for _ in range(random.randrange(4)):
@@ -74,7 +90,7 @@ def words(random: Random) -> list[str]:
             set_key = pick([*["text"] * 20, "s"])
             return [pick(["SET", "set"]), set_key, pick("vw"), *options.split()]
         case _:
-            return pick(OTHERS).split()
+            return shlex.split(pick(OTHERS))
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -82,11 +98,15 @@ def test_both_ways_answer_any_request_alike(seed: int) -> None:
     random = Random(seed)
     for _ in range(40):
         short, general = Driver(), Driver()
-        short.script(SETUP)
-        general.script(SETUP)
+        setup = SETUP + random.choice([*SCHEDULING, *[""] * 8])
+        short.script(setup)
+        general.script(setup)
 
         for _ in range(40):
             short.now_ms = general.now_ms = short.now_ms + 1000
+            if random.random() < 0.05:
+                short.pass_time(1000)
+                general.pass_time(1000)
             name, *rest = [word.encode() for word in words(random)]
             # spelled like Xadd, a request goes the general way
             answers = short.run([name, *rest]), general.run([name.title(), *rest])

@@ -11,7 +11,10 @@ _COMMANDS = (
     b"XGROUP CREATE s g 0 MKSTREAM", b"XREADGROUP GROUP g c STREAMS s >",
     b"XACK s g 1-1 5", b"XPENDING s g", b"MULTI", b"EXEC", b"DISCARD", b"WATCH k",
     b"FLUSHALL", b"SELECT 1", b"QUIT", b"RESET", b"FOO bar", b"XREAD STREAMS s 0",
-    b"XREAD BLOCK 0 STREAMS s $",
+    b"XREAD BLOCK 0 STREAMS s $", b"XCFGSET s DUE-FIELD d UNIQUE-FIELD f", b"XCFGGET s",
+    b"XADD s * d +5000 f v", b"XSCHEDULE LIST s - + COUNT 2", b"XACKADD s g 5 s f v",
+    b"XCRON SET s c 0\t0\t*\t*\t* TZ UTC FIELDS f v", b"XCRON LIST s",
+    b"XGROUP CONFIG SET s g key-field f priority-field g",
 )
 _WORDS = (
     b"", b"a", b"\r\n", b"\r\n$", b"\r\n+", b"*1\r\n$1\r\na\r\n", b"$3", b"*",

@@ -1,4 +1,4 @@
-"""Entries for later and a cron schedule through kills: each comes once, none early."""
+"""Entries for later, cron and a pipeline through kills: each comes once, none early."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from typing import Any
 
 from tests.crash import kill
 from tests.crash.owners import Servers
+from tests.crash.scheduling.pipeline import Pipeline
 from tests.server_process import START_TIMEOUT_S, ServerProcess
 from tests.waiting import until
 from tests.wire import Lost, Wire
@@ -34,6 +35,7 @@ class Outcome:
     unsure: set[int] = field(default_factory=set)  # XDEL was sent again, and said 0.
     seen: dict[bytes, list[bytes]] = field(default_factory=dict)  # Read under load.
     final: dict[bytes, list[bytes]] = field(default_factory=dict)
+    pipeline: Pipeline = field(default_factory=Pipeline)
 
     def runs(self) -> list[tuple[int, int]]:
         """The cron entries: their stamps, and when they were appended."""
@@ -64,12 +66,14 @@ class Outcome:
             for (_, ran_ms), (stamp, _) in pairwise(self.runs())
             if stamp != ran_ms // 1000 * 1000 + 1000
         ]
-        return found
+        return [*found, *self.pipeline.violations()]
 
     def lines(self) -> list[str]:
         counts = (
             f"{self.kills} kills, {len(self.added)} entries for later,"
-            f" {len(self.cancelled)} cancelled, {len(self.runs())} cron runs"
+            f" {len(self.cancelled)} cancelled, {len(self.runs())} cron runs,"
+            f" {len(self.pipeline.jobs)} keyed jobs,"
+            f" {len(self.pipeline.asked)} unique entries"
         )
         return [counts, *(f"violation: {text}" for text in self.violations())]
 
@@ -134,28 +138,46 @@ def _read(ports: Sequence[int], outcome: Outcome, done: threading.Event) -> None
                 outcome.seen[last] = fields
 
 
+def _as_client(ports: Sequence[int], task: Callable[..., None], *given: Any) -> None:
+    with closing(_Client(ports)) as client:
+        task(client.call, *given)
+
+
 def _under_load(
     ports: Sequence[int], crash: Callable[[], None], kills: int, seed: int
 ) -> Outcome:
     outcome, done, chance = Outcome(kills), threading.Event(), random.Random(seed)
-    with closing(_Client(ports)) as client, ThreadPoolExecutor() as pool:
+    pipeline, drained = outcome.pipeline, threading.Event()
+    with closing(_Client(ports)) as client, ThreadPoolExecutor(5) as pool:
         cron = "XCRON", "SET", "jobs", "tick", "* * * * * *", "STAMP", "at"
         client.call(*cron, "FIELDS", "cron", "tick")
         client.call("XCFGSET", "jobs", "DUE-FIELD", "due")
         client.call("CONFIG", "SET", "cache-max-bytes", "1mb")
+        pipeline.prepare(client.call)
+        workers = [
+            pool.submit(_as_client, ports, pipeline.work, seed + n, drained)
+            for n in range(2)
+        ]
         threads = [
             pool.submit(_produce, ports, outcome, seed, done),
             pool.submit(_read, ports, outcome, done),
+            pool.submit(_as_client, ports, pipeline.produce, seed, done),
         ]
         try:
             for _ in range(kills):
                 wanted = len(outcome.added) + chance.randrange(50, 300)
                 until(lambda: len(outcome.added) >= wanted or threads[0].done())  # noqa: B023
                 crash()
+            done.set()
+            for thread in threads:
+                thread.result()
+            until(lambda: workers[0].done() or pipeline.is_drained(client.call))
         finally:
             done.set()
-        for thread in threads:
+            drained.set()
+        for thread in workers:
             thread.result()
+        pipeline.collect(client.call)
         until(lambda: client.call("XSCHEDULE", "LEN", "jobs") == 0)
         next_run = client.call("XCRON", "LIST", "jobs")
         until(lambda: client.call("XCRON", "LIST", "jobs") != next_run)

@@ -1,10 +1,11 @@
-"""A short sample of the load with entries for later and a cron schedule."""
+"""A short sample of the load with entries for later, cron and a pipeline."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.crash.scheduling import run
+from tests.crash.scheduling.pipeline import Pipeline
 from tests.postgresql import Pair
 
 
@@ -14,6 +15,7 @@ def test_each_entry_comes_once_and_none_early_when_the_server_is_killed() -> Non
     assert outcome.violations() == []
     assert outcome.cancelled
     assert outcome.runs()
+    assert outcome.pipeline.pending
 
 
 @pytest.mark.usefixtures("postgresql")
@@ -42,4 +44,24 @@ def test_the_check_finds_what_is_lost_repeated_or_early() -> None:
         "b'10-0' came early",
         "b'9-0' was read, and is gone",
         "the run at 1000 was followed by that of 3000",
+    ]
+
+
+def test_the_check_finds_a_broken_pipeline() -> None:
+    pipeline = Pipeline(
+        jobs={b"a": 0, b"b": 12, b"c": 1},
+        pending=[("wide", [b"a", b"b"]), ("strict", [b"a", b"b", b"c"])],
+        passed={"strict": [12, 0, 1], "wide": [0, 0, 12]},
+        asked={b"x": 5, b"y": 5},
+        received={b"x": 4, b"y": 6},
+        unread={7: {b"1-0", b"2-0"}},
+    )
+
+    assert list(pipeline.violations()) == [
+        "wide passed job 0 on 2 times",
+        "wide passed job 1 on 0 times",
+        "job 0 came after job 12 of its key",
+        "key 0 had 2 claims in strict",
+        "b'x' absorbed a job, and did not run afterwards",
+        "value 7 waits 2 times",
     ]
