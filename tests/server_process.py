@@ -84,11 +84,12 @@ class ServerProcess:
         *flags: str,
         port: int = 0,
         wrapper: Sequence[str] = (),
+        program: str = "redis-server",
     ) -> Self:
-        """Debian's redis-server, every write synced."""
-        require("redis-server")
+        """Debian's redis-server or another, every write synced."""
+        require(program)
         port = port or free_port()
-        command = [*wrapper, "redis-server", "--port", str(port)]
+        command = [*wrapper, program, "--port", str(port)]
         command += ["--dir", str(directory)]
         command += ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
         server = cls([*command, *flags], re.compile(_REDIS_READY))

@@ -1,6 +1,4 @@
-"""``python -m tests.bench goals | wake | scaling | crowd | drain | idle | memory |
-footprint | recovery | large | gaps | pages | backup | shared | engine | instructions |
-training``.
+"""``python -m tests.bench NAME``: docs/benchmarks.md says what each one measures.
 
 Only ``instructions`` judges numbers: exit status 1 where a command became dearer.
 """
@@ -8,39 +6,53 @@ Only ``instructions`` judges numbers: exit status 1 where a command became deare
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
 from typing import TypeAlias
 
 from felixresp.config import MiB
-from tests.bench import (
-    backup,
+from tests.bench import training
+from tests.bench.collections import rates, sizes
+from tests.bench.frameworks import jobs
+from tests.bench.harness.peers import VALKEY_MISSING, circumstances, valkey
+from tests.bench.instructions import counts
+from tests.bench.operations import backup, gaps, pages, recovery, shared
+from tests.bench.streams import (
     crowd,
     drain,
     engine,
     footprint,
-    gaps,
     goals,
     idle,
-    instructions,
     large,
     memory,
-    pages,
-    recovery,
     scaling,
-    shared,
-    training,
+    scheduling,
     wake,
 )
-from tests.needs import missing
+from tests.needs import REFERENCE_REDIS, missing
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
+Run: TypeAlias = Callable[[argparse.Namespace], Iterator[str]]
+
+_PEERS = REFERENCE_REDIS  # and Valkey
+_NEEDS = {
+    **dict.fromkeys(("scaling", "crowd", "recovery", "backup"), ("gcc",)),
+    **dict.fromkeys(("scheduling", "training", "shared"), ("gcc",)),
+    **dict.fromkeys(("goals", "drain", "memory", "types"), ("gcc", _PEERS)),
+    **dict.fromkeys(("wake", "large", "gaps"), (_PEERS,)),
+    "frameworks": ("npm", _PEERS),
+    "instructions": ("valgrind", _PEERS),
+    "pages": ("chromium", "chromedriver"),
+}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.bench", description=__doc__)
     runs = parser.add_subparsers(dest="run", required=True)
-    compared = runs.add_parser("goals", help="rates beside redis-server, as Markdown")
+    compared = runs.add_parser("goals", help="rates beside the peers, as Markdown")
     compared.add_argument("--rounds", type=int, default=5)
     compared.add_argument("--messages", type=int, default=50_000)
     compared.add_argument("--only", choices=goals.GOALS, nargs="+", default=())
@@ -48,33 +60,18 @@ def main() -> int:
     woken.add_argument("--entries", type=int, default=3000)
     filled = runs.add_parser("memory", help="a stream of millions of entries")
     filled.add_argument("--entries", type=int, default=5_000_000)
-    filled.add_argument("--table", action="store_true", help="beside redis-server")
+    filled.add_argument("--table", action="store_true", help="beside the peers")
     _add_growing(runs)
+    _add_features(runs)
     runs.add_parser("engine", help="poll and ack in the group engine alone")
     counted = runs.add_parser("instructions", help="of each command, under callgrind")
     counted.add_argument("--record", action="store_true", help="a new baseline")
+    counted.add_argument(
+        "--only", choices=counts.SUBJECTS, nargs="+", default=counts.SUBJECTS
+    )
     runs.add_parser("training", help="the loads that a release is compiled for")
     options = parser.parse_args()
-    needs = {
-        "goals": ["gcc", "redis-server"],
-        "wake": ["redis-server"],
-        "scaling": ["gcc"],
-        "crowd": ["gcc"],
-        "drain": ["gcc", "redis-server"],
-        "idle": [],
-        "memory": ["gcc", "redis-server"],
-        "footprint": [],
-        "recovery": ["gcc"],
-        "large": ["redis-server"],
-        "gaps": ["redis-server"],
-        "pages": ["chromium", "chromedriver"],
-        "backup": ["gcc"],
-        "shared": ["gcc", "redis-server"],
-        "engine": [],
-        "instructions": ["valgrind"],
-        "training": ["gcc"],
-    }[options.run]
-    if line := missing(*needs):
+    if line := _missing(options):
         print(line, file=sys.stderr)
         return 2
     match options.run:
@@ -93,12 +90,46 @@ def main() -> int:
         case "training":
             lines = training.train()
         case "instructions":
-            return _count(record=options.record)
+            return _count(options.only, record=options.record)
         case _:
-            lines = GROWING[options.run](options)
+            lines = _RUNS[options.run](options)
     for line in lines:
         print(line, flush=True)
     return 0
+
+
+def _missing(options: argparse.Namespace) -> str:
+    needs = _NEEDS.get(options.run, ())
+    if getattr(options, "redis", False):
+        needs += (_PEERS,)
+    lacks_valkey = _PEERS in needs and not valkey()
+    return missing(*needs) or (VALKEY_MISSING if lacks_valkey else "")
+
+
+def _add_features(runs: Subparsers) -> None:
+    timed = runs.add_parser("scheduling", help="lanes, and entries for later")
+    timed.add_argument("--only", choices=_SCHEDULING, nargs="+", default=_SCHEDULING)
+    timed.add_argument("--rounds", type=int, default=5)
+    timed.add_argument("--messages", type=int, default=50_000, help="in a round")
+    timed.add_argument(
+        "--due", type=int, default=1000, help="entries whose lateness counts"
+    )
+    timed.add_argument("--entries", type=int, nargs="+", default=[100_000, 1_000_000])
+    typed = runs.add_parser("types", help="collections and scripts, beside the peers")
+    typed.add_argument("--only", choices=_TYPES, nargs="+", default=_TYPES)
+    typed.add_argument("--rounds", type=int, default=5)
+    typed.add_argument("--messages", type=int, default=30_000, help="in a round")
+    typed.add_argument("--members", type=int, default=1_000_000)
+    typed.add_argument("--keys", type=int, default=1_000_000)
+    typed.add_argument("--elements", type=int, default=10_000_000)
+    worked = runs.add_parser("frameworks", help="empty jobs, beside the peers")
+    worked.add_argument(
+        "--only", choices=jobs.FRAMEWORKS, nargs="+", default=jobs.FRAMEWORKS
+    )
+    worked.add_argument("--rounds", type=int, default=5)
+    worked.add_argument("--jobs", type=int, default=2000, help="in a round")
+    venvs = os.environ.get("VENVS", ".tox/frameworks")
+    worked.add_argument("--venvs", type=Path, default=venvs, help="to install them in")
 
 
 def _add_growing(runs: Subparsers) -> None:
@@ -110,9 +141,9 @@ def _add_growing(runs: Subparsers) -> None:
     crowded = runs.add_parser("crowd", help="many workers that stay connected")
     crowded.add_argument("--workers", type=int, default=5000)
     crowded.add_argument("--beside", type=int, default=100, help="so few workers")
-    crowded.add_argument("--redis", action="store_true", help="both are redis-server")
+    crowded.add_argument("--redis", action="store_true", help="both are Redis")
     crowded.add_argument("--rounds", type=int, default=300)
-    drained = runs.add_parser("drain", help="a cold backlog, beside redis-server")
+    drained = runs.add_parser("drain", help="a cold backlog, beside the peers")
     drained.add_argument("--entries", type=int, default=5_000_000)
     drained.add_argument("--rounds", type=int, default=3)
     drained.add_argument("--consumers", type=int, default=4)
@@ -124,10 +155,10 @@ def _add_growing(runs: Subparsers) -> None:
     taken = runs.add_parser("footprint", help="disk by size, and memory after a burst")
     taken.add_argument("--bytes", type=int, nargs="+", default=footprint.SIZES)
     taken.add_argument("--total-mib", type=int, default=100)
-    sized = runs.add_parser("large", help="large entries, beside redis-server")
+    sized = runs.add_parser("large", help="large entries, beside the peers")
     sized.add_argument("--mib", type=int, nargs="+", default=[1, 64])
     sized.add_argument("--total-mib", type=int, default=256)
-    longest = runs.add_parser("gaps", help="how long others wait, beside redis-server")
+    longest = runs.add_parser("gaps", help="how long others wait, beside the peers")
     longest.add_argument(
         "--scale", type=float, default=1.0, help="less than 1: smaller"
     )
@@ -145,7 +176,21 @@ def _add_growing(runs: Subparsers) -> None:
 
 
 # fmt: off
-GROWING: Mapping[str, Callable[[argparse.Namespace], Iterator[str]]] = {
+_TYPES: Mapping[str, Run] = {
+    "rates": lambda o: rates.measure(o.rounds, o.messages),
+    "members": lambda o: sizes.many_members(o.members),
+    "keys": lambda o: sizes.many_keys(o.keys),
+    "list": lambda o: sizes.long_list(o.elements),
+}
+_SCHEDULING: Mapping[str, Run] = {
+    "rates": lambda o: scheduling.loop_rates(o.rounds, o.messages),
+    "lateness": lambda o: scheduling.lateness(o.due),
+    "sizes": lambda o: scheduling.sizes(o.entries),
+}
+_RUNS: Mapping[str, Run] = {
+    "scheduling": lambda o: _parts(_SCHEDULING, o),
+    "types": lambda o: _parts(_TYPES, o),
+    "frameworks": lambda o: jobs.measure(o.only, o.venvs, o.rounds, o.jobs),
     "scaling": lambda o: scaling.measure(o.rows, o.rounds, o.scale),
     "crowd": lambda o: crowd.measure(o.workers, o.beside, o.rounds, redis=o.redis),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),
@@ -161,11 +206,18 @@ GROWING: Mapping[str, Callable[[argparse.Namespace], Iterator[str]]] = {
 # fmt: on
 
 
-def _count(*, record: bool) -> int:
+def _parts(parts: Mapping[str, Run], options: argparse.Namespace) -> Iterator[str]:
+    yield f"{circumstances()}:"
+    for name in options.only:
+        yield ""
+        yield from parts[name](options)
+
+
+def _count(subjects: list[str], *, record: bool) -> int:
     try:
-        for line in instructions.record() if record else instructions.compare():
+        for line in counts.record() if record else counts.compare(subjects):
             print(line, flush=True)
-    except instructions.Dearer as error:
+    except counts.Dearer as error:
         print(f"costs more than it may: {error}", file=sys.stderr)
         return 1
     return 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.bench import process
+from tests.bench.harness import process
 
 
 @pytest.fixture(autouse=True)

@@ -6,20 +6,21 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.bench import (
-    backup,
+from tests.bench.collections import rates, sizes
+from tests.bench.operations import backup, recovery
+from tests.bench.streams import (
     crowd,
     drain,
     footprint,
     idle,
     large,
     memory,
-    recovery,
     scaling,
+    scheduling,
 )
-from tests.needs import needs
+from tests.needs import REFERENCE_REDIS, needs
 
-pytestmark = needs("gcc", "redis-server")
+pytestmark = needs("gcc", REFERENCE_REDIS)
 
 # fmt: off
 RUNS: dict[str, Callable[[], Iterator[str]]] = {
@@ -33,6 +34,13 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "large": lambda: large.compare([100_000], 200_000),
     "memory": lambda: memory.table([2000]),
     "recovery": lambda: recovery.measure([100_000]),
+    "lanes": lambda: scheduling.loop_rates(1, 100),
+    "lateness": lambda: scheduling.lateness(3),
+    "scheduled": lambda: scheduling.sizes([300]),
+    "types": lambda: rates.measure(1, 60),
+    "members": lambda: sizes.many_members(300, ["sorted set"]),
+    "keys": lambda: sizes.many_keys(300),
+    "list": lambda: sizes.long_list(2000),
 }
 # fmt: on
 

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 
-from tests.bench.load import Shape, build, run
+from tests.bench.collections import rates
+from tests.bench.harness.load import Shape, build, repeated, run
+from tests.bench.harness.requests import JOB, LOAD_SCRIPT
+from tests.bench.streams.scheduling import KEYS, PRIORITIES
 from tests.server_process import ServerProcess
 from tests.wire import Wire
 
@@ -16,7 +20,22 @@ SHAPES = (
     Shape(producers=40, consumers=100, messages=10_000),
     Shape(producers=40, consumers=500, messages=10_000),
     Shape(producers=40, consumers=10, count=100, pipeline=16, messages=100_000),
+    Shape(messages=20_000, tags=KEYS),
+    Shape(messages=10_000, tags=PRIORITIES),
 )
+COMMANDS = rates.COMMANDS | {
+    "HSET of a job": ("HSET", "#", *JOB),
+    "HGETALL": ("HGETALL", "#"),
+    "DEL": ("DEL", "#"),
+    "SADD": ("SADD", "set", "#"),
+    "SREM": ("SREM", "set", "#"),
+    "ZSCORE": ("ZSCORE", "sorted", "#"),
+    "ZRANGEBYSCORE": ("ZRANGEBYSCORE", "sorted", "-inf", "+inf", "LIMIT", 0, 10),
+    "ZREM": ("ZREM", "sorted", "#"),
+    "RPUSH": ("RPUSH", "list", "#"),
+    "LMOVE": ("LMOVE", "list", "active", "LEFT", "RIGHT"),
+    "LREM": ("LREM", "active", 1, "#"),
+}
 
 
 def train() -> Iterator[str]:
@@ -29,5 +48,12 @@ def train() -> Iterator[str]:
                 for number, shape in enumerate(SHAPES):
                     key = f"jobs:{number}"
                     wire.call("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
+                    if shape.tags:
+                        field = "key-field" if shape.tags == KEYS else "priority-field"
+                        wire.call("XGROUP", "CONFIG", "SET", key, "g", field, "tag")
                     yield f"{shape}: {run(program, server.port, key, shape).rate:.0f}/s"
+                wire.call(*LOAD_SCRIPT)
+            for pipeline, (what, words) in product((1, 16), COMMANDS.items()):
+                shape = repeated(words, 5_000, rates.CLIENTS, pipeline)
+                yield f"{what}: {run(program, server.port, '-', shape).rate:.0f}/s"
             server.terminate()

@@ -1,0 +1,83 @@
+"""The empty jobs a second of Celery, RQ and BullMQ, beside the faster peer.
+
+Each framework has a program here, which gets the server's URL. For each number on its
+standard input it enqueues so many jobs, and prints the seconds until all have run.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.bench.harness.peers import circumstances
+from tests.bench.harness.rounds import (
+    FELIXRESP,
+    beside_faster_peer,
+    peer_sides,
+    running,
+)
+
+FRAMEWORKS = {
+    "celery": ("celery[redis]==5.7.0", "kombu==5.7.0", "redis==8.2.1"),
+    "rq": ("rq==3.1.0", "redis==8.1.0"),
+    "bullmq": ("bullmq@6.9.0", "ioredis@6.0.0"),
+}
+_HERE = Path(__file__).parent
+
+
+def measure(names: Iterable[str], venvs: Path, rounds: int, jobs: int) -> Iterator[str]:
+    yield f"{circumstances()}, {rounds} rounds of {jobs} empty jobs:"
+    yield ""
+    yield "| framework | ratio | jobs/s | peer | which |"
+    yield "|---|---|---|---|---|"
+    for name in names:
+        command = _installed(name, venvs.resolve() / name)
+        yield f"| {name} | {beside_faster_peer(*_rates(command, rounds, jobs))} |"
+
+
+def _installed(name: str, place: Path) -> list[str]:
+    """The command that runs the framework's program. Installs what is missing."""
+    python = str(place / "bin/python")
+    command = [python, str(_HERE / f"{name}_jobs.py")]
+    steps = [[sys.executable, "-m", "venv", place]]
+    steps += [[python, "-m", "pip", "install", "-q", *FRAMEWORKS[name]]]
+    if name == "bullmq":
+        modules = f"NODE_PATH={place / 'node_modules'}"
+        command = ["env", modules, "node", str(_HERE / "bullmq_jobs.cjs")]
+        npm = ["npm", "install", "--silent", "--no-save", "--ignore-scripts"]
+        steps = [[*npm, "--prefix", place, *FRAMEWORKS[name]]]
+    if not (place / ".ok").exists():
+        for step in steps:
+            subprocess.run(step, check=True)
+        (place / ".ok").touch()
+    return command
+
+
+def _rates(command: Sequence[str], rounds: int, jobs: int) -> list[Sequence[float]]:
+    """Of each server, round by round."""
+    with running([FELIXRESP, *peer_sides()]) as servers, ExitStack() as stack:
+        programs = [
+            stack.enter_context(
+                subprocess.Popen(
+                    [*command, server.url],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    text=True,
+                )
+            )
+            for server in servers
+        ]
+        turns = [[_rate(each, jobs) for each in programs] for _ in range(rounds + 1)]
+    del turns[0]  # it warmed them up
+    return list(zip(*turns, strict=True))
+
+
+def _rate(program: subprocess.Popen[str], jobs: int) -> float:
+    assert program.stdout is not None
+    os.sync()
+    print(jobs, file=program.stdin, flush=True)
+    return jobs / float(program.stdout.readline())

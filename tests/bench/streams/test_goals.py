@@ -1,0 +1,19 @@
+"""The comparison with the peers runs to its end; numbers are not looked at."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.bench.streams import goals
+from tests.needs import REFERENCE_REDIS, needs
+
+pytestmark = needs("gcc", REFERENCE_REDIS)
+
+
+@pytest.mark.parametrize("name", ["XADD 50 pipelined", "loop 40/10 slow disk"])
+def test_every_side_of_a_goal_has_a_row(name: str) -> None:
+    lines = goals.measure([name], rounds=1, messages=200)
+
+    header, rule, *rows = [line for line in lines if line.startswith("|")]
+    assert len(rows) == len(goals.GOALS[name].ours)
+    assert {line.count("|") for line in (header, rule, *rows)} == {header.count("|")}
