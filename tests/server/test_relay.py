@@ -96,3 +96,32 @@ def test_a_client_that_another_server_passed_on_turns_to_the_new_owner() -> None
 
 def test_whoever_asks_whether_it_is_ready_gets_its_own_answer() -> None:
     assert passed_on(PROBE) == (b"", STANDING_BY)
+
+
+def test_a_reply_of_the_old_owner_reaches_the_client_after_a_takeover() -> None:
+    """It may hold a popped job, which the old owner counts as delivered."""
+
+    async def run() -> bytes:
+        async def own(reader: StreamReader, writer: StreamWriter) -> None:
+            await reader.readline()
+            writer.write(GREETING)
+            await reader.readuntil(PING)
+            writer.write(b"+job\r\n")
+            relay.follow(Owner(HOST, 0))  # Before the relay has seen the reply.
+            await reader.read()
+            writer.close()
+
+        store: Any = SimpleNamespace(secret=SECRET, node=NODE)
+        relay = Relay(store, Settings(), 10)
+        with socket.create_server((HOST, 0)) as here:
+            await relay.open([here])
+            async with await asyncio.start_server(own, HOST, 0) as owner:
+                relay.follow(Owner(*owner.sockets[0].getsockname()))
+                reader, writer = await asyncio.open_connection(*here.getsockname())
+                writer.write(PING)
+                answer = await reader.read()
+                writer.close()
+            relay.close()
+        return answer
+
+    assert asyncio.run(asyncio.wait_for(run(), WAIT_S)) == b"+job\r\n"

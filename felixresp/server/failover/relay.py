@@ -41,6 +41,8 @@ _HOLD_S: Final = 4.0  # Wait for a primary; most clients time out after 5 s.
 _RETRY_S: Final = 0.05
 _CONNECT_TIMEOUT_S: Final = 0.5  # An unreachable host does not even refuse.
 _CHUNK_BYTES: Final = 65536
+_LAST_TURNS: Final = 8  # Of the event loop, to pass on an old primary's last replies.
+_LAST_TURN_S: Final = 0.002
 
 
 _Reader = StreamReader | TLSStream
@@ -87,8 +89,7 @@ class Relay:
             self._owner = owner
             if owner is None:
                 return
-            for client in self._proxied:
-                client.cancel()
+            _disconnect(list(self._proxied), _LAST_TURNS)
             if owner != self._here:
                 here, there = (f"{host}:{port}" for host, port in (self._here, owner))
                 log_line(f"standing by on {here}: {there} owns the data", "info")
@@ -208,6 +209,17 @@ class Relay:
             writer.close()
             raise
         return await _send_preamble(link, link, preamble)
+
+
+def _disconnect(clients: list[asyncio.Task[None]], turns: int) -> None:
+    """Disconnect clients after some turns. A reply that has arrived for one of them may
+    hold a popped job, which the old primary counts as delivered."""
+    if turns:
+        loop = asyncio.get_running_loop()
+        loop.call_later(_LAST_TURN_S, _disconnect, clients, turns - 1)
+        return
+    for client in clients:
+        client.cancel()
 
 
 async def _send_preamble(
