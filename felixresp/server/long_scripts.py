@@ -102,10 +102,12 @@ class LongScripts:
     def _finish_undo(self, earlier_pause: Pause | None) -> None:
         server = self._server
         partition, committer = server.partition, server.partition.committer
-        if partition.undoing and committer.durable < committer.open_seq - 1:
-            loop = asyncio.get_running_loop()
-            loop.call_later(_POLL_S, self._finish_undo, earlier_pause)
-            return
+        if partition.undoing:
+            committer.commit()  # Or the reload puts back pops that were just answered.
+            if committer.durable < committer.open_seq - 1:
+                loop = asyncio.get_running_loop()
+                loop.call_later(_POLL_S, self._finish_undo, earlier_pause)
+                return
         partition.finish_undo()
         # The timer ends the pause, once it has checked the lease.
         server.pause = earlier_pause or Pause(server.clock.now_ms(), everything=True)

@@ -90,6 +90,34 @@ def test_a_script_that_runs_too_long_is_undone(tmp_path: Path, kind: str) -> Non
         assert subscriber.read() == [b"message", b"news", b"y"]
 
 
+@pytest.mark.parametrize("kind", ["journal", "memory late"])
+def test_undoing_a_script_spares_the_commands_around_it(
+    tmp_path: Path, kind: str
+) -> None:
+    store = STORES[kind](tmp_path)
+    with RunningServer(store, script_time_limit_ms=100) as running:
+        client, worker, listener = (running.connect() for _ in range(3))
+        client.call_many([
+            ["RPUSH", "q", "a", "b"], ["CONFIG", "SET", "notify-keyspace-events", "KA"],
+        ])  # fmt: skip
+        listener.call("SUBSCRIBE", "__keyspace@0__:idle")
+        worker.send("BLPOP", "idle", 0)
+        running.until_blocked(1)
+
+        with running.stopped():
+            client.send("BLPOP", "q", 0)
+            client.send("EVAL", "redis.call('rpush', 'idle', 1) while 1 do end", 0)
+            client.send("LPUSH", "idle", "later")
+
+        assert client.read() == [b"q", b"a"]
+        with pytest.raises(ResponseError, match="its writes are undone"):
+            client.read()
+        assert client.read() == 1
+        assert worker.read() == [b"idle", b"later"]
+        assert listener.read()[2] == b"lpush"
+        assert client.call("LRANGE", "q", 0, -1) == [b"b"]
+
+
 def test_a_busy_script_is_killed_and_never_reaches_the_disk(tmp_path: Path) -> None:
     store = STORES["journal"](tmp_path / "data")
     limits = {"script_time_limit_ms": 3_600_000, "busy_reply_threshold": 0}
