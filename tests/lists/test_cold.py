@@ -1,5 +1,7 @@
 """Lists whose chunks have left memory: what is loaded, and what stays."""
 
+from itertools import count
+
 import lmdb
 import pytest
 
@@ -10,6 +12,7 @@ from felixresp.protocol.encoder import encode
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import RunningServer
 from tests.storage.house import JournalHouse, small
+from tests.storage.postgresql.house import PostgresHouse
 
 from .stored import Stored
 
@@ -65,6 +68,52 @@ def test_a_search_yields_and_answers_for_the_list_as_it_is_at_the_end(stored):
     assert stored.call("LRANGE", "q", 0, -1) == encode(expected, 2)
 
 
+@pytest.mark.parametrize("swap", ["RENAME other q", "SWAPDB 0 1"])
+def test_a_search_starts_over_when_another_list_takes_the_key(stored, swap):
+    stored.call("RPUSH", "other", *["a"] * 1000, "b")
+    stored.call("COPY", "other", "q", "DB", 1)
+    stored.chill()
+    context, request = stored.context(), [b"LPOS", b"q", b"b"]
+    context.unfinished = dispatch(context, request)
+    if swap.startswith("RENAME"):
+        stored.call("RENAME", "q", "kept")
+    stored.call(*swap.split())
+
+    assert stored._dispatch(context, request) == 1000
+
+
+def test_a_script_reads_ahead_and_keeps_the_cache_within_its_limit(stored):
+    stored.settings.cache_max_bytes = 0
+    stored.server.statistics.clock_ns = count(0, 1_000_000).__next__
+    pages = "for at = 0, 399, 40 do redis.call('lrange', 'q', at, at + 39) end"
+
+    stored.call("EVAL", pages, 0)
+
+    assert [len(load.nodes) for load in stored.server.loaded] == [10] * 10
+    assert resident(stored) == list(range(90, 100))
+
+
+@pytest.mark.parametrize("limit_ms", range(10, 18))
+def test_a_script_that_is_ended_leaves_no_chunk_pinned(stored, limit_ms):
+    stored.call("EVAL", "while ARGV[1] do redis.call('lrange', 'q', 0, 39) end", 0)
+    (sha1,) = stored.keyspace.scripts.by_sha1
+    stored.settings.script_time_limit_ms = limit_ms
+    stored.server.statistics.clock_ns = count(0, 1_000_000).__next__
+
+    assert b"script-time-limit-ms" in stored.call("EVALSHA", sha1, 0, "on")
+    assert not any(chunk.pins for chunk in stored.chunks(b"q"))
+
+
+def test_the_time_limit_ends_a_scripts_search(stored):
+    stored.settings.script_time_limit_ms = 2500
+    stored.server.statistics.clock_ns = lambda: len(stored.server.loaded) * 10**9
+
+    reply = stored.call("EVAL", "return redis.call('lpos', 'q', 'absent')", 0)
+
+    assert b"script-time-limit-ms" in reply
+    assert len(stored.server.loaded) == 3
+
+
 def test_a_range_is_read_as_it_is_sent_even_if_the_list_is_gone(stored):
     parts = stored.begin("LRANGE", "q", 1, -2)
     assert resident(stored) == []
@@ -103,6 +152,23 @@ def test_a_dump_has_the_cold_chunks(stored):
 
     assert not any(chunk.resident for chunk in stored.chunks(b"r"))
     assert stored.call("LRANGE", "r", 0, -1) == encode(JOBS[1:], 2)
+
+
+def test_postgresql_is_read_in_batches_and_the_heartbeats_go_on(database, monkeypatch):
+    monkeypatch.setattr("felixresp.storage.postgresql.store._READ_NODES_MAX", 40)
+    house = PostgresHouse(database, small(checkpoint_bytes=2**30))
+    house.open()
+    try:
+        stored = Stored(house)
+        stored.call("RPUSH", "q", *JOBS)
+        stored.chill()
+        loaded = []
+        house.store.show_life = lambda: loaded.append(len(resident(stored)))
+
+        assert stored.call("LPOP", "q", 400) == encode(JOBS, 2)
+        assert loaded == [40, 80, 100]
+    finally:
+        house.close()
 
 
 def test_a_queue_that_keeps_emptying_keeps_its_counts_and_leaves_no_record(stored):

@@ -125,6 +125,8 @@ def _run(
                 if chunk.payload is not None:  # Loading stops at a damaged chunk.
                     search.examine(chunk)
                     ctx.keyspace.ledger.cache.evict(chunk)
+        if (script := ctx.server.scripting.running) is not None:
+            script.tick()  # A script resumes the search at once.
         return Unfinished(partial(_resume, value.key, search, finish))
     try:
         return finish(ctx, value, found)

@@ -135,16 +135,18 @@ class ScriptRun:
         statistics, changes = server.statistics, ctx.keyspace.ledger.changes
         if server.monitors:
             server.show_call(ctx, request)
-        before = len(changes)
         began_ns = statistics.clock_ns()
+        if began_ns >= self._tick_ns:  # Not after the command: its reply may pin nodes.
+            self.tick()
+            ctx.keyspace.ledger.cache.shrink(ctx.settings.cache_max_bytes)
+            began_ns = statistics.clock_ns()
+        before = len(changes)
         answer = self._run(command, request)
         ended_ns = statistics.count(ctx, command, request, answer, began_ns)
         statistics.nested_ns += ended_ns - began_ns
         if callee.writes:
             self.wrote = self.wrote or len(changes) > before
             self._hold(request)
-        if ended_ns >= self._tick_ns:
-            self.tick()
         if isinstance(answer, Outcome):
             self.effects += answer.effects
             answer = answer.reply

@@ -27,11 +27,13 @@ class Search:
         self._maxlen = maxlen or 2**64
         self._matches: dict[Chunk, bytes] = {}  # The matching places of each chunk.
         self._ahead: list[Chunk] = []  # Where the last walk stopped; the next is last.
-        self._walked = False
+        self._walked: Elements | None = None  # The list of the last walk.
         self._passed = self._found = 0  # Elements and matches before ``_ahead``.
 
     def step(self, elements: Elements) -> array[int] | None:
         """Return the indexes in the order of the search, or None if it goes on."""
+        if elements is not self._walked:  # Another list may have taken the key.
+            return self._walk(elements)
         ahead = self._ahead
         for _ in range(_STEP_CHUNKS):
             if not ahead or self._found >= self._limit or self._passed >= self._maxlen:
@@ -77,8 +79,8 @@ class Search:
         found = array("Q")
         self._ahead, self._passed, self._found = [], 0, 0
         self._add(found, indexes_of(near, self._element), len(near), length)
-        left = len(chunks) if self._walked else _STEP_CHUNKS
-        self._walked = True
+        left = len(chunks) if elements is self._walked else _STEP_CHUNKS
+        self._walked = elements
         for done in range(len(chunks)):
             if self._found >= self._limit or self._passed >= self._maxlen:
                 return found

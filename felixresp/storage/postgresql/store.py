@@ -13,6 +13,7 @@ import secrets
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from felixresp.clock import boot_seconds
@@ -66,6 +67,7 @@ _CHECKPOINT_BYTES_MAX: Final = 16 * MiB
 # How long a stop waits for a standby to load the data. Docker kills after 10 s.
 _RETIRE_S: Final = 7.0
 _HANGS_S: Final = 10.0  # After such a stall of the loop, heartbeats stop.
+_READ_NODES_MAX: Final = 1024  # In one statement: about 16 MiB of a list's chunks.
 
 
 class _Limits:
@@ -378,7 +380,12 @@ class PostgresStore(SharedStore):
         self._checkpointer.throttle()
 
     def read(self, stream: Value, nodes: Iterable[Evictable]) -> None:
-        self._records.read(stream.number, nodes, self._keyspace.ledger.cache)
+        """Each statement has a deadline, so a long list takes several. One command or
+        transaction may read for longer than the loop may stall."""
+        cache, left = self._keyspace.ledger.cache, iter(nodes)
+        while batch := list(islice(left, _READ_NODES_MAX)):
+            self._records.read(stream.number, batch, cache)
+            self.show_life()
 
     def evict_groups(self, streams: Iterable[Stream], now_ms: int) -> None:
         # Only between checkpoints is every unchanged group known to be stored.

@@ -57,9 +57,10 @@ def _encoded(state: State, reply: Reply) -> bytes:
     try:
         for part in parts:
             if isinstance(part, Slice):
-                if not part.node.resident:
-                    state.run.ctx.server.load(NotResident(part.stream, [part.node]))
-                    state.run.tick()
+                for nodes in (part.ahead, [part.node]):
+                    if missing := [node for node in nodes if not node.resident]:
+                        state.run.ctx.server.load(NotResident(part.stream, missing))
+                        state.run.tick()
                 if not part.node.resident:
                     raise CallError(ENTRIES_DAMAGED)
                 pieces.append(part.bytes())
