@@ -85,12 +85,11 @@ def _life(
     with Wire(server.port) as wire:
         yield "longest wait while it grows, ms", wait_ms(grow)
         yield "while it is stored, ms", wait_ms(lambda: _store(wire))
-        before = info_number(wire, "persistence", "aof_current_size")
-        for number in range(_CHANGES):
-            made = {"#": f"new:{number:015}", "?": number}
-            wire.call(*(made.get(word, word) for word in add))
-        logged = info_number(wire, "persistence", "aof_current_size") - before
-        yield "bytes logged for a new member", logged / _CHANGES
+        yield (
+            "bytes logged for a new member",
+            _logged_bytes(wire, add, range(1, _CHANGES)),
+        )
+        yield "in a commit of its own", _logged_bytes(wire, add, range(1))
         wait_until_quiet(server, 1)
         before = _written_bytes(server)
         _store(wire)
@@ -105,6 +104,14 @@ def _life(
             wait_until_quiet(server, 1)
 
         yield "longest wait while it is dropped, ms", wait_ms(drop)
+
+
+def _logged_bytes(wire: Wire, add: Command, numbers: range) -> float:
+    """For each of these new members, which are sent together."""
+    before = info_number(wire, "persistence", "aof_current_size")
+    made = [{"#": f"new:{number:015}", "?": number} for number in numbers]
+    wire.call_many([[each.get(word, word) for word in add] for each in made])
+    return (info_number(wire, "persistence", "aof_current_size") - before) / len(made)
 
 
 def _jobs(program: Path, side: Side, keys: int) -> Iterator[tuple[str, float]]:

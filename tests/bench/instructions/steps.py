@@ -58,7 +58,7 @@ class Steps:
         ):
             self._send([packed("XGROUP", "CREATE", name, "g", "$", "MKSTREAM")])
             if setting:
-                self._send([packed("XGROUP", "CONFIG", name, "g", "SET", *setting)])
+                self._send([packed("XGROUP", "CONFIG", "SET", name, "g", *setting)])
             self._repeat(partial(self._job, name, 3 if name == "priorities" else _KEYS))
 
     def types(self) -> None:
