@@ -21,8 +21,7 @@ UPDATE: Final = 3  # Like PUT, but a field keeps its expiry.
 EXPIRE: Final = 4  # The value is a time, from pack_time(); 0 for no expiry.
 EXPIRY_MS_MAX: Final = 2**46 - 1  # As in Redis.
 _TIME_BYTES: Final = 6
-_LISTPACK_FIELDS_MAX: Final = 512  # Redis's limits, for OBJECT ENCODING.
-_LISTPACK_BYTES_MAX: Final = 64
+_LISTPACK_BYTES_MAX: Final = 64  # Redis's limit, for OBJECT ENCODING.
 
 
 def pack_time(unix_ms: int) -> bytes:
@@ -59,6 +58,7 @@ class Hash(MemberCollection):
     TYPE: ClassVar[bytes] = b"hash"
     EVENT_CLASS: ClassVar[str] = "h"
     TAG: ClassVar[int] = 2
+    SMALL_MAX: ClassVar[int] = 512
     __slots__ = ("expiries",)
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -176,7 +176,7 @@ class Hash(MemberCollection):
         )
 
     def encoding(self) -> bytes:
-        if self.length() > _LISTPACK_FIELDS_MAX or any(
+        if self.length() > self.SMALL_MAX or any(
             len(word) > _LISTPACK_BYTES_MAX
             for page in self.members().pages
             for word in self.words(page)

@@ -7,7 +7,7 @@ that has once been large stays unpacked, and is stored as deltas.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from felixresp.engine.collections.collection import Collection, CollectionSnapshot
 from felixresp.engine.collections.deltas import BODY, LOGGED, PUT, REMOVED, DeltaLog
@@ -22,7 +22,6 @@ from felixresp.engine.collections.words import (
 from felixresp.engine.errors import BadPayload, TooLarge
 from felixresp.engine.ledger import Ledger
 
-SMALL_MEMBERS_MAX: Final = 128
 _SMALL_BYTES_MAX: Final = 64 * 1024
 _PACKED: Final = b"\0"  # The first byte of a packed collection's body.
 _MEMBER_BYTES: Final = 80  # A slot in a page and the member's object, without its text.
@@ -31,6 +30,7 @@ _MEMBER_BYTES: Final = 80  # A slot in a page and the member's object, without i
 class MemberCollection(Collection):
     """A subclass defines ``apply`` with PUT and REMOVE, by ``put`` and ``remove``."""
 
+    SMALL_MAX: ClassVar[int] = 128  # As many members as Redis keeps in a listpack.
     __slots__ = ("_log", "_members", "_packed")
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
@@ -81,7 +81,7 @@ class MemberCollection(Collection):
         log = self._log
         if log is not None:
             log.note(member, value)
-        elif members.count > SMALL_MEMBERS_MAX or members.size_bytes > _SMALL_BYTES_MAX:
+        elif members.count > self.SMALL_MAX or members.size_bytes > _SMALL_BYTES_MAX:
             self.make_large()
         return old
 
@@ -110,7 +110,7 @@ class MemberCollection(Collection):
     def _unpack(self) -> Members:
         packed = self._packed
         self._packed = b""
-        self._members = members = Members()
+        self._members = members = Members(self.SMALL_MAX)
         self.ledger.upkeep.note_unpacked(self)
         if packed:
             self.apply(PUT, unpack_words(packed))
@@ -159,7 +159,7 @@ class MemberCollection(Collection):
         if body[0] != LOGGED:
             self._packed = body[1:]
             return
-        self._members = members = Members()
+        self._members = members = Members(self.SMALL_MAX)
         self._log = log = DeltaLog(self, members)
         _, log.extent.first, log.extent.following = BODY.unpack(body)
         log.loading, log.next_to_load = True, log.extent.first
@@ -202,7 +202,7 @@ class MemberCollection(Collection):
         ]
 
     def restore(self, data: bytes) -> None:
-        self._members = Members()
+        self._members = Members(self.SMALL_MAX)
         at = 0
         while at < len(data):
             op, words, at = unpack_edit(data, at)

@@ -20,11 +20,13 @@ _HASH_BITS: Final = (1 << 40) - 1
 
 
 class Members:
-    """Maps members to values other than None. Up to 128 members keep their order."""
+    """Maps members to values other than None. Up to ``ordered_max`` members stay in
+    one page, and so keep their order."""
 
-    __slots__ = ("_mask", "count", "pages", "size_bytes")
+    __slots__ = ("_mask", "_ordered_max", "count", "pages", "size_bytes")
 
-    def __init__(self) -> None:
+    def __init__(self, ordered_max: int = 2 * _PAGE) -> None:
+        self._ordered_max: i64 = ordered_max
         self.pages: list[Page] = [{}]
         self.count: i64 = 0
         self.size_bytes: i64 = 0  # Of members and values; the owner counts it.
@@ -46,8 +48,9 @@ class Members:
         page[member] = value
         if old is None:
             self.count += 1
-            if self.count > _PAGE * (len(self.pages) + 1):
-                self._split()
+            if self.count > self._ordered_max or self._mask:
+                while self.count > _PAGE * (len(self.pages) + 1):
+                    self._split()
         return old
 
     def remove(self, member: bytes) -> Any:

@@ -187,6 +187,18 @@ def test_so_they_do_in_postgresql(database):
     Model(PostgresHouse(database, small(**SETTINGS)), 9).run(100)
 
 
+@pytest.mark.parametrize("size", [129, 512, 513])
+def test_a_hash_keeps_its_order_as_long_as_in_redis(house, size):
+    fields = fill(house, reversed(range(size))).members().names()
+    house.stop()
+    value = house.keyspace.get(0, b"h")
+
+    assert sorted(value.members().names()) == sorted(fields)
+    is_ordered = value.members().names() == sorted(fields, key=int, reverse=True)
+    assert is_ordered == (value.encoding() == b"listpack") == (size <= 512)
+    assert all(value.get(field, 0) is not None for field in fields)
+
+
 def test_a_change_of_a_large_hash_writes_only_that_change(house):
     fill(house, range(5000))
     save(house)
@@ -243,7 +255,7 @@ def test_values_that_come_and_go_cost_a_checkpoint_nothing(house, monkeypatch):
     fill(house, [1], key=b"stored")
     save(house)
     house.keyspace.drop(house.keyspace.get(0, b"stored"))
-    for size in (1, 200) * 20:
+    for size in (1, 600) * 10:
         house.keyspace.drop(fill(house, range(size)))
     save(house)
 
@@ -254,7 +266,7 @@ def test_values_that_come_and_go_cost_a_checkpoint_nothing(house, monkeypatch):
 def test_dropped_hashes_leave_no_records(database):
     house = PostgresHouse(database, small(**SETTINGS))
     house.open()
-    kept = fill(house, range(200))
+    kept = fill(house, range(600))
     save(house)
     before = stored(house)
     for number in range(120):
