@@ -10,7 +10,6 @@ from conformance import servers, wire
 from felixresp.commands.command import Command, find
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.operations.introspection import describe
-from felixresp.commands.row import Flags
 from felixresp.commands.table import COMMANDS
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Error
@@ -52,12 +51,15 @@ def every_command() -> Iterator[Command]:
         yield from command.subcommands.values()
 
 
-def info(target: servers.Target, name: str) -> wire.Reply | None:
-    """The command's ten facts; None where the server does not know it."""
+def known_to(target: servers.Target) -> Iterator[tuple[Command, Sequence[wire.Reply]]]:
+    """The commands that the server has too, each with its ten facts there."""
+    commands = list(every_command())
     with wire.Connection(target.host, target.port) as connection:
-        reply = connection.call(b"COMMAND", b"INFO", name.encode())
+        reply = connection.call(b"COMMAND", b"INFO", *(c.name for c in commands))
     assert reply.parts is not None
-    return reply.parts[0] if reply.parts[0].parts else None
+    for command, facts in zip(commands, reply.parts, strict=True):
+        if facts.parts:
+            yield command, facts.parts
 
 
 def words(reply: wire.Reply) -> set[str]:
@@ -65,55 +67,33 @@ def words(reply: wire.Reply) -> set[str]:
     return {part.text.decode() for part in reply.parts}
 
 
-@pytest.mark.parametrize(
-    "command", list(every_command()), ids=lambda c: c.name.decode()
-)
 def test_a_command_has_the_facts_that_real_servers_give(
-    command: Command,
     real_servers: Sequence[servers.Target],  # noqa: F811
 ) -> None:
-    name = command.name.decode()
-    flags = {str(f.name).lower() for f in command.flags if f is not Flags.IMMEDIATE}
-    positions = list(command.keys.positions) if command.keys else [0, 0, 0]
-
     for target in real_servers:
-        facts = info(target, name)
-        if facts is None or facts.parts is None:
-            continue
-        if target.version.startswith(servers.OLDER) and name in NEWER:
-            continue
-        assert int(facts.parts[1].text) == command.arity
-        assert words(facts.parts[2]) == flags
-        assert [int(part.text) for part in facts.parts[3:6]] == positions
-        assert {w.removeprefix("@") for w in words(facts.parts[6])} == (
-            set(command.categories) - OWN_CATEGORIES
-        )
+        for command, facts in known_to(target):
+            name = command.name.decode()
+            if target.version.startswith(servers.OLDER) and name in NEWER:
+                continue
+            flags = {str(f.name).lower() for f in command.flags} - {"immediate"}
+            positions = list(command.keys.positions) if command.keys else [0, 0, 0]
+            categories = {word.removeprefix("@") for word in words(facts[6])}
+            assert int(facts[1].text) == command.arity, name
+            assert words(facts[2]) == flags, name
+            assert [int(part.text) for part in facts[3:6]] == positions, name
+            assert categories == set(command.categories) - OWN_CATEGORIES, name
 
 
-def test_a_command_has_the_tips_of_the_authority(
-    authority: servers.Target,  # noqa: F811
-) -> None:
-    for command in every_command():
-        facts = info(authority, command.name.decode())
-        if facts is not None and facts.parts is not None:
-            tips = [part.text for part in facts.parts[7].parts or ()]
-            assert (command.name, tips) == (
-                command.name,
-                command.row.tips.encode().split(),
-            )
-
-
-def test_a_command_has_the_key_specs_of_the_authority(
+def test_a_command_has_the_tips_and_key_specs_of_the_authority(
     authority: servers.Target,  # noqa: F811
     driver: Driver,
 ) -> None:
-    for command in every_command():
-        facts = info(authority, command.name.decode())
-        if facts is not None and facts.parts is not None:
-            answer = driver.run([b"COMMAND", b"INFO", command.name])
-            assert isinstance(answer, Entries)
-            specs = facts.parts[8].raw
-            assert specs in encode(answer, 2), command.name
+    for command, facts in known_to(authority):
+        tips = [part.text for part in facts[7].parts or ()]
+        answer = driver.run([b"COMMAND", b"INFO", command.name])
+        assert tips == command.row.tips.encode().split(), command.name
+        assert isinstance(answer, Entries)
+        assert facts[8].raw in encode(answer, 2), command.name
 
 
 @pytest.mark.parametrize(

@@ -6,16 +6,15 @@ GETKEYS and LIST. Summaries and arguments are felixresp's own.
 
 from __future__ import annotations
 
-import pytest
-
-from conformance import servers, wire
+from conformance import script, servers, wire
 from felixresp import __version__
 from felixresp.commands.command import Command
 from felixresp.commands.context import Block, Outcome
+from felixresp.commands.row import Flags
 from felixresp.protocol.encoder import encode
 from tests.commands.driver import Driver
 from tests.commands.real_servers import authority, real_servers  # noqa: F401
-from tests.commands.test_table import OWN_CATEGORIES, every_command
+from tests.commands.test_table import OWN_CATEGORIES, every_command, known_to
 
 # where plain words would not do
 LINES = {
@@ -51,30 +50,44 @@ def request(command: Command) -> list[bytes]:
     return words + [b"w%d" % at for at in range(len(words), wanted)]
 
 
-@pytest.mark.parametrize(
-    "command", list(every_command()), ids=lambda c: c.name.decode()
-)
-def test_documentation_and_keys_are_as_on_real_servers(
-    command: Command,
+def test_documentation_is_as_on_real_servers(
     driver: Driver,
     authority: servers.Target,  # noqa: F811
 ) -> None:
-    target = authority
-    docs = ask(target, b"DOCS", command.name).parts
-    words = request(command)
+    with wire.Connection(authority.host, authority.port) as connection:
+        for command in every_command():
+            docs = connection.call(b"COMMAND", b"DOCS", command.name).parts
+            _, ours = driver.show([b"COMMAND", b"DOCS", command.name])
+            if not docs:  # felixresp's own, or newer than that server
+                since = number(ours[ours.index("since") + 1])
+                is_newer = since > number(authority.version)
+                assert since <= number(__version__) or is_newer, command.name
+                continue
+            theirs = [part.text.decode() for part in docs[1].parts or ()]
+            for field in ("since", "group", "deprecated_since", "replaced_by"):
+                assert after(field, ours) == after(field, theirs), command.name
 
-    _, ours = driver.show([b"COMMAND", b"DOCS", command.name])
-    if not docs:  # felixresp's own, or newer than that server
-        since = number(ours[ours.index("since") + 1])
-        assert since <= number(__version__) or since > number(target.version)
-        return
-    theirs = [part.text.decode() for part in docs[1].parts or ()]
-    keys = driver.run([b"COMMAND", b"GETKEYS", *words])
-    assert not isinstance(keys, Block | Outcome)
 
-    for field in ("since", "group", "deprecated_since", "replaced_by"):
-        assert after(field, ours) == after(field, theirs)
-    assert encode(keys, 2) == ask(target, b"GETKEYS", *words).raw
+def test_keys_are_found_as_on_real_servers(
+    driver: Driver,
+    authority: servers.Target,  # noqa: F811
+) -> None:
+    """The ACL checks these keys. The cases add requests whose keys move."""
+    commands = [command for command, _ in known_to(authority)]
+    movable = {c.name for c in commands if Flags.MOVABLEKEYS in c.flags}
+    written = {
+        tuple(word.encode() for word in step.words)
+        for case in script.load()
+        for step in case.steps
+        if step.action is script.Action.COMMAND and not (step.error or step.own_error)
+    }
+    moving = sorted(words for words in written if words[0].lower() in movable)
+    with wire.Connection(authority.host, authority.port) as connection:
+        for words in [*map(request, commands), *moving]:
+            keys = driver.run([b"COMMAND", b"GETKEYS", *words])
+            assert not isinstance(keys, Block | Outcome)
+            theirs = connection.call(b"COMMAND", b"GETKEYS", *words)
+            assert encode(keys, 2) == theirs.raw, words
 
 
 def test_a_category_lists_the_same_commands(
