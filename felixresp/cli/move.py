@@ -12,6 +12,7 @@ from felixresp.cli.offline_store import (
     add_target_arguments,
     checkpoint,
     fill,
+    has_data,
     open_store,
     require_empty,
     run_with_stores,
@@ -43,7 +44,7 @@ def _move(source: str, target: str, store_allow: str) -> str:
     with closing(old):
         new, new_keys = open_store(target, store_allow)
         with closing(new):
-            if not any(old_keys.databases):
+            if not has_data(old_keys):
                 msg = f"{old.place} has no data"
                 raise StoreError(msg)
             require_empty(new, new_keys)  # Before the source's checkpoint takes time.

@@ -58,8 +58,16 @@ def open_store(
     return store, keyspace
 
 
+def has_data(keys: Keyspace) -> bool:
+    """Whether there are keys, libraries or popped elements in transit. Scripts are only
+    a cache."""
+    return bool(
+        any(keys.databases) or keys.scripts.libraries or keys.ledger.transit.parcels()
+    )
+
+
 def require_empty(store: CheckpointedStore, keys: Keyspace) -> None:
-    if any(keys.databases):
+    if has_data(keys):
         msg = f"{store.place} has data already: name an empty store"
         raise StoreError(msg)
 
