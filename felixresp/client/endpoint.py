@@ -57,6 +57,11 @@ class Endpoint(Client):
         return self._has_command("XNACK")
 
     @cached_property
+    def has_field_expiry(self) -> bool:
+        """Whether hash fields can expire, which Redis added in 7.4."""
+        return self._has_command("HPEXPIRETIME")
+
+    @cached_property
     def is_shard(self) -> bool:
         """Whether this is a Redis Cluster node that may hold only some of the keys."""
         if self._mode != "cluster" or self.is_felixresp:
@@ -76,7 +81,7 @@ class Endpoint(Client):
         """Probe for a command by sending it without arguments, which does nothing.
         COMMAND INFO would need a permission that some users lack."""
         (reply,) = self.ask_all([(command,)])
-        return not str(reply).startswith("unknown command")
+        return not is_unknown(reply)
 
     def _info(self, *args: str) -> dict[str, str]:
         """Parse an INFO-style reply. An error reply gives an empty dict."""
@@ -100,6 +105,11 @@ def ask_each(
 def is_gone(reply: object) -> bool:
     """Whether the reply says that the key or group has been deleted or replaced."""
     return isinstance(reply, ReplyError) and str(reply).startswith(_GONE_ERRORS)
+
+
+def is_unknown(reply: object) -> bool:
+    """Whether the reply says that the server lacks the command."""
+    return isinstance(reply, ReplyError) and str(reply).startswith("unknown command")
 
 
 def pairs(reply: Sequence[Any]) -> dict[bytes, Any]:

@@ -87,8 +87,18 @@ def describe(server: ServerProcess) -> dict[bytes, object]:
 
 
 def _value(ask: Callable[..., Any], key: bytes) -> object:
-    if ask("TYPE", key) != b"stream":
-        return ask("GET", key)
+    match ask("TYPE", key):
+        case b"string":
+            return ask("GET", key)
+        case b"hash":
+            return pairs(ask("HGETALL", key))
+        case b"list":
+            return ask("LRANGE", key, 0, -1)
+        case b"set":
+            return set(ask("SMEMBERS", key))
+        case b"zset":
+            scores = pairs(ask("ZRANGE", key, 0, -1, "WITHSCORES"))
+            return [(member, float(score)) for member, score in scores.items()]
     facts = pairs(ask("XINFO", "STREAM", key))
     names = b"last-generated-id", b"entries-added", b"max-deleted-entry-id"
     return (
@@ -189,8 +199,9 @@ def test_little_is_asked_of_what_did_not_change(
     copy()
 
     assert (copy.status, copy.left) == (0, "")
-    for end, commands in zip(ends, before, strict=True):
-        assert asked(end) - commands < 500 * (2 + 3) + 50
+    for make, end, commands in zip(makes, ends, before, strict=True):
+        per_stream = 6 if make == FELIXRESP else 3  # Also schedule, cron and settings.
+        assert asked(end) - commands < 500 * (2 + per_stream) + 50
 
 
 def asked(server: ServerProcess) -> int:
@@ -259,6 +270,7 @@ def test_what_the_copy_did_not_write_is_left(start: Start, tmp_path: Path) -> No
     ask("HSET", "hash", "a", 1)
     there("SET", "string", "theirs")
     there("SET", "same", "same")
+    there("HSET", "hash", "a", "theirs")
     there("XADD", "stream", "9-0", "a", 1)
 
     copy("--match", "[^x]*")
@@ -274,7 +286,6 @@ def test_what_the_copy_did_not_write_is_left(start: Start, tmp_path: Path) -> No
     assert there("GET", "string") == b"theirs"
 
     copy("--replace")
-    ask("DEL", "hash")
     assert describe(target) == describe(source)
 
 

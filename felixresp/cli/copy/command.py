@@ -15,11 +15,18 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 
-from felixresp.cli.copy.notes import Note, Notes
+from felixresp.cli.copy.collection_copy import CollectionCopy
+from felixresp.cli.copy.collection_pages import (
+    COLLECTIONS,
+    is_as_noted,
+    read_collections,
+)
+from felixresp.cli.copy.notes import CHANGED, Note, Notes
+from felixresp.cli.copy.script_copy import copy_libraries, copy_scripts
 from felixresp.cli.copy.stream_copy import StreamCopy
-from felixresp.cli.copy.stream_info import StreamFacts, read_facts
+from felixresp.cli.copy.stream_info import StreamFacts, is_untouched, read_facts
 from felixresp.cli.copy.unchanged import unchanged
-from felixresp.cli.copy.value_copy import CHANGED, ValueCopy, read_fingerprints
+from felixresp.cli.copy.value_copy import ValueCopy, read_fingerprints
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.output.progress import Report
 from felixresp.client.connection import checked
@@ -39,7 +46,6 @@ _EPILOG = (
 ).format(*_PASSWORDS)
 _SCAN_COUNT = 1000  # Small enough that a SCAN call does not stall other clients.
 _DUMP_MAX_BYTES = 64 * 2**20  # A larger DUMP would stall the source.
-_FELIXRESP_TYPES = b"string", b"stream"
 _INTERRUPTED = 130
 
 
@@ -67,7 +73,8 @@ def parser() -> argparse.ArgumentParser:
         "--match",
         default="*",
         metavar="PATTERN",
-        help="copy only keys that match this glob pattern, e.g. 'jobs*' (default: all)",
+        help="copy only keys that match this glob pattern, e.g. 'jobs*' (default: all"
+        " keys, and also functions and scripts)",
     )
     result.add_argument(
         "--replace",
@@ -157,9 +164,17 @@ class _Copy:
         self._replace = replace
         self._values = ValueCopy(source, target, notes, self.report, replace=replace)
         self._streams = StreamCopy(source, target, self.report)
-        self._same_product = source.is_felixresp == target.is_felixresp
+        self._collections = CollectionCopy(
+            source, target, notes, self.report, replace=replace
+        )
+        self._between_redis = not (source.is_felixresp or target.is_felixresp)
+        self._paged_types = () if self._between_redis else COLLECTIONS
 
     def run(self, pattern: bytes) -> None:
+        if pattern == b"*":
+            ends = self._source, self._target
+            copy_libraries(*ends, self._notes, self.report, replace=self._replace)
+            copy_scripts(*ends, self.report)
         cursor = b""
         while cursor != b"0":
             request = "SCAN", cursor or 0, "MATCH", pattern, "COUNT", _SCAN_COUNT
@@ -198,20 +213,23 @@ class _Copy:
         self.report.count("keys", len(keys))
         streams = [key for key in keys if types[key] == b"stream"]
         self.report.leave_refused(self._copy_streams, streams)
-        values = {}
+        values, collections = {}, {}
         for key in keys:
             kind = types[key]
-            if reason := self._skip_reason(kind, sizes[key]):
+            if kind in self._paged_types:
+                collections[key] = kind
+            elif reason := self._skip_reason(kind, sizes[key]):
                 self.report.leave(key, reason)
             elif kind not in (b"stream", b"none"):
                 values[key] = kind
         self._values.copy(values, sizes, target_types)
+        self._collections.copy(collections, sizes, target_types)
 
     def _skip_reason(self, kind: bytes, size: int) -> str:
         """Return why a value cannot be copied, or an empty string if it can."""
-        if kind in _FELIXRESP_TYPES:
+        if kind in (b"string", b"stream", b"none"):
             return ""
-        if not self._same_product:
+        if not self._between_redis:
             return f"a {kind.decode()}, which felixresp does not support"
         if size > _DUMP_MAX_BYTES:
             return (
@@ -233,7 +251,8 @@ class _Copy:
         self, key: bytes, old: StreamFacts, new: StreamFacts | None, note: Note | None
     ) -> None:
         if new is not None and not (
-            note is not None and (note.half_done or new.matches(note.target))
+            note is not None
+            and (note.half_done or is_untouched(self._target, key, new, note.target))
         ):
             if not self._replace:
                 self.report.leave(key, CHANGED)
@@ -241,12 +260,14 @@ class _Copy:
             self._target.ask("DEL", key)
             new = None
         self._notes.write({key: Note()})
-        self._streams.copy(key, old, new, note.target if note else b"")
+        skipped_count = self.report.skipped_count
+        self._streams.copy(key, old, new, note or Note())
         (copied,) = read_facts([key], self._target)
         if key in copied:
-            self._notes.write(
-                {key: Note(old.source_fingerprint(), copied[key].fingerprint())}
-            )
+            # A stream that lacks a part must not pass for unchanged in the next run.
+            is_whole = self.report.skipped_count == skipped_count
+            source = old.source_fingerprint() if is_whole else old.fingerprint()
+            self._notes.write({key: Note(source, copied[key].fingerprint())})
 
     def _delete(self, keys: Sequence[bytes], skip_reason: str) -> Sequence[bytes]:
         """Delete those target keys that are unchanged since an earlier run wrote them,
@@ -257,7 +278,11 @@ class _Copy:
         def delete(batch: Sequence[bytes]) -> None:
             ours = self._deletable(batch, types)
             if existing := [key for key in ours if types[key] != b"none"]:
-                checked(self._target.ask_all([("DEL", key) for key in existing]))
+                requests = [
+                    ("UNLINK" if types[key] in self._paged_types else "DEL", key)
+                    for key in existing
+                ]
+                checked(self._target.ask_all(requests))
                 self.report.count("keys deleted", len(existing))
             gone.extend(ours)
             for key in sorted(set(batch).difference(ours)):
@@ -275,15 +300,23 @@ class _Copy:
         (streams,) = read_facts(
             [key for key in keys if types[key] == b"stream"], self._target
         )
-        fingerprints = read_fingerprints(
-            self._target, [k for k in keys if k not in streams], types
-        )
+        paged = {key: types[key] for key in keys if types[key] in self._paged_types}
+        collections = read_collections(self._target, paged, {})
+        others = [key for key in keys if key not in streams and key not in paged]
+        fingerprints = read_fingerprints(self._target, others, types)
         ours = {
             key
             for key, note in self._notes.of(keys).items()
             if note.half_done
             or fingerprints.get(key) == note.target
-            or (key in streams and streams[key].matches(note.target))
+            or (
+                key in collections
+                and is_as_noted(collections[key].fingerprint(), note.target)
+            )
+            or (
+                key in streams
+                and is_untouched(self._target, key, streams[key], note.target)
+            )
         }
         return [key for key in keys if types[key] == b"none" or key in ours]
 

@@ -72,7 +72,8 @@ class GroupCopy:
     def _copy_position(
         self, key: bytes, name: bytes, old: GroupFacts, new: GroupFacts | None
     ) -> None:
-        read = -1 if old.entries_read is None else old.entries_read
+        # With lanes, entries-read also counts deliveries above the position.
+        read = -1 if old.entries_read is None or old.in_lanes else old.entries_read
         verb = "CREATE" if new is None else "SETID"
         if new is None or (new.head, new.entries_read) != (old.head, old.entries_read):
             position = old.head, "ENTRIESREAD", read

@@ -20,8 +20,13 @@ CREATE TABLE copied (
 ) WITHOUT ROWID;
 CREATE TABLE run (source TEXT, target TEXT, number INTEGER);
 """
+_LIBRARIES = "CREATE TABLE IF NOT EXISTS libraries (name BLOB PRIMARY KEY, code BLOB)"
 _CACHE_KIB = 64 * 1024
 _KEYS_MAX = 500  # Below the parameter limit of every SQLite version.
+CHANGED = (
+    "it exists in the target, where another client wrote or changed it: pass --replace"
+    " to overwrite it"
+)
 
 
 class Note(NamedTuple):
@@ -66,6 +71,7 @@ class Notes:
             self._db.executescript(f"{_TABLES} PRAGMA user_version = {_FORMAT};")
             self._db.execute("INSERT INTO run VALUES (?, ?, 0)", (source, target))
         with self._db:
+            self._db.execute(_LIBRARIES)
             self._db.execute("UPDATE run SET number = number + 1")
         row = self._db.execute("SELECT * FROM run").fetchone()
         *servers, self._run = row
@@ -123,6 +129,18 @@ class Notes:
             keys = [key for (key,) in rows]
             last = keys[-1] + b"\0"
             yield keys
+
+    def libraries(self) -> Mapping[bytes, bytes]:
+        """Return the digest of each copied library; empty while it is being written."""
+        return dict(self._db.execute("SELECT name, code FROM libraries"))
+
+    def write_library(self, name: bytes, digest: bytes | None) -> None:
+        """Note a library; None forgets it."""
+        with self._db:
+            if digest is None:
+                self._db.execute("DELETE FROM libraries WHERE name = ?", (name,))
+            else:
+                self._db.execute("REPLACE INTO libraries VALUES (?, ?)", (name, digest))
 
     def close(self) -> None:
         self._db.close()

@@ -2,29 +2,39 @@
 
 Streams are append-only, so a run resumes after the target's last entry. Entries that
 the source has deleted since the last run are deleted in the target too.
+
+Between felixresp servers a stream goes whole, by DUMP and RESTORE, if it is small or
+has state that no other command can copy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from typing import Any
 
 from felixresp.cli.copy.group_copy import GroupCopy
-from felixresp.cli.copy.stream_info import StreamFacts, digest, groups_in, idmp_settings
+from felixresp.cli.copy.notes import Note
+from felixresp.cli.copy.paging import Entry, entry_pages
+from felixresp.cli.copy.stream_info import (
+    Noted,
+    Settings,
+    StreamFacts,
+    digest,
+    groups_in,
+    idmp_settings,
+    is_stream_fingerprint,
+    parse_settings,
+)
 from felixresp.cli.output.progress import Report
 from felixresp.client.connection import checked
-from felixresp.client.endpoint import Endpoint, pairs
+from felixresp.client.endpoint import Endpoint, is_unknown, pairs
 from felixresp.client.errors import ReplyError
 from felixresp.engine.ids import parse_id
 
-Entry = tuple[bytes, Sequence[bytes]]
-
-_PAGE_MAX = 1000
-_PAGE_FIRST = 8  # Start small: the size of the entries is not yet known.
-_PAGE_BYTES = 4 * 2**20
 # Between two felixresp servers, a smaller stream is copied with DUMP and RESTORE.
 _DUMP_MAX_BYTES = 4 * 2**20
-# Only DUMP includes the idempotent IDs, which justify stalling the source for longer.
-_DUMP_WITH_IIDS_MAX_BYTES = 64 * 2**20
+# State that only DUMP includes justifies stalling the source for longer.
+_WHOLE_MAX_BYTES = 64 * 2**20
 _IDMP_DEFAULT = 100, 100
 _NO_IIDS = (
     "without the idempotent IDs (XADD IDMP), which no command lists; a job that a"
@@ -32,6 +42,17 @@ _NO_IIDS = (
 )
 _NO_IDMP = "without IDMP-DURATION and IDMP-MAXSIZE, which the target does not support"
 _NO_SETTINGS = "without group settings, pauses and delays, which only felixresp has"
+_NO_STREAM_SETTINGS = "without its XCFGSET settings, which the target does not support"
+_NO_UNIQUE = "without the values of its unique field: a waiting job can be added again"
+_ONLY_WHOLE = (
+    "that needs DUMP and RESTORE between felixresp servers, and a stream of at most"
+    f" {_WHOLE_MAX_BYTES >> 20} MiB"
+)
+_NO_SCHEDULE = f"its scheduled entries and cron were not copied: {_ONLY_WHOLE}"
+_NO_LANES = (
+    "jobs that a group with keys or priorities finished out of order will run again,"
+    f" because its lanes were not copied: {_ONLY_WHOLE}"
+)
 _TEMPORARY_GROUP = b"felixresp-copy"  # Created only to make an empty stream.
 
 
@@ -43,37 +64,46 @@ class StreamCopy:
         self._groups = GroupCopy(source, target, report)
 
     def copy(
-        self, key: bytes, old: StreamFacts, new: StreamFacts | None, fingerprint: bytes
+        self, key: bytes, old: StreamFacts, new: StreamFacts | None, note: Note
     ) -> None:
         """Make the target's stream (``new``) match the source's (``old``).
 
-        ``fingerprint`` is the target's at the end of the last run. Raises ReplyError.
+        ``note`` is the last run's, or an empty one. Raises ReplyError.
         """
-        if new is not None and not self._continues(key, old, new):
-            self._target.ask("DEL", key)  # The source's stream was recreated.
+        if new is not None and not self._continues(key, old, new, note):
+            self._target.ask("DEL", key)
             new = None
-        known = {*old.groups, *groups_in(fingerprint)}
+        known = {*old.groups, *groups_in(note.target)}
         restored = (
             new is None or known.issuperset(new.groups)
         ) and self._dump_and_restore(key, old)
+        settings = None
         if not restored:
+            settings = self._lift_settings(key, new)
             self._copy_entries(key, old, new)
-            self._copy_settings(key, old)
+            self._report_missing(key, old, has_settings=settings is not None)
+            self._copy_idmp(key, old)
         target_groups = new.groups if new is not None and not restored else {}
         for name, group in old.groups.items():
             self._groups.copy(
                 key, name, group, target_groups.get(name), old.last, restored=restored
             )
-        for name in groups_in(fingerprint):
+        for name in groups_in(note.target):
             if name in target_groups and name not in old.groups:
                 self._target.ask("XGROUP", "DESTROY", key, name)
+        if settings is not None:  # Last, as retention needs all groups in place.
+            self._configure(key, old.settings or settings, _lifted(settings))
         if old.expire_ms >= 0:
             self._target.ask("PEXPIREAT", key, old.expire_ms)
         elif new is not None and new.expire_ms >= 0:
             self._target.ask("PERSIST", key)
 
-    def _continues(self, key: bytes, old: StreamFacts, new: StreamFacts) -> bool:
+    def _continues(
+        self, key: bytes, old: StreamFacts, new: StreamFacts, note: Note
+    ) -> bool:
         """Whether the source's stream can be a continuation of the target's."""
+        if _may_have_own_ids(new, note) or (new.is_queue and not old.is_queue):
+            return False  # The target appends or deletes entries by itself.
         if parse_id(new.last) > parse_id(old.last) or new.added > old.added:
             return False
         if not old.length or parse_id(old.first) > parse_id(new.last):
@@ -86,7 +116,9 @@ class StreamCopy:
         whether that worked."""
         if not (self._source.is_felixresp and self._target.is_felixresp):
             return False
-        limit = _DUMP_WITH_IIDS_MAX_BYTES if old.iids else _DUMP_MAX_BYTES
+        is_unique = old.settings is not None and old.settings.unique_field
+        needs_dump = old.iids or is_unique or old.has_schedule or old.has_lanes_in_use
+        limit = _WHOLE_MAX_BYTES if needs_dump else _DUMP_MAX_BYTES
         try:
             if (self._source.ask("MEMORY", "USAGE", key) or 0) > limit:
                 return False
@@ -98,11 +130,49 @@ class StreamCopy:
             return False
         return True
 
-    def _copy_settings(self, key: bytes, old: StreamFacts) -> None:
+    def _lift_settings(self, key: bytes, new: StreamFacts | None) -> Settings | None:
+        """Create the target's stream if it is missing, and turn off the settings that
+        would refuse or delete entries. Return the settings that it had, if any."""
+        settings = None if new is None else new.settings
+        if new is None:
+            create = "XGROUP", "CREATE", key, _TEMPORARY_GROUP, 0, "MKSTREAM"
+            destroy = "XGROUP", "DESTROY", key, _TEMPORARY_GROUP
+            get = [("XCFGGET", key)] * self._target.is_felixresp
+            replies = self._target.ask_all([create, destroy, *get])
+            checked(replies[:2])
+            if get and not is_unknown(replies[2]):
+                settings = parse_settings(checked(replies)[2])
+        if settings is not None:
+            self._configure(key, _lifted(settings), settings)
+        return settings
+
+    def _configure(self, key: bytes, wanted: Settings, present: Settings) -> None:
+        options: list[Any] = []
+        for name, value, was in zip(Settings._fields, wanted, present, strict=True):
+            if value != was:
+                options += name.replace("_", "-"), value
+        if options:
+            self._target.ask("XCFGSET", key, *options)
+
+    def _report_missing(
+        self, key: bytes, old: StreamFacts, *, has_settings: bool
+    ) -> None:
+        """Report what a copy in steps does not take along."""
+        if old.has_schedule:
+            self._report.leave(key, _NO_SCHEDULE)
+        if old.has_lanes_in_use:
+            self._report.leave(key, _NO_LANES)
         if old.iids:
             self._report.omit(key, _NO_IIDS)
         if old.groups and self._source.is_felixresp and not self._target.is_felixresp:
             self._report.omit(key, _NO_SETTINGS)
+        settings = old.settings or Settings()
+        if not has_settings and settings != Settings():
+            self._report.omit(key, _NO_STREAM_SETTINGS)
+        elif settings.unique_field:
+            self._report.omit(key, _NO_UNIQUE)
+
+    def _copy_idmp(self, key: bytes, old: StreamFacts) -> None:
         if old.idmp is None:
             return
         target_idmp = idmp_settings(pairs(self._target.ask("XINFO", "STREAM", key)))
@@ -119,12 +189,9 @@ class StreamCopy:
     ) -> None:
         after = new.last if new is not None else b"0-0"
         added = 0
-        for page in _pages(self._source, key, after, old.last):
+        for page in entry_pages(self._source, key, after, old.last):
             self._add(key, page)
             added += len(page)
-        if new is None and not added:
-            self._target.ask("XGROUP", "CREATE", key, _TEMPORARY_GROUP, 0, "MKSTREAM")
-            self._target.ask("XGROUP", "DESTROY", key, _TEMPORARY_GROUP)
         if new is not None and new.length:
             self._delete(key, old, new, old.length - added)
         # XSETID of Redis 7.0 can leave the last ID below a deleted one.
@@ -152,8 +219,10 @@ class StreamCopy:
         end = ("MINID", old.first) if old.length else ("MAXLEN", 0)
         trimmed = self._target.ask("XTRIM", key, end[0], "=", end[1])
         surplus = new.length - trimmed - expected
+        if new.is_queue:  # Retention may have deleted some of the expected entries.
+            surplus = new.length
         self._report.count("entries deleted", trimmed)
-        for page in _pages(self._target, key, b"0-0", new.last):
+        for page in entry_pages(self._target, key, b"0-0", new.last):
             if surplus <= 0:
                 return
             limits = page[0][0], page[-1][0]
@@ -165,17 +234,18 @@ class StreamCopy:
                 surplus -= len(gone)
 
 
-def _pages(
-    endpoint: Endpoint, key: bytes, after: bytes, last: bytes
-) -> Iterator[Sequence[Entry]]:
-    """Yield the entries after ``after`` and up to ``last``, a few MiB at a time."""
-    count = _PAGE_FIRST
-    while after != last:  # A range that begins above the highest ID is an error.
-        page = endpoint.ask("XRANGE", key, b"(" + after, last, "COUNT", count)
-        if not page:
-            return
-        yield page
-        after = page[-1][0]
-        size = sum(len(part) for _, fields in page for part in fields)
-        fitting = len(page) * _PAGE_BYTES // max(size, 1)
-        count = max(min(fitting, count * 8, _PAGE_MAX), 1)
+def _may_have_own_ids(new: StreamFacts, note: Note) -> bool:
+    """Whether the target may append due entries, or have done so. The source gives the
+    same entries other IDs."""
+    had_schedule = new.settings is not None and bool(new.settings.due_field)
+    if new.has_schedule or not is_stream_fingerprint(note.source):
+        # Only RESTORE leaves an interrupted copy with a due field.
+        return new.has_schedule or had_schedule
+    source = Noted.parse(note.source)
+    is_ahead = (new.last, new.added) != (source.last, source.added)
+    return is_ahead and (had_schedule or source.scheduled > 0)
+
+
+def _lifted(settings: Settings) -> Settings:
+    """The unique field can stay: it does not apply to an XADD with an ID."""
+    return Settings(unique_field=settings.unique_field)

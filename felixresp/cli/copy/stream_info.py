@@ -6,12 +6,28 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
-from typing import Any
+from typing import Any, NamedTuple
 
-from felixresp.client.connection import checked
-from felixresp.client.endpoint import Endpoint, ask_each, is_gone, pairs
+from felixresp.cli.copy.paging import entry_pages
+from felixresp.client.connection import Request, checked, packed
+from felixresp.client.endpoint import Endpoint, is_gone, is_unknown, pairs
 
 _STREAM_PREFIX = b"["  # A stream's fingerprint is JSON; that of other types is hex.
+_REDIS_COMMANDS = ("XINFO", "GROUPS"), ("XINFO", "STREAM"), ("PEXPIRETIME",)
+_OWN_COMMANDS = ("XSCHEDULE", "LEN"), ("XCRON", "LIST"), ("XCFGGET",)
+
+
+class Settings(NamedTuple):
+    """The settings of a stream that only felixresp has."""
+
+    due_field: bytes = b""
+    unique_field: bytes = b""
+    retention: bytes = b"limits"
+    max_backlog: int = 0
+
+    @property
+    def is_queue(self) -> bool:
+        return self.retention == b"queue"
 
 
 @dataclass(slots=True)
@@ -24,6 +40,15 @@ class GroupFacts:
     # Only felixresp has these.
     settings: Mapping[bytes, bytes] = field(default_factory=dict)
     is_paused: bool = False
+    # With lanes: the entries that wait in them, and those finished since the first.
+    in_lanes: int = 0
+    finished: int | None = None
+
+    @property
+    def progress(self) -> tuple[str | int, int]:
+        """What only a worker changes. Reading ahead into lanes can move the head."""
+        position = self.head.decode() if self.finished is None else self.finished
+        return position, self.pending + self.letters
 
 
 @dataclass(slots=True)
@@ -39,16 +64,20 @@ class StreamFacts:
     idmp: tuple[int, int] | None
     iids: int  # The number of idempotent IDs that the stream tracks.
     groups: Mapping[bytes, GroupFacts] = field(default_factory=dict)
+    # Only felixresp has these.
+    settings: Settings | None = None
+    scheduled: int = 0
+    cron: Sequence[Mapping[bytes, Any]] = ()
 
     def fingerprint(self) -> bytes:
         """Return bytes that change when the stream does. A pending entry that moves to
         another consumer does not change them."""
         groups = {
-            name.decode("latin-1"): (group.head.decode(), group.pending + group.letters)
+            name.decode("latin-1"): group.progress
             for name, group in self.groups.items()
         }
         counters = self.length, self.last.decode(), self.added, self.expire_ms
-        return json.dumps((counters, groups)).encode()
+        return json.dumps((counters, groups, self.scheduled)).encode()
 
     def source_fingerprint(self) -> bytes:
         """Return a fingerprint that also covers what users may freely change in the
@@ -56,22 +85,76 @@ class StreamFacts:
         run copy each stream again."""
         return self.fingerprint() + digest(repr(self).encode())
 
-    def matches(self, fingerprint: bytes) -> bool:
-        """Whether the stream still has this fingerprint, ignoring newer groups."""
+    def matches(self, fingerprint: bytes, cron_runs: int = 0) -> bool:
+        """Whether the stream still has this fingerprint, ignoring newer groups and what
+        the server does by itself: retention, due entries, and up to ``cron_runs``
+        entries from cron."""
         if not is_stream_fingerprint(fingerprint):
             return False  # The key held another type.
-        counters, groups = json.loads(fingerprint)
-        now_counters, now_groups = json.loads(self.fingerprint())
-        return bool(
-            counters == now_counters
-            and groups.items()
-            <= {name: now_groups.get(name) for name in groups}.items()
+        noted = Noted.parse(fingerprint)
+        appended, came_due = self.added - noted.added, noted.scheduled - self.scheduled
+        groups = Noted.parse(self.fingerprint()).groups
+        return (
+            0 <= came_due <= appended <= came_due + cron_runs
+            and (appended > 0 or self.last == noted.last)
+            and (self.is_queue or self.length == noted.length + appended)
+            and self.expire_ms == noted.expire_ms
+            and all(groups.get(name) == was for name, was in noted.groups.items())
         )
+
+    @property
+    def is_queue(self) -> bool:
+        return self.settings is not None and self.settings.is_queue
+
+    @property
+    def has_schedule(self) -> bool:
+        """Whether the server will append entries by itself."""
+        return bool(self.scheduled or self.cron)
+
+    @property
+    def has_lanes_in_use(self) -> bool:
+        """Whether a group may have finished entries above its position."""
+        return any(group.in_lanes for group in self.groups.values())
 
     @property
     def is_idle(self) -> bool:
         """Whether no group has pending entries."""
         return not any(group.pending for group in self.groups.values())
+
+
+class Noted(NamedTuple):
+    """What a stream's fingerprint, or its source fingerprint, says."""
+
+    length: int
+    last: bytes
+    added: int
+    expire_ms: int
+    groups: Mapping[bytes, object]
+    scheduled: int = 0  # The notes of earlier releases lack it.
+
+    @classmethod
+    def parse(cls, fingerprint: bytes) -> Noted:
+        values, _ = json.JSONDecoder().raw_decode(fingerprint.decode())
+        (length, last, added, expire_ms), groups, *rest = values
+        groups = {name.encode("latin-1"): each for name, each in groups.items()}
+        return cls(length, last.encode(), added, expire_ms, groups, *rest)
+
+
+def is_untouched(
+    endpoint: Endpoint, key: bytes, facts: StreamFacts, fingerprint: bytes
+) -> bool:
+    """Whether no client has changed the stream since it had the fingerprint."""
+    cron_runs = 0
+    if facts.cron and is_stream_fingerprint(fingerprint):
+        stamped = {tuple(job[b"fields"]) for job in facts.cron if job[b"stamp"]}
+        plain = {tuple(job[b"fields"]) for job in facts.cron if not job[b"stamp"]}
+        after = Noted.parse(fingerprint).last
+        cron_runs = sum(
+            tuple(fields) in plain or tuple(fields[:-2]) in stamped
+            for page in entry_pages(endpoint, key, after, facts.last)
+            for _, fields in page
+        )
+    return facts.matches(fingerprint, cron_runs)
 
 
 def digest(*parts: bytes) -> bytes:
@@ -90,7 +173,7 @@ def groups_in(fingerprint: bytes) -> Sequence[bytes]:
     """Return the names of the groups that a fingerprint records."""
     if not is_stream_fingerprint(fingerprint):
         return []
-    return [name.encode("latin-1") for name in json.loads(fingerprint)[1]]
+    return list(Noted.parse(fingerprint).groups)
 
 
 def read_facts(
@@ -98,23 +181,43 @@ def read_facts(
 ) -> Sequence[Mapping[bytes, StreamFacts]]:
     """Return, for each server, the metadata of those keys that are streams. Groups are
     read first, so the last ID is never below a group's position. Raises ReplyError."""
-    commands = ("XINFO", "GROUPS"), ("XINFO", "STREAM"), ("PEXPIRETIME",)
-    requests = [(*args, key) for key in keys for args in commands]
-    found = [_facts(keys, replies) for replies in ask_each(endpoints, requests)]
+    asked = {
+        each: _REDIS_COMMANDS + _OWN_COMMANDS if each.is_felixresp else _REDIS_COMMANDS
+        for each in endpoints
+    }
+    for each, commands in asked.items():
+        each.send(b"".join(packed((*args, key)) for key in keys for args in commands))
+    replies = [[each.receive(len(asked[each])) for _ in keys] for each in endpoints]
+    found = [_facts(keys, each) for each in replies]
     for endpoint, streams in zip(endpoints, found, strict=True):
         if endpoint.is_felixresp:
             _describe_groups(endpoint, streams)
+            _count_finished(endpoint, streams)
     return found
 
 
-def _facts(keys: Sequence[bytes], replies: list[Any]) -> dict[bytes, StreamFacts]:
+def _facts(
+    keys: Sequence[bytes], replies: Sequence[list[Any]]
+) -> dict[bytes, StreamFacts]:
     found = {}
-    for index, key in enumerate(keys):
-        key_replies = replies[index * 3 : index * 3 + 3]
-        if not any(map(is_gone, key_replies)):
-            groups, stream, expire_ms = checked(key_replies)
-            found[key] = _stream(pairs(stream), expire_ms, groups)
+    for key, key_replies in zip(keys, replies, strict=True):
+        if any(map(is_gone, key_replies)):
+            continue
+        groups, stream, expire_ms = checked(key_replies[:3])
+        facts = found[key] = _stream(pairs(stream), expire_ms, groups)
+        own = key_replies[3:]
+        if own and not is_unknown(own[0]):  # Earlier releases lack the commands.
+            facts.scheduled, cron, settings = checked(own)
+            facts.cron = [pairs(job) for job in cron]
+            facts.settings = parse_settings(settings)
     return found
+
+
+def parse_settings(reply: Sequence[Any]) -> Settings:
+    """Parse the reply of XCFGGET."""
+    values = pairs(reply)
+    names = (name.replace("_", "-").encode() for name in Settings._fields)
+    return Settings(*(values[name] for name in names))
 
 
 def idmp_settings(facts: Mapping[bytes, Any]) -> tuple[int, int] | None:
@@ -162,3 +265,24 @@ def _describe_groups(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> 
             bool(description[b"paused"]),
         )
         facts.settings = pairs(description[b"settings"])
+
+
+def _count_finished(endpoint: Endpoint, found: Mapping[bytes, StreamFacts]) -> None:
+    """Count for the groups with lanes. XINFO is sent again, right before each DESCRIBE,
+    because entries may have come due since."""
+    laned = [
+        (key, name, group)
+        for key, stream in found.items()
+        for name, group in stream.groups.items()
+        if group.settings.get(b"key-field") or group.settings.get(b"priority-field")
+    ]
+    requests: list[Request] = []
+    for key, name, _ in laned:
+        requests += ("XINFO", "STREAM", key), ("XGROUP", "DESCRIBE", key, name)
+    replies = endpoint.ask_all(requests)
+    for (*_, facts), *both in zip(laned, replies[::2], replies[1::2], strict=True):
+        if not any(map(is_gone, both)):
+            stream, counts = map(pairs, checked(both))
+            facts.in_lanes = counts[b"lag"] - counts[b"owed"]
+            unfinished = counts[b"backlog"] + counts[b"dead-letters"]
+            facts.finished = stream[b"entries-added"] - unfinished

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
+from felixresp.cli.copy.collection_pages import is_collection_fingerprint
 from felixresp.cli.copy.notes import Note
 from felixresp.cli.copy.stream_info import is_stream_fingerprint, read_facts
 from felixresp.client.connection import Request
@@ -24,7 +25,11 @@ def unchanged(
     """Return noted keys that are certainly unchanged; some may be missed."""
     if not (source.is_felixresp or target.is_felixresp):
         return set()  # Other types may exist, on which GETRANGE fails.
-    complete = {key: note for key, note in notes.items() if not note.half_done}
+    complete = {
+        key: note
+        for key, note in notes.items()
+        if not note.half_done and not is_collection_fingerprint(note.target)
+    }
     streams = {
         key: note
         for key, note in complete.items()

@@ -1,29 +1,25 @@
-"""Copy values other than streams, each in one piece.
+"""Copy values in one piece: strings, and any type between two Redis servers.
 
-Strings are copied with GET and SET, which every server supports. Other types use DUMP
-and RESTORE, which work only between servers of the same product.
+Strings are copied with GET and SET, which every server supports; the others with DUMP
+and RESTORE.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Any, cast
 
-from felixresp.cli.copy.notes import Note, Notes
+from felixresp.cli.copy.notes import CHANGED, Note, Notes
+from felixresp.cli.copy.paging import key_batches
 from felixresp.cli.output.progress import Report
 from felixresp.client.connection import Request, checked
 from felixresp.client.endpoint import Endpoint, is_gone
 from felixresp.client.errors import ReplyError
 
-_BATCH_BYTES = 8 * 2**20
 _STRING = b"string"
 _GONE = -2  # PEXPIRETIME's reply for a key that has expired or been deleted.
-CHANGED = (
-    "it exists in the target, where another client wrote or changed it: pass --replace"
-    " to overwrite it"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +78,7 @@ class ValueCopy:
                     )
             self._write(old, new)
 
-        for batch in _batches(list(types), sizes):
+        for batch in key_batches(list(types), sizes):
             self._report.leave_refused(copy_batch, batch)
 
     def _write(self, old: Mapping[bytes, _Value], new: Mapping[bytes, _Value]) -> None:
@@ -166,19 +162,3 @@ def _read_strings(endpoint: Endpoint, keys: Sequence[bytes]) -> Sequence[Any]:
     if isinstance(values, ReplyError):
         return endpoint.ask_all([("GET", key) for key in keys])
     return cast(Sequence[Any], values)
-
-
-def _batches(
-    keys: Sequence[bytes], sizes: Mapping[bytes, int]
-) -> Iterator[Sequence[bytes]]:
-    """Yield batches of at most _BATCH_BYTES. A larger value is a batch of its own."""
-    batch: list[bytes] = []
-    bytes_left = _BATCH_BYTES
-    for key in keys:
-        if batch and sizes[key] > bytes_left:
-            yield batch
-            batch, bytes_left = [], _BATCH_BYTES
-        batch.append(key)
-        bytes_left -= sizes[key]
-    if batch:
-        yield batch

@@ -69,6 +69,10 @@ class Report:
             yield f"{listed}{' and more' * (len(names) > _SHOWN_MAX)}: {what}"
 
     @property
+    def skipped_count(self) -> int:
+        return self._skipped_counts.total()
+
+    @property
     def is_whole(self) -> bool:
         return not self._skipped
 

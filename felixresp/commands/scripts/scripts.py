@@ -14,14 +14,17 @@ from felixresp.commands.error_texts import (
     NO_SPACE_AT_ALL,
     NUMKEYS_NEGATIVE,
     NUMKEYS_TOO_HIGH,
+    SYNTAX,
     CommandError,
 )
 from felixresp.commands.row import Row, container, keys_counted
 from felixresp.commands.scripts import texts
 from felixresp.engine.scripts import EVALUATED, LOADED, Script, sha1_of
-from felixresp.protocol.reply import OK, Reply, Simple
+from felixresp.protocol.reply import OK, Map, Reply, Simple
 
 _SHA1_BYTES: Final = 40  # In hexadecimal digits.
+_LIST_MAX: Final = 1000
+_LIST_BYTES: Final = 4 * 2**20  # A page ends with the script that reaches this.
 _HELP: Final = (
     b"SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     b"DEBUG NO",
@@ -32,6 +35,8 @@ _HELP: Final = (
     b"    Flush the script cache.",
     b"KILL",
     b"    End the running script, and undo its writes.",
+    b"LIST [<sha1>]",
+    b"    Return a page of the stored scripts, beginning after <sha1>.",
     b"LOAD <script>",
     b"    Load a script into the scripts cache without executing it.",
     b"HELP",
@@ -107,6 +112,19 @@ def load(ctx: Context, args: Args) -> Reply:
 
 def exists(ctx: Context, args: Args) -> Reply:
     return [int(sha1.lower() in ctx.keyspace.scripts.by_sha1) for sha1 in args.rest()]
+
+
+def list_(ctx: Context, args: Args) -> Reply:
+    after, stored = args.bytes().lower() if args else b"", ctx.keyspace.scripts.by_sha1
+    if args:
+        raise CommandError(SYNTAX)
+    page: list[tuple[bytes, Reply]] = []
+    size = 0
+    for sha1 in sorted([sha1 for sha1 in stored if sha1 > after])[:_LIST_MAX]:
+        if size < _LIST_BYTES:
+            page.append((sha1, stored[sha1].text))
+            size += len(stored[sha1].text)
+    return Map(page)
 
 
 def flush(ctx: Context, args: Args) -> Reply:
@@ -194,6 +212,10 @@ ROWS: tuple[Row, ...] = (
         kill, 2, "noscript allow_busy @scripting", None,
         "scripting", "2.6.0", "O(1)", "Ends the running script.",
         tips="request_policy:all_shards response_policy:one_succeeded"),
+    Row("SCRIPT|LIST [sha1]",
+        list_, -2, "admin noscript", None,
+        "scripting", "0.3.0", "O(N log N) where N is the number of scripts",
+        "A page of the stored scripts, with their texts."),
     Row("SCRIPT|LOAD script",
         load, 3, "noscript stale @scripting", None,
         "scripting", "2.6.0", "O(N) where N is the length of the script",

@@ -1,0 +1,159 @@
+"""Copy hashes, lists, sets and sorted sets to or from felixresp, page by page.
+
+A collection whose content differs in the target is deleted there and written anew.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, islice
+
+from felixresp.cli.copy.collection_pages import (
+    HASH,
+    LIST,
+    SET,
+    ZSET,
+    Collection,
+    Content,
+    Page,
+    is_as_noted,
+    read_collections,
+)
+from felixresp.cli.copy.notes import CHANGED, Note, Notes
+from felixresp.cli.copy.paging import key_batches
+from felixresp.cli.output.progress import Report
+from felixresp.client.connection import Request, checked
+from felixresp.client.endpoint import Endpoint
+from felixresp.client.errors import ReplyError
+
+_ADD = {HASH: "HSET", LIST: "RPUSH", SET: "SADD", ZSET: "ZADD"}
+_LENGTH = {HASH: "HLEN", LIST: "LLEN", SET: "SCARD", ZSET: "ZCARD"}
+_NO_FIELD_EXPIRY = "without the expiry of its fields, which the target does not support"
+
+
+class CollectionCopy:
+    def __init__(
+        self,
+        source: Endpoint,
+        target: Endpoint,
+        notes: Notes,
+        report: Report,
+        *,
+        replace: bool,
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._notes = notes
+        self._report = report
+        self._replace = replace
+
+    def copy(
+        self,
+        types: Mapping[bytes, bytes],
+        sizes: Mapping[bytes, int],
+        target_types: Mapping[bytes, bytes],
+    ) -> None:
+        """Copy the keys of ``types``. In ``target_types`` each key has the same type as
+        in the source, or ``none``."""
+
+        def copy_batch(keys: Sequence[bytes]) -> None:
+            old = read_collections(self._source, {k: types[k] for k in keys}, sizes)
+            new = read_collections(
+                self._target, {key: target_types[key] for key in old}, sizes
+            )
+            stale = self._stale(old, new)
+            self._notes.write({each.key: Note() for each in stale})
+            existing = [each.key for each in stale if each.key in new]
+            checked(self._target.ask_all([("UNLINK", key) for key in existing]))
+            self._write_small([each for each in stale if not each.first.cursor])
+            for each in stale:
+                if each.first.cursor:
+                    self._write_large(each)
+
+        for batch in key_batches(list(types), sizes):
+            self._report.leave_refused(copy_batch, batch)
+
+    def _stale(
+        self, old: Mapping[bytes, Collection], new: Mapping[bytes, Collection]
+    ) -> Sequence[Collection]:
+        """Return the source's collections that must, and may, be written."""
+        notes = self._notes.of(list(old))
+        stale, adopted = [], {}
+        for key, collection in old.items():
+            note = notes.get(key)
+            if key not in new or (note is not None and note.half_done):
+                stale.append(collection)
+                continue
+            existing = new[key].fingerprint()
+            if existing == collection.content(self._pages(collection)).fingerprint():
+                if note is None or note.target != existing:
+                    adopted[key] = Note(existing, existing)
+            elif self._replace or (note and is_as_noted(existing, note.target)):
+                stale.append(collection)
+            else:
+                self._report.leave(key, CHANGED)
+        self._notes.write(adopted)
+        return stale
+
+    def _pages(self, collection: Collection) -> Iterator[Page]:
+        """Yield the source's pages as the target can hold them."""
+        is_reported = False
+        for page in collection.pages():
+            if not page.field_expiries or self._target.has_field_expiry:
+                yield page
+                continue
+            if not is_reported:
+                self._report.omit(collection.key, _NO_FIELD_EXPIRY)
+                is_reported = True
+            yield Page(page.members, page.cursor)
+
+    def _write_small(self, collections: Sequence[Collection]) -> None:
+        """Write collections of one page, all in one pipeline."""
+        pages = [next(self._pages(each)) for each in collections]
+        requests = [
+            [*_additions(each, page), *_expiry(each)]
+            for each, page in zip(collections, pages, strict=True)
+        ]
+        replies = iter(self._target.ask_all(chain.from_iterable(requests)))
+        written = {}
+        for each, page, sent in zip(collections, pages, requests, strict=True):
+            try:
+                checked(list(islice(replies, len(sent))))
+            except ReplyError as error:
+                self._report.leave(each.key, f"the target refused it: {error}")
+            else:
+                fingerprint = each.content([page]).fingerprint()
+                written[each.key] = Note(fingerprint, fingerprint)
+        self._notes.write(written)
+        self._report.count("values written", len(written))
+
+    def _write_large(self, collection: Collection) -> None:
+        key, content = collection.key, Content(collection)
+        for page in self._pages(collection):
+            checked(self._target.ask_all(_additions(collection, page)))
+            content.add(page)
+            self._report.count("members written", len(page.members))
+        requests = [*_expiry(collection), (_LENGTH[collection.kind], key)]
+        fingerprint = content.fingerprint()
+        if checked(self._target.ask_all(requests))[-1] != content.count:
+            # The scan returned a member twice, or some have expired.
+            found = read_collections(self._target, {key: collection.kind}, {})
+            fingerprint = found[key].fingerprint() if found else fingerprint
+        self._notes.write({key: Note(fingerprint, fingerprint)})
+        self._report.count("values written")
+
+
+def _additions(collection: Collection, page: Page) -> Iterator[Request]:
+    if page.members:
+        yield _ADD[collection.kind], collection.key, *chain.from_iterable(page.members)
+    by_time = defaultdict(list)
+    for name, expire_ms in page.field_expiries.items():
+        by_time[expire_ms].append(name)
+    for expire_ms, names in by_time.items():
+        yield "HPEXPIREAT", collection.key, expire_ms, "FIELDS", len(names), *names
+
+
+def _expiry(collection: Collection) -> Iterator[Request]:
+    if collection.expire_ms >= 0:
+        yield "PEXPIREAT", collection.key, collection.expire_ms

@@ -1,0 +1,3 @@
+from tests.cli.test_copying_limits import pair
+
+__all__ = ["pair"]
