@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from felixresp.client.errors import ReplyError
 from felixresp.client.reply_maps import read_map
 
 # A request for just the server's time. A user who may inspect queues does not always
@@ -84,6 +85,27 @@ class Stream:
 
 
 @dataclass(frozen=True, slots=True)
+class ListQueue:
+    key: bytes = b""
+    length: int = 0
+    added_rate: float = 0.0
+    removed_rate: float = 0.0
+    blocked: int = 0  # Workers in a blocking pop.
+
+
+@dataclass(frozen=True, slots=True)
+class Lists:
+    """The totals over all lists that match, and one page of them."""
+
+    count: int = 0
+    length: int = 0
+    added_rate: float = 0.0
+    removed_rate: float = 0.0
+    blocked: int = 0
+    rows: Sequence[ListQueue] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Overview:
     now: int = 0
     streams: int = 0
@@ -100,6 +122,7 @@ class Overview:
     rows: Sequence[Stream] = ()
     worst: Sequence[Stream] = ()  # The streams that need attention.
     scheduled: int = 0
+    lists: Lists = Lists()
 
     @property
     def to_look_at(self) -> int:
@@ -110,6 +133,11 @@ class Overview:
 def exactly(name: bytes) -> bytes:
     """Escape a name as a MATCH pattern that matches only that name."""
     return _GLOB_CHARACTERS.sub(rb"\\\g<0>", name)
+
+
+def lacks_lists(error: ReplyError) -> bool:
+    """Whether this answer to XOVERVIEW ... LISTS is that of a server without lists."""
+    return "syntax error" in str(error)
 
 
 def read_overview(reply: Any) -> Overview:

@@ -121,6 +121,15 @@ class Backups(Protocol):
         ...
 
 
+class Blocked(Protocol):
+    """The clients that are blocked on keys."""
+
+    @property
+    def keys(self) -> Mapping[tuple[int, bytes], object]: ...
+
+    def poppers(self, db: int, key: bytes) -> int: ...
+
+
 class Server(Protocol):
     """The interface that handlers need from the running server."""
 
@@ -168,6 +177,9 @@ class Server(Protocol):
         """Return the client's CLIENT LIST line, without newline. ``request`` is the
         client's current command, given only for the calling client."""
         ...
+
+    @property
+    def waiters(self) -> Blocked: ...
 
     def unblock(self, client_id: int, *, error: bool) -> bool:
         """Unblock another client; return False if it was not blocked."""

@@ -106,17 +106,22 @@ def findings(overview: Overview) -> Sequence[Finding]:
 
 def headline(overview: Overview) -> str:
     """Summarize how many queues need attention."""
+    if not overview.streams and (lists := overview.lists).count:
+        return f"{counted(lists.count, 'list')}, with {counted(lists.length, 'job')}"
     if not overview.streams:
         return "No queues yet"
+    queues = counted_streams(overview)
     if overview.streams == 1:
-        return (
-            "1 queue needs attention" if overview.to_look_at else "1 queue is healthy"
-        )
-    queues = counted(overview.streams, "queue")
+        return f"{queues} {'needs attention' if overview.to_look_at else 'is healthy'}"
     if not overview.to_look_at:
         return f"All {queues} are healthy"
     verb = "needs" if overview.to_look_at == 1 else "need"
     return f"{number(overview.to_look_at)} of {queues} {verb} attention"
+
+
+def counted_streams(overview: Overview) -> str:
+    """Count the queues that have a state: beside lists, they are called streams."""
+    return counted(overview.streams, "stream" if overview.lists.count else "queue")
 
 
 def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:

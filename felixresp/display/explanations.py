@@ -75,7 +75,8 @@ def _without_history(
         text = f"The job is due at {due(story.until, now)}, and then gets a new ID."
         return "Scheduled", f"{text} Until then, XDEL cancels it."
     if story.state == "new":
-        why = _waits_for(story, blocked_by)
+        key = f"Its key is “{printable(story.key)}”." if story.key else ""
+        why = _waits_for(story, blocked_by) or key
         return "New", f"The job has not been delivered yet. {why}".rstrip()
     return "Done", "Acknowledged, discarded or skipped. Its history is not kept."
 

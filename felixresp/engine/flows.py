@@ -1,7 +1,7 @@
-"""How many elements passed through the lists that have been emptied, by key.
+"""How many elements entered and left each list in the last two minutes, by key.
 
 A queue whose workers keep up is created and dropped for every job, so its counts must
-outlive the value. They are not stored.
+outlive the value. They are not stored. Minutes are numbered as in Rates.
 """
 
 from __future__ import annotations
@@ -14,29 +14,49 @@ _KEY_BYTES_MAX: Final = 512
 
 
 class Flow:
-    __slots__ = ("popped", "pushed")
+    """The counts of ``minute``, and of the minute before it."""
+
+    __slots__ = ("minute", "popped", "popped_before", "pushed", "pushed_before")
 
     def __init__(self) -> None:
-        self.pushed = self.popped = 0
+        self.minute = self.pushed = self.popped = 0
+        self.pushed_before = self.popped_before = 0
+
+    def add(self, minute: int, pushed: int, popped: int) -> None:
+        if minute > self.minute:
+            is_next = minute == self.minute + 1
+            self.pushed_before = self.pushed if is_next else 0
+            self.popped_before = self.popped if is_next else 0
+            self.minute, self.pushed, self.popped = minute, 0, 0
+        if minute == self.minute:
+            self.pushed += pushed
+            self.popped += popped
 
 
 class Flows:
-    """A key's totals are its Flow here plus the counts of its present list."""
+    """A list counts one minute itself, and adds that here when it is dropped or changes
+    in a later minute."""
 
     def __init__(self) -> None:
-        # By database and key; the one that was emptied longest ago is first.
+        # By database and key; the one that was added to longest ago is first.
         self.by_key: OrderedDict[tuple[int, bytes], Flow] = OrderedDict()
 
-    def add(self, db: int, key: bytes, pushed: int, popped: int) -> None:
+    def add(self, db: int, key: bytes, minute: int, pushed: int, popped: int) -> None:
         location = db, key
         flow = self.by_key.get(location)
         if flow is not None:
             self.by_key.move_to_end(location)
-        elif popped and len(key) <= _KEY_BYTES_MAX:
+        elif len(key) <= _KEY_BYTES_MAX:
             flow = self.by_key[location] = Flow()
             if len(self.by_key) > _KEYS_MAX:
                 self.by_key.popitem(last=False)
         else:
             return
-        flow.pushed += pushed
-        flow.popped += popped
+        flow.add(minute, pushed, popped)
+
+    def keys(self, db: int) -> list[bytes]:
+        return [location[1] for location in self.by_key if location[0] == db]
+
+    def forget(self, db: int) -> None:
+        for key in self.keys(db):
+            del self.by_key[db, key]

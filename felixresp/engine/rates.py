@@ -105,11 +105,16 @@ class Rates:
         counts = self._counts.get(number)
         return counts.end * MINUTE_MS if counts else 0
 
+    def weight(self, minute: int, now_ms: int) -> float:
+        """Return the part of a minute that lies within the last 60 seconds."""
+        if minute == self.minute - 1:
+            return max(MINUTE_MS - (now_ms - self.end_ms), 0) / MINUTE_MS
+        return 1.0 if minute == self.minute else 0.0
+
     def per_second(self, number: int, since: int, now_ms: int) -> float:
         """Return the rate over a sliding window of 60 seconds.
 
         ``since`` is the count since ``end_ms``. The previous minute is weighted by the
         part of it that is still in the window.
         """
-        left_ms = max(MINUTE_MS - (now_ms - self.end_ms), 0)
-        return (since + self.last(number) * left_ms / MINUTE_MS) / 60
+        return (since + self.last(number) * self.weight(self.minute - 1, now_ms)) / 60

@@ -31,6 +31,7 @@ from felixresp.engine.changes import (
     Swapped,
 )
 from felixresp.engine.collection_changes import Edited
+from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.group import Group
@@ -139,10 +140,10 @@ class Waiters:
         return sum(key.queues.keys() != {None} for key in self.keys.values())
 
     def poppers(self, db: int, key: bytes) -> int:
-        """The number of clients that wait to pop from this key."""
+        """The number of clients that wait to pop from a list at this key."""
         blocked_key = self.keys.get((db, key))
         queues = blocked_key.queues.get(None, ()) if blocked_key is not None else ()
-        return sum([queue.length for queue in queues if queue.pops is not None])
+        return sum([queue.length for queue in queues if queue.pops is ListValue])
 
     def park(
         self, connection: Connection, request: list[bytes], block: Block

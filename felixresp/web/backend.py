@@ -25,6 +25,7 @@ from redis.exceptions import (
 
 from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
+from felixresp.client.overview import lacks_lists
 from felixresp.client.url import ServerUrl
 
 _POOL_SIZE = 4  # Concurrent requests per user.
@@ -115,6 +116,15 @@ class Backend:
             raise ReplyError(str(error)) from None
         except (RedisError, OSError) as error:  # TimeoutError is an OSError.
             raise Unreachable(str(error)) from None
+
+    async def ask_overview(self, *options: Arg) -> Any:
+        """Run XOVERVIEW with lists, unless the server is too old to have them."""
+        try:
+            return await self.ask("XOVERVIEW", *options, "LISTS")
+        except ReplyError as error:
+            if not lacks_lists(error):
+                raise
+        return await self.ask("XOVERVIEW", *options)
 
     async def authenticate(self) -> None:
         """Raise SignedOut if the server rejects the credentials."""

@@ -92,15 +92,19 @@ _STREAM_GAUGES: Sequence[_Spec] = (
     ("next_due_timestamp_seconds", "next_due", 1e-3, "Next due time; 0 for none."),
     ("max_backlog_entries", "max_backlog", 1, "MAX-BACKLOG; 0 for no limit."),
 )
+_LIST_GAUGES: Sequence[_Spec] = (
+    ("elements", "length", 1, "Elements that wait."),
+    ("added_per_second", "added_rate", 1, "Elements added, over the last minute."),
+    ("removed_per_second", "removed_rate", 1, "Elements taken, over the last minute."),
+    ("blocked_workers", "blocked", 1, "Clients in a blocking pop, once for each key."),
+)
 
 
-def requests(match: str = "") -> Sequence[Sequence[str]]:
-    """Return the commands whose replies exposition() needs. Streams that match
-    ``match`` get their own series even when healthy."""
-    commands = (("INFO",), ("XOVERVIEW", "COUNT", str(WORST)))
-    if not match:
-        return commands
-    return (*commands, ("XOVERVIEW", "MATCH", match, "COUNT", str(NAMED_MAX)))
+def overview_options(match: str = "") -> Sequence[Sequence[str]]:
+    """Return the options of the XOVERVIEW replies that exposition() needs after INFO's.
+    Queues that match ``match`` get their own series even when healthy."""
+    worst = "COUNT", str(WORST)
+    return [worst, ("MATCH", match, "COUNT", str(NAMED_MAX))] if match else [worst]
 
 
 def exposition(replies: Sequence[Any], accept: str = "") -> tuple[bytes, str]:
@@ -224,6 +228,15 @@ def _of_queues(overviews: Sequence[Overview]) -> Iterator[Metric]:
     groups = _groups(streams)
     yield from _of_groups(groups)
     yield from _of_limits(groups)
+    yield from _of_lists(overviews)
+
+
+def _of_lists(overviews: Sequence[Overview]) -> Iterator[Metric]:
+    totals = overviews[0].lists
+    rows = {(_label(row.key),): row for each in overviews for row in each.lists.rows}
+    yield _gauge("lists", "Lists, including empty ones in use.", totals.count)
+    yield from _gauges("lists", _LIST_GAUGES, [], {(): totals})
+    yield from _gauges("list", _LIST_GAUGES, ["list"], rows)
 
 
 def _of_streams(streams: Mapping[str, Stream]) -> Iterator[Metric]:

@@ -7,20 +7,23 @@ from aiohttp import web
 from felixresp.client.errors import ReplyError
 from felixresp.web.backend import SignedOut, Unreachable
 from felixresp.web.login import Login
-from felixresp.web.metrics import exposition, requests
+from felixresp.web.metrics import exposition, overview_options
 
 
 class MetricsEndpoint:
     def __init__(self, login: Login, match: str) -> None:
         """Streams that match ``match`` always get their own series."""
         self._login = login
-        self._requests = requests(match)
+        self._overviews = overview_options(match)
 
     async def metrics(self, request: web.Request) -> web.Response:
         replies = []
         try:
             async with self._login.basic_auth(request) as server:
-                replies = [await server.ask(*arguments) for arguments in self._requests]
+                replies = [await server.ask("INFO")]
+                replies += [
+                    await server.ask_overview(*each) for each in self._overviews
+                ]
         except SignedOut:
             headers = {"WWW-Authenticate": 'Basic realm="felixresp"'}
             return web.Response(

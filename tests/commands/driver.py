@@ -38,6 +38,7 @@ from felixresp.engine.keys.due_entries import append_due
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node
 from felixresp.protocol.reply import Error
+from felixresp.server.blocking import Waiters
 from felixresp.system.time_zones import find_zone
 
 from .decode import plain
@@ -81,6 +82,7 @@ class FakeServer:
     shelf: dict[Node, tuple[bytes, bytes]] = field(default_factory=dict)
     users_file: FakeFile = field(default_factory=FakeFile)
     channels: Channels = field(default_factory=Channels)
+    waiters: Waiters = field(default_factory=Waiters)
     tracker: Tracker = field(default_factory=lambda: Tracker([], {}))
     scripting: Scripting = field(default_factory=lambda: Scripting(COMMANDS))
     monitors: Mapping[int, Client] = field(default_factory=dict)

@@ -106,8 +106,8 @@ def test_any_name_is_a_label() -> None:
 
 
 def test_what_is_asked() -> None:
-    assert [words[0] for words in metrics.requests()] == ["INFO", "XOVERVIEW"]
-    assert "mail*" in metrics.requests("mail*")[2]
+    assert len(metrics.overview_options()) == 1
+    assert "mail*" in metrics.overview_options("mail*")[1]
 
 
 @pytest.mark.parametrize("accept", ["", "application/openmetrics-text;version=1.0.0"])

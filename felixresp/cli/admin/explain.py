@@ -10,7 +10,8 @@ from dataclasses import dataclass
 
 from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
-from felixresp.cli.admin.queue_tables import group_lines
+from felixresp.cli.admin.overview_request import ask_overview
+from felixresp.cli.admin.queue_tables import group_lines, list_table
 from felixresp.cli.admin.stream_details import (
     ask_timetable,
     setting_lines,
@@ -23,7 +24,7 @@ from felixresp.cli.output.terminal import Terminal
 from felixresp.client.connection import Client, checked
 from felixresp.client.details import Description, Position, Worker
 from felixresp.client.errors import FatalError
-from felixresp.client.overview import Group, Stream, exactly, read_overview
+from felixresp.client.overview import Group, Lists, Stream, exactly
 from felixresp.client.reply_maps import read_map
 from felixresp.client.timetable import Timetable
 from felixresp.display.diagnosis import finding
@@ -81,7 +82,7 @@ class Explained:
 def parser() -> ArgumentParser:
     command = Parser(prog="felixresp explain")
     describe(command, _DESCRIPTION, _EPILOG)
-    command.add_argument("key", help="name of the queue (the stream's key)")
+    command.add_argument("key", help="name of the queue (its key)")
     command.add_argument(
         "group", nargs="?", help="name of the consumer group (default: every group)"
     )
@@ -98,7 +99,9 @@ def _run(server: Client, args: Namespace) -> int:
     if args.id is not None:
         return show_entry(server, args)
     key = os.fsencode(args.key)
-    overview = read_overview(server.ask("XOVERVIEW", "MATCH", exactly(key)))
+    overview = ask_overview(server, "MATCH", exactly(key))
+    if overview.lists.rows:
+        return _show_list(args, overview.lists)
     if not overview.rows:
         msg = f"there is no queue {printable(key)}"
         raise FatalError(msg)
@@ -112,6 +115,15 @@ def _run(server: Client, args: Namespace) -> int:
         return show_entry(server, args)
     for line in _lines(server, args, stream, overview.now):
         print(line)
+    return 0
+
+
+def _show_list(args: Namespace, lists: Lists) -> int:
+    if args.group is not None:
+        msg = f"{printable(lists.rows[0].key)} is a list, which has no groups or IDs"
+        raise FatalError(msg)
+    lines = [json_line(lists.rows[0])] if args.json else list_table(Terminal(), lists)
+    print(*lines, sep="\n")
     return 0
 
 

@@ -6,8 +6,14 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
-from felixresp.client.overview import Group, Overview, Stream
-from felixresp.display.diagnosis import Finding, Severity, badge, headline
+from felixresp.client.overview import Group, ListQueue, Lists, Overview, Stream
+from felixresp.display.diagnosis import (
+    Finding,
+    Severity,
+    badge,
+    counted_streams,
+    headline,
+)
 from felixresp.display.escaping import printable, shell_quoted, wrapped
 from felixresp.display.formatting import age, counted, number, rate, timestamp
 from felixresp.display.scheduling import held_by, limit_notes, stream_notes
@@ -33,10 +39,45 @@ def lines(
     if notes := list(_notes(terminal, overview, found)):
         yield ""
         yield from notes
-    if len(overview.rows) < overview.matching:
-        counts = f"{number(len(overview.rows))} of {number(overview.matching)}"
+    yield from _showing(len(overview.rows), overview.matching, is_all=is_all)
+    if overview.lists.rows:
+        yield ""
+        yield from list_table(terminal, overview.lists)
+        yield from _showing(
+            len(overview.lists.rows), overview.lists.count, is_all=is_all
+        )
+
+
+def _showing(shown: int, total: int, *, is_all: bool) -> Iterator[str]:
+    if shown < total:
+        counts = f"{number(shown)} of {number(total)}"
         yield ""
         yield f"Showing {counts}{'.' if is_all else '; --all shows every queue.'}"
+
+
+def list_table(terminal: Terminal, lists: Lists) -> Iterator[str]:
+    columns = (
+        Column("List", is_name=True),
+        Column("Length"),
+        Column("In/s", drop_order=2),
+        Column("Out/s", drop_order=1),
+        Column("Blocked workers", drop_order=3),
+    )
+    named: list[tuple[str, ListQueue | Lists]]
+    named = [(printable(one.key), one) for one in lists.rows]
+    if lists.count > 1:
+        named.append((f"all {counted(lists.count, 'list')}", lists))
+    rows = [
+        (
+            name,
+            number(one.length),
+            rate(one.added_rate),
+            rate(one.removed_rate),
+            number(one.blocked),
+        )
+        for name, one in named
+    ]
+    yield from terminal.table(columns, rows)
 
 
 def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator[str]:
@@ -142,7 +183,7 @@ def _figures(group: Group, added: str) -> Sequence[str]:
 def _totals(overview: Overview) -> Sequence[str]:
     return (
         "",
-        f"all {counted(overview.streams, 'queue')}",
+        f"all {counted_streams(overview)}",
         "",
         "",
         number(overview.waiting),

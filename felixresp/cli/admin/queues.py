@@ -8,13 +8,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from felixresp.cli.admin import invocation, queue_tables
+from felixresp.cli.admin.overview_request import ask_overview
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
 from felixresp.client.connection import Arg, Client
 from felixresp.client.details import Reason
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.overview import Overview, Stream, read_overview
+from felixresp.client.overview import ListQueue, Overview, Stream
 from felixresp.client.reply_maps import read_map
 from felixresp.display.diagnosis import BADGES, Finding, finding, findings
 from felixresp.display.escaping import printable, truncate
@@ -154,11 +155,13 @@ class _View:
     def lines(self) -> Sequence[str]:
         args = self._args
         overview = self._ask()
+        if args.state:  # Lists have no state.
+            overview = replace(overview, lists=replace(overview.lists, rows=()))
         self._last_ms = overview.now
         self.status = _EXIT_NEEDS_ATTENTION if overview.to_look_at else 0
         if args.json:
             return [json_line(overview)]
-        if args.match and not overview.streams:
+        if args.match and not overview.streams and not overview.lists.count:
             return [f"No queue matches {printable(os.fsencode(args.match))}"]
         found = [self._with_reason(one, overview.now) for one in findings(overview)]
         lines = queue_tables.lines(self.terminal, overview, found, is_all=args.all)
@@ -173,7 +176,7 @@ class _View:
 
     def _ask(self) -> Overview:
         args = self._args
-        arguments: list[Arg] = ["XOVERVIEW", "SORT", _SORTS[args.sort]]
+        arguments: list[Arg] = ["SORT", _SORTS[args.sort]]
         arguments += ["WORST", self._findings_max]
         if args.match:
             arguments += ["MATCH", os.fsencode(args.match)]
@@ -186,18 +189,21 @@ class _View:
             arguments += ["STATE", _STATES[args.state]]
         if args.all:
             return self._all_pages(arguments)
-        return read_overview(self._server.ask(*arguments, "COUNT", args.count))
+        return ask_overview(self._server, *arguments, "COUNT", args.count)
 
     def _all_pages(self, arguments: Sequence[Arg]) -> Overview:
         # Keyed by stream, as a row may move to another page between requests.
         rows: dict[bytes, Stream] = {}
+        lists: dict[bytes, ListQueue] = {}
         for skip in range(0, _SKIP_MAX + 1, _PAGE):
-            page = self._server.ask(*arguments, "SKIP", skip, "COUNT", _PAGE)
-            overview = read_overview(page)
+            page = "SKIP", skip, "COUNT", _PAGE
+            overview = ask_overview(self._server, *arguments, *page)
+            lists |= {row.key: row for row in overview.lists.rows}
             rows |= {row.key: row for row in overview.rows}
-            if len(overview.rows) < _PAGE:
+            if max(len(overview.rows), len(overview.lists.rows)) < _PAGE:
                 break
-        return replace(overview, rows=list(rows.values()))
+        all_lists = replace(overview.lists, rows=list(lists.values()))
+        return replace(overview, rows=list(rows.values()), lists=all_lists)
 
     def _with_reason(self, found: Finding, now: int) -> Finding:
         """Add the top failure reason to a finding, if the user may read it."""

@@ -1,4 +1,4 @@
-"""XOVERVIEW: every stream with its groups, worst first.
+"""XOVERVIEW: every stream with its groups, worst first, and on request every list.
 
 There may be a million keys, so the command runs incrementally and other clients are
 served between steps. The first pass keeps only each stream's sort key; the rows of the
@@ -7,10 +7,11 @@ requested page are computed again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Generator, Iterator, Sequence
+from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from heapq import merge, nsmallest
 from itertools import islice
+from typing import Generic, TypeVar
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
@@ -18,9 +19,16 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.glob import Match, matcher, only_match
 from felixresp.commands.groups.held_by import held_by
 from felixresp.commands.groups.paging import read_count, read_skip
+from felixresp.commands.groups.xoverview_lists import (
+    ListRow,
+    keys_in_use,
+    list_order,
+    list_row,
+)
 from felixresp.commands.groups.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.row import Row
+from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
 from felixresp.engine.groups.stats.holds import hold_of
@@ -37,10 +45,12 @@ _ATTENTION, _DEAD = b"look", b"dead"
 
 _KEYS = 100  # Keys per scan step, which costs as much as ten groups.
 _SORTED = 1000  # Rows sorted per batch.
+_PACKED_MAX = 1000  # A short list is measured by counting its elements.
 
 _Pair = tuple[bytes, Reply]
+_Item = TypeVar("_Item")
 # Keys are unique, so streams are never compared.
-_Ranked = tuple[tuple[float, ...], bytes, Stream]
+_Ranked = tuple[tuple[float, ...], bytes, _Item]
 
 
 # The sort key of each SORT column, ascending. The stream's key breaks ties.
@@ -66,10 +76,13 @@ class _Options:
     count: int = _COUNT
     worst: int = 0
     hour: bool = False
+    lists: bool = False
 
     def read(self, option: bytes, args: Args) -> None:
         if option == b"HOUR":
             self.hour = True
+        elif option == b"LISTS":
+            self.lists = True
         elif option == b"MATCH":
             pattern = args.bytes()
             self.matches, self.key = matcher(pattern), only_match(pattern)
@@ -111,16 +124,16 @@ def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
     return run_incrementally(_Overview(ctx, options).run())
 
 
-class _TopK:
-    """Incrementally select the first ``count`` streams in a sort order (top-k)."""
+class _TopK(Generic[_Item]):
+    """Incrementally select the first ``count`` items in a sort order (top-k)."""
 
-    def __init__(self, sort: bytes, count: int) -> None:
-        self._order, self._count = _ORDERS[sort], count
-        self._runs: list[list[_Ranked]] = []  # Sorted runs of at most ``count`` items.
-        self._new: list[_Ranked] = []
+    def __init__(self, count: int) -> None:
+        self._count = count
+        self._runs: list[list[_Ranked[_Item]]] = []  # Sorted, of ``count`` at most.
+        self._new: list[_Ranked[_Item]] = []
 
-    def add(self, row: StreamRow) -> None:
-        self._new.append((self._order(row), row.stream.key, row.stream))
+    def add(self, order: tuple[float, ...], key: bytes, item: _Item) -> None:
+        self._new.append((order, key, item))
 
     def compact(self) -> Iterator[int]:
         if len(self._new) >= _SORTED:
@@ -128,9 +141,9 @@ class _TopK:
             if sum(map(len, self._runs)) > 2 * (self._count + _SORTED):
                 self._runs = [(yield from self.ranked())]
 
-    def ranked(self) -> Generator[int, None, list[_Ranked]]:
+    def ranked(self) -> Generator[int, None, list[_Ranked[_Item]]]:
         self._sort_new()
-        found: list[_Ranked] = []
+        found: list[_Ranked[_Item]] = []
         for item in islice(merge(*self._runs), self._count):
             found.append(item)
             if len(found) % _KEYS == 0:
@@ -152,11 +165,20 @@ class _Overview:
         self._ctx = ctx
         self._matching = 0
         self._sums, self._added, self._finished = Sums(), Hours(), Hours()
+        self._lists = _TopK[ListRow](options.skip + options.count)
+        self._list_count, self._list_sums = 0, ListRow()
 
     def run(self) -> Steps:
         options = self._options
-        page = _TopK(options.sort, options.skip + options.count)
-        worst = _TopK(b"state", options.worst)
+        page = _TopK[Stream](options.skip + options.count)
+        worst = _TopK[Stream](options.worst)
+        # The scan leaves these out, as they may come and go while it runs.
+        in_use: dict[bytes, None] = {}
+        if options.lists and options.key is not None:
+            in_use[options.key] = None
+        elif options.lists:
+            in_use = yield from keys_in_use(self._ctx)
+        yield from self._add_lists(in_use)
         cursor, more = 0, True
         while more:
             cursor, keys = self._next_keys(cursor)
@@ -168,9 +190,12 @@ class _Overview:
                 self._count(row)
                 if options.accepts(row):
                     self._matching += 1
-                    page.add(row)
+                    page.add(_ORDERS[options.sort](row), stream.key, stream)
                 if options.worst and row.needs_attention:
-                    worst.add(row)
+                    worst.add(_ORDERS[b"state"](row), stream.key, stream)
+            if options.lists:
+                lists = filter(self._is_list, keys)
+                yield from self._add_lists([key for key in lists if key not in in_use])
             yield from page.compact()
             yield from worst.compact()
         reply = [
@@ -180,9 +205,40 @@ class _Overview:
         if options.worst:
             reply.append((b"worst", (yield from self._rows(worst))))
         reply.append((b"scheduled", self._sums.scheduled))
+        if options.lists:
+            reply.append((b"lists", (yield from self._show_lists())))
         return Map(tuple(reply))
 
-    def _rows(self, top: _TopK, skip: int = 0) -> Steps:
+    def _is_list(self, key: bytes) -> bool:
+        return isinstance(self._keyspace.get(self._db, key), ListValue)
+
+    def _add_lists(self, keys: Iterable[bytes]) -> Iterator[int]:
+        """Count and rank the lists that match and that the user may read."""
+        ctx, matches = self._ctx, self._options.matches
+        order = list_order(self._options.sort)
+        for key in keys:
+            user, cost = ctx.server.users.effective_user(ctx.client), 1
+            is_shown = (
+                (matches is None or matches(key)) and user and user.may_see(_NAME, key)
+            )
+            if is_shown and (row := list_row(ctx, key)):
+                self._list_count += 1
+                self._list_sums = self._list_sums.plus(row)
+                self._lists.add(order(row), key, row)
+                cost += min(row.length, _PACKED_MAX) // _KEYS
+            yield cost
+            yield from self._lists.compact()
+
+    def _show_lists(self) -> Steps:
+        rows: list[bytes] = []
+        for _, key, row in (yield from self._lists.ranked())[self._options.skip :]:
+            pairs = (b"key", key), *row.pairs()
+            rows.append(encode(Map(pairs), self._ctx.client.resp))
+            yield 1
+        totals = (b"count", self._list_count), *self._list_sums.pairs()
+        return Map((*totals, (b"rows", Entries(len(rows), rows))))
+
+    def _rows(self, top: _TopK[Stream], skip: int = 0) -> Steps:
         rows: list[bytes] = []  # Encoded right away, as there may be many.
         for _, _, stream in (yield from top.ranked())[skip:]:
             if stream.ledger.holds(stream):
@@ -310,7 +366,7 @@ class _Overview:
 
 ROWS: tuple[Row, ...] = (
     Row("XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
-        " [COUNT count] [WORST count] [HOUR]",
+        " [COUNT count] [WORST count] [HOUR] [LISTS]",
         xoverview, -1, "readonly @stream @consume", None,
         "stream", "0.1.0", "O(N) where N is the number of keys and groups",
         "Every stream with its groups, those that need a look first."),

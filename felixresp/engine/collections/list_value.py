@@ -48,13 +48,14 @@ class ListValue(Collection):
     TYPE: ClassVar[bytes] = b"list"
     EVENT_CLASS: ClassVar[str] = "l"
     TAG: ClassVar[int] = 3
-    __slots__ = ("_elements", "_packed", "popped", "pushed")
+    __slots__ = ("_elements", "_packed", "minute", "popped", "pushed")
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
         super().__init__(ledger, number, db, key)
         self._packed = b""
         self._elements: Elements | None = None  # None while packed.
-        self.pushed = self.popped = 0  # Not stored; see Flows.
+        # The elements that entered and left in one minute. Not stored; see Flows.
+        self.minute = self.pushed = self.popped = 0
 
     def elements(self) -> Elements:
         """Return the elements, to be read until another collection is opened."""
@@ -81,16 +82,20 @@ class ListValue(Collection):
     def length(self) -> int:
         return self.elements().length
 
+    def peek_length(self) -> int:
+        """Like length(), but leave a packed list packed."""
+        elements = self._elements
+        return len(unpack_words(self._packed)) if elements is None else elements.length
+
     def apply(self, op: int, words: list[bytes]) -> int:
         """Return the new length. SET and INSERT raise NotResident."""
         elements = self.elements()
+        before = elements.length
         if op <= PUSH_RIGHT:
             elements.push(op == PUSH_LEFT, words)
-            self.pushed += len(words)
         elif op <= POP_RIGHT:
             count = int(words[0]) if words else 1
             elements.cut(op == POP_LEFT, count)
-            self.popped += count
         elif op == TRIM:
             for left, word in ((True, words[0]), (False, words[1])):
                 if word != b"0":
@@ -99,11 +104,28 @@ class ListValue(Collection):
             elements.remove(_little_endian(array("Q", words[0])))
         else:
             elements.put(int(words[0]), words[1], op == SET)
+        self._count(elements.length - before)
         return elements.length
+
+    def _count(self, growth: int) -> None:
+        minute = self.ledger.rates.minute
+        if minute != self.minute:
+            if self.minute == minute - 1:
+                self._save_counts()
+            self.minute, self.pushed, self.popped = minute, 0, 0
+        if growth > 0:
+            self.pushed += growth
+        else:
+            self.popped -= growth
+
+    def _save_counts(self) -> None:
+        flows = self.ledger.upkeep.flows
+        flows.add(self.db, self.key, self.minute, self.pushed, self.popped)
 
     def release(self) -> None:
         upkeep = self.ledger.upkeep
-        upkeep.flows.add(self.db, self.key, self.pushed, self.popped)
+        if self.popped:  # Otherwise the list was deleted, not worked off.
+            self._save_counts()
         self._packed = b""
         if self._elements is not None and self.has_parts():
             upkeep.large.pop(self, None)

@@ -51,6 +51,7 @@ def flush(keyspace: Keyspace, db: int) -> None:
         change = Flushed(keyspace, db, keyspace.databases[db])
         apply_flushed(change)
         keyspace.ledger.changes.append(change)
+    keyspace.ledger.upkeep.flows.forget(db)
 
 
 def apply_flushed(change: Flushed) -> None:

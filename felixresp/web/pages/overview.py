@@ -47,7 +47,9 @@ async def overview(visit: Visit) -> Page:
     arguments += ["MATCH", containing(search)] if search else []
     arguments += ["STATE", state_filter] if state_filter else []
     arguments += [] if search or state_filter or skip else ["WORST", _FINDINGS]
-    found = read_overview(await visit.ask("XOVERVIEW", *arguments))
+    found = read_overview(await visit.session.server.ask_overview(*arguments))
+    # One pager turns the pages of both tables.
+    total = max(found.matching, 0 if state_filter else found.lists.count)
     return Page(
         "overview.html",
         {
@@ -55,11 +57,13 @@ async def overview(visit: Visit) -> Page:
             "alarm": any(found.states.get(state) for state in _ALARM_STATES),
             "headline": _headline(found, search),
             "findings": await _findings(visit, found),
+            "lists": () if state_filter else found.lists.rows,  # Lists have no state.
             "search": search,
             "state_filter": state_filter,
             "sort": sort,
             "skip": skip,
-            "last": min(found.matching, SKIP_MAX),
+            "last": min(total, SKIP_MAX),
+            "total": total,
             "rows": ROWS,
         },
         found.now,
@@ -68,7 +72,7 @@ async def overview(visit: Visit) -> Page:
 
 
 def _headline(found: Overview, search: str) -> str:
-    if search and not found.streams:
+    if search and not found.streams and not found.lists.count:
         return f"No queue has “{search}” in its name"
     return headline(found)
 

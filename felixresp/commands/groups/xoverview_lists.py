@@ -1,0 +1,90 @@
+"""The lists of XOVERVIEW LISTS: their rows and totals.
+
+An empty list has no key. It is still a queue while workers block on it, or while its
+rates are above 0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator
+from typing import NamedTuple
+
+from felixresp.commands.context import Context
+from felixresp.engine.collections.list_value import ListValue
+from felixresp.engine.rates import DIGITS
+from felixresp.protocol.reply import Reply
+
+_KEYS_PER_UNIT = 50  # Checking this many keys costs one unit of work, like one group.
+
+
+class ListRow(NamedTuple):
+    length: int = 0
+    added_rate: float = 0.0
+    removed_rate: float = 0.0
+    blocked: int = 0
+
+    def plus(self, other: ListRow) -> ListRow:
+        return ListRow(
+            self.length + other.length,
+            self.added_rate + other.added_rate,
+            self.removed_rate + other.removed_rate,
+            self.blocked + other.blocked,
+        )
+
+    def pairs(self) -> Iterator[tuple[bytes, Reply]]:
+        yield b"length", self.length
+        yield b"added-rate", round(self.added_rate, DIGITS)
+        yield b"removed-rate", round(self.removed_rate, DIGITS)
+        yield b"blocked", self.blocked
+
+
+def list_order(sort: bytes) -> Callable[[ListRow], tuple[float, ...]]:
+    """Return the sort key for a SORT column. For those that lists lack, the ones in use
+    come first, so that lists that are no queues do not hide them."""
+    orders: dict[bytes, Callable[[ListRow], tuple[float, ...]]] = {
+        b"key": lambda _: (),
+        b"waiting": lambda row: (-row.length, -row.removed_rate),
+        b"added-rate": lambda row: (-row.added_rate,),
+        b"finished-rate": lambda row: (-row.removed_rate,),
+    }
+    return orders.get(sort, _in_use_first)
+
+
+def _in_use_first(row: ListRow) -> tuple[float, ...]:
+    is_in_use = row.blocked or row.added_rate or row.removed_rate
+    return not is_in_use, -row.length, -row.removed_rate
+
+
+def keys_in_use(ctx: Context) -> Generator[int, None, dict[bytes, None]]:
+    """Collect the keys that may be queues whether or not they exist."""
+    db = ctx.client.db
+    keys = dict.fromkeys(ctx.keyspace.ledger.upkeep.flows.keys(db))
+    yield len(keys) // _KEYS_PER_UNIT
+    for at, (blocked_db, key) in enumerate(list(ctx.server.waiters.keys)):
+        if blocked_db == db:
+            keys[key] = None
+        if at % _KEYS_PER_UNIT == 0:
+            yield 1
+    return keys
+
+
+def list_row(ctx: Context, key: bytes) -> ListRow | None:
+    """Return the key's row; None if it is no list, or an empty one that is not used."""
+    db, ledger = ctx.client.db, ctx.keyspace.ledger
+    value, flow = ctx.keyspace.get(db, key), ledger.upkeep.flows.by_key.get((db, key))
+    length, minutes = 0, []
+    if isinstance(value, ListValue):
+        length = value.peek_length()
+        minutes.append((value.minute, value.pushed, value.popped))
+    elif value is not None:
+        return None
+    if flow is not None:
+        minutes.append((flow.minute, flow.pushed, flow.popped))
+        minutes.append((flow.minute - 1, flow.pushed_before, flow.popped_before))
+    added = removed = 0.0
+    for minute, pushed, popped in minutes:
+        weight = ledger.rates.weight(minute, ctx.now_ms) / 60
+        added += pushed * weight
+        removed += popped * weight
+    row = ListRow(length, added, removed, ctx.server.waiters.poppers(db, key))
+    return row if any(row) else None
