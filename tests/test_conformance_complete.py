@@ -7,7 +7,10 @@ them against the authority.
 from __future__ import annotations
 
 import fnmatch
+import re
 import tomllib
+from collections.abc import Container
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -15,19 +18,33 @@ import pytest
 
 from conformance import divergences, script
 from conformance.divergences import GOLDEN, Divergence
-from conformance.script import Action
+from conformance.script import Action, Step
 from felixresp.commands import table
 
 REQUIRED: dict[str, Any] = tomllib.loads(
     (Path(script.__file__).parent / "required.toml").read_text()
 )
 CASES = script.load()
-COMMANDS = script.commands(CASES)
+SENT = Action.COMMAND, Action.BLOCKS
 
 
-def is_named(command: str, words: list[str]) -> bool:
+@cache
+def steps_by_first_word() -> dict[str, list[Step]]:
+    found: dict[str, list[Step]] = {}
+    for case in CASES:
+        for step in case.steps:
+            found.setdefault("".join(step.words[:1]).lower(), []).append(step)
+    return found
+
+
+def steps_of(command: str, actions: Container[Action]) -> list[Step]:
     name = command.lower().split()
-    return [word.lower() for word in words[: len(name)]] == name
+    return [
+        step
+        for step in steps_by_first_word().get(name[0], ())
+        if step.action in actions
+        and [word.lower() for word in step.words[: len(name)]] == name
+    ]
 
 
 def shows(option: str, words: list[str]) -> bool:
@@ -43,32 +60,32 @@ def shows(option: str, words: list[str]) -> bool:
     )
 
 
-@pytest.mark.parametrize("command", REQUIRED["options"])
-def test_every_command_and_option_has_a_case(command: str) -> None:
-    options = REQUIRED["options"][command]
+def test_every_command_and_option_has_a_case() -> None:
+    missing = []
+    for command, options in REQUIRED["options"].items():
+        given = [step.words[len(command.split()) :] for step in steps_of(command, SENT)]
+        assert given, command
+        missing += [
+            (command, option)
+            for option in options
+            if not any(shows(option, words) for words in given)
+        ]
 
-    arguments = [
-        words[len(command.split()) :] for words in COMMANDS if is_named(command, words)
-    ]
-
-    assert arguments
-    missing = [o for o in options if not any(shows(o, words) for words in arguments)]
     assert missing == []
 
 
-@pytest.mark.parametrize("command", [c for c in REQUIRED["errors"] if c != "any"])
-def test_every_error_text_of_a_command_has_a_case(command: str) -> None:
-    texts = REQUIRED["errors"][command]
+def test_every_error_text_of_a_command_has_a_case() -> None:
+    missing = []
+    for command in REQUIRED["errors"].keys() - {"any"}:
+        steps = steps_of(command, tuple(Action))
+        shown = {e[1:] for step in steps for e in (step.error, step.own_error) if e}
+        missing += [
+            (command, text)
+            for text in REQUIRED["errors"][command]
+            if not fnmatch.filter(shown, _glob(text))
+        ]
 
-    shown = {
-        error[1:]
-        for case in CASES
-        for step in case.steps
-        for error in (step.error, step.own_error)
-        if error and is_named(command, step.words)
-    }
-
-    assert [text for text in texts if not fnmatch.filter(shown, _glob(text))] == []
+    assert missing == []
 
 
 def test_errors_of_waiting_clients_and_raw_bytes_have_a_case() -> None:
@@ -104,9 +121,16 @@ def test_a_divergence_has_a_reason_and_names_what_exists(
 
 
 def test_every_command_of_the_table_has_a_case() -> None:
-    names = [name.decode().replace("|", " ") for name in table.COMMANDS]
+    names = [name.decode() for name in table.COMMANDS]
 
-    assert [n for n in names if not any(is_named(n, words) for words in COMMANDS)] == []
+    assert [name for name in names if not steps_of(name, SENT)] == []
+
+
+def test_every_option_of_a_collections_command_is_required() -> None:
+    for name, command in table.COMMANDS.items():
+        if {"hash", "list", "set", "sortedset"} & set(command.categories):
+            options = set(re.findall(r"\b[A-Z]{2,}\b", command.row.grammar))
+            assert options <= set(REQUIRED["options"][name.decode().upper()]), name
 
 
 def _glob(text: str) -> str:
