@@ -26,7 +26,7 @@ script of redis-py's Lock.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import Enum
 from pathlib import Path
@@ -191,13 +191,3 @@ def _step(line: str, number: int) -> Step:
                 line=number,
             )
     raise BadScript(line)
-
-
-def commands(cases: Sequence[Case]) -> list[list[str]]:
-    """Every command line of every case, as words."""
-    return [
-        step.words
-        for case in cases
-        for step in case.steps
-        if step.action in (Action.COMMAND, Action.BLOCKS)
-    ]

@@ -126,11 +126,13 @@ def test_every_command_of_the_table_has_a_case() -> None:
     assert [name for name in names if not steps_of(name, SENT)] == []
 
 
-def test_every_option_of_a_collections_command_is_required() -> None:
+def test_a_collections_command_is_in_the_manual_and_its_options_are_required() -> None:
+    page = (Path(__file__).parents[1] / "docs/commands-collections.md").read_text()
     for name, command in table.COMMANDS.items():
         if {"hash", "list", "set", "sortedset"} & set(command.categories):
             options = set(re.findall(r"\b[A-Z]{2,}\b", command.row.grammar))
             assert options <= set(REQUIRED["options"][name.decode().upper()]), name
+            assert f"`{name.decode().upper()}`" in page
 
 
 def _glob(text: str) -> str:

@@ -9,7 +9,10 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import RunningServer
+from tests.storage.house import JournalHouse, small
 from tests.wire import Refused
+
+from .stored import Stored
 
 LARGE = b"x" * 12_000_000  # More than a socket takes.
 
@@ -86,12 +89,38 @@ def test_pops_go_back_in_order_when_the_client_goes_first(running):
 
 @pytest.mark.parametrize(
     ("command", "db", "expected"),
-    [("DEL q", 0, b"a b e"), ("FLUSHALL", 0, b""), ("SWAPDB 0 1", 1, b"a b c d e")],
+    [
+        ("DEL q", 0, b"a b e"),
+        ("RENAME q r", 0, b"a b e"),
+        ("FLUSHALL", 0, b""),
+        ("SWAPDB 0 1", 1, b"a b c d e"),
+    ],
 )
 def test_pops_go_back_to_the_name_in_their_database(running, command, db, expected):
     leave(running, pop_unanswered(running, command))
 
     assert now_listed(running, db=db) == expected.split()
+
+
+@pytest.mark.parametrize("saved", [False, True], ids=["journal", "checkpoint"])
+def test_a_crash_puts_a_member_back_with_its_score_expiry_and_database(tmp_path, saved):
+    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
+    house.open()
+    stored = Stored(house)
+    for command in ("ZADD z 1.5 a", "EXPIREAT z 4000000000", "BZPOPMIN z 0"):
+        stored.call(*command.split())
+    stored.call("SWAPDB", 0, 1)
+    if saved:
+        stored.chill()
+    for _ in range(2):  # It comes back once.
+        house.crash()
+        house.keyspace.resume(0, crashed=True)
+        stored.call("SELECT", 1)
+
+        assert stored.call("ZSCORE", "z", "a") == b"$3\r\n1.5\r\n"
+        assert stored.call("EXPIRETIME", "z") == b":4000000000\r\n"
+        assert not house.keyspace.ledger.transit.parcels()
+    house.store.close()
 
 
 def test_pops_do_not_overwrite_another_type(running):

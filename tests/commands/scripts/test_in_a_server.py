@@ -53,11 +53,14 @@ def test_scripts_and_libraries_outlive_a_crash(tmp_path: Path, saved: bool) -> N
         client.call("EVAL", "return 1", 0)
         client.call("FUNCTION", "LOAD", "REPLACE", LIBRARY)
         client.call_many([["FLUSHALL"], ["SAVE" if saved else "PING"]])
+        with pytest.raises(ResponseError, match="failed"):
+            client.call("EVAL", "redis.call('rpush', 'kept', 1) error('failed')", 0)
         copy = copy_of(tmp_path / "data")
 
     with RunningServer(STORES["journal"](copy)) as running:
         client = running.connect()
         assert call_stored(client, sha1) == [1, b"f"]
+        assert client.call("LLEN", "kept") == 1  # A failed script keeps its writes.
         assert client.call("SCRIPT", "EXISTS", flushed) == [0]
         with pytest.raises(ResponseError, match="Function not found"):
             client.call("FCALL", "g", 0)
@@ -192,7 +195,9 @@ def test_over_postgresql_a_long_script_is_undone_and_a_new_primary_has_the_scrip
     ):
         sha1 = client.call("SCRIPT", "LOAD", "return 1")
         client.call_many([["SAVE"], ["FUNCTION", "LOAD", LIBRARY]])
-        check_undone(client)
-    with ServerProcess.start(tmp_path / "b", *flags) as new, Wire(new.port) as client:
-        assert call_stored(client, sha1) == [1, b"f"]
-        assert client.call("MGET", "k", "other") == [b"earlier", None]
+        with ServerProcess.start(tmp_path / "b", *flags) as standby:
+            check_undone(client)  # A failover meanwhile would disconnect the client.
+            first.terminate()
+            with Wire(standby.port) as later:
+                assert call_stored(later, sha1) == [1, b"f"]
+                assert later.call("MGET", "k", "other") == [b"earlier", None]
