@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tracemalloc
+
 import pytest
 from redis.lock import Lock
 
@@ -115,6 +117,27 @@ def test_no_script_outgrows_the_memory_limit(driver: Driver, text: str) -> None:
 
     assert error(driver, text).endswith("more memory than script-max-memory")
     assert run(driver, "return #redis.call('get', 'big')") == 100_000
+
+
+@pytest.mark.parametrize(
+    "use", ["t", "redis.call('rpush', 'l', unpack(t))", "cmsgpack.pack(unpack(t))"]
+)
+def test_one_string_many_times_is_refused_before_it_is_copied(
+    driver: Driver, use: str
+) -> None:
+    driver.settings.script_max_memory = MiB
+    fill = "local s, t = string.rep('x', 1e5), {} for i = 1, %d do t[i] = s end "
+    assert not isinstance(run(driver, fill % 3 + "return " + use), Error)
+
+    tracemalloc.start()
+    try:
+        refusal = error(driver, fill % 500 + "return " + use)
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+    assert refusal.endswith("more memory than script-max-memory")
+    assert peak_bytes < 5 * MiB
 
 
 def test_writes_count_as_memory_and_are_to_be_undone(driver: Driver) -> None:

@@ -49,6 +49,20 @@ local function hook()
   end
 end
 
+-- Lua keeps equal strings once, but lupa copies each argument and result before Python
+-- can count it. No string is larger than the heap, so most calls need not add them up.
+local function counted(...)
+  if select("#", ...) * gcinfo() > memory_kib then
+    local size = 0
+    for _, value in next, {...} do
+      if type(value) == "string" then size = size + #value end
+    end
+    memory_kib = tick()
+    if size > memory_kib * 1024 then host.out_of_memory() end
+  end
+  return ...
+end
+
 -- Errors
 
 local null = newproxy(true)
@@ -156,7 +170,7 @@ function globals.unpack(list, first, last)
   if (first or last) and (is_far(first) or is_far(last)) then
     error("too many results to unpack")
   end
-  return unpack(list, first, last)
+  return counted(unpack(list, first, last))
 end
 
 -- The matcher recurses in C for each item of a pattern, without a limit.
@@ -269,7 +283,7 @@ local function results(ok, value)
     and not (value.err or value.ok or value.double or value.big_number or value.map
       or value.set or value.verbatim_string)
   then
-    return ARRAY, unpack(value)
+    return ARRAY, counted(unpack(value))
   end
   return VALUE, value
 end
