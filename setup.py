@@ -48,7 +48,15 @@ PARTS = 8  # The core is compiled as this many files, in parallel.
 METADATA_ONLY = {"dist_info", "egg_info"}
 HOT = {
     ".": ["build_info", "clock", "config"],
-    "commands": ["args", "command", "context", "dispatch", "fast_path", "lookup"],
+    "commands": [
+        "args",
+        "backpressure",
+        "command",
+        "context",
+        "dispatch",
+        "fast_path",
+        "lookup",
+    ],
     "commands/clients": ["exec_loop"],
     "commands/collections": [
         "field_expiry",
@@ -93,6 +101,7 @@ HOT = {
         "upkeep",
         "timetable",
         "value",
+        "value_set",
     ],
     "engine/collections": [
         "collection",
@@ -135,12 +144,20 @@ HOT = {
         "planning",
     ],
     "engine/groups/stats": ["activity", "overview"],
-    "engine/keys": ["key_order", "keyspace", "string_value"],
+    "engine/keys": [
+        "databases",
+        "key_order",
+        "key_table",
+        "keyspace",
+        "string_value",
+        "watches",
+    ],
     "engine/streams": ["cache", "gaps", "nodes", "stream"],
     "protocol": ["doubles", "encoder", "fast_parser", "parser", "reply"],
     "server": [
         "blocking",
         "group_commit",
+        "memory_watch",
         "partition",
         "pushes",
         "server",
@@ -151,7 +168,7 @@ HOT = {
     "server/net": ["client_info", "connection", "epoll", "output"],
     "server/tls": ["session"],
     "storage": ["base"],
-    "storage/checkpoint": ["checkpointer"],
+    "storage/checkpoint": ["checkpointer", "value_rows"],
     "storage/formats": [
         "codec",
         "fields",

@@ -105,7 +105,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "felixresp at {{ $labels.instance }} uses {{ $value | humanizePercentage }} of system memory"
-          description: "Lower cache-max-bytes, or delete strings and unfinished entries."
+          description: "Lower cache-max-bytes, or delete keys and unfinished entries."
       - alert: FewConnectionsLeft
         expr: felixresp_connected_clients / felixresp_max_clients > 0.9
         for: 5m

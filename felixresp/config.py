@@ -161,6 +161,7 @@ _ROWS = (
     Setting("journal-max-bytes", "bytes", 1024 * MiB, 2 * MiB),
     Setting("checkpoint-bytes", "bytes", 64 * MiB, 64 * 1024),
     Setting("checkpoint-seconds", "int", 30, 1, 86400),
+    Setting("maxmemory", "bytes", 0),
     Setting("cache-max-bytes", "bytes", 256 * MiB, MiB),
     Setting("pop-redelivery", "bool", "yes"),
     Setting("lookahead-max-bytes", "bytes", 256 * MiB, 64 * 1024, 2**50),
@@ -263,6 +264,7 @@ class Settings:
     journal_max_bytes: int
     checkpoint_bytes: int
     checkpoint_seconds: int
+    maxmemory: int  # 0 for no limit.
     cache_max_bytes: int
     pop_redelivery: str
     lookahead_max_bytes: int

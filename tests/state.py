@@ -29,9 +29,9 @@ def describe(keyspace: Keyspace, now_ms: int = 0) -> dict[str, Any]:
     return {
         "next number": keyspace.ledger.next_number,
         "keys": {
-            (value.db, key): _describe_value(value, now_ms)
+            (value.db, value.key): _describe_value(value, now_ms)
             for database in keyspace.databases
-            for key, value in database.items()
+            for value in database.values()
         },
     }
 

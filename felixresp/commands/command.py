@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from felixresp.commands.args import Args
-from felixresp.commands.context import Answer, Context, StoreSpace, Unfinished
+from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import (
-    NO_SPACE,
-    NO_SPACE_AT_ALL,
     WRONG_TYPE,
     CommandError,
     unknown_command,
@@ -68,14 +66,6 @@ class Command:
         self.xadd_at = 4 if name == b"xackadd" else 0
         self.names_channel = name in _NAME_CHANNELS  # Needs a channel permission.
         self.immediate = Flags.IMMEDIATE in flags
-
-    def check_space(self, space: StoreSpace) -> None:
-        """Raise CommandError if the command is refused for lack of disk space."""
-        if self.writes and space.full:
-            if space.exhausted:
-                raise CommandError(NO_SPACE_AT_ALL)
-            if self.deny_oom:
-                raise CommandError(NO_SPACE)
 
     def accepts(self, argc: int) -> bool:
         return argc == self.arity if self.arity > 0 else argc >= -self.arity

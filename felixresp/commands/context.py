@@ -80,6 +80,10 @@ class StoreSpace:
     def __init__(self) -> None:
         self.full = False  # Space is low: commands that add data are refused.
         self.exhausted = False  # Only while ``full``: every write is refused.
+        # The least that the data has measured since writes are refused; 0 if unknown.
+        self.least_bytes = 0
+        self.logged_maxmemory = False
+        self.short_at_exec = False  # Writes were refused when EXEC last began.
 
 
 class Peer(Protocol):

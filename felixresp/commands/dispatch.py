@@ -1,10 +1,10 @@
 """Command dispatch: check a request and run its handler.
 
 The checks are in Redis's order: name, subcommand, arity, authentication, permissions,
-key slots, disk space. Then MULTI queues the request, unless it runs immediately. A
-request that fails a check inside MULTI aborts the transaction. A browser that is
-tricked into sending commands in the body of an HTTP request is disconnected at the
-request's headers.
+key slots, memory and disk space. Then MULTI queues the request, unless it runs
+immediately. A request that fails a check inside MULTI aborts the transaction. A browser
+that is tricked into sending commands in the body of an HTTP request is disconnected at
+the request's headers.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from felixresp.commands.args import Args
+from felixresp.commands.backpressure import check_request, is_short
 from felixresp.commands.clients.transactions import end_multi
 from felixresp.commands.command import Command, narrow
 from felixresp.commands.context import (
@@ -72,7 +73,7 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
         and not client.slow_path
         and not client.redirected
         and (client.subscriptions is None or client.resp == 3)
-        and not ctx.space.full
+        and not is_short(ctx)
     ):
         answer = fast_path(ctx, request)
         if not isinstance(answer, Fallback):
@@ -94,8 +95,8 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
             check_permissions(ctx, command, request)
         if client.port_kind is _CLUSTER:
             check_keys(ctx, command, request)
-        if command.writes and ctx.space.full:
-            command.check_space(ctx.space)
+        if command.writes and is_short(ctx):
+            check_request(ctx, command, request)
         if (
             client.subscriptions is not None
             and client.resp == 2

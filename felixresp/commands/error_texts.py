@@ -30,6 +30,7 @@ NO_SPACE = (
     b"MISCONF No space is left for writes. Commands that add data are refused; "
     b"XACK, XDEL, XTRIM and reads go on. See the server's log."
 )
+OUT_OF_MEMORY = b"OOM command not allowed when used memory > 'maxmemory'."
 NO_SPACE_AT_ALL = (
     b"MISCONF No space is left for writes. Only reads go on. See the server's log."
 )

@@ -49,11 +49,10 @@ from felixresp.engine.transit import Cleared as Cleared
 from felixresp.engine.transit import Parcel as Parcel
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from felixresp.engine.groups.consumers.handouts import Consumer
     from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.keys.key_table import KeyTable
     from felixresp.engine.keys.keyspace import Keyspace
     from felixresp.engine.keys.string_value import String
     from felixresp.engine.scripts import Script
@@ -163,7 +162,7 @@ class Flushed:
     """
     target: Keyspace
     db: int
-    gone: Mapping[bytes, Value]  # The removed values, by key.
+    gone: KeyTable  # The removed values, by key.
     DURABLE: ClassVar[bool] = True
     MUST_WAIT: ClassVar[bool] = True
     WAKES: ClassVar[bool] = True

@@ -8,7 +8,7 @@ queues, the dirty values for the next checkpoint, and messages for the log.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from felixresp.config import Settings
@@ -17,6 +17,7 @@ from felixresp.engine.rates import Rates
 from felixresp.engine.timetable import Timetable
 from felixresp.engine.transit import Parcel, Transit
 from felixresp.engine.upkeep import Upkeep
+from felixresp.engine.value_set import ValueSet
 
 if TYPE_CHECKING:
     from felixresp.engine.changes import Change
@@ -81,7 +82,7 @@ class Ledger:
         # not changed since.
         self.epoch = 0
         self.rates = Rates()
-        self.unsaved: dict[Value, None] = {}  # Dirty since the last snapshot.
+        self.unsaved = ValueSet()  # Dirty since the last snapshot.
         # Set when memory has changes that are to be undone: no checkpoint may start.
         self.abandoned = False
         self.dropped: list[Value] = []
@@ -89,8 +90,8 @@ class Ledger:
         # checkpoint has them. Before the first snapshot another server's may.
         self._unstored_from = NEVER
         self.transit = Transit()
-        self.upkeep = Upkeep()
-        self._saving: dict[Value, None] = {}  # In the snapshot, but not read yet.
+        self.upkeep = Upkeep(cache)
+        self._saving = ValueSet()  # In the snapshot, but not read yet.
         self._read_early: list[Any] = []
 
     def take(self) -> list[Change]:
@@ -158,28 +159,30 @@ class Ledger:
         """Mark a value dirty for the next snapshot. Call before changing it."""
         self.read_before(value)
         value.epoch = self.epoch
-        self.unsaved[value] = None
+        self.unsaved.add(value)
 
     def drop(self, value: Value) -> None:
         """Record that a value was removed."""
         self.read_before(value)  # Journal frames after the snapshot may refer to it.
-        self.unsaved.pop(value, None)
+        self.unsaved.discard(value)
         self.rates.moved.pop(value, None)
         if value.number < self._unstored_from:
             self.dropped.append(value)
 
-    def drop_all(self, values: Collection[Value], db: int | None) -> None:
+    def drop_all(self, values: Iterable[Value], db: int | None) -> None:
         """Record that all values of ``db`` (None: of all databases) were removed.
 
         They no longer change, so a running snapshot can still read them later; see
         ``read_before``.
         """
         moved = self.rates.moved
+        unsaved, self.unsaved = self.unsaved, ValueSet()
         if db is None:
-            self.unsaved = {}
             moved.clear()
         else:
-            self.unsaved = {value: None for value in self.unsaved if value.db != db}
+            for value in unsaved:
+                if value.db != db:
+                    self.unsaved.add(value)
             self.rates.moved = {v: count for v, count in moved.items() if v.db != db}
         self.dropped += values
 
@@ -189,8 +192,8 @@ class Ledger:
         Returns the values dropped since the last one; next_snapshot() yields the
         changed ones.
         """
-        assert not self._saving and not self._read_early  # noqa: PT018
-        self._saving, self.unsaved = self.unsaved, {}
+        assert not self._saving.count and not self._read_early  # noqa: PT018
+        self._saving, self.unsaved = self.unsaved, ValueSet()
         self._unstored_from = self.next_number
         self.epoch += 1
         dropped, self.dropped = self.dropped, []
@@ -203,14 +206,13 @@ class Ledger:
         """
         if self._read_early:
             return self._read_early.pop()
-        if self._saving:
-            return self._saving.popitem()[0].snapshot()
+        if self._saving.count:
+            return self._saving.pop().snapshot()
         return None
 
     def read_before(self, value: Value) -> None:
         """Copy a value for the running snapshot, if needed, before it changes."""
-        if value in self._saving:
-            del self._saving[value]
+        if self._saving.discard(value):
             self._read_early.append(value.snapshot())
 
 

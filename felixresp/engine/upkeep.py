@@ -5,18 +5,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from felixresp.engine.due import DeadlineQueue
+from felixresp.engine.evictable import Evictable
 from felixresp.engine.flows import Flows
 
 if TYPE_CHECKING:
     from felixresp.engine.collections.collection import Collection
     from felixresp.engine.collections.deltas import DeltaLog
     from felixresp.engine.collections.hash_value import Expiries, Hash
+    from felixresp.engine.streams.cache import NodeCache
 
 UNPACKED_MAX: Final = 10_000
 
 
 class Upkeep:
-    def __init__(self) -> None:
+    def __init__(self, cache: NodeCache) -> None:
+        self._cache = cache
         self.unpacked_max = UNPACKED_MAX
         self._unpacked: list[Collection] = []  # A ring; the oldest is at _oldest.
         self._oldest = 0
@@ -51,7 +54,10 @@ class Upkeep:
         """Free one item of the trash, if there is any."""
         trash = self.trash
         if trash:
-            trash[-1].pop()
+            part = trash[-1].pop()
+            if isinstance(part, Evictable):
+                part.live = 0
+                self._cache.forget(part)
             if not trash[-1]:
                 trash.pop()
 

@@ -13,7 +13,10 @@ class Value:
 
     TYPE: ClassVar[bytes]  # Its name in TYPE and SCAN.
     EVENT_CLASS: ClassVar[str]  # Its letter in notify-keyspace-events.
-    __slots__ = ("db", "epoch", "expire_ms", "key", "ledger", "number", "used_ms")
+    __slots__ = (
+        "blocks", "db", "epoch", "expire_ms", "key", "ledger", "number",
+        "position", "used_ms",
+    )  # fmt: skip
 
     def __init__(self, ledger: Ledger, number: int, db: int, key: bytes) -> None:
         self.ledger = ledger
@@ -23,6 +26,8 @@ class Value:
         self.expire_ms: int | None = None
         self.used_ms = 0
         self.epoch = -1  # The ledger's epoch at the last change.
+        self.position = 0  # In its database's KeyOrder.
+        self.blocks = 0  # Its share of its database's ``size_bytes``; see Database.
 
     def touch(self) -> None:
         """Mark the value dirty for the next snapshot. Call before every change."""
@@ -35,6 +40,10 @@ class Value:
 
     def memory_bytes(self, samples: int) -> int:
         """Estimate the size without the key, from ``samples`` parts (0: from all)."""
+        raise NotImplementedError
+
+    def held_bytes(self) -> int:
+        """Estimate, in constant time, the contents that cannot leave memory."""
         raise NotImplementedError
 
     def has_parts(self) -> bool:

@@ -58,6 +58,7 @@ from felixresp.server.info.sections import describe_server
 from felixresp.server.info.traffic import Traffic
 from felixresp.server.info.usage import Usage
 from felixresp.server.long_scripts import LongScripts
+from felixresp.server.memory_watch import watch_memory
 from felixresp.server.net import client_info
 from felixresp.server.net.connection import Connection
 from felixresp.server.net.event_loop import Listener
@@ -277,6 +278,7 @@ class Server:
         if self.timers.soonest_ms() < self._timer.due_ms:
             self._timer.reschedule()
         self.check_disk_space()
+        watch_memory(self.space, self.partition.keyspace, self.settings)
 
     def check_disk_space(self) -> None:
         """Update whether commands that add data are refused, and log any change."""

@@ -197,3 +197,19 @@ def test_a_damaged_chunk_is_lost_and_the_rest_is_served(stored, first, capfd):
         assert popped + client.call("LRANGE", "q", 0, -1) == JOBS[:4] + JOBS[8:]
     assert "4 elements of 'q' in database 0 are lost" in "".join(capfd.readouterr())
     house.stop()
+
+
+def test_a_long_list_is_released_in_slices_and_its_reply_still_sent(stored):
+    ledger, jobs = stored.house.keyspace.ledger, JOBS * 2
+    stored.call("RPUSH", "q", *jobs)
+    stored.chill()
+    reply = stored.begin("LRANGE", "q", 100, 110)
+    stored.call("RPUSH", "q", *JOBS[:20])
+    stored.call("DEL", "q")
+    stored.chill()
+
+    assert ledger.cache.bytes > 0
+    while ledger.upkeep.trash:
+        ledger.upkeep.free_part()
+    assert ledger.cache.bytes == 0
+    assert stored.send(reply) == encode(JOBS[100:111], 2)

@@ -7,6 +7,7 @@ blocks inside it, and cold data is loaded synchronously.
 from __future__ import annotations
 
 from felixresp.commands.args import Args
+from felixresp.commands.backpressure import check_transaction, is_short
 from felixresp.commands.clients.exec_loop import run_queued
 from felixresp.commands.context import Answer, Context
 from felixresp.commands.error_texts import (
@@ -46,10 +47,10 @@ def exec_(ctx: Context, _args: Args) -> Answer:
         raise CommandError(EXEC_ABORT)
     if touched:
         return NIL_ARRAY
-    if ctx.space.full:
+    ctx.space.short_at_exec = is_short(ctx)
+    if ctx.space.short_at_exec:
         try:
-            for command, _ in queued:
-                command.check_space(ctx.space)
+            check_transaction(ctx, queued)
         except CommandError as exc:
             raise exec_abort(exc.text) from None
 

@@ -6,7 +6,6 @@ Figures that only Redis's allocator could provide are omitted.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping
 
 from felixresp.commands.args import Args
@@ -20,7 +19,7 @@ from felixresp.system import memory
 
 _SAMPLES = 5  # The number of stream nodes measured without SAMPLES.
 _KEY_BYTES = 96  # Overhead of a key, besides its name.
-_EXPIRY_BYTES = 136  # Approximate overhead of an expiry.
+_EXPIRY_BYTES = 48  # Approximate overhead of an expiry.
 
 _REPORT_BYTES_MIN = 64 * MiB  # MEMORY DOCTOR's thresholds.
 _SYSTEM_SHARE_MAX = 0.8
@@ -47,7 +46,7 @@ _HELP = (
 
 def index_bytes(database: Database) -> tuple[int, int]:
     """Return the sizes of a database's key index and expiry index."""
-    return sys.getsizeof(database), database.expiring * _EXPIRY_BYTES
+    return database.table_bytes(), database.expiries.count * _EXPIRY_BYTES
 
 
 def usage(ctx: Context, args: Args) -> Reply:
@@ -115,10 +114,15 @@ def doctor(ctx: Context, _args: Args) -> Reply:
     used, peak = info["used_memory"], info["used_memory_peak"]
     system, clients = info["total_system_memory"], info["mem_clients_normal"]
     lines = []
+    if 0 < ctx.settings.maxmemory < ctx.keyspace.data_bytes:
+        lines.append(
+            f"The data takes {_mib(ctx.keyspace.data_bytes)}, more than maxmemory:"
+            " commands that add data are refused. Delete keys, or raise maxmemory."
+        )
     if used > _SYSTEM_SHARE_MAX * system:
         lines.append(
             f"The server takes {_mib(used)} of the machine's {_mib(system)}."
-            " Lower cache-max-bytes, or delete strings that nobody needs."
+            " Lower cache-max-bytes, or delete keys that nobody needs."
         )
     if peak >= _REPORT_BYTES_MIN and peak > _PEAK_RATIO_MAX * used:
         lines.append(

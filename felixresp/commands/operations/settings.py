@@ -30,7 +30,6 @@ _CONSTANTS = {
     "io-threads": "1",
     "latency-tracking": "yes",
     "latency-tracking-info-percentiles": "50 99 99.9",
-    "maxmemory": "0",
     "maxmemory-policy": "noeviction",
     "min-replicas-to-write": "0",
     "replica-read-only": "yes",

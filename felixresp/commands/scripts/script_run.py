@@ -9,6 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from felixresp.commands.backpressure import (
+    check_write,
+    heartbeat_undo,
+    is_short,
+    refuse,
+)
 from felixresp.commands.clients.exec_loop import run_at_once
 from felixresp.commands.command import Command
 from felixresp.commands.context import Answer, Block, Context, Effect, Outcome
@@ -101,6 +107,8 @@ class ScriptRun:
         self._tick_ns = self.began_ns + 1_000_000  # No limit is below a millisecond.
         self._callees = callees
         self._flags = flags
+        self._is_short = ctx.space.short_at_exec if ctx.in_multi else is_short(ctx)
+        self._undo: list[bytes] | None = None  # While a heartbeat is its only write.
         self._written_bytes = 0
         self._counted_error = b""
 
@@ -145,7 +153,10 @@ class ScriptRun:
         ended_ns = statistics.count(ctx, command, request, answer, began_ns)
         statistics.nested_ns += ended_ns - began_ns
         if callee.writes:
-            self.wrote = self.wrote or len(changes) > before
+            if len(changes) > before:
+                if self.wrote:
+                    self._undo = None
+                self.wrote = True
             self._hold(request)
         if isinstance(answer, Outcome):
             self.effects += answer.effects
@@ -192,21 +203,36 @@ class ScriptRun:
                 raise CallError(acl_failure(refusal.text)) from None
         if callee.writes and self._flags & NO_WRITES:
             raise CallError(SCRIPT_IS_READ_ONLY)
-        # As in Redis, a script that has begun to write may finish.
-        if ctx.space.full and not self.wrote and self._flags & UNDECLARED:
-            try:
-                command.check_space(ctx.space)
-            except CommandError as refusal:
-                raise CallError(refusal.text) from None
+        if self._is_short and command.writes and self._flags & UNDECLARED:
+            self._admit(command, request)
         return callee
 
+    def _admit(self, command: Command, request: list[bytes]) -> None:
+        """Check a write while memory or disk space is short.
+
+        As in Redis, a script that has begun to write may finish. A leading heartbeat
+        is no such beginning, and is taken back if the write after it is refused.
+        """
+        ctx = self.ctx
+        if self.wrote and self._undo is None:
+            return
+        if not self.wrote:
+            self._undo = heartbeat_undo(ctx, command, request)
+            if self._undo is not None:
+                return
+        try:
+            check_write(ctx, command, request)
+        except CommandError as refusal:
+            if self.wrote and self._undo is not None:
+                callee = self._callees.find(self._undo)
+                assert callee is not None
+                self._run(callee.command, self._undo)
+            raise CallError(refusal.text) from None
+
     def check_space(self) -> None:
-        """Refuse a script that declares writes while space is low."""
-        space = self.ctx.space
-        if space.full and not self._flags & (UNDECLARED | NO_WRITES):
-            adding = self._callees.find([b"del" if self._flags & ALLOW_OOM else b"set"])
-            assert adding is not None
-            adding.command.check_space(space)
+        """Refuse a script that declares writes while memory or disk space is short."""
+        if self._is_short and not self._flags & (UNDECLARED | NO_WRITES):
+            refuse(self.ctx, not self._flags & ALLOW_OOM)
 
     def is_allowed(self, request: list[bytes]) -> bool:
         """redis.acl_check_cmd"""

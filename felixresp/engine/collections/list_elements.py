@@ -26,6 +26,7 @@ from felixresp.engine.streams.nodes import Slice, total_bytes
 READ_AHEAD: Final = 16  # Chunks that a reader loads at once.
 _END_ELEMENTS_MAX: Final = 2 * CHUNK_ELEMENTS
 _END_BYTES_MAX: Final = 2 * CHUNK_BYTES
+_RELEASED_AT_ONCE_MAX: Final = 256  # More chunks are left to the timer.
 _GAP: Final = 1 << 20  # Between the positions of new chunks: room for later splits.
 
 
@@ -263,9 +264,14 @@ class Elements:
 
     def clear(self) -> None:
         """Release everything. The chunks that unsent replies need stay in ``gone``."""
-        for chunk in self.chunks:
-            self._release(chunk)
-        self.gone = [chunk for chunk in self.gone if chunk.pins]
+        if len(self.chunks) > _RELEASED_AT_ONCE_MAX:
+            self.gone += [chunk for chunk in self.chunks if chunk.pins]
+            self.unsaved = {}
+            self.owner.ledger.upkeep.discard(self.chunks)
+        else:
+            for chunk in self.chunks:
+                self._release(chunk)
+        self.gone = [chunk for chunk in self.gone if chunk.pins and chunk.recorded]
         self.head, self.chunks, self.tail = [], [], []
         self.length = 0
 

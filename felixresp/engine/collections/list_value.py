@@ -41,6 +41,7 @@ _CHUNKED: Final = 1
 _BODY: Final = Struct("<BQQI")
 _CHUNK: Final = Struct("<qIQ")  # Fields: position, count and bytes; the mask follows.
 _ELEMENT_BYTES: Final = 41  # An unpacked element's object and slot, without its text.
+_EVICTED_CHUNK_BYTES: Final = 300
 _LISTPACK_BYTES_MAX: Final = 8192  # Redis's default list-max-listpack-size.
 
 
@@ -145,6 +146,14 @@ class ListValue(Collection):
             return len(self._packed_ends())
         unpacked = len(elements.head) + len(elements.tail)
         return elements.data_bytes() + 12 * elements.length + _ELEMENT_BYTES * unpacked
+
+    def held_bytes(self) -> int:
+        elements = self._elements
+        if elements is None:
+            return len(self._packed)
+        size = elements.head_bytes + elements.tail_bytes
+        size += len(elements.head) + len(elements.tail)
+        return size + _EVICTED_CHUNK_BYTES * len(elements.chunks)
 
     # --- checkpoints
 

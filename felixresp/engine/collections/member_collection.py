@@ -25,6 +25,7 @@ from felixresp.engine.ledger import Ledger
 _SMALL_BYTES_MAX: Final = 64 * 1024
 _PACKED: Final = b"\0"  # The first byte of a packed collection's body.
 _MEMBER_BYTES: Final = 80  # A slot in a page and the member's object, without its text.
+_LARGE_BYTES: Final = 1000  # The objects that every large collection has.
 
 
 class MemberCollection(Collection):
@@ -133,6 +134,14 @@ class MemberCollection(Collection):
         if members is None or self._log is None:
             return len(self._packed_words())
         return members.size_bytes + _MEMBER_BYTES * members.count
+
+    def held_bytes(self) -> int:
+        members = self._members
+        if members is None:
+            return len(self._packed)
+        if self._log is None:  # As it will rest, with a byte for each length.
+            return members.size_bytes + 2 * members.count
+        return _LARGE_BYTES + self.memory_bytes(0)
 
     def release(self) -> None:
         log = self._log

@@ -1,11 +1,13 @@
-"""One database with its expiry statistics, and SWAPDB and FLUSHDB."""
+"""One database with its indexes and its size, and SWAPDB and FLUSHDB."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Flushed, Swapped
+from felixresp.engine.collections.ranking import Ranking
 from felixresp.engine.keys.key_order import KeyOrder
+from felixresp.engine.keys.key_table import KeyTable
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.transit import discard_database, swap_databases
 from felixresp.engine.value import Value
@@ -13,17 +15,65 @@ from felixresp.engine.value import Value
 if TYPE_CHECKING:
     from felixresp.engine.keys.keyspace import Keyspace
 
+_KEY_BYTES: Final = 280  # A key's objects and its places in the indexes.
+# Sizes are counted in blocks, as plain Python needs no object for a small number.
+BLOCK_BYTES: Final = 16
 
-class Database(dict[bytes, Value]):
-    """Values by key. Only the keyspace adds and removes them."""
 
-    __slots__ = ("expiring", "expiring_ms", "order")
+class Database(KeyTable):
+    """Only the keyspace adds and removes values."""
 
-    def __init__(self, order: KeyOrder | None = None) -> None:
+    def __init__(self, order: KeyOrder) -> None:
         super().__init__()
-        self.order = order or KeyOrder()
-        self.expiring = 0  # Number of keys with an expiry.
-        self.expiring_ms = 0  # Sum of their expiry times.
+        self.order = order
+        self.streams: dict[Stream, None] = {}
+        self.expiries = Ranking()  # The keys that expire, by their times.
+        self.expiring_ms = 0  # Sum of those times.
+        self.size_bytes = 0  # What counts against maxmemory.
+
+    def insert(self, value: Value, command: int) -> None:
+        """For ``command`` see KeyOrder."""
+        self.put(value)
+        self.order.add(value, command)
+        self.note_expiry(value)
+        if isinstance(value, Stream):
+            self.streams[value] = None  # Not counted: cache-max-bytes limits streams.
+        else:
+            self.recount(value)
+
+    def remove(self, value: Value, command: int) -> None:
+        self.delete(value.key)
+        self.order.remove(value, command)
+        self.forget_expiry(value)
+        self.size_bytes -= value.blocks * BLOCK_BYTES
+        value.blocks = 0
+        if isinstance(value, Stream):
+            del self.streams[value]
+
+    def recount(self, value: Value) -> int:
+        """Count a value's present size, and return by how much it grew."""
+        blocks = (_KEY_BYTES + len(value.key) + value.held_bytes()) // BLOCK_BYTES
+        grown = (blocks - value.blocks) * BLOCK_BYTES
+        value.blocks = blocks
+        self.size_bytes += grown
+        return grown
+
+    def note_expiry(self, value: Value) -> None:
+        expire_ms = value.expire_ms
+        if expire_ms is not None:
+            self.expiries.add(float(expire_ms), value.key)
+            self.expiring_ms += expire_ms
+
+    def forget_expiry(self, value: Value) -> None:
+        expire_ms = value.expire_ms
+        if expire_ms is not None:
+            self.expiries.remove(float(expire_ms), value.key)
+            self.expiring_ms -= expire_ms
+
+    def first_to_expire(self) -> Value | None:
+        if not self.expiries.count:
+            return None
+        return self.get(self.expiries.chunks[0].members[0])
 
 
 def swap(keyspace: Keyspace, first: int, second: int) -> None:
@@ -56,19 +106,19 @@ def flush(keyspace: Keyspace, db: int) -> None:
 
 def apply_flushed(change: Flushed) -> None:
     """Empty a database. It may hold a million values, so avoid Python-level loops."""
-    keyspace, db, values = change.target, change.db, change.gone.values()
-    ledger, order = keyspace.ledger, keyspace.databases[db].order
-    order.remove_all(ledger.commands_done)
-    keyspace.databases[db] = Database(order)
-    if Stream in set(map(type, values)):
-        for value in values:
-            if isinstance(value, Stream):
-                ledger.read_before(value)
-                forget_stream(value)
+    keyspace, db = change.target, change.db
+    ledger, gone = keyspace.ledger, keyspace.databases[db]
+    gone.order.remove_all(gone)
+    keyspace.flushed.append(gone.order)
+    keyspace.databases[db] = Database(gone.order)
+    keyspace.data_bytes -= gone.size_bytes
+    for stream in gone.streams:
+        ledger.read_before(stream)
+        forget_stream(stream)
     for large in [value for value in ledger.upkeep.large if value.db == db]:
         ledger.read_before(large)
         large.release()
-    ledger.drop_all(values, db if any(keyspace.databases) else None)
+    ledger.drop_all(gone.values(), db if any(keyspace.databases) else None)
 
 
 def forget_stream(stream: Stream) -> None:

@@ -7,87 +7,112 @@ A cursor is just a position: it holds no state and never expires. Positions rest
 the process, as Redis's cursors do, and SWAPDB moves them with the keys: a scan that
 continues after it may miss keys.
 
-A deleted key leaves a tombstone until tombstones are half of all keys, and at least
-until its command or EXEC ends: if that recreates the key, other clients never saw it
-missing.
+A key that one command or EXEC deletes and recreates gets its position back, as other
+clients never saw it missing.
 """
 
 from __future__ import annotations
 
-from array import array
-from bisect import bisect_left
-from typing import Final
+from bisect import bisect_right
+from typing import TYPE_CHECKING, Final
 
-_SPARE_MAX: Final = 64
-_VISITS_PER_KEY: Final = 10  # Positions that a scan may visit per key requested.
+from felixresp.engine.keys.key_table import KeyTable
+from felixresp.engine.value import Value
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+
+_PAGE_MAX: Final = 256
 
 
 class KeyOrder:
-    __slots__ = ("_command", "_dead", "_emptied", "_keys", "_next", "_positions")
+    """The values by ``position``, in pages, so that no change moves many of them."""
 
     def __init__(self) -> None:
-        self._keys: list[bytes] = []  # No duplicates.
-        self._positions = array("Q")  # Ascending, one for each of _keys.
+        self._pages: list[list[Value]] = [[]]  # Only the last may be empty.
+        self._starts = [0]  # The lowest position that belongs in each page.
         self._next = 1
-        self._dead: set[bytes] = set()  # Tombstones: deleted members of _keys.
-        self._emptied = False  # All of _keys are deleted, whatever _dead holds.
+        # What the current command has deleted: single keys, and all that it flushed.
         self._command = 0
+        self._deleted: dict[bytes, int] = {}
+        self.flushed: list[KeyTable] = []
 
-    def add(self, key: bytes, command: int) -> None:
-        """Add a key. ``command`` is the ledger's count of finished commands."""
-        self._compact(command)
-        if self._emptied:  # Flushed earlier in this command.
-            self._dead, self._emptied = set(self._keys), False
-        if key in self._dead:
-            self._dead.remove(key)
-            return
-        self._keys.append(key)
-        self._positions.append(self._next)
-        self._next += 1
+    def add(self, value: Value, command: int) -> None:
+        """Add a value. ``command`` is the ledger's count of finished commands."""
+        value.position = self._former_position(value.key, command)
+        if value.position:
+            at = self._page_of(value.position)
+            page = self._pages[at]
+            page.insert(_count_below(page, value.position), value)
+        else:
+            # Plain Python saves an object where the value's number can serve.
+            value.position = max(value.number, self._next)
+            self._next = value.position + 1
+            at = len(self._pages) - 1
+            page = self._pages[at]
+            page.append(value)
+        if len(page) > _PAGE_MAX:
+            # Appending leaves full pages behind.
+            kept = _PAGE_MAX if value.position == self._next - 1 else _PAGE_MAX // 2
+            self._pages[at : at + 1] = [page[:kept], page[kept:]]
+            self._starts.insert(at + 1, page[kept].position)
 
-    def remove(self, key: bytes, command: int) -> None:
-        """Remove a key; for ``command`` see add()."""
-        self._compact(command)
-        self._dead.add(key)
+    def remove(self, value: Value, command: int) -> None:
+        """Remove a value; for ``command`` see add()."""
+        if command != self._command:
+            self._command, self._deleted = command, {}
+        self._deleted[value.key] = value.position
+        at = self._page_of(value.position)
+        page = self._pages[at]
+        page.pop(_count_below(page, value.position))
+        if not page and at < len(self._pages) - 1:  # The next page takes its range.
+            del self._pages[at], self._starts[at + 1]
 
-    def remove_all(self, command: int) -> None:
-        """Remove every key; for ``command`` see add()."""
-        self._compact(command)
-        self._emptied = True
+    def remove_all(self, table: KeyTable) -> None:
+        """Remove every value. The caller clears ``flushed`` when its command ends."""
+        self.flushed.append(table)
+        self._pages, self._starts = [[]], [0]
 
-    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next cursor and about ``count`` keys. Cursor 0 starts and ends."""
-        if self._emptied or len(self._dead) == len(self._keys):
-            return 0, []
-        at = bisect_left(self._positions, cursor) if cursor else len(self._positions)
-        end = max(at - count * _VISITS_PER_KEY, 0)
-        found: list[bytes] = []
-        while at > end and len(found) < count:
-            at -= 1
-            if self._keys[at] not in self._dead:
-                found.append(self._keys[at])
-        return (self._positions[at] if at else 0), found
+    def scan(self, cursor: int, count: int) -> tuple[int, list[Value]]:
+        """Return the next cursor and up to ``count`` values. Cursor 0 starts and
+        ends."""
+        cursor = cursor or self._next
+        found: list[Value] = []
+        for at in range(self._page_of(cursor), -1, -1):
+            page = self._pages[at]
+            for index in range(_count_below(page, cursor) - 1, -1, -1):
+                if len(found) == count:
+                    return found[-1].position, found
+                found.append(page[index])
+        return 0, found
 
-    def pick(self, number: int) -> bytes | None:
-        """Return the key that a random number selects; None for a tombstone."""
-        key = self._keys[number % len(self._keys)]
-        return None if key in self._dead else key
+    def pick(self, number: int) -> Value:
+        """Return the value that a random number selects; there must be one."""
+        pages = len(self._pages) - (not self._pages[-1])
+        page = self._pages[number % pages]
+        return page[number // pages % len(page)]
 
-    def _compact(self, command: int) -> None:
-        """Drop the tombstones if there are many, before a command's first change."""
-        if command == self._command:
-            return
-        self._command = command
-        if self._emptied:
-            self._keys, self._positions, self._dead = [], array("Q"), set()
-            self._emptied = False
-            return
-        dead = self._dead
-        if 2 * len(dead) <= len(self._keys) + _SPARE_MAX:
-            return
-        keys, positions = [], array("Q")
-        for key, position in zip(self._keys, self._positions, strict=True):
-            if key not in dead:
-                keys.append(key)
-                positions.append(position)
-        self._keys, self._positions, self._dead = keys, positions, set()
+    def _former_position(self, key: bytes, command: int) -> int:
+        if command == self._command and key in self._deleted:
+            return self._deleted[key]
+        for table in self.flushed:
+            if (value := table.get(key)) is not None:
+                return value.position
+        return 0
+
+    def _page_of(self, position: int) -> int:
+        if position >= self._starts[-1]:
+            return len(self._starts) - 1
+        return bisect_right(self._starts, position) - 1
+
+
+def _count_below(page: list[Value], position: int) -> i64:
+    low: i64 = 0
+    high: i64 = len(page)
+    while low < high:
+        middle = (low + high) >> 1
+        if page[middle].position < position:
+            low = middle + 1
+        else:
+            high = middle
+    return low

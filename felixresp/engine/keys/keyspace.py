@@ -1,8 +1,7 @@
-"""The keyspace: databases, keys, expiry and WATCH.
+"""The keyspace: databases, keys and expiry.
 
 In normal operation a verb applies its change and appends it to the ledger. In recovery
-``apply`` replays the changes through the same code. A watched key has a version that
-increases with every change to the key.
+``apply`` replays the changes through the same code.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ from felixresp.engine.changes import (
 from felixresp.engine.collections.collection import Collection
 from felixresp.engine.collections.deltas import REMOVE
 from felixresp.engine.collections.hash_value import Hash
-from felixresp.engine.due import DeadlineQueue
+from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident, WrongType
 from felixresp.engine.groups.admin import follow_settings
 from felixresp.engine.groups.applying import GROUP_CHANGES
@@ -59,14 +58,17 @@ from felixresp.engine.groups.recovery import resume_group
 from felixresp.engine.groups.references import sweep_queue
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.databases import (
+    BLOCK_BYTES,
     Database,
     apply_flushed,
     apply_swapped,
     flush,
     forget_stream,
 )
+from felixresp.engine.keys.key_order import KeyOrder
 from felixresp.engine.keys.payload import apply_restored
 from felixresp.engine.keys.string_value import String
+from felixresp.engine.keys.watches import Watches
 from felixresp.engine.ledger import Ledger
 from felixresp.engine.scripts import Scripts
 from felixresp.engine.streams.cache import NodeCache
@@ -95,7 +97,6 @@ from felixresp.engine.value import Value
 if TYPE_CHECKING:
     from mypy_extensions import i64
 
-Location = tuple[int, bytes]  # (db, key)
 _EXPIRIES_MAX = 1000
 _DUE_GROUPS_MAX = 200  # Due groups handled per call.
 _NODE_COST = 4  # The cost of sweeping one node for one group, in due groups.
@@ -104,65 +105,7 @@ KEY_COUNTS = ("expired_keys", "expired_keys_active", "expired_time_cap_reached_c
 FIELD_COUNTS = ("expired_subkeys", "expired_subkeys_active")
 _FIELD_EXPIRIES_MAX = 300
 _PICKS_MAX = 100
-
-
-class Watches:
-    def __init__(self) -> None:
-        self.versions: dict[Location, int] = {}
-        self._watchers: dict[Location, int] = {}
-
-    def watch(self, db: int, key: bytes) -> int:
-        location = db, key
-        self._watchers[location] = self._watchers.get(location, 0) + 1
-        return self.versions.setdefault(location, 0)
-
-    def unwatch(self, db: int, key: bytes) -> None:
-        location = db, key
-        self._watchers[location] -= 1
-        if not self._watchers[location]:
-            del self._watchers[location], self.versions[location]
-
-    def version(self, db: int, key: bytes) -> int:
-        """Return the key's version, which differs from watch()'s after a change."""
-        return self.versions.get((db, key), 0)
-
-    def touch_all(self, get: Callable[[int, bytes], object]) -> None:
-        """After a reload, touch every watched key that exists, as Redis does."""
-        for location in self.versions:
-            if get(*location) is not None:
-                self.versions[location] += 1
-
-    def note(self, changes: Iterable[Change]) -> None:
-        for change in changes:
-            if not change.WATCHED or isinstance(change, ScriptStored | ScriptDropped):
-                continue
-            if isinstance(change, Swapped):
-                self._note_swapped(change)
-                continue
-            if isinstance(change, Flushed):
-                self._note_flushed(change)
-                continue
-            target = change.target
-            value = target.stream if isinstance(target, Group) else target
-            locations = [(value.db, value.key)]
-            if isinstance(change, Renamed):
-                locations.append((change.old_db, change.old_key))
-            for location in locations:
-                if location in self.versions:
-                    self.versions[location] += 1
-
-    def _note_flushed(self, change: Flushed) -> None:
-        for db, key in self.versions:
-            if db == change.db and key in change.gone:
-                self.versions[db, key] += 1
-
-    def _note_swapped(self, change: Swapped) -> None:
-        """Touch, in both databases, each watched key that exists in either."""
-        swapped = change.first, change.second
-        databases = [change.target.databases[db] for db in swapped]
-        for db, key in self.versions:
-            if db in swapped:
-                self.versions[db, key] += sum(key in database for database in databases)
+_EMPTY_BYTES = 16 * 1024  # The indexes of all databases, without a key.
 
 
 class Keyspace:
@@ -179,7 +122,9 @@ class Keyspace:
         self.hits: i64 = 0
         self.misses: i64 = 0
         self.settings = settings
-        self.databases = [Database() for _ in range(settings.databases)]
+        self.databases = [Database(KeyOrder()) for _ in range(settings.databases)]
+        self.data_bytes = _EMPTY_BYTES  # What counts against maxmemory.
+        self.flushed: list[KeyOrder] = []  # By the current command.
         self.ledger = Ledger(
             settings,
             random64 or count(1).__next__,
@@ -187,7 +132,7 @@ class Keyspace:
             Connections(),
             self._holds,
         )
-        self.expiries = DeadlineQueue[Value](self._is_due)
+        self._soonest_expiry_ms = NEVER  # No key expires earlier.
         self.now_ms = 0  # Recorded as the access time of the keys in use.
         self.tracks_access = True  # False for clients with CLIENT NO-TOUCH on.
         self._expired_by_ms = 0  # Keys due by then count as expired, removed or not.
@@ -272,23 +217,22 @@ class Keyspace:
 
     def keys(self, db: int) -> Iterable[bytes]:
         if not self._expired_by_ms:
-            return self.databases[db].keys()
+            return iter(self.databases[db])
         values = self.databases[db].values()
         return [value.key for value in values if not self._is_expired(value)]
 
     def scan(self, db: int, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Return the next cursor (0 at the end) and about ``count`` keys."""
-        cursor, names = self.databases[db].order.scan(cursor, count)
+        cursor, values = self.databases[db].order.scan(cursor, count)
         if self._expired_by_ms:
-            values = self.databases[db]
-            names = [name for name in names if not self._is_expired(values[name])]
-        return cursor, names
+            values = [value for value in values if not self._is_expired(value)]
+        return cursor, [value.key for value in values]
 
     def random_key(self, db: int) -> bytes | None:
         database, picks = self.databases[db], 0
-        while database:
-            key = database.order.pick(self.ledger.random64())
-            if key is not None and self.get(db, key) is not None:
+        while len(database):
+            key = database.order.pick(self.ledger.random64()).key
+            if self.get(db, key) is not None:
                 return key
             picks += 1
             if self.keeps_expired and picks >= _PICKS_MAX:
@@ -313,12 +257,12 @@ class Keyspace:
         return version + (value is not None and self._is_expired(value))
 
     def expires(self, db: int) -> int:
-        return self.databases[db].expiring
+        return self.databases[db].expiries.count
 
     def mean_ttl_ms(self, db: int, wall_ms: int) -> int:
         """Return the mean TTL of the keys with an expiry; 0 if there are none."""
         database = self.databases[db]
-        mean_ms = database.expiring_ms // max(database.expiring, 1)
+        mean_ms = database.expiring_ms // max(self.expires(db), 1)
         return max(mean_ms - wall_ms, 0)
 
     def create_stream(self, db: int, key: bytes) -> Stream:
@@ -383,6 +327,7 @@ class Keyspace:
         """
         target.touch()
         count = target.apply(op, words)
+        self.recount(target)
         self.ledger.changes.append(Edited(target, op, words, event))
         if not keep_empty and not target.length():
             self.drop(target)
@@ -415,12 +360,7 @@ class Keyspace:
 
     def streams(self) -> list[Stream]:
         """Return the streams of every database."""
-        return [
-            value
-            for database in self.databases
-            for value in database.values()
-            if type(value) is Stream
-        ]
+        return [stream for database in self.databases for stream in database.streams]
 
     def follow_settings(self, now_ms: int) -> None:
         """Apply changed server settings to every group."""
@@ -451,19 +391,31 @@ class Keyspace:
 
     def next_expiry_ms(self) -> int:
         """Return a lower bound of when a key or a field of a hash expires."""
-        return min(self.expiries.soonest_ms, self.ledger.upkeep.expiries.soonest_ms)
+        return min(self._soonest_expiry_ms, self.ledger.upkeep.expiries.soonest_ms)
 
     def expire_due(self, wall_ms: int, at_most: int = _EXPIRIES_MAX) -> None:
         """Remove up to ``at_most`` expired keys. Lookups hide the remaining ones."""
-        for _ in range(at_most):
-            value = self.expiries.pop(wall_ms)
-            if value is None:
-                self._expired_by_ms = 0
-                return
-            self._expire(value)
-            self.ledger.counts["expired_keys_active"] += 1
+        left = at_most
+        if left and self._soonest_expiry_ms <= wall_ms:
+            self._soonest_expiry_ms = NEVER
+            for database in self.databases:
+                left = self._expire_from(database, wall_ms, left)
+        if left:
+            self._expired_by_ms = 0
+            return
         self._expired_by_ms = wall_ms
         self.ledger.counts["expired_time_cap_reached_count"] += at_most > 0
+
+    def _expire_from(self, database: Database, wall_ms: int, left: int) -> int:
+        """Remove up to ``left`` expired keys, and return how many more may go."""
+        while (value := database.first_to_expire()) is not None:
+            if not left or (value.expire_ms or 0) > wall_ms:
+                self._expect_expiry(value)
+                break
+            left -= 1
+            self._expire(value)
+            self.ledger.counts["expired_keys_active"] += 1
+        return left
 
     def expire_due_fields(self, wall_ms: int) -> None:
         """Remove some expired fields of hashes. Reads hide the remaining ones."""
@@ -545,6 +497,8 @@ class Keyspace:
     def take(self) -> list[Change]:
         """Return and clear the changes since the last call."""
         changes = self.ledger.take()
+        while self.flushed:
+            self.flushed.pop().flushed.clear()
         if self.watches.versions:
             self.watches.note(changes)
         return changes
@@ -575,6 +529,11 @@ class Keyspace:
                 stream.producers.resume(now_ms)
             stream.reset_releases()
 
+    def recount(self, value: Value) -> None:
+        """Update ``data_bytes`` after a value's contents changed."""
+        if value.blocks:
+            self.data_bytes += self.databases[value.db].recount(value)
+
     # --- helpers
 
     def _record(self, change: Change) -> None:
@@ -583,9 +542,6 @@ class Keyspace:
 
     def _holds(self, value: Value) -> bool:
         return self.databases[value.db].get(value.key) is value
-
-    def _is_due(self, expire_ms: int, value: Value) -> bool:
-        return value.expire_ms == expire_ms and self._holds(value)
 
     def _is_expired(self, value: Value) -> bool:
         return value.expire_ms is not None and value.expire_ms <= self._expired_by_ms
@@ -603,21 +559,17 @@ class Keyspace:
 
     def _insert(self, value: Value) -> None:
         value.used_ms = self.now_ms
-        database = self.databases[value.db]
-        database[value.key] = value
-        database.order.add(value.key, self.ledger.commands_done)
-        if value.expire_ms is not None:
-            database.expiring += 1
-            database.expiring_ms += value.expire_ms
-            self.expiries.push(value.expire_ms, value)
+        self.databases[value.db].insert(value, self.ledger.commands_done)
+        self.data_bytes += value.blocks * BLOCK_BYTES
+        self._expect_expiry(value)
 
     def _remove(self, value: Value) -> None:
-        database = self.databases[value.db]
-        del database[value.key]
-        database.order.remove(value.key, self.ledger.commands_done)
+        self.data_bytes -= value.blocks * BLOCK_BYTES
+        self.databases[value.db].remove(value, self.ledger.commands_done)
+
+    def _expect_expiry(self, value: Value) -> None:
         if value.expire_ms is not None:
-            database.expiring -= 1
-            database.expiring_ms -= value.expire_ms
+            self._soonest_expiry_ms = min(self._soonest_expiry_ms, value.expire_ms)
 
     # --- applying changes to keys
 
@@ -647,22 +599,20 @@ class Keyspace:
         value = change.target
         value.touch()
         database = self.databases[value.db]
-        if value.expire_ms is not None:
-            database.expiring -= 1
-            database.expiring_ms -= value.expire_ms
+        database.forget_expiry(value)
         value.expire_ms = change.expire_ms
-        if value.expire_ms is not None:
-            database.expiring += 1
-            database.expiring_ms += value.expire_ms
-            self.expiries.push(value.expire_ms, value)
+        database.note_expiry(value)
+        self._expect_expiry(value)
 
     def _apply_edited(self, change: Edited) -> None:
         change.target.touch()
         change.target.apply(change.op, change.words)
+        self.recount(change.target)
 
     def _apply_string(self, change: StringSet | StringWritten) -> None:
         change.target.touch()
         change.target.apply(change)
+        self.recount(change.target)
 
 
 # fmt: off

@@ -400,6 +400,7 @@ def apply_restored(keyspace: Keyspace, change: Restored) -> None:
     value.touch()
     if isinstance(value, Collection):
         value.restored()
+        keyspace.recount(value)
     if not isinstance(value, Stream):
         return
     for group in value.groups.values():

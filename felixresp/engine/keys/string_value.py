@@ -39,6 +39,9 @@ class String(Value):
     def memory_bytes(self, samples: int) -> int:  # noqa: ARG002
         return self.size_bytes
 
+    def held_bytes(self) -> int:
+        return self.size_bytes
+
     def snapshot(self) -> String:
         """Return a copy for a checkpoint."""
         copy = String(self.ledger, self.number, self.db, self.key)

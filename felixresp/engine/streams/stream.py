@@ -611,7 +611,7 @@ class Stream(Value):
             self.schedule.take_back(unstored.schedule)
         if self.cron is not None and unstored.cron is not None:
             self.cron.take_back(unstored.cron)
-        self.ledger.unsaved[self] = None
+        self.ledger.unsaved.add(self)
 
     def open_tail(self) -> None:
         """Reopen the last node for appends. Raises NotResident.

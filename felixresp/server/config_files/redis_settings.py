@@ -16,7 +16,7 @@ _WITHOUT_EFFECT = {
     "debug-context", "dual-channel-replication-enabled", "enable-debug-assert",
     "enable-module-command", "enable-protected-configs", "events-per-io-thread",
     "extended-redis-compatibility", "hz", "loadmodule", "loadmodule-ex",
-    "log-timestamp-format", "lookahead", "maxmemory", "maxmemory-clients",
+    "log-timestamp-format", "lookahead", "maxmemory-clients",
     "min-replicas-max-lag", "min-slaves-max-lag", "mptcp", "pidfile",
     "prefetch-batch-max-size", "rdbchecksum", "rdbcompression", "save", "supervised",
     "tls-cluster", "tls-replication", "tls-session-cache-size",

@@ -139,6 +139,7 @@ def _memory(server: Server) -> Section:
     """There are no replicas, no eviction, and no thread that frees memory."""
     (used, file_backed), peak = memory.resident_bytes(), memory.peak_bytes()
     peak = max(peak, used)  # The kernel updates the peak a little late.
+    counted = server.partition.keyspace.data_bytes
     system, own = memory.system_bytes(), used - file_backed
     clients_bytes = sum(memory_bytes(client) for client in server.connections())
     return {
@@ -154,14 +155,14 @@ def _memory(server: Server) -> Section:
         "total_system_memory": system,
         "total_system_memory_human": _human(system),
         **_scripts(server),
-        "maxmemory": 0,
-        "maxmemory_human": "0B",
+        "maxmemory": server.settings.maxmemory,
+        "maxmemory_human": _human(server.settings.maxmemory),
         "maxmemory_policy": "noeviction",
         "rss_overhead_ratio": f"{used / max(own, 1):.2f}",
         "rss_overhead_bytes": file_backed,
         "mem_fragmentation_ratio": "1.00",
         "mem_fragmentation_bytes": 0,
-        "mem_not_counted_for_evict": 0,
+        "mem_not_counted_for_evict": max(used - counted, 0),
         "mem_replication_backlog": 0,
         "mem_total_replication_buffers": 0,
         "mem_replica_full_sync_buffer": 0,
@@ -177,6 +178,7 @@ def _memory(server: Server) -> Section:
         "active_defrag_running": 0,
         "lazyfree_pending_objects": 0,
         "lazyfreed_objects": 0,
+        "used_memory_counted": counted,
         "cached_nodes_bytes": server.partition.keyspace.ledger.cache.bytes,
         "lookahead_bytes": server.partition.keyspace.ledger.lookahead_bytes,
     }

@@ -18,6 +18,7 @@ from felixresp.engine.collections.list_value import ListSnapshot, ListValue
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.keys.string_value import String
 from felixresp.engine.scripts import ScriptsSnapshot
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
@@ -92,6 +93,7 @@ class Checkpoint:
         self._keyspace = keyspace
         self._image = image
         self._values: list[ValueSnapshot] = [TransitSnapshot(keyspace.ledger.transit)]
+        self._with_parts = [*self._values]  # Those that must learn of a success.
         # Groups and schedules, which may take more than one slice.
         self._unread: list[SnapshotReader | PageReader] = []
         self._complete = False
@@ -129,6 +131,8 @@ class Checkpoint:
                 break
             left -= 1
             self._values.append(value)
+            if type(value) not in (String, CollectionSnapshot):
+                self._with_parts.append(value)
             if isinstance(value, StreamSnapshot):
                 self._load_pinned(value.stream, value.dropped_nodes)
                 left -= len(value.nodes) + len(value.dropped_nodes)
@@ -182,7 +186,7 @@ class Checkpoint:
     def free_nodes(self) -> None:
         """After a successful write, make the stored nodes evictable."""
         stored: list[Node] = []
-        for value in self._values:
+        for value in self._with_parts:
             if isinstance(value, (CollectionSnapshot, TransitSnapshot)):
                 value.stored()
             elif isinstance(value, StreamSnapshot) and self._exists(value.stream):
@@ -220,7 +224,7 @@ class Checkpoint:
             # A renamed value has changed, and so is dirty already.
             original = self._keyspace.databases[value.db].get(value.key)
             if original is not None and original.number == value.number:
-                ledger.unsaved[original] = None
+                ledger.unsaved.add(original)
         return self._dropped
 
     def _load_pinned(self, stream: Value, nodes: Iterable[Evictable]) -> None:
@@ -244,6 +248,10 @@ class Checkpoint:
             self.failure = exc
         else:
             self.failure = None
+            # Free them in slices, between which the event loop can take the GIL.
+            for written in (self._values, self._dropped):
+                while written:
+                    del written[-_SLICE:]
 
     def _pause(self) -> None:
         """Yield the GIL and the disk to the event loop for a moment."""

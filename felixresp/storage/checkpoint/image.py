@@ -34,6 +34,7 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.unique import UniqueValues
 from felixresp.engine.transit import TransitSnapshot
 from felixresp.storage.base import Unreadable
+from felixresp.storage.checkpoint.value_rows import load_values
 from felixresp.storage.formats import records, schedule_codec
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.formats.records import ValueSnapshot
@@ -101,18 +102,22 @@ class Reader:
     """Reads verified records. ``fetch(table, prefix)`` yields raw rows in order."""
 
     def __init__(self, fetch: Callable[[str, bytes], Rows], place: str) -> None:
-        self._fetch = fetch
+        self.fetch = fetch
         self.place = place
         self.key = b""  # The last key read, to report a damaged record.
 
     def rows(self, name: str, prefix: bytes = b"") -> Rows:
-        for key, data in self._fetch(name, prefix):
-            self.key = key
-            yield key, open_record(self.place, key, data)
+        for key, data in self.fetch(name, prefix):
+            yield key, self.verify(key, data)
+
+    def verify(self, key: bytes, data: bytes) -> bytes:
+        """Return a raw row's record; see open_record()."""
+        self.key = key
+        return open_record(self.place, key, data)
 
     def prefetch(self, names: Iterable[str], prefix: bytes) -> Reader:
         """Fetch the rows now, so that reading them cannot time out halfway."""
-        rows = {name: list(self._fetch(name, prefix)) for name in names}
+        rows = {name: list(self.fetch(name, prefix)) for name in names}
         return Reader(lambda name, _: iter(rows[name]), self.place)
 
 
@@ -140,14 +145,15 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
     try:
         streams: dict[bytes, Stream] = {}
         collections: dict[bytes, Collection] = {}
-        for key, data in reader.rows("values"):
-            value = records.decode_value(keyspace.ledger, key, data)
-            keyspace.restore(value)
+        rows = reader.fetch("values", b"")
+        for key, value in load_values(keyspace, rows, reader.verify).items():
             if isinstance(value, Stream):
                 streams[key] = value
-            elif isinstance(value, Collection) and value.has_parts():
+            elif isinstance(value, Collection):
                 collections[key] = value
         _load_collections(reader, collections)
+        for collection in collections.values():
+            keyspace.recount(collection)
         _load_transit(reader, keyspace)
         for _, data in reader.rows("scripts"):
             keyspace.scripts.restore(decode_script(data, 1)[0])

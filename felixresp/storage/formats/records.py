@@ -23,7 +23,6 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import SEQ_MAX, EntryID
 from felixresp.engine.keys.packing import ID_BYTES, pack_id, unpack_id
 from felixresp.engine.keys.string_value import String
-from felixresp.engine.ledger import Ledger
 from felixresp.engine.scripts import ScriptsSnapshot
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.producers import History, Producers, Tracked
@@ -60,11 +59,11 @@ from felixresp.storage.formats.stream_codec import (
     encode_tracked,
 )
 
-RECORD_VERSION = 7
+RECORD_VERSION: int = 7
 OLDEST_VERSION = 5  # Later versions only add to it, so one reader serves them all.
 _VERSION = bytes((RECORD_VERSION,))
-CHECK_BYTES = 4
-_CRC_RESIDUE = 0x2144DF1C  # The crc32 of any data followed by its own crc32.
+CHECK_BYTES: int = 4
+CRC_RESIDUE: int = 0x2144DF1C  # The crc32 of any data followed by its own crc32.
 
 _NUMBER = Struct(">Q")
 _NODE_KEY = Struct(">QQQ")  # Fields: stream and id.
@@ -76,7 +75,7 @@ _CONSUMER_KEY = Struct(">QQQ")  # Fields: stream, group and consumer.
 # Fields: version, frame, segment, offset, next number, epoch and clean.
 _STATE = Struct("<BQQQQQ?")
 # Fields: version, kind, db, whether it expires, when, and key length.
-_VALUE = Struct("<BBI?qI")
+VALUE_HEAD: Struct = Struct("<BBI?qI")
 # Fields: last id, entries added and max deleted id; own settings may follow.
 _STREAM = Struct("<16sQ16s")
 # Fields: version, last id, entries and listpack bytes; the dead mask follows.
@@ -122,7 +121,7 @@ def seal(key: bytes, data: bytes) -> bytes:
 
 
 def checksum_ok(key: bytes, data: bytes | memoryview) -> bool:
-    return crc32(data, crc32(key)) == _CRC_RESIDUE
+    return crc32(data, crc32(key)) == CRC_RESIDUE
 
 
 def stream_key(stream: int) -> bytes:
@@ -194,7 +193,6 @@ RECORD_FORMATS: dict[type[Value], RecordFormat] = {
         for cls in COLLECTION_TYPES
     },
 }
-_READERS = {row.tag: (cls, row.read) for cls, row in RECORD_FORMATS.items()}
 
 
 def encode_value(value: KeySnapshot) -> bytes:
@@ -207,20 +205,10 @@ def encode_value(value: KeySnapshot) -> bytes:
     expire_ms = value.expire_ms
     expires = expire_ms is not None
     key = value.key
-    head = _VALUE.pack(RECORD_VERSION, tag, value.db, expires, expire_ms or 0, len(key))
+    head = VALUE_HEAD.pack(
+        RECORD_VERSION, tag, value.db, expires, expire_ms or 0, len(key)
+    )
     return head + key + write(value)
-
-
-def decode_value(ledger: Ledger, key: bytes, data: bytes) -> Value:
-    _, tag, db, expires, expire_ms, length = _VALUE.unpack_from(data)
-    if tag not in _READERS:
-        raise ValueError(tag)
-    cls, read = _READERS[tag]
-    key_end = _VALUE.size + length
-    value = cls(ledger, _NUMBER.unpack(key)[0], db, data[_VALUE.size : key_end])
-    read(value, data[key_end:])
-    value.expire_ms = expire_ms if expires else None
-    return value
 
 
 def encode_row(data: bytes) -> bytes:

@@ -305,6 +305,9 @@ class CheckpointFile:
         with txn.cursor(self._dbs[name]) as cursor:
             if prefix and not cursor.set_range(prefix):
                 return
+            if not prefix and name != _PAYLOADS:
+                yield from cursor.iternext()
+                return
             for key, data in cursor.iternext():
                 if not key.startswith(prefix):
                     return

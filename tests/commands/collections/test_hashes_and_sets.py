@@ -10,6 +10,7 @@ import pytest
 from felixresp.engine.collections.members import Members
 from felixresp.engine.collections.words import pack_words, unpack_words
 from felixresp.engine.errors import BadPayload
+from felixresp.engine.value_set import ValueSet
 from felixresp.protocol.reply import OK, Error
 from tests.state import describe
 
@@ -97,7 +98,7 @@ def test_a_jobs_hash_of_260_bytes_takes_at_most_600(driver):
     tracemalloc.start()
     for number in range(2000):
         driver.run([b"HSET", b"rq:job:%012d" % number, *fields])
-    driver.keyspace.ledger.unsaved.clear()  # As a checkpoint does.
+    driver.keyspace.ledger.unsaved = ValueSet()  # As a checkpoint does.
     used_bytes, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
 

@@ -48,8 +48,8 @@ def test_settings_are_found_by_pattern(driver: Driver) -> None:
 def test_facts_are_shown_like_settings_and_cannot_be_set(driver: Driver) -> None:
     assert driver.run("CONFIG GET appendonly SAVE maxmemory*") == Map(
         (
-            (b"appendonly", b"yes"),
             (b"maxmemory", b"0"),
+            (b"appendonly", b"yes"),
             (b"maxmemory-policy", b"noeviction"),
             (b"SAVE", b""),
         )

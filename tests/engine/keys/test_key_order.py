@@ -1,147 +1,124 @@
-"""What a scan meets."""
+"""What a scan meets, and a keyspace whose indexes have many pages."""
 
 from __future__ import annotations
 
-import hypothesis.strategies as st
-from hypothesis import given
+import random
+from functools import partial
+
+import pytest
 
 from felixresp.config import Settings
-from felixresp.engine.keys.key_order import KeyOrder
 from felixresp.engine.keys.keyspace import Keyspace
 
 
-def order_of(count: int) -> KeyOrder:
-    order = KeyOrder()
-    for number in range(count):
-        order.add(b"k%d" % number, 0)
-    return order
+def keyspace_of(count):
+    keyspace = Keyspace(Settings(), partial(random.Random(1).getrandbits, 64))
+    for key in names(count):
+        keyspace.set_string(0, key, b"v")
+    keyspace.take()
+    return keyspace
 
 
-def scan_all(order: KeyOrder, count: int, cursor: int = 0) -> list[bytes]:
-    met: list[bytes] = []
+def names(count):
+    return [b"k%d" % number for number in range(count)]
+
+
+def scan_all(keyspace, count, cursor=0):
+    met = []
     while True:
-        cursor, found = order.scan(cursor, count)
+        cursor, found = keyspace.scan(0, cursor, count)
         met += found
         if not cursor:
             return met
 
 
-def test_a_scan_meets_every_key_once_when_nothing_changes() -> None:
-    met = scan_all(order_of(50), 7)
+@pytest.mark.parametrize("count", [0, 1, 256, 257, 11_000])
+def test_every_key_is_found_and_met_once(count):
+    keyspace = keyspace_of(count)
 
-    assert sorted(met) == sorted(b"k%d" % number for number in range(50))
-
-
-def test_a_scan_passes_over_keys_that_are_gone() -> None:
-    order = order_of(2)
-    order.remove(b"k1", 0)
-
-    assert order.scan(0, 10) == (0, [b"k0"])
+    assert scan_all(keyspace, 7) == names(count)[::-1]
+    assert sorted(keyspace.keys(0)) == sorted(names(count))
+    assert all(keyspace.get(0, key).key == key for key in names(count))
+    assert keyspace.size(0) == count
 
 
-def test_a_scan_of_nothing_ends_at_once() -> None:
-    assert KeyOrder().scan(0, 10) == (0, [])
-
-
-def test_a_scan_ends_at_once_when_every_key_is_gone() -> None:
-    order = order_of(50)
-    for number in range(50):
-        order.remove(b"k%d" % number, 0)
-
-    assert order.scan(0, 1) == (0, [])
-
-
-def test_keys_that_come_and_go_leave_nothing_behind() -> None:
-    order = KeyOrder()
-    order.add(b"constant", 0)
-    for takes in range(1000):
-        order.add(b"k%d" % takes, takes)
-        order.remove(b"k%d" % takes, takes)
-
-    assert scan_all(order, 100) == [b"constant"]
-    assert len(order._keys) < 100
-
-
-def test_keys_that_are_made_again_are_met_once() -> None:
-    keyspace = Keyspace(Settings())
-    for _ in range(11):
-        keyspace.flush(None)
-        keyspace.take()
-        for number in range(5):
-            keyspace.set_string(0, b"k%d" % number, b"v")
+def test_keys_that_are_gone_leave_nothing_behind():
+    keyspace = keyspace_of(3000)
+    for key in names(3000):
+        if key != b"k1000":
+            keyspace.drop(keyspace.get(0, key))
             keyspace.take()
 
-    met = scan_all(keyspace.databases[0].order, 2)
+    assert keyspace.scan(0, 0, 1) == (0, [b"k1000"])
+    assert {keyspace.random_key(0) for _ in range(20)} == {b"k1000"}
+    assert len(keyspace.databases[0].order._pages) <= 2
 
-    assert sorted(met) == [b"k0", b"k1", b"k2", b"k3", b"k4"]
 
-
-def test_a_key_whose_value_is_replaced_is_met_by_a_running_scan() -> None:
+def test_a_key_whose_value_is_replaced_is_met_by_a_running_scan():
     keyspace = Keyspace(Settings())
     for key in (b"s", b"t", b"last"):
         keyspace.create_stream(0, key)
-    order = keyspace.databases[0].order
-    cursor, first = order.scan(0, 1)
+    cursor, first = keyspace.scan(0, 0, 1)
 
     keyspace.set_string(0, b"s", b"v")
     keyspace.rename(keyspace.create_stream(0, b"other"), 0, b"t")
 
     assert first == [b"last"]
-    assert scan_all(order, 1, cursor) == [b"t", b"s"]
+    assert scan_all(keyspace, 1, cursor) == [b"t", b"s"]
 
 
-def test_a_running_scan_meets_keys_that_one_transaction_flushes_and_makes() -> None:
-    keyspace = Keyspace(Settings())
-    keys = [b"k%d" % number for number in range(500)]
-    for key in keys:
-        keyspace.set_string(0, key, b"old")
-    keyspace.take()
-    order = keyspace.databases[0].order
-    cursor, met = order.scan(0, 10)
+@pytest.mark.parametrize("how", ["flush", "delete"])
+def test_a_running_scan_meets_keys_that_one_transaction_removes_and_makes(how):
+    keyspace, keys = keyspace_of(1000), names(1000)
+    cursor, met = keyspace.scan(0, 0, 10)
 
-    keyspace.flush(0)
-    for key in (b"new", *keys):
+    for key in keys[:100] if how == "flush" else keys:
+        keyspace.drop(keyspace.get(0, key))
+    if how == "flush":
+        keyspace.flush(0)
+    for key in (b"new", *random.Random(1).sample(keys, len(keys))):
         keyspace.set_string(0, key, b"v")
     keyspace.take()
 
-    assert sorted(met + scan_all(order, 10, cursor)) == sorted(keys)
+    assert sorted(met + scan_all(keyspace, 10, cursor)) == sorted(keys)
+    assert not keyspace.databases[0].order.flushed
 
 
-def test_recovery_leaves_no_place_of_keys_that_are_gone() -> None:
-    keyspace, recovered = Keyspace(Settings()), Keyspace(Settings())
-    for number in range(1000):
-        string = keyspace.set_string(0, b"k%d" % number, b"v")
-        keyspace.drop(string)
-    for change in keyspace.take():
-        if change.target.db == 0:
-            change.target.ledger = recovered.ledger
-            recovered.apply(change)
+@pytest.mark.parametrize("seed", range(5))
+def test_a_key_that_is_there_all_the_time_is_met_and_none_is_met_twice(seed):
+    draw, keyspace, keys = random.Random(seed), keyspace_of(1500), names(1500)
+    constant = set(keys)
+    cursor, met = keyspace.scan(0, 0, 5)
 
-    assert len(recovered.databases[0].order._keys) < 100
+    while cursor:
+        start = draw.randrange(len(keys))
+        run = keys[start : start + draw.choice((1, 1, 5, 300))]
+        for key in run * draw.choice((1, 2)):
+            if (value := keyspace.get(0, key)) is None:
+                keyspace.set_string(0, key, b"v")
+            else:
+                keyspace.drop(value)
+        keyspace.take()
+        constant -= {key for key in run if keyspace.get(0, key) is None}
+        cursor, found = keyspace.scan(0, cursor, 50)
+        met += found
 
-
-@given(st.lists(st.tuples(st.booleans(), st.integers(0, 5)), max_size=400))
-def test_a_key_that_is_there_all_the_time_is_met_and_none_is_met_twice(
-    deeds: list[tuple[bool, int]],
-) -> None:
-    keys: set[bytes] = set()
-    order = KeyOrder()
-    order.add(b"constant", 0)
-    cursor, met = 0, list[bytes]()
-
-    for takes, (create, number) in enumerate(deeds):
-        key = b"%d" % number
-        if create and key not in keys:
-            keys.add(key)
-            order.add(key, takes)
-        elif not create and key in keys:
-            keys.remove(key)
-            order.remove(key, takes)
-        if cursor or not met:
-            cursor, found = order.scan(cursor, 1)
-            met += found
-    if cursor or not met:
-        met += scan_all(order, 1, cursor)
-
-    assert b"constant" in met
+    assert constant <= set(met)
     assert len(met) == len(set(met))
+    assert sorted(scan_all(keyspace, 100)) == sorted(keyspace.keys(0))
+
+
+def test_dirty_values_with_distant_numbers_all_reach_the_snapshot():
+    keyspace = Keyspace(Settings())
+    ledger = keyspace.ledger
+    for key in names(10):
+        ledger.know_number(ledger.next_number + 10_000)
+        keyspace.set_string(0, key, b"v")
+    keyspace.drop(keyspace.get(0, b"k9"))
+    assert len(ledger.unsaved) == 9
+
+    ledger.begin_snapshot()
+    keyspace.set_string(0, b"k3", b"later")
+
+    read = [(value.key, value.data) for value in iter(ledger.next_snapshot, None)]
+    assert sorted(read) == [(key, b"v") for key in names(9)]

@@ -6,6 +6,7 @@ import pytest
 
 from felixresp.config import Settings
 from felixresp.engine.changes import Dropped
+from felixresp.engine.due import NEVER
 from felixresp.engine.errors import WrongType
 from felixresp.engine.groups import poll, settle
 from felixresp.engine.groups.consumers import members
@@ -87,15 +88,14 @@ def test_a_key_expires_at_its_time_by_its_last_expiry() -> None:
     stream = keyspace.create_stream(0, b"s")
     keyspace.set_expiry(stream, 100)
     keyspace.set_expiry(stream, 200)
-    assert keyspace.expiries.next_ms() == 200
 
     keyspace.expire_due(199)
     assert keyspace.get(0, b"s") is stream
-    assert keyspace.expiries.next_ms() == 200
+    assert keyspace.next_expiry_ms() == 200
     keyspace.expire_due(200)
 
     assert keyspace.get(0, b"s") is None
-    assert keyspace.expiries.next_ms() is None
+    assert keyspace.next_expiry_ms() == NEVER
 
 
 def test_keys_that_expire_together_are_gone_together() -> None:
@@ -118,7 +118,7 @@ def test_keys_that_expire_together_are_gone_together() -> None:
     keyspace.expire_due(100)
     keyspace.expire_due(100)
     assert keyspace.size(0) == 1
-    assert keyspace.expiries.next_ms() is None
+    assert keyspace.next_expiry_ms() == NEVER
 
 
 def test_keys_that_are_kept_though_they_expired_are_not_found() -> None:
@@ -192,8 +192,9 @@ def test_an_expiry_that_is_moved_again_and_again_takes_no_more_room() -> None:
         keyspace.set_expiry(string, expire_ms)
         keyspace.set_expiry(keyspace.set_string(0, b"t", b""), expire_ms)
 
-    assert len(keyspace.expiries) <= 70
-    assert keyspace.expiries.next_ms() == 10_999
+    keyspace.expire_due(10_998)
+    assert (keyspace.size(0), keyspace.expires(0)) == (2, 2)
+    assert keyspace.next_expiry_ms() == 10_999
 
 
 def test_groups_that_were_destroyed_wait_for_no_deadline() -> None:
@@ -431,7 +432,7 @@ def test_a_restored_value_takes_its_place_and_its_number() -> None:
     keyspace.restore(string)
 
     assert keyspace.get(3, b"t") is string
-    assert keyspace.expiries.next_ms() == 7
+    assert keyspace.next_expiry_ms() == 7
     assert keyspace.create_stream(0, b"s").number == 42
 
 

@@ -8,6 +8,7 @@ from felixresp.engine.collections.collection import Collection
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.keys.payload import PAYLOAD_FORMATS, dump, read_value
 from felixresp.engine.value import Value
+from felixresp.storage.checkpoint.value_rows import decode_value
 from felixresp.storage.formats import records
 from felixresp.storage.formats.codec import Decoder, encode_changes
 from felixresp.storage.formats.key_codec import JOURNAL_TAGS
@@ -29,8 +30,9 @@ def test_a_type_comes_back_from_journal_checkpoint_and_payload(cls):
         value.apply(1, [bytes(8), bytes(8)])
 
     (created,) = Decoder(keyspace).changes(encode_changes([Created(value, 0, b"k")]))
+    key = records.stream_key(1)
     record = records.encode_value(value.snapshot())
-    stored = records.decode_value(ledger, records.stream_key(1), record)
+    stored = decode_value(keyspace, key, records.seal(key, record))
     restored = read_value(ledger, 1, 0, b"k", dump(value, 0, 1000), 0)
 
     assert [type(created.target), type(stored), type(restored)] == [cls] * 3
