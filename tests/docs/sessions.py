@@ -53,9 +53,15 @@ _VARIES = re.compile(
     r"|(?<=passed in )[0-9.]+)"
     r"|(?<=-\d:)(?P<nonce>[0-9a-f]{16})"
     r"|(?P<clock>\b\d\d:\d\d:\d\d\b)|(?P<age>\b\d+ (?:s|min)\b)"
+    r"|(?<=next due at )(?P<due>[^.]+)"
     r"|(?P<worker>\S+-[0-9a-f]{8}\b)"
 )
-_ANY = {"clock": r"\d\d:\d\d:\d\d", "age": r"\d+ (?:s|min)", "worker": r"\S+"}
+_ANY = {
+    "clock": r"\d\d:\d\d:\d\d",
+    "age": r"\d+ (?:s|min)",
+    "due": r"[^.]+",
+    "worker": r"\S+",
+}
 _NONCE = re.compile(r"(?<=-\d:)[0-9a-f]{16}")
 
 
