@@ -28,7 +28,7 @@ class Collection(Value):
     def release(self) -> None:
         """Let go of the contents, as the key was removed.
 
-        FLUSHDB calls this only for the collections in ``Upkeep.large``.
+        FLUSHDB calls this only for the collections in ``Upkeep.large``, maybe later.
         """
         raise NotImplementedError
 

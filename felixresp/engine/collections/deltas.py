@@ -105,6 +105,9 @@ class DeltaLog:
         """Advance the compaction by one page, and return the bytes copied."""
         value = self.value
         assert value is not None
+        if not value.ledger.holds(value):  # It was flushed, and waits in the trash.
+            self._upkeep.compacting.pop(self, None)
+            return 0
         value.touch()
         self._cursor, page = self.members.scan(self._cursor)
         unsaved = self.unsaved.members

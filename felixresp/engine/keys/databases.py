@@ -115,9 +115,7 @@ def apply_flushed(change: Flushed) -> None:
     for stream in gone.streams:
         ledger.read_before(stream)
         forget_stream(stream)
-    for large in [value for value in ledger.upkeep.large if value.db == db]:
-        ledger.read_before(large)
-        large.release()
+    ledger.upkeep.flush(db)
     ledger.drop_all(gone.values(), db if any(keyspace.databases) else None)
 
 

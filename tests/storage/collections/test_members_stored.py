@@ -155,6 +155,8 @@ class Model:
             self.handle_key()
         elif choice < 0.8 and upkeep.compacting:
             upkeep.compact_page()
+        elif choice < 0.82:
+            upkeep.free_part()
         elif choice < 0.98 and checkpointer.running:
             self.end_checkpoint()
         else:
@@ -299,6 +301,8 @@ def test_a_large_hash_is_freed_a_page_at_a_time(house, drop):
     upkeep = house.keyspace.ledger.upkeep
 
     drop(house.keyspace, value)
+    if upkeep.trash == [[value]]:
+        upkeep.free_part()
 
     sizes = [len(page) for pages in upkeep.trash for page in pages]
     assert sum(sizes) == 2 * 5000  # The members, and the delta that was not stored.
@@ -306,6 +310,34 @@ def test_a_large_hash_is_freed_a_page_at_a_time(house, drop):
     assert value not in [getattr(o, "value", None) for o in gc.get_referents(value)]
     fill(house, range(5000), key=b"next")
     assert upkeep.trash == []
+
+
+def test_flushed_hashes_are_released_one_at_a_time_and_stay_gone(house):
+    keyspace, upkeep = house.keyspace, house.keyspace.ledger.upkeep
+    values = [fill(house, range(600), key=key) for key in (b"a", b"b", b"c")]
+    edit(house, Hash, b"a", EXPIRE, [b"0", pack_time(5)])
+    fill(house, [999], bytes(100_000), b"b")
+    save(house)
+    edit(house, Hash, b"b", REMOVE, [b"999"])
+    save(house)
+    assert upkeep.compacting
+
+    keyspace.flush(0)
+    house.commit()
+    keyspace.expire_due_fields(10)
+    while upkeep.compacting:
+        upkeep.compact_page()
+
+    assert keyspace.take() == []
+    assert [value.length() for value in values] == [600] * 3
+    assert not upkeep.large
+    assert not upkeep.expiring
+    while upkeep.trash:
+        upkeep.free_part()
+    assert [value.length() for value in values] == [0] * 3
+    save(house)
+    house.crash()
+    assert house.keyspace.size(0) == 0
 
 
 def test_a_missing_delta_refuses_the_start(house):
