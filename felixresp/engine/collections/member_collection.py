@@ -82,7 +82,7 @@ class MemberCollection(Collection):
         log = self._log
         if log is not None:
             log.note(member, value)
-        elif members.count > self.SMALL_MAX or members.size_bytes > _SMALL_BYTES_MAX:
+        elif len(members.pages) > 1 or members.size_bytes > _SMALL_BYTES_MAX:
             self.make_large()
         return old
 

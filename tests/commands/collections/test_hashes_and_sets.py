@@ -168,6 +168,14 @@ def test_the_same_expiry_again_takes_no_more_memory(driver):
     assert len(driver.keyspace.ledger.upkeep.expiries) < 100
 
 
+def test_the_same_expiry_of_a_key_again_takes_no_more_memory(driver):
+    driver.run("SADD s a")
+    for _ in range(50):
+        assert driver.run("PEXPIREAT s 4000000000000") == 1
+
+    assert driver.keyspace.databases[0].expiries.count == 1
+
+
 def test_packed_words_read_back_or_are_refused():
     random = Random(3)
     for _ in range(1000):
