@@ -7,6 +7,7 @@ import sys
 
 from tests.crash import damages, kill, load, owners, primary, verbs, worker_killed
 from tests.crash.faults import run as faults
+from tests.crash.frameworks import run as frameworks
 from tests.crash.report import Report
 from tests.crash.scheduling import run as scheduling
 from tests.postgresql import Pair
@@ -47,9 +48,17 @@ def main() -> int:
     faults.add_options(
         runs.add_parser("faults", help="inject a fault at every message to PostgreSQL")
     )
+    frameworks.add_options(
+        runs.add_parser("frameworks", help="fail over under Celery, RQ and others")
+    )
     options = parser.parse_args()
-    if options.run in ("faults", "schedule"):
-        return (faults.main if options.run == "faults" else _schedule)(options)
+    mains = {
+        "faults": faults.main,
+        "frameworks": frameworks.main,
+        "schedule": _schedule,
+    }
+    if options.run in mains:
+        return mains[options.run](options)
     if options.run == "worker":
         print("\n".join(worker_killed.run().lines()))
         return 0

@@ -1,0 +1,1 @@
+"""Job frameworks, unchanged, through failovers over PostgreSQL."""
