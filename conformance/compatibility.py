@@ -25,8 +25,9 @@ HEAD = """\
 # Compatibility with Redis
 
 felixresp follows Redis 8.10 and speaks RESP2 and RESP3. It has every stream and consumer group
-command and option of that release, and most of those for strings, keys, transactions, pub/sub and
-ACLs. Pipelining and inline commands, as typed in telnet, work too.
+command and option of that release, those of Redis 8.8 for hashes, lists, sets and sorted sets, and most
+of those for strings, keys, transactions, [scripts](scripts.md), pub/sub and ACLs. Pipelining and inline
+commands, as typed in telnet, work too. So do [job frameworks](frameworks.md).
 
 | question | section |
 |---|---|
@@ -39,8 +40,9 @@ client may therefore choose a command that is missing here.
 
 ## What is missing
 
-There are no lists, hashes, sets, sorted sets, arrays, geo indexes, HyperLogLogs or vector sets.
-Their commands, and those in the table, return Redis's error for an unknown command.
+There are no arrays, geo indexes, HyperLogLogs or vector sets. Their commands, and those in the table,
+return Redis's error for an unknown command. So do `BLMOVEM`, `HIMPORT`, `LMOVEM`, `SDIFFCARD` and
+`SUNIONCARD`, which are newer than Redis 8.8.
 
 | family | only in Redis |
 |---|---|
@@ -91,6 +93,10 @@ FAMILIES = {
     "stream": "Streams and groups",
     "string": "Strings",
     "bitmap": "Bitmaps",
+    "hash": "Hashes",
+    "list": "Lists",
+    "set": "Sets",
+    "sorted-set": "Sorted sets",
     "generic": "Keys of any type",
     "transactions": "Transactions",
     "pubsub": "Pub/sub",
@@ -100,7 +106,7 @@ FAMILIES = {
     "cluster": "Cluster",
 }
 MISSING: Mapping[str, Sequence[str]] = {
-    "generic": ("MIGRATE", "SORT", "SORT_RO"),
+    "generic": ("MIGRATE",),
     "server": (
         "HOTKEYS GET", "HOTKEYS HELP", "HOTKEYS RESET", "HOTKEYS START", "HOTKEYS STOP",
         "MODULE LOAD", "MODULE LOADEX", "MODULE UNLOAD", "PSYNC",
