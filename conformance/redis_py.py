@@ -1,9 +1,8 @@
-"""``python -m conformance.redis_py``: redis-py's own stream tests on felixresp.
+"""``python -m conformance.redis_py``: redis-py's own tests of data types and scripts.
 
 They come from redis-py's source distribution on PyPI and run as they are, in an
-environment of their own. Those that fail on purpose in lease mode stand in
-redis_py.toml, each with its reason; any other failure counts, and so does a listed
-test that passes.
+environment of their own. Those that fail on purpose stand in redis_py.toml, each with
+its reason; any other failure counts, and so does a listed test that passes.
 """
 
 from __future__ import annotations
@@ -26,9 +25,17 @@ from . import servers
 VERSION = "8.1.0"
 PROTOCOLS = (2, 3)
 TESTS = ("tests/test_commands.py", "tests/test_asyncio/test_commands.py")
+# Every test of a command is called after it.
+STREAMS = "test_x"
+OTHER_TYPES = (
+    "hdel hexists hget hincr hkeys hlen hmget hmset hrand hscan hset hstrlen hvals "
+    "bl br lindex linsert llen lmove lmpop lpop lpos lpush lrange lrem lset ltrim rp "
+    "sadd scard sdiff sinter sismember smembers smismember smove sort spop srand srem "
+    "sscan sunion bz z"
+)
+WHOLE_FILES = ("function", "hash", "lock", "pipeline", "scripting")
 _NEEDS = ("hiredis", "pytest", "pytest-asyncio", "pytest-timeout")
-# every test of a stream command is called after it
-_CHOICE = ("-k", "test_x", "-m", "not redismod and not onlycluster")
+_MARKS = ("-m", "not redismod and not onlycluster")
 # tracebacks with sources take longer to make than all the tests to run
 _WORDS = ("-m", "pytest", "-q", "--tb=native", "-p", "no:cacheprovider")
 _EXPECTED = Path(__file__).with_name("redis_py.toml")
@@ -56,7 +63,7 @@ class Suite:
         with servers.felixresp(mode, postgresql) as target:
             url = f"redis://{target.host}:{target.port}/0"
             where = f"--redis-url={url}", f"--protocol={protocol}"
-            command = [self._python, *_WORDS, *where, *_CHOICE, *TESTS]
+            command = [self._python, *_WORDS, *where, *_MARKS, *_choice(mode)]
             subprocess.run(
                 [*command, f"--junitxml={results}"],
                 cwd=self._source,
@@ -68,6 +75,16 @@ class Suite:
     def _pip(self, *words: object) -> None:
         command = [self._python, "-m", "pip", "-q", "--disable-pip-version-check"]
         subprocess.run([*command, *map(str, words)], check=True)
+
+
+def _choice(mode: str) -> list[str]:
+    """Only streams depend on the mode, so the other tests run in one."""
+    if mode != servers.LEASE:
+        return ["-k", STREAMS, *TESTS]
+    files = [f"test_{name}.py" for name in WHOLE_FILES]
+    others = " or ".join([*(f"test_{name}" for name in OTHER_TYPES.split()), *files])
+    names = f"{STREAMS} or (({others}) and not test_asyncio)"
+    return ["-k", names, *TESTS, *(f"tests/{file}" for file in files)]
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -98,7 +115,7 @@ def _tell(mode: str, protocol: int, outcomes: Mapping[str, str]) -> int:
     counts: Counter[str] = Counter()
     lines = []
     for test, outcome in outcomes.items():
-        name = test.removeprefix("async ").partition("[")[0]
+        name = test.partition(" ")[2].partition("[")[0]
         if outcome in ("passed", "skipped"):
             counts[outcome] += 1
             if outcome == "passed" and name in reasons:
@@ -114,8 +131,7 @@ def _tell(mode: str, protocol: int, outcomes: Mapping[str, str]) -> int:
 
 
 def _outcome(case: ElementTree.Element) -> tuple[str, str]:
-    module = case.get("classname", "").split(".")
-    name = f"{'async ' * ('test_asyncio' in module)}{case.get('name')}"
+    name = f"{case.get('classname')} {case.get('name')}"
     for kind in ("failure", "error"):
         failure = case.find(kind)
         if failure is not None:
