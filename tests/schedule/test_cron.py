@@ -150,19 +150,28 @@ def test_only_the_unique_field_applies_to_a_run(driver: Driver) -> None:
     assert hours_run(driver)[1:] == [1, 3]
 
 
-def test_a_zone_that_this_server_lacks_ends_the_schedule_aloud(driver: Driver) -> None:
+@pytest.mark.parametrize(
+    ("line", "zone", "reason"),
+    [
+        (b"0 * * * *", b"Mars/Base", "unknown time zone"),
+        (b"0 0 * * * *", b"Australia/Lord_Howe", "seconds are for UTC only"),
+    ],
+)
+def test_a_restored_schedule_that_cannot_go_on_ends_aloud(
+    driver: Driver, line: bytes, zone: bytes, reason: str
+) -> None:
     driver.script(HOURLY)
     stream = driver.keyspace.stream(0, b"s")
     assert stream
     assert stream.cron
-    stream.cron.put(stream.cron.jobs[b"c"]._replace(zone=b"Mars/Base"))
+    stream.cron.put(stream.cron.jobs[b"c"]._replace(line=line, zone=zone))
 
     driver.pass_time(HOUR_MS)
 
     assert hours_run(driver) == [1]
     assert as_dict(driver.show("XCRON LIST s")[0])["next"] is None
     assert driver.keyspace.ledger.notices == [
-        "cron schedule 'c' of 's' has no next time: unknown time zone"
+        f"cron schedule 'c' of 's' has no next time: {reason}"
     ]
 
 

@@ -27,6 +27,9 @@ def next_time(line: bytes, zone: tzinfo, after_ms: int) -> int:
     if len(line) > _LINE_BYTES_MAX:
         msg = f"over {_LINE_BYTES_MAX} bytes"
         raise BadCronLine(msg)
+    if zone is not UTC and has_seconds(line):  # RESTORE may bring one.
+        msg = "seconds are for UTC only"
+        raise BadCronLine(msg)
     # Other characters than these could split, or count as digits, in cronsim.
     words = [word.decode("latin-1") for word in line.split()]
     if not all(word.isascii() and word.isprintable() for word in words):
