@@ -68,7 +68,7 @@ def describe_stream(stream: Stream, now_ms: int = 0) -> dict[str, Any]:
         "nodes": nodes,
         "entries": entries,
         "settings": stream.settings,
-        "unique": dict(stream.unique.ids) if stream.unique else {},
+        "unique": dict(stream.unique.items()) if stream.unique else {},
         "scheduled": list(
             stream.schedule.between(0, MAX_ID, 1) if stream.schedule else ()
         ),

@@ -27,7 +27,9 @@ KEEPREF, DELREF, ACKED = POLICIES = b"KEEPREF", b"DELREF", b"ACKED"
 ABSENT, DELETED, KEPT = -1, 1, 2  # Redis's per-ID result codes.
 
 _ALL = Trim(0, MIN_ID, whole=False, limit=0)
-_SWEEP_WORK = 20  # Per call of sweep_queue().
+# Per call of sweep_queue(): nodes read, times groups; nodes dropped at the front.
+_SWEEP_WORK = 20
+_SWEEP_NODES = 2000
 
 # Sort keys for nodes that run in C.
 _last, _live = attrgetter("last"), attrgetter("live")
@@ -99,9 +101,12 @@ def present(stream: Stream, ids: Sequence[EntryID]) -> Sequence[EntryID]:
     return [id_ for id_ in ids if id_ not in gone]
 
 
-def trim_unneeded(stream: Stream, trim: Trim) -> tuple[int, EntryID | None]:
+def trim_unneeded(
+    stream: Stream, trim: Trim, until: EntryID = MAX_ID
+) -> tuple[int, EntryID | None]:
     """The first phase of XTRIM ACKED: trim below the first entry that a group needs,
-    which reads no node. Returns the number removed, and where thin() continues.
+    and below ``until``, which reads no node. Returns the number removed, and where
+    thin() continues.
 
     Raises NotResident.
     """
@@ -110,7 +115,7 @@ def trim_unneeded(stream: Stream, trim: Trim) -> tuple[int, EntryID | None]:
     while at < len(stream.nodes) and not stream.nodes[at].live:
         at += 1
     stop = stream.nodes[at].first if at < len(stream.nodes) else MAX_ID
-    before = reach(stream, trim, stop)
+    before = reach(stream, trim, min(stop, until))
     return stream.trim_below(before), before
 
 
@@ -130,7 +135,10 @@ def thin(
     if node is None or node.first > reached:
         return 0, None
     view, last = stream.view(node), node.last
-    ids = [view.ids[i] for i in range(node.count) if view.is_live(i)]
+    left_out = node.dead
+    for group in groups:  # Cheaper than asking for each ID.
+        left_out |= group.passed_over.bits_of(node)
+    ids = [view.ids[i] for i in range(node.count) if not left_out >> i & 1]
     needed = _needed(groups, ids)
     unneeded = [id_ for id_ in ids if id_ not in needed]
     free = trim.surplus(unneeded, stream.length)
@@ -151,7 +159,7 @@ def thin(
 def sweep_queue(releases: Releases, now_ms: int) -> int:
     """Retention QUEUE: delete some unneeded entries, and schedule the rest.
 
-    Returns the work done: nodes read, times groups. Raises NotResident.
+    Returns the work done, in nodes. Raises NotResident.
     """
     stream = releases.stream
     if stream.ledger.sweeps_keep_entries:
@@ -159,7 +167,11 @@ def sweep_queue(releases: Releases, now_ms: int) -> int:
         releases.wake()
         return 0
     releases.sweep_at(now_ms)  # Stays due, unless this sweep gets to the end.
-    gone, position = trim_unneeded(stream, _ALL) if stream.groups else (0, None)
+    nodes = stream.nodes
+    until = nodes[_SWEEP_NODES].first if len(nodes) > _SWEEP_NODES else MAX_ID
+    gone, position = trim_unneeded(stream, _ALL, until) if stream.groups else (0, None)
+    if nodes and nodes[0].first == until:
+        return _SWEEP_NODES
     work = 0
     while position is not None and work < _SWEEP_WORK:
         more, position = thin(stream, _ALL, position, gone)

@@ -302,7 +302,7 @@ def _read_settings(stream: Stream, reader: Reader, _now_ms: int) -> None:
 
 def _write_unique(stream: Stream, _now_ms: int) -> Iterator[bytes]:
     if stream.unique is not None:
-        for digest, id_ in stream.unique.ids.items():
+        for digest, id_ in stream.unique.items():
             yield digest + pack_id(id_)
 
 
@@ -310,7 +310,7 @@ def _read_unique(stream: Stream, reader: Reader, _now_ms: int) -> None:
     values = stream.unique = UniqueValues()
     for digest, packed in _UNIQUE.struct.iter_unpack(reader.rest()):
         id_ = unpack_id(packed)
-        if not 0 < id_ <= stream.last_id or len(values.ids) == VALUES_MAX:
+        if not 0 < id_ <= stream.last_id or values.count == VALUES_MAX:
             raise BadPayload
         values.put(digest, id_)
     if not stream.settings.unique_field:

@@ -148,7 +148,7 @@ class Stream(Value):
         sampled_bytes = sum(node.listpack_bytes for node in sampled)
         size = sampled_bytes * len(self.nodes) // max(len(sampled), 1)
         if self.unique is not None:
-            size += VALUE_BYTES * len(self.unique.ids)
+            size += VALUE_BYTES * self.unique.count
         if self.schedule is not None:
             size += self.schedule.memory_bytes()
         if self.cron is not None:

@@ -6,9 +6,10 @@ so nothing has to be released when the entry is delivered or deleted.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from hashlib import blake2b
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import UniqueSet
@@ -24,46 +25,68 @@ DIGEST_BYTES: Final = 16
 VALUES_MAX = 1_000_000  # Per stream.
 VALUE_BYTES: Final = 160  # Memory per remembered value.
 _CHECKS: Final = 2  # Old values checked for each new one.
+_SHARDS: Final = 16  # One dict of a million would stall all clients as it is resized.
 
 
 class UniqueValues:
     """One stream's values: the ID or ticket of the last entry with each digest."""
 
-    __slots__ = ("_deleted", "_new", "_unchecked", "ids")
+    __slots__ = ("_deleted", "_new", "_shards", "_turn", "_unchecked", "count")
 
     def __init__(self) -> None:
-        self.ids: dict[bytes, EntryID] = {}
-        self._unchecked: list[bytes] = []  # The rest of this round, oldest last.
+        self._shards: list[dict[bytes, EntryID]] = [{} for _ in range(_SHARDS)]
+        self.count = 0
+        self._turn = 0  # The shard that is being checked.
+        self._unchecked: list[bytes] = []  # The rest of it, oldest last.
         # Additions and deletions that the store does not have yet.
         self._new: dict[bytes, EntryID] = {}
         self._deleted: list[bytes] = []
 
+    def get(self, digest: bytes) -> EntryID:
+        """Return the digest's ID or ticket; 0 if there is none."""
+        return self._shards[digest[0] % _SHARDS].get(digest, 0) if digest else 0
+
+    def items(self) -> Iterator[tuple[bytes, EntryID]]:
+        return chain.from_iterable([shard.items() for shard in self._shards])
+
+    def load(self, digest: bytes, id_: EntryID) -> None:
+        """Add a value that is not known yet, without marking it dirty."""
+        self._shards[digest[0] % _SHARDS][digest] = id_
+        self.count += 1
+
     def put(self, digest: bytes, id_: EntryID) -> None:
-        if digest in self.ids:
+        if self.get(digest):
             self.forget(digest)
-        self.ids[digest] = self._new[digest] = id_
+        self.load(digest, id_)
+        self._new[digest] = id_
 
     def forget(self, digest: bytes) -> None:
-        del self.ids[digest]
+        del self._shards[digest[0] % _SHARDS][digest]
+        self.count -= 1
         if self._new.pop(digest, None) is None:
             self._deleted.append(digest)
 
     def forget_above(self, last_id: EntryID) -> None:
         """Forget the values of IDs that XSETID frees for other entries."""
-        for digest in [digest for digest, id_ in self.ids.items() if id_ > last_id]:
+        for digest in [digest for digest, id_ in self.items() if id_ > last_id]:
             self.forget(digest)
 
     def clear(self) -> None:
-        self._deleted += self.ids
-        self.ids, self._new, self._unchecked = {}, {}, []
+        for shard in self._shards:
+            self._deleted += shard
+            shard.clear()
+        self.count, self._new, self._unchecked = 0, {}, []
 
     def next_to_check(self) -> Sequence[bytes]:
         """Return a few digests; repeated calls go round all of them."""
-        if not self._unchecked:
-            self._unchecked = list(reversed(self.ids))
-        digests = self._unchecked[-_CHECKS:]
+        for _ in range(_SHARDS):
+            if len(self._unchecked) >= _CHECKS:
+                break
+            self._turn = (self._turn + 1) % _SHARDS
+            self._unchecked[:0] = reversed(self._shards[self._turn])
+        digests = dict.fromkeys(self._unchecked[-_CHECKS:])
         del self._unchecked[-_CHECKS:]
-        return [digest for digest in digests if digest in self.ids]
+        return [digest for digest in digests if self.get(digest)]
 
     def snapshot(self) -> UniqueSnapshot:
         """Return the changes since the last snapshot, for the caller to store."""
@@ -74,8 +97,9 @@ class UniqueValues:
     def take_back(self, unstored: UniqueSnapshot) -> None:
         self._deleted += unstored.deleted
         self._deleted += unstored.new  # The failed write may have been committed.
-        for digest in unstored.new.keys() & self.ids.keys():
-            self._new[digest] = self.ids[digest]
+        for digest in unstored.new:
+            if id_ := self.get(digest):
+                self._new[digest] = id_
 
 
 def digest_of(settings: StreamSettings, fields: Sequence[bytes]) -> bytes:
@@ -89,7 +113,7 @@ def waiting_twin(stream: Stream, digest: bytes, wall_ms: int) -> EntryID:
 
     Raises NotResident.
     """
-    id_ = stream.unique.ids.get(digest, 0) if stream.unique else 0
+    id_ = stream.unique.get(digest) if stream.unique else 0
     return id_ if id_ and _waits(stream, id_, wall_ms) else 0
 
 
@@ -101,9 +125,9 @@ def note(stream: Stream, digest: bytes, id_: EntryID, wall_ms: int) -> None:
     stale = []
     for other in values.next_to_check():
         with suppress(NotResident):  # Not worth a disk read: a later round decides.
-            if other != digest and not _waits(stream, values.ids[other], wall_ms):
+            if other != digest and not _waits(stream, values.get(other), wall_ms):
                 stale.append(other)
-    if len(values.ids) - len(stale) < VALUES_MAX or digest in values.ids:
+    if values.count - len(stale) < VALUES_MAX or values.get(digest):
         _record(UniqueSet(stream, digest, id_, tuple(stale)))
 
 
@@ -113,7 +137,7 @@ def follow(
     """Move the unique value of an entry that came due from its ticket to its ID."""
     if stream.unique is not None:
         digest = digest_of(stream.settings, fields)
-        if stream.unique.ids.get(digest) == ticket:
+        if stream.unique.get(digest) == ticket:
             _record(UniqueSet(stream, digest, id_, ()))
 
 

@@ -242,7 +242,7 @@ def _load_unique(reader: Reader, streams: dict[bytes, Stream]) -> None:
     for key, data in reader.rows("unique"):
         if (stream := streams.get(key[:8])) is not None:
             stream.unique = stream.unique or UniqueValues()
-            stream.unique.ids[key[8:]] = records.decode_unique(data)
+            stream.unique.load(key[8:], records.decode_unique(data))
 
 
 def _load_schedules(reader: Reader, streams: dict[bytes, Stream]) -> None:

@@ -89,7 +89,7 @@ def test_a_snapshot_that_was_not_stored_is_stored_later(driver):
     stream.take_back(stream.snapshot())
 
     driver.restart("checkpoint")
-    assert len(driver.keyspace.stream(0, b"s").unique.ids) == 2
+    assert driver.keyspace.stream(0, b"s").unique.count == 2
 
 
 @pytest.mark.parametrize(

@@ -131,6 +131,20 @@ def test_one_call_of_the_timer_sweeps_only_a_part(driver):
     assert 300 < driver.show("XLEN s") < 600
 
 
+def test_a_long_finished_front_is_trimmed_in_slices(driver):
+    fill(driver, "queue", 0)
+    stream = driver.keyspace.stream(0, b"s")
+    for number in range(1, 7001):
+        stream.append(number << 64, [b"f", b"v"])
+    driver.run("XGROUP SETID s g 6999")
+
+    driver.keyspace.expire_claims(driver.now_ms)
+
+    assert driver.show("XLEN s") == 1000
+    pass_a_second(driver)
+    assert kept(driver) == [7000]
+
+
 def test_xadd_rereads_only_the_node_of_a_finished_entry(driver):
     fill(driver, "acked", 900)
     driver.run("XREADGROUP GROUP g c STREAMS s >")

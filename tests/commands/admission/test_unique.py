@@ -79,7 +79,7 @@ def test_old_values_are_forgotten_even_behind_one_that_waits(driver, first):
     for number in range(200):
         driver.run(f"XDEL s {driver.show(f'XADD s * u {number}')}")
 
-    assert len(driver.keyspace.stream(0, b"s").unique.ids) <= 4
+    assert driver.keyspace.stream(0, b"s").unique.count <= 4
     assert driver.show("XADD s * u a") == first
 
 
