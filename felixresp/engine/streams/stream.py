@@ -508,12 +508,8 @@ class Stream(Value):
     def apply_stream_set(self, change: StreamSet) -> None:
         self.touch()
         self._lower(change.last_id)
-        if change.last_id < self.last_id:
-            if self.unique is not None:
-                self.unique.forget_above(change.last_id)
-            for group in self.groups.values():
-                group.drop_lanes()  # A new entry may take a deleted one's position.
-                group.look_ahead()
+        if self.unique is not None and change.last_id < self.last_id:
+            self.unique.forget_above(change.last_id)
         self.last_id = change.last_id
         # Keep the counter's jump out of this minute's rate.
         moved = self.ledger.rates.moved
