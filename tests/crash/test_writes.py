@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from felixresp.commands.command import Command
 from felixresp.commands.row import Flags
 from felixresp.commands.table import COMMANDS
 from tests.crash import writes
@@ -27,7 +26,7 @@ WRITING = [
     command
     for one in COMMANDS.values()
     for command in (one, *one.subcommands.values())
-    if Flags.WRITE in command.flags and command.name not in writes.EMPTY
+    if Flags.WRITE in command.flags
 ]
 
 
@@ -47,11 +46,10 @@ def run(wire: Wire, port: int, write: Write) -> int:
     return wire.local_port
 
 
-@pytest.mark.parametrize("command", WRITING, ids=lambda c: c.name.decode())
-def test_a_command_that_writes_has_a_line(command: Command) -> None:
-    assert any(write.name == command.name for write in writes.ALL), (
-        f"add a line for {command.name.decode()} to WRITES in tests/crash/writes.py"
-    )
+def test_each_command_that_writes_has_a_line() -> None:
+    missing = {command.name for command in WRITING} - {w.name for w in writes.ALL}
+
+    assert not missing, "add lines to WRITES in tests/crash/writes.py"
 
 
 @needs("ptrace")

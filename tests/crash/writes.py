@@ -59,6 +59,54 @@ both  |                                      | SETBIT $ 9 1                     
 both  | SET $ v                              | BITFIELD $ SET u8 0 65                    | GET $
 both  | SET $ v                              | BITOP NOT $2 $                            | GET $2
 
+both  |                                      | HSET $ a 1                                | HGETALL $
+both  |                                      | HMSET $ a 1                               | HGETALL $
+both  |                                      | HSETNX $ a 1                              | HGETALL $
+both  |                                      | HSETEX $ EX 1000 FIELDS 1 a 1             | HPEXPIRETIME $ FIELDS 1 a
+both  | HSET $ a 1 b 2                       | HDEL $ a                                  | HGETALL $
+both  | HSET $ a 1 b 2                       | HGETDEL $ FIELDS 1 a                      | HGETALL $
+both  | HSET $ a 1 b 2                       | HINCRBY $ a 2                             | HGETALL $
+both  | HSET $ a 1 b 2                       | HINCRBYFLOAT $ a 0.5                      | HGETALL $
+both  | HSET $ a 1 b 2                       | HEXPIRE $ 1000 FIELDS 1 a                 | HPEXPIRETIME $ FIELDS 1 a
+both  | HSET $ a 1 b 2                       | HPEXPIRE $ 1000000 FIELDS 1 a             | HPEXPIRETIME $ FIELDS 1 a
+both  | HSET $ a 1 b 2                       | HEXPIREAT $ 9999999999 FIELDS 1 a         | HPEXPIRETIME $ FIELDS 1 a
+both  | HSET $ a 1 b 2                       | HPEXPIREAT $ 9999999999999 FIELDS 1 a     | HPEXPIRETIME $ FIELDS 1 a
+both  | HSET $ a 1 b 2                       | HGETEX $ EX 1000 FIELDS 1 a               | HPEXPIRETIME $ FIELDS 1 a
+both  | HSETEX $ EX 1000 FIELDS 1 a 1        | HPERSIST $ FIELDS 1 a                     | HPEXPIRETIME $ FIELDS 1 a
+
+both  |                                      | SADD $ a                                  | SMEMBERS $
+both  | SADD $ a b                           | SREM $ a                                  | SMEMBERS $
+both  | SADD $ a b                           | SPOP $                                    | SMEMBERS $
+both  | SADD $ a b                           | SMOVE $ $2 a                              | SMEMBERS $ ; SMEMBERS $2
+both  | SADD $ a b                           | SUNIONSTORE $2 $                          | SCARD $2
+both  | SADD $ a b                           | SINTERSTORE $2 $                          | SCARD $2
+both  | SADD $ a b                           | SDIFFSTORE $2 $                           | SCARD $2
+
+both  | RPUSH $ a b c                        | LPUSH $ d                                 | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | RPUSH $ d                                 | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | LPUSHX $ d                                | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | RPUSHX $ d                                | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | LPOP $                                    | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | RPOP $                                    | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | LMPOP 1 $ LEFT                            | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | BLPOP $ 0                                 | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | BRPOP $ 0                                 | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | BLMPOP 0 1 $ LEFT                         | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | LSET $ 1 d                                | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | LINSERT $ AFTER a d                       | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | LREM $ 0 b                                | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | LTRIM $ 1 1                               | LRANGE $ 0 -1
+both  | RPUSH $ a b c                        | LMOVE $ $2 LEFT LEFT                      | LRANGE $ 0 -1 ; LRANGE $2 0 -1
+both  | RPUSH $ a b c                        | BLMOVE $ $2 LEFT LEFT 0                   | LRANGE $ 0 -1 ; LRANGE $2 0 -1
+both  | RPUSH $ a b c                        | RPOPLPUSH $ $2                            | LRANGE $ 0 -1 ; LRANGE $2 0 -1
+both  | RPUSH $ a b c                        | BRPOPLPUSH $ $2 0                         | LRANGE $ 0 -1 ; LRANGE $2 0 -1
+
+both  | FUNCTION LOAD REPLACE LIBRARY        | FUNCTION FLUSH                            | FUNCTION LIST
+both  | FUNCTION LOAD REPLACE LIBRARY        | FUNCTION DELETE one                       | FUNCTION LIST
+both  | FUNCTION LOAD REPLACE LIBRARY        | FUNCTION RESTORE NO-LIBRARIES FLUSH       | FUNCTION LIST
+both  |                                      | FUNCTION LOAD LIBRARY                     | FUNCTION LIST
+both  |                                      | EVAL "redis.call('SET', KEYS[1], 1)" 1 $  | GET $
+
 both  |                                      | ZADD $ 1 a                                | ZSCORE $ a
 both  | ZADD $ 1 a 2 b                       | ZINCRBY $ 2 a                             | ZSCORE $ a
 both  | ZADD $ 1 a 2 b                       | ZREM $ a                                  | ZRANGE $ 0 -1
@@ -115,9 +163,13 @@ lease | DEAD                                 | XDLQ REDRIVE $ g 1-1             
 lease | DEAD                                 | XDLQ DISCARD $ g 1-1                      | XDLQ LEN $ g
 """
 _STRING = b"felixresp%b\x02v" % bytes((VERSION,))
-DUMP = _STRING + crc32(_STRING).to_bytes(4, "little")  # of the string v
-# Those that have nothing to change here: there are no functions.
-EMPTY = (b"function|flush",)
+_NO_LIBRARIES = b"felixfn\x01"
+# Arguments that do not fit into a line.
+WORDS = {
+    "DUMP": _STRING + crc32(_STRING).to_bytes(4, "little"),  # of the string v
+    "LIBRARY": b"#!lua name=one\nredis.register_function('f', function() end)",
+    "NO-LIBRARIES": _NO_LIBRARIES + crc32(_NO_LIBRARIES).to_bytes(4, "little"),
+}
 # What several lines begin with.
 BEFORE = {
     "GROUP": "XADD $ 1-1 f v ; XGROUP CREATE $ g 0",
@@ -162,7 +214,7 @@ def _commands(text: str, key: str) -> list[list[bytes]]:
 
 
 def _words(command: str) -> list[bytes]:
-    return [DUMP if word == "DUMP" else word.encode() for word in shlex.split(command)]
+    return [WORDS.get(word, word.encode()) for word in shlex.split(command)]
 
 
 ALL = [
