@@ -55,9 +55,9 @@ class NotResident(Exception):
     """The verb needs evicted nodes, chunks or groups: load them and call it again."""
 
     def __init__(
-        self, stream: Value, nodes: Sequence[Evictable], groups: Sequence[Group] = ()
+        self, value: Value, nodes: Sequence[Evictable], groups: Sequence[Group] = ()
     ) -> None:
-        super().__init__(f"value {stream.number}: {len(nodes)} nodes")
-        self.stream = stream
+        super().__init__(f"value {value.number}: {len(nodes)} nodes")
+        self.value = value
         self.nodes = nodes
         self.groups = groups

@@ -233,21 +233,21 @@ class Partition:
         """Load missing groups and nodes. A damaged node is dropped from its stream."""
         try:
             self.store.read_groups(missing.groups)
-            self._read(missing.stream, missing.nodes)
+            self._read(missing.value, missing.nodes)
         except Unreadable as damage:
-            self._drop_damaged(missing.stream, damage)
+            self._drop_damaged(missing.value, damage)
 
     def read_slice(self, part: Slice) -> bytes:
         """Read a deferred part of a reply and release it, even on Unreadable."""
         try:
             if ahead := [node for node in part.ahead if not node.resident]:
                 with suppress(Unreadable):  # Its own slice reports a damaged node.
-                    self._read(part.stream, ahead)
+                    self._read(part.value, ahead)
             if not part.node.resident:
-                self._read(part.stream, [part.node])
+                self._read(part.value, [part.node])
             return part.bytes()
         except Unreadable as damage:
-            self._drop_damaged(part.stream, damage)
+            self._drop_damaged(part.value, damage)
             self.take_changes(self._clock.now_ms())
             raise
         finally:

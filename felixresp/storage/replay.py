@@ -37,7 +37,7 @@ class Replay:
                         self._keyspace.apply(change)
                         break
                     except NotResident as missing:
-                        self._read(missing.stream, missing.nodes)
+                        self._read(missing.value, missing.nodes)
         except Undecodable as exc:
             raise Damaged(str(exc)) from exc
         except (LookupError, ValueError, AttributeError, AssertionError) as exc:

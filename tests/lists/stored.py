@@ -9,7 +9,7 @@ from tests.commands.driver import Driver, FakeServer
 class LoadingServer(FakeServer):
     def load(self, missing):
         self.loaded.append(missing)
-        self.house.store.read(missing.stream, missing.nodes)
+        self.house.store.read(missing.value, missing.nodes)
 
 
 class Stored(Driver):
@@ -39,7 +39,7 @@ class Stored(Driver):
         for part in parts:
             if isinstance(part, Slice):
                 if not part.node.resident:
-                    self.house.store.read(part.stream, [part.node])
+                    self.house.store.read(part.value, [part.node])
                 sent.append(part.bytes())
                 part.release()
             else:

@@ -43,7 +43,7 @@ def set_cron(house: JournalHouse, name: bytes) -> None:
 
 def come_due(house: JournalHouse, budget: int = 1000) -> None:
     def load(missing: NotResident) -> None:
-        house.store.read(missing.stream, missing.nodes)
+        house.store.read(missing.value, missing.nodes)
 
     append_due(house.keyspace, house.now_ms, load, find_zone, budget)
 

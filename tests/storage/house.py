@@ -144,7 +144,7 @@ class House:
                 return verb()
             except NotResident as missing:
                 self.store.read_groups(missing.groups)
-                self.store.read(missing.stream, missing.nodes)
+                self.store.read(missing.value, missing.nodes)
 
     def stream(self, key: bytes = b"jobs") -> Stream:
         return self.keyspace.stream(0, key) or self.keyspace.create_stream(0, key)

@@ -336,7 +336,7 @@ def test_a_reply_on_its_way_can_still_read_what_was_deleted(
     assert len(slices) == 9
     for part in slices:
         if not part.node.resident:
-            house.store.read(part.stream, [part.node])
+            house.store.read(part.value, [part.node])
         assert part.bytes().count(b"field") == 3
         part.release()
 

@@ -230,7 +230,7 @@ class StoreMachine(RuleBasedStateMachine):
         for part in parts:
             if isinstance(part, Slice):
                 if not part.node.resident:
-                    self.house.store.read(part.stream, [part.node])
+                    self.house.store.read(part.value, [part.node])
                 sent += part.bytes()
                 part.release()
             else:

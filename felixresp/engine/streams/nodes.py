@@ -265,13 +265,11 @@ class Slice:
     ``ahead`` has the nodes of this and later slices, to be loaded together.
     """
 
-    __slots__ = ("_dead", "_positions", "ahead", "node", "stream")
+    __slots__ = ("_dead", "_positions", "ahead", "node", "value")
 
-    def __init__(
-        self, stream: Value, node: Evictable, positions: Sequence[int]
-    ) -> None:
+    def __init__(self, value: Value, node: Evictable, positions: Sequence[int]) -> None:
         self.ahead: Sequence[Evictable] = ()
-        self.stream = stream
+        self.value = value
         self.node = node
         self._positions = positions
         self._dead = node.dead

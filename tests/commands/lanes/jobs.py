@@ -59,7 +59,7 @@ class Jobs(Driver):
         class Server(FakeServer):
             def load(self, missing: NotResident) -> None:
                 house.store.read_groups(missing.groups)
-                house.store.read(missing.stream, missing.nodes)
+                house.store.read(missing.value, missing.nodes)
 
         self.keyspace, house.now_ms = house.keyspace, self.now_ms
         self.server = Server(self.settings, self.server.users, self.server.statistics)

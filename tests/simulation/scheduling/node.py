@@ -28,7 +28,7 @@ class LoadingServer(FakeServer):
 
     def load(self, missing: NotResident) -> None:
         self.house.store.read_groups(missing.groups)
-        self.house.store.read(missing.stream, missing.nodes)
+        self.house.store.read(missing.value, missing.nodes)
 
 
 class Node(Driver):
@@ -61,7 +61,7 @@ class Node(Driver):
         if not isinstance(part, Slice):
             return part
         if not part.node.resident:
-            self.house.store.read(part.stream, [part.node])
+            self.house.store.read(part.value, [part.node])
         data = part.bytes()
         part.release()
         return data

@@ -59,7 +59,7 @@ def _encoded(state: State, reply: Reply) -> bytes:
             if isinstance(part, Slice):
                 for nodes in (part.ahead, [part.node]):
                     if missing := [node for node in nodes if not node.resident]:
-                        state.run.ctx.server.load(NotResident(part.stream, missing))
+                        state.run.ctx.server.load(NotResident(part.value, missing))
                         state.run.tick()
                 if not part.node.resident:
                     raise CallError(ENTRIES_DAMAGED)
