@@ -58,14 +58,15 @@ def check_request(ctx: Context, command: Command, request: Sequence[bytes]) -> N
 
 
 def check_transaction(ctx: Context, queued: list[tuple[Command, list[bytes]]]) -> None:
-    """Admit bookkeeping in a transaction that also removes data or sets an expiry."""
+    """Admit bookkeeping in a transaction that also removes data or sets an expiry, or
+    that saves a popped job."""
     removes = any(
         command.writes
         and not command.deny_oom
         and "scripting" not in command.categories
         for command, _ in queued
     )
-    admits = removes and _has_reserve(ctx)
+    admits = (removes or _saves_popped(ctx, queued)) and _has_reserve(ctx)
     for at, (command, request) in enumerate(queued):
         if admits and _is_bookkeeping(command, queued, at):
             refuse(ctx, False)
@@ -80,18 +81,32 @@ def heartbeat_undo(
 
     A heartbeat is a ZADD of one member, with the present time as its score.
     """
-    if command.name != b"zadd" or len(request) != 4:
+    if not _stamps(ctx, command, request) or (ctx.space.full and ctx.space.exhausted):
         return None
-    _, key, word, member = request
-    score, now_ms = parse_double(word), float(ctx.wall_ms)
-    is_now = min(abs(score - now_ms), abs(score * 1000 - now_ms)) <= _CLOCK_SKEW_MS
-    if not is_now or (ctx.space.full and ctx.space.exhausted):
-        return None
+    _, key, _, member = request
     value = ctx.keyspace.get(ctx.client.db, key)
     old = value.score(member) if isinstance(value, SortedSet) else None
     if old is not None:
         return [b"zadd", key, repr(old).encode(), member]
     return [b"zrem", key, member] if _has_reserve(ctx) else None
+
+
+def _stamps(ctx: Context, command: Command, request: list[bytes]) -> bool:
+    """Tell whether this is a ZADD of one member, with the present time as its score."""
+    if command.name != b"zadd" or len(request) != 4:
+        return False
+    score, now_ms = parse_double(request[2]), float(ctx.wall_ms)
+    return min(abs(score - now_ms), abs(score * 1000 - now_ms)) <= _CLOCK_SKEW_MS
+
+
+def _saves_popped(ctx: Context, queued: list[tuple[Command, list[bytes]]]) -> bool:
+    """Tell whether a transaction only stores the time and a value under one ID.
+    A worker does so with a job that it has popped, and a refusal would lose the job."""
+    if len(queued) != 2:
+        return False
+    (first, stamp), (second, save) = queued
+    is_one_field = second.name == b"hset" and len(save) == 4
+    return is_one_field and _stamps(ctx, first, stamp) and save[2] == stamp[3]
 
 
 def _is_bookkeeping(

@@ -76,6 +76,16 @@ def test_a_transaction_may_keep_books_but_not_enqueue(driver, refusal):
     assert driver.run("EXISTS job result") == 2
 
 
+def test_a_popped_job_may_be_saved_as_unacknowledged(driver, refusal):
+    def save(score, field):
+        lines = f"ZADD index {score} tag", f"HSET unacked {field} job"
+        return transaction(driver, *lines)[-1]
+
+    assert is_refused(save(7, "tag"), refusal)
+    assert is_refused(save(driver.wall_ms / 1000, "other"), refusal)
+    assert save(driver.wall_ms / 1000, "tag") == [1, 1]
+
+
 def test_bookkeeping_ends_with_the_reserve(driver, refusal):
     ends = [
         transaction(driver, f"HSET h{n} a {'x' * 60_000}", f"EXPIRE h{n} 9")[-1]
