@@ -84,8 +84,8 @@ class Framework:
         )
         if self.stuck > len(missing):
             line += f"; {self.stuck - len(missing)} ran only with new workers"
-        if dropped := missing & self.noted("popped").keys():
-            line += f"; a worker had received {len(dropped)} of the missing"
+        if dropped := missing & self.noted("dropped").keys():
+            line += f"; workers received and dropped {len(dropped)} of the missing"
         return line + (f": {sorted(missing)[:20]}" if missing else "")
 
     def _start(self, *words: str) -> subprocess.Popen[str]:
@@ -158,7 +158,7 @@ def main(options: argparse.Namespace) -> int:
         _drain(frameworks)
         print(*(framework.line() for framework in frameworks), sep="\n")
         # What a framework drops after it has received it, no server can keep.
-        if any(each.missing() - each.noted("popped").keys() for each in frameworks):
+        if any(each.missing() - each.noted("dropped").keys() for each in frameworks):
             return 1
     shutil.rmtree(directory)
     return 0

@@ -2,7 +2,7 @@
 
 import tally
 from celery import Celery
-from kombu.transport.redis import Transport
+from kombu.transport.redis import QoS
 
 app = Celery("jobs", broker=tally.URL)
 app.conf.task_acks_late = True
@@ -13,15 +13,17 @@ app.conf.broker_transport_options = {
     "unacked_mutex_expire": 5,
 }
 work = app.task(name="work")(tally.work)
-deliver = Transport._deliver
+save = QoS.append
 
 
-def note_and_deliver(transport, message, queue):
+def save_or_note(qos, message, tag):
     """kombu pops a job, and only then saves it as unacknowledged."""
-    if message["headers"].get("task") == "work":
-        tally.note("popped", message["headers"]["argsrepr"].strip("(,)"))
-    deliver(transport, message, queue)
+    try:
+        save(qos, message, tag)
+    except Exception:
+        tally.note("dropped", message.headers["argsrepr"].strip("(,)"))
+        raise
 
 
-Transport._deliver = note_and_deliver
+QoS.append = save_or_note
 tally.main(work.delay, lambda: app.worker_main(["worker", "--concurrency=2"]))
