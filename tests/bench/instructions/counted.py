@@ -14,7 +14,6 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -41,8 +40,13 @@ class InProcess(Steps):
         super().__init__(server.port)
         sockets = server.listener._sockets
         assert sockets is not None
-        self._turn = partial(sockets.run_turns, 0)
+        self._server, self._sockets = server, sockets
         self._turn()
+
+    def _turn(self) -> None:
+        self._sockets.run_turns(0)
+        while self._server.ready_queue:  # those whose time was up
+            self._server.take_turns()
 
     def serve(self, send: Callable[[], None], label: str) -> None:
         send()
