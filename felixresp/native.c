@@ -25,6 +25,8 @@
 #define ID_BYTES 16
 #define EVENTS_MAX 256     /* The next wait reports the rest. */
 #define END_BYTES 4
+#define LONG_WORD 255      /* From here on, a word's length takes four more bytes. */
+#define HASH_BITS 0x3FFFFFFF
 
 /* The most common commands. Their objects are reused, so their hashes are cached. */
 static const char *const COMMON[] = {"XADD", "XACK", "XREADGROUP", "SET", "GET", "PING"};
@@ -281,6 +283,22 @@ decode_index(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return both;
 }
 
+/* engine.streams.nodes.id_in_index: index, position */
+static PyObject *
+id_in_index(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    Py_ssize_t position = nargs == 2 ? PyLong_AsSsize_t(args[1]) : -1;
+    if (position < 0 || !PyBytes_Check(args[0]) ||
+        position >= PyBytes_GET_SIZE(args[0]) / (ID_BYTES + END_BYTES)) {
+        if (!PyErr_Occurred())
+            PyErr_SetString(PyExc_ValueError, "id_in_index takes an index and a position in it");
+        return NULL;
+    }
+    const unsigned char *at = (const unsigned char *)PyBytes_AS_STRING(args[0]);
+    at += ID_BYTES * position;
+    return make_id(get_little(at + 8, 8), get_little(at, 8));
+}
+
 /* Parse the digits from *at up to `end` or a dash; 0 if there are none. */
 static int
 read_part(const char **at, const char *end, uint64_t *part)
@@ -424,6 +442,99 @@ encode_entry(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     return entry;
 }
 
+/* Move *at over a header line, and over the text too if it is a bulk string's. Returns
+ * the line's number, or -1 if that leads beyond `end`. */
+static Py_ssize_t
+skip_item(const char **at, const char *end)
+{
+    uint64_t number;
+    if (*at >= end)
+        return -1;
+    int is_bulk = *(*at)++ == '$';
+    if (!read_part(at, end, &number) || number > INT64_MAX / 2)
+        return -1;
+    uint64_t size = is_bulk ? number + 4 : 2;
+    if (size > (uint64_t)(end - *at))
+        return -1;
+    *at += size;
+    return is_bulk ? (Py_ssize_t)number : 0;
+}
+
+/* engine.groups.lanes.fields.value_of: entry, name */
+static PyObject *
+value_of(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    if (nargs != 2 || !PyBytes_Check(args[0]) || !PyBytes_Check(args[1])) {
+        PyErr_SetString(PyExc_TypeError, "value_of takes an entry and a name");
+        return NULL;
+    }
+    const char *at = PyBytes_AS_STRING(args[0]), *end = at + PyBytes_GET_SIZE(args[0]);
+    int headers = 0; /* The pair, the ID and the number of fields. */
+    while (headers < 3 && skip_item(&at, end) >= 0)
+        headers++;
+    Py_ssize_t size;
+    while (headers == 3 && (size = skip_item(&at, end)) >= 0) {
+        int is_found = size == PyBytes_GET_SIZE(args[1]) &&
+                       !memcmp(at - 2 - size, PyBytes_AS_STRING(args[1]), (size_t)size);
+        if ((size = skip_item(&at, end)) < 0)
+            break;
+        if (is_found)
+            return PyBytes_FromStringAndSize(at - 2 - size, size);
+    }
+    return PyBytes_FromStringAndSize(NULL, 0);
+}
+
+/* --- collections */
+
+/* engine.collections.members.spread */
+static PyObject *
+spread(PyObject *module, PyObject *member)
+{
+    Py_hash_t hash = PyObject_Hash(member);
+    return hash == -1 ? NULL : PyLong_FromLong((long)(hash >> 16 & HASH_BITS));
+}
+
+/* Pack a list of words behind `head_size` bytes, which the caller fills. */
+static PyObject *
+words_behind(Py_ssize_t head_size, PyObject *words)
+{
+    int fit = PyList_Check(words);
+    Py_ssize_t count = fit ? PyList_GET_SIZE(words) : 0, total = head_size;
+    for (Py_ssize_t i = 0; fit && i < count; i++) {
+        PyObject *word = PyList_GET_ITEM(words, i);
+        fit = PyBytes_Check(word) && (uint64_t)PyBytes_GET_SIZE(word) <= UINT32_MAX;
+        if (fit)
+            total += PyBytes_GET_SIZE(word) + (PyBytes_GET_SIZE(word) < LONG_WORD ? 1 : 5);
+    }
+    if (!fit) {
+        PyErr_SetString(PyExc_TypeError, "words are a list of bytes, each under 4 GiB");
+        return NULL;
+    }
+    PyObject *packed = PyBytes_FromStringAndSize(NULL, total);
+    if (packed == NULL)
+        return NULL;
+    unsigned char *to = (unsigned char *)PyBytes_AS_STRING(packed) + head_size;
+    for (Py_ssize_t i = 0; i < count; i++) {
+        PyObject *word = PyList_GET_ITEM(words, i);
+        Py_ssize_t size = PyBytes_GET_SIZE(word);
+        *to++ = (unsigned char)Py_MIN(size, LONG_WORD);
+        if (size >= LONG_WORD) {
+            put_little(to, (uint64_t)size, 4);
+            to += 4;
+        }
+        memcpy(to, PyBytes_AS_STRING(word), (size_t)size);
+        to += size;
+    }
+    return packed;
+}
+
+/* engine.collections.words.pack_words */
+static PyObject *
+pack_words(PyObject *module, PyObject *words)
+{
+    return words_behind(0, words);
+}
+
 /* --- changes, in the journal's format */
 
 /* storage.formats.stream_codec.pack_appended: kind, stream, id, size, opens, entry */
@@ -454,6 +565,28 @@ pack_appended(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     to[33] = args[4] == Py_True;
     put_little(to + 34, (uint64_t)length, 8);
     memcpy(to + 42, PyBytes_AS_STRING(args[5]), (size_t)length);
+    return packed;
+}
+
+/* storage.formats.key_codec.pack_edited: kind, target, operation, words */
+static PyObject *
+pack_edited(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
+{
+    if (nargs != 4) {
+        PyErr_SetString(PyExc_TypeError, "pack_edited takes four arguments");
+        return NULL;
+    }
+    uint64_t kind = PyLong_AsUnsignedLongLong(args[0]);
+    uint64_t target = PyLong_AsUnsignedLongLong(args[1]);
+    uint64_t operation = PyLong_AsUnsignedLongLong(args[2]);
+    PyObject *packed = PyErr_Occurred() ? NULL : words_behind(18, args[3]);
+    if (packed != NULL) {
+        unsigned char *to = (unsigned char *)PyBytes_AS_STRING(packed);
+        to[0] = (unsigned char)kind;
+        put_little(to + 1, target, 8);
+        to[9] = (unsigned char)operation;
+        put_little(to + 10, (uint64_t)PyBytes_GET_SIZE(packed) - 18, 8);
+    }
     return packed;
 }
 
@@ -763,10 +896,15 @@ static PyMethodDef functions[] = {
     {"pack_ids", pack_ids, METH_O, NULL},
     {"encode_index", (PyCFunction)(void (*)(void))encode_index, METH_FASTCALL, NULL},
     {"decode_index", (PyCFunction)(void (*)(void))decode_index, METH_FASTCALL, NULL},
+    {"id_in_index", (PyCFunction)(void (*)(void))id_in_index, METH_FASTCALL, NULL},
     {"parse_ids", parse_ids, METH_O, NULL},
     {"set_each", (PyCFunction)(void (*)(void))set_each, METH_FASTCALL, NULL},
     {"delete_each", (PyCFunction)(void (*)(void))delete_each, METH_FASTCALL, NULL},
     {"encode_entry", (PyCFunction)(void (*)(void))encode_entry, METH_FASTCALL, NULL},
+    {"value_of", (PyCFunction)(void (*)(void))value_of, METH_FASTCALL, NULL},
+    {"spread", spread, METH_O, NULL},
+    {"pack_words", pack_words, METH_O, NULL},
+    {"pack_edited", (PyCFunction)(void (*)(void))pack_edited, METH_FASTCALL, NULL},
     {"pack_appended", (PyCFunction)(void (*)(void))pack_appended, METH_FASTCALL, NULL},
     {"pack_listed", (PyCFunction)(void (*)(void))pack_listed, METH_FASTCALL, NULL},
     {"pack_delivered", (PyCFunction)(void (*)(void))pack_delivered, METH_FASTCALL, NULL},

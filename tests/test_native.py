@@ -24,12 +24,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from felixresp.config import Settings
+from felixresp.engine.collections import members
+from felixresp.engine.collections.words import _pack_words
+from felixresp.engine.groups.lanes.fields import _value_of
 from felixresp.engine.ids import MAX_ID, parse_id
 from felixresp.engine.keys.packing import pack_id
 from felixresp.engine.streams import nodes
 from felixresp.protocol import parser
 from felixresp.storage.formats import fields as forms
-from felixresp.storage.formats import group_codec, stream_codec
+from felixresp.storage.formats import group_codec, key_codec, stream_codec
 from tests.needs import needs
 from tests.waiting import Deadline
 
@@ -87,6 +90,11 @@ def test_an_index_is_decoded(entries: list[tuple[int, int]]) -> None:
 
     assert native().decode_index(index, len(ids)) == (ids, ends)
     assert nodes._decode_index(index, len(ids)) == (ids, ends)
+    for id_in_index in (native().id_in_index, nodes._id_in_index):
+        assert [id_in_index(index, at) for at in range(len(ids))] == ids
+    for beyond in (-1, len(ids)):
+        with pytest.raises(ValueError, match="a position"):
+            native().id_in_index(index, beyond)
 
 
 @given(st.lists(ID_WORDS, max_size=5))
@@ -121,6 +129,33 @@ def test_an_entry_is_encoded(id_text: bytes, fields: list[bytes]) -> None:
     written = nodes._encode_entry(id_text, fields)
 
     assert native().encode_entry(id_text, fields) == written
+
+
+NAMES = st.sampled_from([b"", b"a", b"b", b"ab", b"1-1", b"$1\r\na\r\n", b"a" * 10])
+
+
+@given(st.lists(st.tuples(NAMES, NAMES), min_size=1, max_size=5), NAMES)
+def test_a_field_is_found(pairs: list[tuple[bytes, bytes]], name: bytes) -> None:
+    entry = nodes._encode_entry(b"1-1", [word for pair in pairs for word in pair])
+    value = dict(reversed(pairs)).get(name, b"")
+
+    assert native().value_of(entry, name) == _value_of(entry, name) == value
+    for end in range(len(entry)):
+        assert native().value_of(entry[:end], name) in (value, b"")
+
+
+@given(st.binary())
+def test_a_member_is_spread(member: bytes) -> None:
+    assert native().spread(member) == members._spread(member)
+
+
+@given(NUMBERS, st.integers(0, 255), st.lists(st.sampled_from([0, 1, 254, 255, 70000])))
+def test_an_edit_is_packed(target: int, op: int, sizes: list[int]) -> None:
+    words = [bytes([at % 256]) * size for at, size in enumerate(sizes)]
+    edit = 59, target, op, words
+
+    assert native().pack_words(words) == _pack_words(words)
+    assert native().pack_edited(*edit) == key_codec._pack_edited(*edit)
 
 
 @given(st.integers(0, 255), NUMBERS, IDS, NUMBERS, st.booleans(), st.binary())

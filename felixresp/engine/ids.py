@@ -103,6 +103,11 @@ def insert_ids(order: list[EntryID], ids: Iterable[EntryID]) -> int:
     new = sorted(ids)
     if any(map(eq, new, islice(new, 1, None))):
         new = sorted(set(new))
+    return merge_ids(order, new)
+
+
+def merge_ids(order: list[EntryID], new: list[EntryID]) -> int:
+    """Like insert_ids(), for IDs that strictly ascend."""
     first = at = bisect_left(order, new[0])
     if first == len(order):
         order += new

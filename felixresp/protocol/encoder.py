@@ -59,8 +59,12 @@ def part_data(part: object) -> object:
 
 def encode_parts(reply: Reply, resp: int, parts: Parts) -> None:
     """Append the reply's bytes, and its deferred parts, to ``parts``."""
-    if type(reply) is Streams:  # Fast path for XREADGROUP's reply.
+    if type(reply) is Streams:  # Direct calls save 500 instructions.
         _streams(reply, resp, parts)
+    elif type(reply) is list:
+        _array(reply, resp, parts)
+    elif type(reply) is float:
+        _float(reply, resp, parts)
     else:
         _writer(reply)(reply, resp, parts)
 

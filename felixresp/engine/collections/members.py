@@ -10,13 +10,18 @@ from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
+from felixresp.build_info import COMPILED
+
+if COMPILED:
+    from felixresp import native
+
 if TYPE_CHECKING:
     from mypy_extensions import i64
 
 Page = dict[bytes, Any]
 
 _PAGE: Final = 64  # Members of a page on average; the last to be split has twice that.
-_HASH_BITS: Final = (1 << 40) - 1
+_HASH_BITS: Final = (1 << 30) - 1
 
 
 class Members:
@@ -35,7 +40,7 @@ class Members:
     def page(self, member: bytes) -> Page:
         if not self._mask:
             return self.pages[0]
-        at: i64 = _spread(member) & self._mask
+        at: i64 = spread(member) & self._mask
         return self.pages[at if at < len(self.pages) else at & (self._mask >> 1)]
 
     def get(self, member: bytes) -> Any:
@@ -125,7 +130,7 @@ class Members:
         stays: Page = {}
         moves: Page = {}
         for member, value in self.pages[old].items():
-            (moves if _spread(member) & self._mask == new else stays)[member] = value
+            (moves if spread(member) & self._mask == new else stays)[member] = value
         self.pages[old] = stays
         self.pages.append(moves)
 
@@ -137,6 +142,10 @@ class Members:
             self._mask >>= 1
 
 
-def _spread(member: bytes) -> i64:
+def _spread(member: bytes) -> int:
     """Return bits of the hash that the page's own dict does not use."""
     return hash(member) >> 16 & _HASH_BITS
+
+
+# In C, because a hash does not fit into mypyc's small ints.
+spread: Final[Callable[[bytes], int]] = native.spread if COMPILED else _spread

@@ -6,10 +6,15 @@ operation u8, the length u64 of its packed words, and these.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
+from felixresp.build_info import COMPILED
 from felixresp.engine.errors import BadPayload
+
+if COMPILED:
+    from felixresp import native
 
 if TYPE_CHECKING:
     from mypy_extensions import i64
@@ -22,13 +27,18 @@ _LONG_LENGTH: Final = Struct("<BI")
 _EDIT: Final = Struct("<BQ")
 
 
-def pack_words(words: list[bytes]) -> bytes:
+def _pack_words(words: list[bytes]) -> bytes:
     parts: list[bytes] = []
     for word in words:
         size = len(word)
         parts.append(_LENGTHS[size] if size < _LONG else _LONG_LENGTH.pack(_LONG, size))
         parts.append(word)
     return b"".join(parts)
+
+
+pack_words: Final[Callable[[list[bytes]], bytes]] = (
+    native.pack_words if COMPILED else _pack_words
+)
 
 
 def unpack_words(data: bytes) -> list[bytes]:

@@ -42,7 +42,7 @@ from felixresp.engine.groups.lanes.passed_over import (
 from felixresp.engine.groups.modes import AUTO, LEASE, MODES, settings_for
 from felixresp.engine.groups.stats.activity import Activity
 from felixresp.engine.groups.vanished import Vanished
-from felixresp.engine.ids import EntryID, delete_each, insert_ids
+from felixresp.engine.ids import EntryID, delete_each, insert_ids, merge_ids
 from felixresp.engine.streams.gaps import gone_among, next_known
 from felixresp.engine.streams.snapshots import (
     DELAYED,
@@ -660,7 +660,7 @@ class Group:
         order = self._order
         # Happens after a rewind, or when a higher entry was claimed first.
         if order and ids[0] <= order[-1]:
-            self._low = min(self._low, insert_ids(order, ids))
+            self._low = min(self._low, merge_ids(order, ids))
         else:
             order += ids
 

@@ -152,7 +152,7 @@ class Node(Evictable):
         if self.ids is not None:
             return self.ids[position]
         assert self.index is not None
-        return int.from_bytes(self.index[16 * position : 16 * position + 16], "little")
+        return id_in_index(self.index, position)
 
     def entry_at(self, position: int) -> bytes:
         """Like id_at(), for the raw entry."""
@@ -320,6 +320,10 @@ def _encode_index(ids: Sequence[EntryID], ends: Sequence[int]) -> bytes:
     return b"".join(written)
 
 
+def _id_in_index(index: bytes, position: int) -> EntryID:
+    return int.from_bytes(index[16 * position : 16 * position + 16], "little")
+
+
 def _decode_index(index: bytes, count: int) -> tuple[list[EntryID], list[int]]:
     size = 2 * count
     numbers = struct.unpack(f"<{size}Q{count}I", index)
@@ -335,6 +339,9 @@ encode_index: Final[Callable[[Sequence[EntryID], Sequence[int]], bytes]] = (
 )
 decode_index: Final[Callable[[bytes, int], tuple[list[EntryID], list[int]]]] = (
     native.decode_index if COMPILED else _decode_index
+)
+id_in_index: Final[Callable[[bytes, int], EntryID]] = (
+    native.id_in_index if COMPILED else _id_in_index
 )
 
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import sys
 from array import array
+from collections.abc import Callable
 from struct import Struct
 from typing import Final
 
+from felixresp.build_info import COMPILED
 from felixresp.engine.changes import (
     Change,
     Created,
@@ -35,6 +37,9 @@ from felixresp.storage.formats.fields import (
     read_texts,
     write_target,
 )
+
+if COMPILED:
+    from felixresp import native
 
 # The tag of each value type in a Created change. A tag is never reused.
 _STRING_TAG: Final = 0
@@ -185,12 +190,21 @@ def _read_string_written(targets: Targets, data: bytes, at: int) -> tuple[Change
 
 # Fields: kind, number, operation and the length of the packed words.
 _EDITED: Final = Struct("<BQBQ")
-_pack_edited: Final = _EDITED.pack
+_EDITED_KIND: Final = Edited.KIND
+
+
+def _pack_edited(kind: int, target: int, op: int, words: list[bytes]) -> bytes:
+    packed = pack_words(words)
+    return _EDITED.pack(kind, target, op, len(packed)) + packed
+
+
+pack_edited: Final[Callable[[int, int, int, list[bytes]], bytes]] = (
+    native.pack_edited if COMPILED else _pack_edited
+)
 
 
 def write_edited(c: Edited) -> bytes:
-    words = pack_words(c.words)
-    return _pack_edited(c.KIND, c.target.number, c.op, len(words)) + words
+    return pack_edited(_EDITED_KIND, c.target.number, c.op, c.words)
 
 
 def _read_edited(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:

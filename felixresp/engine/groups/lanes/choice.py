@@ -41,8 +41,9 @@ class Choice:
     """Up to ``limit`` entries: owed ones in ``again``, then new ones."""
 
     __slots__ = (
-        "_group", "_lanes", "_missing", "_no_ack", "_now_ms", "_steps", "again",
-        "bytes_left", "entries", "ids", "limit", "skips_left", "taken",
+        "_bits", "_group", "_lanes", "_mask", "_missing", "_no_ack", "_now_ms",
+        "_steps", "again", "bytes_left", "entries", "ids", "limit", "skips_left",
+        "taken",
     )  # fmt: skip
 
     def __init__(self, group: Group, lanes: Lanes, now_ms: int, no_ack: bool) -> None:
@@ -57,7 +58,10 @@ class Choice:
         self.again = Redelivery([], [], [], [])
         self.ids: list[EntryID] = []
         self.entries: list[bytes] = []
-        self.taken: Bits = {}
+        self.taken: Bits = {}  # Complete after commit().
+        # The latest run of entries from one node, which ``taken`` still lacks.
+        self._mask: Mask | None = None
+        self._bits = 0
 
     def _wants_more(self) -> bool:
         return self.limit > 0 and self.bytes_left > 0 and self.skips_left > 0
@@ -124,10 +128,19 @@ class Choice:
                 self.ids.append(step.id)
                 self.entries.append(entry)
                 self.bytes_left -= len(entry)
-                self.taken[mask.first] = self.taken.get(mask.first, 0) | bit
+                if mask is not self._mask:
+                    self._note_taken()
+                    self._mask = mask
+                self._bits |= bit
             else:
                 self._miss(node)
         self._end(step)
+
+    def _note_taken(self) -> None:
+        if self._mask is not None:
+            first = self._mask.first
+            self.taken[first] = self.taken.get(first, 0) | self._bits
+            self._bits = 0
 
     def _miss(self, node: Node) -> None:
         self._missing[node] = None
@@ -173,6 +186,7 @@ class Choice:
         if self._missing:
             self.undo()
             raise NotResident(self._group.stream, list(self._missing))
+        self._note_taken()
         lanes = self._lanes
         for step in self._steps:
             queue = step.queue

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from hashlib import blake2b
 from typing import Final
+
+from felixresp.build_info import COMPILED
+
+if COMPILED:
+    from felixresp import native
 
 PRIORITY_MAX: Final = 100
 _KEY_BYTES_MAX: Final = 32
@@ -12,7 +18,7 @@ _ZERO: Final = 48
 _PRIORITIES: Final = {b"%d" % n: n for n in range(-PRIORITY_MAX, PRIORITY_MAX + 1)}
 
 
-def value_of(entry: bytes, name: bytes) -> bytes:
+def _value_of(entry: bytes, name: bytes) -> bytes:
     """The value of the entry's first field of that name; empty if there is none."""
     at, end, is_name, is_found = 5, len(entry), True, False  # After "*2\r\n$".
     is_id = True
@@ -35,6 +41,11 @@ def value_of(entry: bytes, name: bytes) -> bytes:
                 is_found = entry[start : start + length] == name
             is_name = not is_name
     return b""
+
+
+value_of: Final[Callable[[bytes, bytes], bytes]] = (
+    native.value_of if COMPILED else _value_of
+)
 
 
 def key_of(entry: bytes, name: bytes) -> bytes:
