@@ -159,6 +159,7 @@ HOT = {
         "group_commit",
         "memory_watch",
         "partition",
+        "pop_grace",
         "pushes",
         "server",
         "timers",

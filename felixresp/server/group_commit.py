@@ -43,6 +43,7 @@ from felixresp.engine.changes import (
 from felixresp.engine.groups.group import Group
 from felixresp.engine.slots import SLOT_COUNT, hash_slot
 from felixresp.server.net.output import Output
+from felixresp.server.pop_grace import PopGrace
 from felixresp.server.turn import Turn
 from felixresp.storage.base import Batch, Store
 from felixresp.storage.formats.codec import encode_changes
@@ -109,6 +110,7 @@ class Committer:
         self._timer: asyncio.TimerHandle | None = None
         self._cleared_due_s = 0.0  # When to commit the open batch for its Cleared.
         self._checks_cleared = False  # A timer for that is set.
+        self.pop_grace = PopGrace(loop, self._clear_parcels)
         self._submitting = False
         self._store_blocks = False  # submit() returns only when durable, as on a disk.
         self._begun = False  # begin() has handed the next batch to the store.
@@ -175,11 +177,11 @@ class Committer:
         self._changes, self._encoded, self._bytes = [], [], 0
         self._cleared_due_s = 0.0
 
-    def clear_parcels(self, parcels: list[Parcel]) -> None:
+    def _clear_parcels(self, parcels: list[Parcel]) -> None:
         """Take parcels out of transit, as their replies have left.
 
-        The change is lazy, but it precedes whatever their receiver does next. It joins
-        the batch directly, because replies leave between and during commits.
+        The change is lazy, but it precedes the receiving connection's next command. It
+        joins the batch directly, because replies leave between and during commits.
         """
         target = parcels[0].target
         transit = target.ledger.transit
@@ -278,6 +280,7 @@ class Committer:
         """Discard the open batch, because the store lost earlier changes."""
         self._unschedule()
         self._clear()
+        self.pop_grace.forget_all()
         self._begun = False
         self._in_flight.clear()
         self._epochs.clear()

@@ -103,8 +103,10 @@ class LongScripts:
         server = self._server
         partition, committer = server.partition, server.partition.committer
         if partition.undoing:
-            committer.commit()  # Or the reload puts back pops that were just answered.
+            committer.pop_grace.end_all()
+            committer.commit()
             if committer.durable < committer.open_seq - 1:
+                partition.tick_soon()
                 loop = asyncio.get_running_loop()
                 loop.call_later(_POLL_S, self._finish_undo, earlier_pause)
                 return

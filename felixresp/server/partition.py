@@ -138,6 +138,7 @@ class Partition:
 
     def close(self) -> None:
         """Commit and close the store."""
+        self.committer.pop_grace.end_all()
         self.finish_undo()
         self.committer.commit()
         self.store.close()
@@ -294,6 +295,7 @@ class Partition:
 
     def save(self) -> Error | None:
         """SAVE"""
+        self.committer.pop_grace.end_all()  # A reload or a stop may follow.
         self.committer.commit()
         done = self.store.checkpoint(wait=True)
         self.note_checkpoints()

@@ -155,9 +155,28 @@ def test_a_crash_undoes_durable_pops_until_they_are_known_to_have_left(
 
     assert running.look(crash_after_the_commit) == expected.split()
     assert [worker.read(), worker.read()] == [[b"q", [b"a", b"b"]], [b"q", b"e"]]
+    running.until(lambda server: not server.partition.keyspace.ledger.transit.parcels())
     running.until(lambda server: not server.partition.committer.gathered_bytes)
     running.look(lambda _: running.store.finish(1000))
     assert recovered(running.store) == [b"c", b"d"]
+
+
+def test_a_sent_pop_stays_in_transit_until_its_receiver_goes_on():
+    store = MemoryStore(Settings())
+    with RunningServer(store) as running:
+        producer, worker = running.connect(), running.connect()
+        # As if the timer were set, and never fired.
+        running.look(
+            lambda s: setattr(s.partition.committer.pop_grace, "_is_timed", True)
+        )
+        producer.call("RPUSH", "q", "a")
+
+        assert worker.call("BLPOP", "q", 0) == [b"q", b"a"]
+        producer.call("RPUSH", "q", "b")
+        assert recovered(store) == [b"a", b"b"]
+
+        worker.call("SET", "saved", "a")
+        assert recovered(store) == [b"b"]
 
 
 @pytest.mark.parametrize("reads", [True, False])

@@ -126,6 +126,8 @@ class Connection(Client):
         read the clock, otherwise 0."""
         size_bytes = len(data)
         self.received_bytes += size_bytes
+        if self.output.in_pop_grace:
+            self.output.end_pop_grace()
         if self._idle and size_bytes <= _PARSE_CHUNK_BYTES:
             # Fast path: no earlier input is waiting.
             requests = self.parser.feed(data)

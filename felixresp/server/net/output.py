@@ -121,6 +121,7 @@ class Output:
         "claims",
         "draining",
         "full",
+        "in_pop_grace",
         "on_drained",
         "queued_bytes",
     )
@@ -145,6 +146,7 @@ class Output:
         )
         self._queue: deque[Held] | None = None
         self._sending: list[Sending] | None = None
+        self.in_pop_grace = False  # Pops were sent since the client's last input.
         self._paused = False
         self.draining = False  # Set while flushing output that was queued earlier.
         self._yielded = False  # A long flush is letting other clients run.
@@ -264,10 +266,15 @@ class Output:
             log_exception()
             self._transport.abort()
 
+    def end_pop_grace(self) -> None:
+        self.in_pop_grace = False
+        self._committer.pop_grace.end(self)
+
     def drop(self) -> list[HandOut | Parcel]:
         """Discard all output; return the deliveries that were never sent."""
         self._move_to_queue()
         self._clear_sent()
+        self.end_pop_grace()
         claims: list[HandOut | Parcel] = []
         for sending in self._sending or ():
             claims += sending.parcels
@@ -391,7 +398,8 @@ class Output:
         while (queue := self._sending) is not None:
             if queue[0].end_bytes > self._transport.sent_bytes():
                 return
-            self._committer.clear_parcels(queue.pop(0).parcels)
+            self.in_pop_grace = True
+            self._committer.pop_grace.begin(self, queue.pop(0).parcels)
             if not queue:
                 self._sending = None
 
