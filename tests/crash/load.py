@@ -77,8 +77,11 @@ class Load:
         workers: int = 4,
         seed: int = 0,
         retries: int = RETRIES,
+        *,
+        only_streams: bool = False,
     ) -> None:
         self._ports = ports
+        self._queues = () if only_streams else QUEUES
         self._retries = retries
         self._producing, self._working = threading.Event(), threading.Event()
         self._answers = 0
@@ -94,7 +97,7 @@ class Load:
             for number, port in zip(range(workers), cycle(ports), strict=False)
         ]
         places = cycle(ports)
-        for number, queue in enumerate(QUEUES):
+        for number, queue in enumerate(self._queues):
             pusher, taker = partial(self._pusher, queue), partial(self._taker, queue)
             self._producers.append(
                 self._thread(pusher, self._producing, f"q{number}", next(places))
@@ -107,7 +110,8 @@ class Load:
     def __enter__(self) -> Self:
         with Client(self._ports[0]).redis as client:
             client.xgroup_create(STREAM, GROUP, "0", mkstream=True)
-            load_scripts(client)
+            if self._queues:
+                load_scripts(client)
         self._producing.set()
         self._working.set()
         for thread in (*self._producers, *self._workers):
@@ -269,11 +273,13 @@ class Load:
         return turn
 
 
-def read_final(port: int) -> Final:
+def read_final(port: int, *, only_streams: bool = False) -> Final:
     """What the server has when all is done. Raises Broken."""
     with Client(port).redis as client:
-        jobs = [job for queue in QUEUES for job in queue.left(client)]
-        half_done = list(half_done_scripts(client))
+        jobs, half_done = [], []
+        if not only_streams:
+            jobs = [job for queue in QUEUES for job in queue.left(client)]
+            half_done = list(half_done_scripts(client))
         entries: dict[bytes, bytes] = {}
         start = "-"
         while page := client.xrange(STREAM, start, "+", 1000):

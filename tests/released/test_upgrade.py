@@ -61,7 +61,7 @@ class Deployment:
     def begin(self, *releases) -> None:
         for port, release in zip(self.ports, releases, strict=True):
             self._start(port, release)
-        self._load = self._stack.enter_context(Load(self.ports))
+        self._load = self._stack.enter_context(Load(self.ports, only_streams=True))
         self._expect_primary(self.ports[0])
 
     def replace(self, port: int, release, *, kill: bool = False) -> None:
@@ -77,7 +77,7 @@ class Deployment:
 
     def violations(self) -> list[str]:
         history = self._load.finish()
-        final = read_final(self.ports[0])
+        final = read_final(self.ports[0], only_streams=True)
         assert final.entries
         return Report(self._events, history, final, VISIBILITY_MS).violations
 
