@@ -21,6 +21,7 @@ from tests.wire import Wire
 
 _CHANGES = 100
 _LOOK_EVERY_S = 0.05
+_FREEING_S = 2e-6  # ample for freeing one member in the background
 _POPPED = 1000  # elements at once
 # load.c explains # and ?.
 _ADDS: Mapping[str, Command] = {
@@ -101,7 +102,7 @@ def _life(
         def drop() -> None:
             wire.call("UNLINK", "key")
             _store(wire)
-            wait_until_quiet(server, 1)
+            time.sleep(members * _FREEING_S)  # The pings keep it from being quiet.
 
         yield "longest wait while it is dropped, ms", wait_ms(drop)
 
