@@ -269,7 +269,7 @@ def extensions() -> list[Extension]:
     native = Extension("felixresp.native", ["felixresp/native.c"])
     if METADATA_ONLY & set(sys.argv):
         return [native]
-    print("compiling felixresp's core, which takes about a minute", file=sys.stderr)
+    print("compiling felixresp's core, which takes a minute or two", file=sys.stderr)
     from mypyc.build import mypycify  # noqa: PLC0415
 
     paths = [
