@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import queue
+import random
 import re
 import signal
 import socket
@@ -16,6 +17,7 @@ import sys
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Self
@@ -25,6 +27,7 @@ from tests.needs import require
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 120.0  # a recovery under strace on a busy machine
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+_DICE = random.SystemRandom()
 _given: set[int] = set()
 SETTINGS: dict[str, str] = {}  # variables of every server, beside its flags
 ADDRESS = re.compile(r"127\.0\.0\.1:(\d+)")
@@ -159,13 +162,18 @@ class ServerProcess:
 
 
 def free_port() -> int:
-    """Never the same one twice: who got it first may not listen there yet."""
+    """Never the same one twice: who got it first may not listen there yet.
+
+    For that reason it is also below the kernel's ephemeral ports, and each of pytest's
+    workers has numbers of its own.
+    """
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     while True:
-        with socket.create_server((HOST, 0)) as server:
-            number: int = server.getsockname()[1]
+        number = _DICE.randrange(11_000 + worker % 32, 32_000, 32)
         if number not in _given:
-            _given.add(number)
-            return number
+            with suppress(OSError), socket.create_server((HOST, number)):
+                _given.add(number)
+                return number
 
 
 def environment() -> dict[str, str]:
