@@ -12,6 +12,7 @@ from felixresp.server.group_commit import Committer
 from felixresp.server.net.output import Output, Transport
 from felixresp.server.turn import Turn
 from tests.memory_store import MemoryStore
+from tests.storage.house import MemoryHouse
 from tests.waiting import Deadline
 
 REPLY_BYTES = 8 * MiB
@@ -83,9 +84,13 @@ def test_after_a_commit_workers_get_their_entries_before_others_are_answered() -
         store, pit = MemoryStore(Settings()), Pit()
         committer = Committer(store, Settings(), loop, Turn(loop), print)
         committer.watermark = committer.open_seq
+        house = MemoryHouse(Settings())
+        house.open()
+        house.append()
+        handout = house.group().pending[house.poll()[0]]
         for name in b"producer", b"worker-1", b"reader", b"acker", b"worker-2":
             output = Output(Transport(pit), committer, Slice.bytes, lambda: None)
-            claims = [object()] if name.startswith(b"worker") else []
+            claims = [handout] if name.startswith(b"worker") else []
             output.put_parts([name, b" "], claims)
         store.on_durable(committer.watermark)
         return bytes(pit.data).split()

@@ -68,6 +68,9 @@ class PostgresHouse(House):
         self.loop.close()
 
     def crash(self) -> Recovered:
+        checkpoint = self.store._checkpointer._checkpoint
+        if checkpoint is not None and checkpoint.running:
+            checkpoint.throttle(WAIT_S)  # No real crash leaves its thread running.
         self.store.abandon()
         return self._start()
 
