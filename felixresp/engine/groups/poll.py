@@ -132,6 +132,8 @@ def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
             delivery.chosen = visibility_ms is not None
             delivery.deliver(held.ids, again.ids, new)
     if group.gate is not None:
+        if limit > 0 and not polled.ids:
+            group.starve()  # Ending deleted or spent entries above may have reset it.
         group.gate.arm()
     return polled
 

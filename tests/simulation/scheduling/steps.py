@@ -20,7 +20,13 @@ from tests.simulation.scheduling.model import (
     Pending,
 )
 from tests.simulation.scheduling.polls import Poll, Turns
-from tests.simulation.scheduling.world import KEY, World, next_run_ms, parse_id
+from tests.simulation.scheduling.world import (
+    CLOCK_ERROR_MS,
+    KEY,
+    World,
+    next_run_ms,
+    parse_id,
+)
 
 LONGEST_WINDOW_MS = 700
 KEYS = ("", "a", "a", "a", "b", "b", "c", "a key of over thirty-two bytes, so hashed")
@@ -143,7 +149,8 @@ def set_cron(world: World) -> None:
         del cron[name]
         return
     fields = {"cron": name, "k": "a", "u": world.random.choice(["", name])}
-    if name not in cron or cron[name].period_s != period_s:
+    set_back = name in cron and cron[name].set_or_ran_ms - wall_ms > CLOCK_ERROR_MS
+    if name not in cron or cron[name].period_s != period_s or set_back:
         cron[name] = Cron(period_s, next_run_ms(period_s, wall_ms), wall_ms, fields)
     cron[name].fields = fields
     line, words = f"*/{period_s} * * * * *", chain(*fields.items())
@@ -284,6 +291,15 @@ def delete(world: World) -> None:
         world.turns.clear()
 
 
+def delete_unneeded(world: World) -> None:
+    model = world.model
+    for id_ in _some(world, set(model.entries)):
+        reply = world.call("XDELEX", KEY, "ACKED", "IDS", 1, *_ids([id_]))
+        same(Promise.NEEDED_KEPT, reply, [2 if model.is_needed(id_) else 1])
+        if reply == [1]:
+            model.delete(id_)
+
+
 def trim(world: World) -> None:
     model, length = world.model, world.random.randint(0, 12)
     policy = world.random.choice([[], [], ["KEEPREF"], ["ACKED"]])
@@ -392,6 +408,7 @@ WEIGHTS = {
     ack_and_add: 2,
     redrive: 3,
     delete: 2,
+    delete_unneeded: 1,
     **dict.fromkeys([ack_new, autoclaim, trim, move_group, set_cron, jump_clock], 1),
     **dict.fromkeys(
         [configure_stream, configure_group, restart, crash, copy_stream], 1
