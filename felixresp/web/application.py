@@ -10,8 +10,10 @@ from aiohttp import web
 
 from felixresp.client.errors import ReplyError
 from felixresp.client.url import ServerUrl
+from felixresp.web.access.login import Login, read_form
+from felixresp.web.access.public_url import PublicURL
+from felixresp.web.access.sessions import Sessions
 from felixresp.web.backend import Backend, SignedOut, Unreachable
-from felixresp.web.login import Login, read_form
 from felixresp.web.metrics_endpoint import MetricsEndpoint
 from felixresp.web.pages.change import change
 from felixresp.web.pages.confirm import question
@@ -19,10 +21,8 @@ from felixresp.web.pages.entry import entry
 from felixresp.web.pages.letters import letters
 from felixresp.web.pages.overview import overview
 from felixresp.web.pages.queue import queue
-from felixresp.web.public_url import PublicURL
 from felixresp.web.rendering import HERE
 from felixresp.web.responses import Responses
-from felixresp.web.sessions import Sessions
 from felixresp.web.visit import Message, Page, Redirect, Visit, read_values
 
 _HEADERS = {

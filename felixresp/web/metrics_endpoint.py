@@ -5,8 +5,8 @@ from __future__ import annotations
 from aiohttp import web
 
 from felixresp.client.errors import ReplyError
+from felixresp.web.access.login import Login
 from felixresp.web.backend import SignedOut, Unreachable
-from felixresp.web.login import Login
 from felixresp.web.metrics import exposition, overview_options
 
 

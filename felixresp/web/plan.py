@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.client.connection import Arg
-from felixresp.web.letter_filter import LetterFilter
+from felixresp.web.dead_letters.letter_filter import LetterFilter
 from felixresp.web.links import Value
 from felixresp.web.visit import Visit
 

@@ -9,9 +9,9 @@ from pathlib import Path
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from felixresp.display import diagnosis, escaping, explanations, formatting, scheduling
-from felixresp.web.charts import chart
-from felixresp.web.field_values import read_value
 from felixresp.web.links import in_url, link, name_in_url
+from felixresp.web.widgets.charts import chart
+from felixresp.web.widgets.field_values import read_value
 
 HERE = Path(__file__).parent
 

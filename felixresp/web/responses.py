@@ -10,10 +10,10 @@ from aiohttp import web
 from felixresp.client.errors import ReplyError
 from felixresp.clock import SystemClock, seconds
 from felixresp.display.escaping import printable
+from felixresp.web.access.sessions import Session
 from felixresp.web.backend import NotAllowed, Unreachable
 from felixresp.web.links import link, name_from_url
 from felixresp.web.rendering import Rendering
-from felixresp.web.sessions import Session
 from felixresp.web.visit import Flash, Message, Page, Redirect, read_values
 
 _RELOAD_S = 5

@@ -7,8 +7,8 @@ import signal
 
 from aiohttp import web
 
+from felixresp.web.access.public_url import PublicURL
 from felixresp.web.application import Application
-from felixresp.web.public_url import PublicURL
 
 _LINE_BYTES = 64 * 1024  # URLs contain keys, which can be long.
 _SHUTDOWN_S = 3

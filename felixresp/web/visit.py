@@ -11,8 +11,8 @@ from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import NOW, read_overview
 from felixresp.clock import SystemClock
+from felixresp.web.access.sessions import Session
 from felixresp.web.links import name_from_url
-from felixresp.web.sessions import Session
 
 _TEXT_MAX = 1024  # The longest failure reason.
 _NUMBER_MAX = 2**53

@@ -14,8 +14,8 @@ from aiohttp import CookieJar
 from aiohttp.test_utils import TestClient, TestServer
 from yarl import URL
 
+from felixresp.web.access.public_url import PublicURL
 from felixresp.web.application import Application
-from felixresp.web.public_url import PublicURL
 
 Fields = Sequence[tuple[str, str]]
 

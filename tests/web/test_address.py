@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.web.public_url import PublicURL
+from felixresp.web.access.public_url import PublicURL
 
 PROXIED = PublicURL.read("https://Ops.example:8443/queues/")
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 from redis import Redis
 
-from felixresp.web import search
+from felixresp.web.dead_letters import search
 from felixresp.web.pages import letters
 from tests.web.jobs import bury
 from tests.web.reader import Answer, Reader

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.web.rate_limit import TRIES, TRIES_S, LoginRateLimiter
+from felixresp.web.access.rate_limit import TRIES, TRIES_S, LoginRateLimiter
 
 
 class Clock:

@@ -8,7 +8,7 @@ import pytest
 from redis import Redis
 
 from felixresp.client.reply_maps import named
-from felixresp.web.public_url import PublicURL
+from felixresp.web.access.public_url import PublicURL
 from tests.server_process import HOST, ServerProcess
 from tests.web.jobs import bury
 from tests.web.reader import Fields, Form, Reader

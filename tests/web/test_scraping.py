@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from redis import Redis
 
-from felixresp.web.rate_limit import TRIES
+from felixresp.web.access.rate_limit import TRIES
 from tests.server_process import ServerProcess
 from tests.web.jobs import is_connected
 from tests.web.reader import Reader

@@ -10,8 +10,8 @@ import pytest
 from redis import Redis
 
 from felixresp.clock import SystemClock
-from felixresp.web.public_url import PublicURL
-from felixresp.web.rate_limit import TRIES
+from felixresp.web.access.public_url import PublicURL
+from felixresp.web.access.rate_limit import TRIES
 from tests.server_process import ServerProcess
 from tests.web.jobs import bury, is_connected
 from tests.web.reader import Reader

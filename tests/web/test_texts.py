@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.web.field_values import read_value
+from felixresp.web.widgets.field_values import read_value
 
 
 def test_numbers_and_names_stay_as_they_were_written() -> None:

@@ -11,8 +11,8 @@ from felixresp.client.overview import exactly, read_overview
 from felixresp.client.reply_maps import named, read_map
 from felixresp.display.escaping import whole_characters
 from felixresp.display.explanations import entry_state
-from felixresp.web.field_values import Value, read_value
 from felixresp.web.visit import Page, Visit
+from felixresp.web.widgets.field_values import Value, read_value
 
 _FIELDS_MAX, _NAME_BYTES = 200, 1024
 _TEXT_MAX = 2**20  # Characters after which further fields are omitted.

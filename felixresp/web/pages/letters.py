@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from felixresp.client.details import REASONS_MAX, Description, Letter, Reason
 from felixresp.client.reply_maps import read_map
 from felixresp.clock import seconds
-from felixresp.web.letter_filter import AGES, CAUSES, LetterFilter
-from felixresp.web.search import ROWS, Search
+from felixresp.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
+from felixresp.web.dead_letters.search import ROWS, Search
 from felixresp.web.visit import Page, Visit
 
 _REASONS_SHOWN = 20

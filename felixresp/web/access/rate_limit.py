@@ -6,7 +6,7 @@ from collections.abc import Callable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from felixresp.clock import seconds
-from felixresp.web.lru import LRUCache
+from felixresp.web.access.lru import LRUCache
 
 TRIES = 10  # Wrong passwords allowed per address within TRIES_S.
 TRIES_S = 600

@@ -12,11 +12,11 @@ from aiohttp import web
 
 from felixresp.clock import SystemClock
 from felixresp.display.formatting import age
+from felixresp.web.access.public_url import PublicURL
+from felixresp.web.access.rate_limit import LoginRateLimiter
+from felixresp.web.access.sessions import AGE_S, Session, Sessions
 from felixresp.web.backend import Backend, SignedOut, Unreachable
-from felixresp.web.public_url import PublicURL
-from felixresp.web.rate_limit import LoginRateLimiter
 from felixresp.web.responses import Responses
-from felixresp.web.sessions import AGE_S, Session, Sessions
 from felixresp.web.visit import Message, Page, read_values
 
 _WRONG_PASSWORD = "Wrong user name or password."

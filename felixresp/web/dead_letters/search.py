@@ -9,7 +9,7 @@ from felixresp.client.details import Letter
 from felixresp.client.reply_maps import read_map
 from felixresp.clock import seconds
 from felixresp.display.escaping import whole_characters
-from felixresp.web.letter_filter import LetterFilter
+from felixresp.web.dead_letters.letter_filter import LetterFilter
 from felixresp.web.visit import Visit
 
 ROWS = 20

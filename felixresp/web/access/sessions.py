@@ -11,8 +11,8 @@ import asyncio
 import secrets
 from collections.abc import Callable
 
+from felixresp.web.access.lru import LRUCache
 from felixresp.web.backend import Backend
-from felixresp.web.lru import LRUCache
 
 AGE_S = 12 * 3600
 SESSIONS_MAX = 100
