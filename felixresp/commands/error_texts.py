@@ -574,7 +574,7 @@ IDS_EXPECTED = b"ERR syntax error, expected IDS keyword"
 BAD_RETRY_COUNT = b"ERR Invalid RETRYCOUNT value, must be >= 0"
 DELAY_NEGATIVE = b"ERR DELAY must be >= 0"
 DELAY_WITH_FATAL = b"ERR DELAY goes with SILENT or FAIL only"
-REASON_TOO_LONG = b"ERR REASON must have at most 1024 bytes"
+REASON_TOO_LONG = b"ERR REASON must have at most 16384 bytes"
 EXTEND_NOT_POSITIVE = b"ERR ms must be > 0"
 EXTEND_NEEDS_HOLDER = b"ERR XEXTEND needs receipts, or CONSUMER for plain IDs"
 SEEK_OUTSIDE = (

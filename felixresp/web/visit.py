@@ -14,7 +14,7 @@ from felixresp.clock import SystemClock
 from felixresp.web.access.sessions import Session
 from felixresp.web.links import name_from_url
 
-_TEXT_MAX = 1024  # The longest failure reason.
+_TEXT_MAX = 16 * 1024  # The longest failure reason.
 _NUMBER_MAX = 2**53
 SKIP_MAX = 100_000  # The largest SKIP that the server accepts.
 _CLOCK = SystemClock()

@@ -20,7 +20,10 @@ from typing import Any, TypeVar
 from felixresp.worker.client import POLL_S, Client, RedisError, ResponseError, Stopped
 from felixresp.worker.failures import ExceptionTypes, warn
 from felixresp.worker.handlers import Handlers
+from felixresp.worker.partitions import partition_for, partition_keys
 from felixresp.worker.signals import independent_children, on_stop_signal
+
+__all__ = ["Job", "Worker", "partition_for", "partition_keys"]
 
 CLAIM_MS = 30_000  # Visibility timeout: a killed worker's jobs return after this.
 RENEW_S = 10.0  # The heartbeat interval.

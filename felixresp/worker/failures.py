@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from functools import cached_property
+from traceback import format_exception
 from typing import Any
 
 ExceptionTypes = type[BaseException] | tuple[type[BaseException], ...]
 
-_REASON_BYTES = 1024  # XNACK refuses a longer reason.
+_REASON_BYTES = 16 * 1024  # XNACK refuses a longer reason.
+_SUMMARY_BYTES = 1024
+_GAP = b"...\n"
 _log = logging.getLogger("felixresp.worker")
 
 
@@ -19,8 +23,16 @@ class Failure:
         text = _describe(error)
         if isinstance(error, BaseExceptionGroup):
             text += ": " + "; ".join(map(_describe, self._causes))
-        truncated = text.encode("utf-8", "backslashreplace")[:_REASON_BYTES]
-        self.reason = truncated.decode("utf-8", "ignore").encode()
+        self.summary = _encode(text)[:_SUMMARY_BYTES].decode("utf-8", "ignore")
+
+    @cached_property
+    def reason(self) -> bytes:
+        """The exception's class and text, then its traceback."""
+        trace = ""
+        if self.error.__traceback__ is not None:
+            with suppress(BaseException):  # The exception's own code runs here.
+                trace = "".join(format_exception(self.error))
+        return reason_of(self.summary, trace)
 
     def is_one_of(self, types: ExceptionTypes) -> bool:
         """Whether the error matches. An exception group does if all its leaves do."""
@@ -32,6 +44,19 @@ class Failure:
         error = self.error
         trace = type(error), error, error.__traceback__
         warn("%s %s failed", stream, id_, exc_info=trace)
+
+
+def reason_of(summary: str, trace: str) -> bytes:
+    """Join both for XNACK. A trace that is too long loses its beginning."""
+    head, tail = _encode(summary)[:_SUMMARY_BYTES], _encode(trace.rstrip())
+    room = _REASON_BYTES - len(head) - 1
+    if len(tail) > room:
+        tail = _GAP + tail[len(_GAP) - room :]
+    return (head + b"\n" + tail if tail else head).decode("utf-8", "ignore").encode()
+
+
+def _encode(text: str) -> bytes:
+    return text.encode("utf-8", "backslashreplace")
 
 
 def warn(message: str, *values: object, exc_info: Any = None) -> None:
@@ -55,7 +80,7 @@ def _causes(error: BaseException) -> list[BaseException]:
 def _describe(error: BaseException) -> str:
     name = type(error).__name__
     try:
-        text = str(error)[:_REASON_BYTES]
+        text = str(error)[:_SUMMARY_BYTES]
     except BaseException:
         text = "<str() failed>"
     return f"{name}: {text}" if text else name

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import threading
@@ -14,6 +15,7 @@ from typing import Any
 import redis
 
 LIMIT_S = 60.0
+_TRACEBACK = re.compile(r"\n(?=Traceback |  \+ Exception Group |\.\.\.\n)")
 
 
 @contextmanager
@@ -70,4 +72,9 @@ def left(client: redis.Redis) -> tuple[int, int]:
 
 
 def dead_letters(client):
-    return [fields(one) for one in client.execute_command("XDLQ LIST jobs workers")]
+    """With the traceback taken out of ``reason``, as ``traceback``."""
+    letters = [fields(one) for one in client.execute_command("XDLQ LIST jobs workers")]
+    for letter in letters:
+        letter["reason"], *rest = _TRACEBACK.split(letter["reason"], maxsplit=1)
+        letter["traceback"] = "".join(rest)
+    return letters

@@ -130,6 +130,18 @@ def test_any_exception_fails_its_job_with_a_reason(wrap, server, client):
     assert [letter["reason"] for letter in letters] == expected
 
 
+def test_a_long_reason_keeps_the_exception_and_the_end_of_the_traceback(server, client):
+    def handler(_):
+        error = OSError("busy")
+        error.add_note("€" * 10**4 + " the end")
+        raise error
+
+    (letter,) = work_off(server, client, handler, 1)
+
+    assert letter["reason"] == "OSError: busy"
+    assert letter["traceback"].endswith("€" * 5000 + " the end")
+
+
 def test_surrogates_in_a_reason_are_escaped(server, client, caplog):
     caplog.set_level("ERROR", "felixresp.worker")  # xdist cannot send such a log.
 

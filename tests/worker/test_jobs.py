@@ -18,7 +18,7 @@ import redis
 from felixresp.worker import Job, Worker
 from tests.server_process import ServerProcess
 from tests.waiting import Deadline, until
-from tests.worker.running import LIMIT_S, fields, left, program
+from tests.worker.running import LIMIT_S, dead_letters, fields, left, program
 
 PAGE = (Path(__file__).parents[2] / "docs" / "python.md").read_text()
 BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```", PAGE)
@@ -87,8 +87,8 @@ def test_a_chosen_exception_makes_a_dead_letter(
 
     worker.run()
 
-    letters: Any = client.execute_command("XDLQ LIST jobs workers")
-    letter = fields(letters[0])
+    (letter,) = dead_letters(client)
+    assert "raise ValueError(msg)" in letter["traceback"]
     assert (letter["cause"], letter["reason"]) == (
         "consumer",
         "ValueError: not a picture",

@@ -30,6 +30,7 @@ from felixresp.engine.groups.consumers.handouts import (
     HandOut,
     Member,
     is_armed,
+    with_brief_reasons,
 )
 from felixresp.engine.groups.dirty import DirtyRecords, all_dirty
 from felixresp.engine.groups.dlq.dead_letters import DeadLetters
@@ -556,6 +557,8 @@ class Group:
                 name = handout.consumer.name if handout.consumer else b""
                 attempt = Attempt(name, handout.began_ms, now_ms, how, reason)
                 last, before = handout, history
+                if reason:  # Only the newest reason stays whole.
+                    history = with_brief_reasons(history)
                 after = (*history, attempt)[-ATTEMPTS_KEPT:]
             histories[id_] = after
 

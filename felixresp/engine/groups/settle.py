@@ -17,7 +17,7 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.groups.applying import apply_finished
 from felixresp.engine.groups.claims import extend_to, force, is_spent
-from felixresp.engine.groups.consumers.handouts import Member
+from felixresp.engine.groups.consumers.handouts import Member, brief_reason
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.passed_over import Bits
@@ -28,6 +28,7 @@ from felixresp.engine.streams.gaps import may_be_gone
 
 SILENT, FAIL, FATAL = b"SILENT", b"FAIL", b"FATAL"
 Receipt = tuple[EntryID, int]  # The entry's ID and its hand-out's nonce.
+_WHOLE_REASONS_MAX = 10_000  # Bounds the tracebacks that an outage leaves in memory.
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,8 +180,10 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
         for id_, tally in retried.items()
     }
     if untils:
-        how = options.mode.lower()
-        group.record(HandedBack(group, untils, retried, now_ms, how, options.reason))
+        how, reason = options.mode.lower(), options.reason
+        if len(group.pending) > _WHOLE_REASONS_MAX:
+            reason = brief_reason(reason)
+        group.record(HandedBack(group, untils, retried, now_ms, how, reason))
     if group.gate is not None and options.mode == FAIL:
         group.gate.note_failures(len(tallies) + len(gone), now_ms)
     if group.starved and (untils or dead):

@@ -9,7 +9,7 @@ import pytest
 from felixresp.commands.context import Client
 from felixresp.engine.changes import Extended
 from tests.commands.driver import WALL_MS, Driver
-from tests.commands.held import explained, poll_some, read_some, readable, rows
+from tests.commands.held import explained, pairs, poll_some, read_some, readable, rows
 
 BAD_ID = "!ERR Invalid stream ID specified as stream command argument"
 NOT_INTEGER = "!ERR value is not an integer or out of range"
@@ -206,7 +206,7 @@ def test_of_several_ids_options_only_the_last_counts(pending: Driver) -> None:
     assert rows(pending)["1-1"][0] == "a"
 
 
-REASON_1024 = "r" * 1024
+LONGEST_REASON = "r" * 16384
 REFUSED_NACKS = [
     ("XNACK", "!ERR wrong number of arguments for 'xnack' command"),
     ("XNACK s g FAIL IDS 1", "!ERR wrong number of arguments for 'xnack' command"),
@@ -236,8 +236,8 @@ REFUSED_NACKS = [
     (f"XNACK s g FAIL IDS 1 1-1 DELAY {HUGE + 1}", NOT_INTEGER),
     ("XNACK s g FATAL IDS 1 1-1 DELAY 0", "!ERR DELAY goes with SILENT or FAIL only"),
     (
-        f"XNACK s g FAIL IDS 1 1-1 REASON {REASON_1024}r",
-        "!ERR REASON must have at most 1024 bytes",
+        f"XNACK s g FAIL IDS 1 1-1 REASON {LONGEST_REASON}r",
+        "!ERR REASON must have at most 16384 bytes",
     ),
 ]
 
@@ -248,10 +248,50 @@ def test_a_refused_nack_changes_nothing(pending: Driver, line: str, text: str) -
     assert not pending.changes
 
 
-def test_a_reason_may_have_a_kilobyte(pending: Driver) -> None:
-    pending.script(f"XNACK s g FAIL IDS 1 1-1 REASON {REASON_1024}")
+def test_a_reason_may_have_16_kib(pending: Driver) -> None:
+    pending.script(f"XNACK s g FAIL IDS 1 1-1 REASON {LONGEST_REASON}")
 
-    assert explained(pending)["last-reason"] == REASON_1024
+    assert explained(pending)["last-reason"] == LONGEST_REASON
+
+
+@pytest.mark.parametrize(
+    ("reason", "kept"),
+    [
+        ("Error\n" + "r" * 1018, "Error\n" + "r" * 1018),
+        ("Error\n" + "r" * 1019, "Error"),
+        ("€" * 1000, "€" * 341),
+    ],
+    ids=["short", "long", "one line"],
+)
+def test_only_the_newest_long_reason_stays_whole(
+    pending: Driver, reason: str, kept: str
+) -> None:
+    for _ in range(2):
+        pending.show(f"XNACK s g FAIL IDS 1 1-1 DELAY 0 REASON '{reason}'")
+        pending.script("XREADGROUP GROUP g a COUNT 1 STREAMS s >")
+
+    older, newer, _ = (pairs(a)["reason"] for a in explained(pending)["history"])
+    assert [older, newer] == [t.encode().decode("latin-1") for t in (kept, reason)]
+
+
+def test_a_large_backoff_keeps_first_lines_and_does_not_stop_polls(
+    driver: Driver,
+) -> None:
+    driver.script("XGROUP CREATE s g 0 MKSTREAM")
+    driver.script("XGROUP CONFIG SET s g max-in-flight 2147483647")
+    ids = [f"{number}-1" for number in range(1, 10_003)]
+    for id_ in ids:
+        driver.run([b"XADD", b"s", id_.encode(), b"f", b"v"])
+    driver.script("XREADGROUP GROUP g a COUNT 1000 STREAMS s >\n" * 10)
+    reason = "Error\n" + "r" * 2000
+    driver.show(f"XNACK s g FAIL IDS 1 1-1 DELAY 7200000 REASON '{reason}'")
+
+    assert readable(driver) == ids[-2:]
+    driver.show(f"XNACK s g FAIL IDS 1 2-1 DELAY 7200000 REASON '{reason}'")
+    driver.show(f"XNACK s g FATAL IDS 1 3-1 REASON '{reason}'")
+
+    kept = [explained(driver, id_)["last-reason"] for id_ in ids[:3]]
+    assert kept == [reason, "Error", reason]
 
 
 @pytest.mark.parametrize("option", ["DELAY 5", "REASON x", "CONSUMER a"])

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 DEFAULT_USER = b"default"
 MIN_IDLE_UNKNOWN = -1
+_BRIEF_BYTES = 1024
 
 
 class Consumer:
@@ -142,6 +143,29 @@ class Attempt(NamedTuple):
     ended_ms: int
     how: bytes
     reason: bytes
+
+
+def brief_reason(reason: bytes) -> bytes:
+    """Cut a long reason, such as a traceback, to its first line."""
+    if len(reason) <= _BRIEF_BYTES:
+        return reason
+    end = reason.find(b"\n", 1, _BRIEF_BYTES)
+    if end < 0:
+        end = _BRIEF_BYTES
+        while end > _BRIEF_BYTES - 3 and reason[end] & 0xC0 == 0x80:
+            end -= 1  # Inside a UTF-8 character.
+    return reason[:end]
+
+
+def with_brief_reasons(history: tuple[Attempt, ...]) -> tuple[Attempt, ...]:
+    return tuple(
+        [
+            attempt._replace(reason=brief_reason(attempt.reason))
+            if len(attempt.reason) > _BRIEF_BYTES
+            else attempt
+            for attempt in history
+        ]
+    )
 
 
 class HandOut:

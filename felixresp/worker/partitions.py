@@ -1,0 +1,41 @@
+"""The streams of a partitioned queue, spread evenly over the hash slots."""
+
+from __future__ import annotations
+
+from binascii import crc32, crc_hqx
+from functools import cache
+from itertools import count
+
+_SLOTS = 16384
+_PARTITIONS_MAX = 256
+
+
+def partition_keys(name: str, partitions: int) -> list[str]:
+    """Return the queue's streams, such as ``jobs:{3}``. One partition is ``name``."""
+    if not 1 <= partitions <= _PARTITIONS_MAX:
+        msg = f"partitions is {partitions}: pass 1 to {_PARTITIONS_MAX}"
+        raise ValueError(msg)
+    if partitions == 1:
+        return [name]
+    if "{" in name:
+        msg = f"{name} has a brace, which would decide the slot of every partition"
+        raise ValueError(msg)
+    return [f"{name}:{{{tag}}}" for tag in _tags(partitions)]
+
+
+def partition_for(name: str, partitions: int, key: str) -> str:
+    """Return the stream that holds all jobs of ``key``."""
+    checksum = crc32(key.encode("utf-8", "surrogateescape"))
+    return partition_keys(name, partitions)[checksum % partitions]
+
+
+@cache
+def _tags(partitions: int) -> list[int]:
+    """The lowest number that hashes into each of that many equal ranges of slots."""
+    tags: dict[int, int] = {}
+    numbers = count()
+    while len(tags) < partitions:
+        tag = next(numbers)
+        slot = crc_hqx(b"%d" % tag, 0) % _SLOTS
+        tags.setdefault(slot * partitions // _SLOTS, tag)
+    return [tags[part] for part in range(partitions)]
