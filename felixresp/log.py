@@ -40,6 +40,7 @@ class _Log:
     file: TextIO | None = None  # None means standard error.
     lost = 0  # Lines dropped since the last successful write.
     stopping = False
+    prefix = ""  # Names a process that shares the log with others.
 
 
 def open_log(settings: Settings) -> None:
@@ -54,6 +55,10 @@ def open_log(settings: Settings) -> None:
         if old is not None:
             old.close()
     _Log.settings = settings
+
+
+def name_process(name: str) -> None:
+    _Log.prefix = f"{name}: "
 
 
 def reopen_log() -> None:
@@ -147,6 +152,7 @@ def _write_line(line: str, level: str) -> bool:
 
 
 def _formatted(text: str, level: str) -> str:
+    text = _Log.prefix + text
     if _Log.settings.log_format == "json":
         message = text.encode("utf-8", "backslashreplace").decode()
         return json.dumps({"time": stamp(), "level": level, "message": message})

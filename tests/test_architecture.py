@@ -33,6 +33,7 @@ ASYNC_ROOMS = (
     "server",
     "web",
     "app.py",
+    "shards/",
     "cli/offline_store.py",
     "worker/",
     "storage/postgresql",

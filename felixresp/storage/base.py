@@ -27,6 +27,15 @@ class StoreError(Exception):
     """The store cannot be opened or used; the message gives the next step."""
 
 
+class Sharded(StoreError):
+    """The store has several shards, and was opened as if it had one."""
+
+    def __init__(self, place: str) -> None:
+        super().__init__(
+            f"{place} has several shards; start with --shards and --redirect-port"
+        )
+
+
 class Corrupt(StoreError):
     """Stored data is damaged, other than by a torn write; names file and offset."""
 

@@ -7,10 +7,20 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from socket import AF_UNIX, SOCK_DGRAM, socket
 
 _HOUR_US = 3_600_000_000  # Watchdog timeout while loading or saving blocks the pings.
+
+
+class _Supervisor:
+    tell: Callable[[str], None] | None = None
+
+
+def notify_through(tell: Callable[[str], None]) -> None:
+    """Report to felixresp's own supervisor, which alone speaks to systemd."""
+    _Supervisor.tell = tell
 
 
 def notify_ready(status: str) -> None:
@@ -53,6 +63,9 @@ def _period_us() -> int:
 
 def _notify(*lines: str) -> None:
     """Send a notification, without blocking or raising."""
+    if _Supervisor.tell is not None:
+        _Supervisor.tell("\n".join(lines))
+        return
     address = os.environ.get("NOTIFY_SOCKET", "")
     if address.startswith("@"):  # An abstract socket, not a file.
         address = "\0" + address[1:]

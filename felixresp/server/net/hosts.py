@@ -27,3 +27,9 @@ def _is_bindable(host: str) -> bool:
     except OSError:
         return False
     return True
+
+
+def own_address(bind: str) -> str:
+    """An address at which this machine reaches a server that listens on ``bind``."""
+    first = (hosts(bind) or ["0.0.0.0"])[0]
+    return {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(first, first)

@@ -28,10 +28,10 @@ from felixresp.storage.postgresql.reserve import Reserve
 # ctid: the index leads through every version that a long transaction keeps alive.
 _WRITE: Final = """
 with owned as (
-    update felixresp.partition set seq = $5
+    update partition set seq = $5
     where ctid = $1 and node = $2 and epoch = $3 and seq = $4 and {durable}
     returning id, ctid as place),
-written as (insert into felixresp.frame select id, $5, $6 from owned)
+written as (insert into frame select id, $5, $6 from owned)
 select place from owned
 """
 _LOG = logging.getLogger(__name__)

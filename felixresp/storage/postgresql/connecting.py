@@ -87,10 +87,19 @@ class Unsuitable(StoreError):
     """This PostgreSQL could lose acknowledged writes, or takes none."""
 
 
-class Address:
-    """Where PostgreSQL is; ``allowed`` names the settings that may be unsafe."""
+def schema_of(shard: int) -> str:
+    return f"felixresp_{shard}" if shard else "felixresp"
 
-    def __init__(self, url: str, allowed: Collection[str] = ()) -> None:
+
+class Address:
+    """Where PostgreSQL is; ``allowed`` names the settings that may be unsafe.
+    ``shard`` selects the schema; with None, a store of several shards is refused."""
+
+    def __init__(
+        self, url: str, allowed: Collection[str] = (), shard: int | None = None
+    ) -> None:
+        self.shard = shard
+        self.schema = schema_of(shard or 0)
         found = _HOSTS.fullmatch(url)
         before, hosts, after = found.groups() if found else (url, "", "")
         self._parts = before, hosts.split(","), after
@@ -110,7 +119,7 @@ class Address:
 
     async def connect(self, timeout_s: float, settings: Mapping[str, str]) -> Any:
         """Raises one of TROUBLE, or StoreError for a URL that makes no sense."""
-        settings = {**_SESSION, **settings}
+        settings = {**_SESSION, "search_path": self.schema, **settings}
         if _SYNCHRONOUS_COMMIT not in self._allowed:
             settings[_SYNCHRONOUS_COMMIT] = "on"
         before, hosts, after = self._parts

@@ -39,44 +39,44 @@ _ORPHAN_BEATS: Final = 5  # Dead servers' transactions are looked for this often
 
 _JOIN: Final = """
 with swept as
-    (delete from felixresp.node where id <> $1 and seen < now() - interval '1 day')
-insert into felixresp.node
+    (delete from node where id <> $1 and seen < now() - interval '1 day')
+insert into node
 values ($1, coalesce($2, host(inet_client_addr()), '127.0.0.1'), $3, $4, $5, 0, now())
 on conflict (id) do update set port = excluded.port returning host, port
 """
 _BEAT: Final = """
-update felixresp.node set beat = beat + 1, seen = now() where id = $1
+update node set beat = beat + 1, seen = now() where id = $1
 returning beat, tableoid
 """
 _NODES: Final = """
 select id, beat, host, port, redirect_port, sentinel_port, leaving, ready,
     seen > now() - interval '3 s'
-from felixresp.node order by id
+from node order by id
 """
 # An owner that is about to stop says so, and serves on until a standby is ready.
-_RETIRE: Final = "update felixresp.node set leaving = true where id = $1"
-_GET_READY: Final = "update felixresp.node set ready = $2 where id = $1"
-_OWNER: Final = "select node, epoch, seq from felixresp.partition where id = 0"
+_RETIRE: Final = "update node set leaving = true where id = $1"
+_GET_READY: Final = "update node set ready = $2 where id = $1"
+_OWNER: Final = "select node, epoch, seq from partition where id = 0"
 # Deleting the owner's row races with its heartbeat: one of the two fails. The lock
 # waits for every commit and checkpoint that has checked the old epoch.
 _TAKE: Final = """
-with deposed as (delete from felixresp.node where id = $2 and beat = $3 returning id),
+with deposed as (delete from node where id = $2 and beat = $3 returning id),
 old as (
-    select stopped_cleanly from felixresp.partition
+    select stopped_cleanly from partition
     where id = 0 and node is not distinct from $2
         and ($3 is null or exists(select from deposed))
     for update)
-update felixresp.partition p set node = $1, epoch = epoch + 1, stopped_cleanly = false
+update partition p set node = $1, epoch = epoch + 1, stopped_cleanly = false
 from old where id = 0 returning epoch, seq, old.stopped_cleanly, p.ctid
 """
 _GIVE_BACK: Final = """
 with given as
-    (update felixresp.partition set node = null, stopped_cleanly = $2 where node = $1)
-delete from felixresp.node where id = $1
+    (update partition set node = null, stopped_cleanly = $2 where node = $1)
+delete from node where id = $1
 """
-_LEAVE: Final = "delete from felixresp.node where id = $1"
+_LEAVE: Final = "delete from node where id = $1"
 # Standbys of this release join again. Older ones do not, and so no longer count.
-_DISMISS_OTHERS: Final = "delete from felixresp.node where id <> $1"
+_DISMISS_OTHERS: Final = "delete from node where id <> $1"
 
 
 class Owned(NamedTuple):

@@ -5,8 +5,9 @@ keep moving. Each timeout doubles the deadline until the job succeeds, so a stat
 that is merely slow gets through in the end.
 
 A backend that nobody talks to any more may hold locks for good, and no timeout of
-PostgreSQL covers every step of the protocol. So backends are named after their server,
-and the heartbeat terminates those that were abandoned or whose server is dead.
+PostgreSQL covers every step of the protocol. So backends are named after their schema
+and server, and the heartbeat terminates those that were abandoned or whose server is
+dead.
 """
 
 from __future__ import annotations
@@ -40,10 +41,10 @@ select pg_terminate_backend(pid) from pg_stat_activity
 where datname = current_database() and usename = session_user and (
     application_name = any($2::text[])
     or xact_start is not null and wait_event_type = 'Client'
-    and application_name like 'felixresp % %'
+    and starts_with(application_name, current_schema() || ' ')
     and split_part(application_name, ' ', 2) not in (
         select $1 union all
-        select id from felixresp.node where seen > now() - $3 * interval '1 s'))
+        select id from node where seen > now() - $3 * interval '1 s'))
 """
 
 _T = TypeVar("_T")
@@ -66,7 +67,7 @@ class Links:
         self._failing: set[Link] = set()
 
     def next_name(self) -> str:
-        return f"felixresp {self.node} {next(self._numbers)}"
+        return f"{self.address.schema} {self.node} {next(self._numbers)}"
 
     @contextmanager
     def temporary(self, silence_s: float) -> Iterator[Link]:
@@ -111,6 +112,7 @@ class Link:
     TROUBLE and closes the connection; only then does the next one open another."""
 
     def __init__(self, links: Links, silence_s: float, **settings: str) -> None:
+        self.address = links.address
         self._links = links
         self._settings = settings
         self._base_s = self.silence_s = silence_s

@@ -48,42 +48,42 @@ _LOAD_S: Final = 20.0  # The same during recovery.
 _READ_SILENCE_S: Final = 1.0
 
 _FETCH: Final = """
-select key, value from felixresp.record
+select key, value from record
 where partition = 0 and part = $1 and key >= $2 and key < $3 order by key limit $4
 """
 _GET: Final = """
-select key, value from felixresp.record
+select key, value from record
 where partition = 0 and part = $1 and key = any($2::bytea[])
 """
 _PUT: Final = """
-insert into felixresp.record
+insert into record
 select 0, * from unnest($1::text[], $2::bytea[], $3::bytea[])
 on conflict (partition, part, key) do update set value = excluded.value
 """
 _DELETE: Final = """
-delete from felixresp.record using unnest($1::text[], $2::bytea[]) as gone(part, key)
+delete from record using unnest($1::text[], $2::bytea[]) as gone(part, key)
 where partition = 0 and record.part = gone.part and record.key = gone.key
 """
 _SWEEP: Final = """
-delete from felixresp.record where ctid = any(array(
+delete from record where ctid = any(array(
     select found.ctid
     from unnest($1::text[], $2::bytea[], $3::bytea[]) as span (part, low, high),
     lateral (
-        select ctid from felixresp.record
+        select ctid from record
         where partition = 0 and part = span.part and key >= low and key < high limit $4
     ) as found limit $4))
 """
 # This lock lets commits pass, and makes a takeover wait for the checkpoint's end.
 _OWNED: Final = """
-select from felixresp.partition where id = 0 and epoch = $1 and node = $2
+select from partition where id = 0 and epoch = $1 and node = $2
 for key share
 """
 _FRAMES: Final = """
-select seq, data from felixresp.frame where partition = 0 and seq >= $1
+select seq, data from frame where partition = 0 and seq >= $1
 order by seq limit $2
 """
 _IDLE_TIMEOUT: Final = "set local idle_in_transaction_session_timeout = '{}s'"
-_CUT: Final = "delete from felixresp.frame where partition = 0 and seq < $1"
+_CUT: Final = "delete from frame where partition = 0 and seq < $1"
 
 _T = TypeVar("_T")
 
@@ -305,7 +305,7 @@ class _Writer:
         self.flush()
         left = _GARBAGE_MAX
         rows = self.fetch(
-            "select key from felixresp.record where partition = 0 and part = 'garbage'"
+            "select key from record where partition = 0 and part = 'garbage'"
         )
         for at in range(0, len(rows), _SWEPT_PREFIXES):
             prefixes = [prefix for (prefix,) in rows[at : at + _SWEPT_PREFIXES]]

@@ -24,7 +24,7 @@ _VACUUM_S: Final = 30.0
 _SILENCE_S: Final = 5.0
 
 _PAD: Final = """
-insert into felixresp.frame select -1, -n, repeat('0', {})::bytea
+insert into frame select -1, -n, repeat('0', {})::bytea
 from generate_series({}, {}) as n on conflict do nothing;
 """
 _ROWS: Final = _RESERVE_BYTES // _ROW_BYTES
@@ -34,18 +34,16 @@ _PROBES: Final = (
     _PAD.format(_HEADROOM * _RESERVE_BYTES, _ROWS + 1, _ROWS + 1),
     _PAD.format(_ROW_BYTES, _ROWS + 1, _ROWS + _HEADROOM * _ROWS),
 )
-_DROP_PROBE: Final = (
-    f"delete from felixresp.frame where partition = -1 and -seq > {_ROWS};"
-)
+_DROP_PROBE: Final = f"delete from frame where partition = -1 and -seq > {_ROWS};"
 # With a row, vacuum creates the table's maps now; it would fail on a full disk.
 _PAD_RECORDS: Final = """
-insert into felixresp.record values (-1, 'padding', '', repeat('0', 10000)::bytea)
+insert into record values (-1, 'padding', '', repeat('0', 10000)::bytea)
 on conflict do nothing
 """
-_EXISTS: Final = "select from felixresp.frame where partition = -1 and seq = -1"
-_RELEASE: Final = "delete from felixresp.frame where partition = -1"
-_FRAMES: Final = "vacuum (index_cleanup {}, truncate false) felixresp.frame"
-_RECORDS: Final = "vacuum (index_cleanup {}, skip_locked) felixresp.record"
+_EXISTS: Final = "select from frame where partition = -1 and seq = -1"
+_RELEASE: Final = "delete from frame where partition = -1"
+_FRAMES: Final = "vacuum (index_cleanup {}, truncate false) frame"
+_RECORDS: Final = "vacuum (index_cleanup {}, skip_locked) record"
 
 
 class Reserve:

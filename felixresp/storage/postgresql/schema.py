@@ -1,66 +1,65 @@
 """The tables and their format.
 
-Every table of the data has the partition first. There is one, number 0.
+Every table of the data has the partition first. There is one, number 0. Statements name
+no schema: each connection's search_path has that of its shard.
 """
 
 from __future__ import annotations
 
 from secrets import token_hex
 
-from felixresp.storage.base import StoreError
+from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.postgresql.link import Link
 
 FORMAT = 2
+SHARDED_FORMAT = 3  # The same tables, in a store of several shards.
 _EXISTS = """
-select to_regnamespace('felixresp') is not null,
-    to_regclass('felixresp.cluster') is not null
+select to_regnamespace($1) is not null, to_regclass('cluster') is not null
 """
 # No compression, and no TOAST for a row that fits into a page.
 _TABLES = """
-create table felixresp.cluster (format int not null, secret text not null);
-create table felixresp.partition (
+create table cluster (format int not null, secret text not null);
+create table partition (
     id int primary key, epoch bigint not null, node text, seq bigint not null,
     stopped_cleanly bool not null);
-create table felixresp.node (
+create table node (
     id text primary key, host text not null, port int not null,
     redirect_port int not null, sentinel_port int not null,
     beat bigint not null, seen timestamptz not null,
     leaving bool not null default false, ready bool not null default false);
-create table felixresp.frame (
+create table frame (
     partition int, seq bigint, data bytea not null, primary key (partition, seq))
     with (toast_tuple_target = 8160);
-create table felixresp.record (
+create table record (
     partition int, part text, key bytea, value bytea not null,
     primary key (partition, part, key))
     with (toast_tuple_target = 8160);
-create table felixresp.setting (
+create table setting (
     number bigint not null, name bytea primary key, started bytea, value bytea);
-alter table felixresp.frame alter data set storage external;
-alter table felixresp.record alter value set storage external;
-insert into felixresp.partition values (0, 0, null, 0, true);
+alter table frame alter data set storage external;
+alter table record alter value set storage external;
+insert into partition values (0, 0, null, 0, true);
 """
 # A restore creates the primary keys last, when all rows are there.
 _IDENTITY = """
 select format, secret,
-    (select substring(value for 1) from felixresp.record
+    (select substring(value for 1) from record
      where partition = 0 and part = 'state' and key = 'state'),
-    (select bool_and(to_regclass('felixresp.' || name || '_pkey') is not null)
+    (select bool_and(to_regclass(name || '_pkey') is not null)
      from unnest(array['partition', 'node', 'frame', 'record', 'setting']) as name),
     (select pg_has_role(relowner, 'usage') from pg_class
-     where oid = to_regclass('felixresp.partition'))
-from felixresp.cluster
+     where oid = to_regclass('partition'))
+from cluster
 """
-_IS_OUTDATED = f"select from felixresp.cluster where format < {FORMAT}"
-_RAISE_FORMAT = (
-    f"update felixresp.cluster set format = {FORMAT} where format < {FORMAT}"
-)
+_IS_OUTDATED = f"select from cluster where format < {FORMAT}"
+_RAISE_FORMAT = f"update cluster set format = {FORMAT} where format < {FORMAT}"
 # A running standby of format 1 never reads the format again. Its takeover needs this
 # column, and so fails from now on. An autovacuum yields within the timeout.
 _UPGRADE = """
 set local lock_timeout = '1500ms';
-alter table felixresp.partition rename clean to stopped_cleanly
+alter table partition rename clean to stopped_cleanly
 """
 
 
@@ -70,19 +69,25 @@ class Incomplete(OSError):
 
 async def make_tables(link: Link) -> None:
     """Unless they exist. Of servers that start together all but one fail, and retry."""
-    ((has_schema, has_tables),) = await link.fetch(_EXISTS)
+    ((has_schema, has_tables),) = await link.fetch(_EXISTS, link.address.schema)
     if not has_tables:
         # Even "if not exists" needs the right to create schemas.
-        schema = "" if has_schema else "create schema felixresp;"
-        row = f"insert into felixresp.cluster values ({FORMAT}, '{token_hex(16)}')"
-        await link.execute(schema + _TABLES + row)
+        schema = "" if has_schema else f"create schema {link.address.schema};"
+        await link.execute(schema + tables_sql(FORMAT, token_hex(16)))
+
+
+def tables_sql(format_: int, secret: str) -> str:
+    """The statements that create a shard's tables, in the search_path."""
+    return f"{_TABLES}insert into cluster values ({format_}, '{secret}');"
 
 
 async def read_secret(link: Link) -> str:
     """What only the servers of this store know. Raises StoreError for data that this
     release cannot read, and Incomplete during a restore."""
     for format_, secret, version, complete, is_owner in await link.fetch(_IDENTITY):
-        refuse_unknown(format_, FORMAT, "the tables in PostgreSQL")
+        refuse_unknown(format_, SHARDED_FORMAT, "the tables in PostgreSQL")
+        if format_ == SHARDED_FORMAT and link.address.shard is None:
+            raise Sharded(link.address.shown)
         if version and not records.is_known(version[0]):
             where = "the checkpoint in PostgreSQL"
             known, oldest = records.RECORD_VERSION, records.OLDEST_VERSION

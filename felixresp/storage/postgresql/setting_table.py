@@ -29,16 +29,16 @@ _REFUSALS: Final = (TooLarge, DiskFull)
 # higher number wins, and a deleted row stays as a tombstone. A takeover waits for it.
 _PUT: Final = """
 with owned as
-    (select from felixresp.partition
+    (select from partition
      where id = 0 and node = $1 and {durable} for key share)
-insert into felixresp.setting
+insert into setting
 select $2, new.* from owned, unnest($3::bytea[], $4::bytea[], $5::bytea[]) as new
 on conflict (name) do update
 set number = excluded.number, started = excluded.started, value = excluded.value
 where setting.number < excluded.number
 """
-_SWEEP: Final = "delete from felixresp.setting where value is null"
-_READ: Final = "select number, name, started, value from felixresp.setting"
+_SWEEP: Final = "delete from setting where value is null"
+_READ: Final = "select number, name, started, value from setting"
 
 
 class SettingTable:

@@ -26,7 +26,7 @@ from tests.wire import Lost, Refused, Wire
 Start = Callable[..., ServerProcess]
 STANDBYS = "synchronous_standby_names"
 WAITING_COMMIT = """
-from pg_stat_activity where wait_event = 'SyncRep' and query ~ 'felixresp.partition'
+from pg_stat_activity where wait_event = 'SyncRep' and query ~ 'update partition'
 """
 
 
@@ -268,7 +268,7 @@ def test_an_owner_that_cannot_commit_gives_up_its_lease(
     failing = False
 
     def cut_commits(message: Message) -> Verdict:
-        commits = "felixresp.partition" in message.statement
+        commits = "update partition" in message.statement
         return Verdict.CUT if failing and commits else Verdict.PASS
 
     with Proxy(postgres.port, on_message=cut_commits) as proxy:

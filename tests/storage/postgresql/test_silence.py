@@ -22,7 +22,7 @@ from .test_promises import setting
 GIVEN_UP = 12
 WAITING = """
 select pid from pg_stat_activity
-where datname = current_database() and query ~ 'update felixresp.partition'
+where datname = current_database() and query ~ 'update partition'
     and state = 'active' and pid <> pg_backend_pid()
 """
 

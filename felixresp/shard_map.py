@@ -1,0 +1,103 @@
+"""The shard map: which shard has which slots, and which processes run it.
+
+Database 0 is spread by slots. Each of the other databases stays whole, in one slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from felixresp.engine.slots import SLOT_COUNT, hash_slot
+
+SHARDS_MAX: Final = 64
+# The number's four bits are reversed, so that neighbours lie on different shards.
+DATABASE_SLOTS: Final[tuple[int, ...]] = tuple(
+    int(f"{db:04b}"[::-1], 2) * (SLOT_COUNT // 16) for db in range(16)
+)
+
+
+def key_slot(db: int, key: bytes) -> int:
+    return DATABASE_SLOTS[db] if db else hash_slot(key)
+
+
+class Process(NamedTuple):
+    """A server of a shard. One that is not ``supervised`` runs without --shards, while
+    a store of one shard is migrated; its ``port`` is a plain one."""
+
+    id: str
+    host: str  # Empty with a directory: it is on this machine.
+    port: int
+    supervised: bool = True
+
+
+class Shard(NamedTuple):
+    """The first process is the one to send requests to: the owner, or the standby that
+    is about to replace a silent owner."""
+
+    id: int
+    first_slot: int
+    last_slot: int
+    place: str = ""  # The URL of another PostgreSQL, without its password.
+    processes: tuple[Process, ...] = ()
+
+
+class ShardMap:
+    """Never changed, but replaced. ``shards`` are in the order of their slots; ``host``
+    and ``port`` are this node's address, at which shard K listens at ``port`` + K."""
+
+    def __init__(self, shards: Sequence[Shard], host: str = "", port: int = 0) -> None:
+        self.shards: list[Shard] = sorted(shards, key=lambda shard: shard.first_slot)
+        self.host = host
+        self.port = port
+        self.by_id: dict[int, Shard] = {shard.id: shard for shard in self.shards}
+        self.slot_ids: bytes = b"".join(  # The shard's ID, by slot.
+            bytes([shard.id]) * (shard.last_slot + 1 - shard.first_slot)
+            for shard in self.shards
+        )
+
+    def shard_at(self, slot: int) -> Shard:
+        return self.by_id[self.slot_ids[slot]]
+
+    def is_local(self, shard: Shard) -> bool:
+        """Whether the shard's requests go to a process of this node."""
+        here = self.host, self.port + shard.id
+        return any((first.host, first.port) == here for first in shard.processes[:1])
+
+
+def even_shards(count: int) -> list[Shard]:
+    """The map of a new store. It equals one that has grown to ``count``: shard K of N
+    gives its upper half to shard K + N."""
+    size, bits = SLOT_COUNT // count, count.bit_length() - 1
+    firsts = [int(f"{id_:0{bits}b}"[::-1], 2) * size for id_ in range(count)]
+    return [Shard(id_, first, first + size - 1) for id_, first in enumerate(firsts)]
+
+
+class OwnShard:
+    """What a server knows as one shard.
+
+    The slots are read from the store whenever the server has taken ownership. ``map``
+    is the supervisor's latest news, which may lag: it only says where others are.
+    """
+
+    def __init__(self, id_: int, secret: str, shard_map: ShardMap) -> None:
+        self.id = id_
+        self.secret = secret
+        self.map = shard_map
+        self.on_map: list[Callable[[], None]] = []  # Called when ``map`` was replaced.
+        self.first_slot = 0
+        self.last_slot = -1
+        self.alone = False  # It has all slots, and only counts what breaks their rules.
+        self.cross_slot_requests = 0
+
+    def take_slots(self, first_slot: int, last_slot: int) -> None:
+        self.first_slot, self.last_slot = first_slot, last_slot
+        self.alone = last_slot - first_slot + 1 == SLOT_COUNT
+
+    def has(self, slot: int) -> bool:
+        return self.first_slot <= slot <= self.last_slot
+
+    def follow(self, shard_map: ShardMap) -> None:
+        self.map = shard_map
+        for callback in self.on_map:
+            callback()

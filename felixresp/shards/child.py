@@ -1,0 +1,103 @@
+"""What the supervisor hands to a child process, and the child's end of that.
+
+A child inherits a file in memory with its settings, which keeps passwords out of ``ps``
+and outlasts a restart in place, and a socket. The socket brings each new map, and takes
+back what a server would tell systemd. A child ends at once when the socket closes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import os
+import signal
+import socket
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from threading import Event, Thread
+from typing import Final
+
+from felixresp.config import SETTINGS, Settings
+from felixresp.log import LogHandler, name_process, open_log
+from felixresp.shard_map import Process, Shard, ShardMap
+from felixresp.system.systemd import notify_through
+
+DESCRIPTORS: Final = "FELIXRESP_SUPERVISOR"  # A variable: the file and the socket.
+ASK_FOR_MAP: Final = "MAP=1"
+MESSAGE_BYTES_MAX: Final = 128 * 1024
+
+
+def encode_launch(settings: Settings, secret: str, listeners: Sequence[int]) -> bytes:
+    values = {r.attribute: getattr(settings, r.attribute) for r in SETTINGS.values()}
+    users = {name: os.fsdecode(line) for name, line in settings.users.items()}
+    return json.dumps([values, settings.file, users, secret, listeners]).encode()
+
+
+def encode_map(shard_map: ShardMap) -> bytes:
+    return json.dumps([shard_map.shards, shard_map.host, shard_map.port]).encode()
+
+
+def decode_map(message: bytes) -> ShardMap:
+    rows, host, port = json.loads(message)
+    shards = [
+        Shard(id_, first, last, place, tuple(Process(*each) for each in processes))
+        for id_, first, last, place, processes in rows
+    ]
+    return ShardMap(shards, host, port)
+
+
+class Child:
+    """This process as the supervisor's child. Made once, first of all: it opens the
+    log under ``name``, and waits for the first map."""
+
+    def __init__(self, name: str) -> None:
+        for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
+            signal.signal(number, signal.SIG_IGN)
+        file, channel = map(int, os.environ[DESCRIPTORS].split())
+        launch = json.loads(os.pread(file, os.fstat(file).st_size, 0))
+        values, settings_file, users, secret, listeners = launch
+        self.settings = Settings(**values)
+        self.settings.file = settings_file
+        self.settings.users = {user: os.fsencode(line) for user, line in users.items()}
+        self.secret: str = secret  # For the preamble of a connection to a shard.
+        # A router's sockets, which listen already. All routers share them.
+        self.listeners = [socket.socket(fileno=number) for number in listeners]
+        name_process(name)
+        open_log(self.settings)
+        logging.getLogger().addHandler(LogHandler())
+        self.map = ShardMap(())
+        self._on_map: Callable[[], object] = lambda: None
+        self._changed = Event()
+        self._channel = socket.socket(fileno=channel)
+        notify_through(self.tell)
+        # A thread, because the event loop may be blocked when the supervisor dies.
+        Thread(target=self._listen, name="supervisor", daemon=True).start()
+        self.tell(ASK_FOR_MAP)
+        self.wait_for(lambda shard_map: bool(shard_map.shards))
+
+    def wait_for(self, condition: Callable[[ShardMap], bool]) -> None:
+        """Block until the map meets the condition."""
+        while not condition(self.map):
+            self._changed.wait()
+            self._changed.clear()
+
+    def follow(self, callback: Callable[[ShardMap], object]) -> None:
+        """Call back with the map now, and on the running loop with each new one."""
+        loop = asyncio.get_running_loop()
+        self._on_map = lambda: loop.call_soon_threadsafe(lambda: callback(self.map))
+        callback(self.map)
+
+    def tell(self, message: str) -> None:
+        """Send NAME=VALUE lines to the supervisor, without blocking or raising."""
+        with suppress(OSError):
+            self._channel.send(message.encode(errors="replace"), socket.MSG_DONTWAIT)
+
+    def _listen(self) -> None:
+        with suppress(OSError):
+            while message := self._channel.recv(MESSAGE_BYTES_MAX):
+                self.map = decode_map(message)
+                self._changed.set()
+                with suppress(RuntimeError):  # The loop is closed: the process exits.
+                    self._on_map()
+        os._exit(1)
