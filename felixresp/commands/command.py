@@ -63,7 +63,7 @@ class Command:
             "consume" in self.categories or "manage" in self.categories
         )
         # The index of a key on which the user must be allowed XADD, or 0.
-        self.xadd_at = 4 if name == b"xackadd" else 0
+        self.xadd_at = {b"xackadd": 4, b"xjob|add": 2}.get(name, 0)
         self.names_channel = name in _NAME_CHANNELS  # Needs a channel permission.
         self.immediate = Flags.IMMEDIATE in flags
 

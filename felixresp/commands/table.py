@@ -18,6 +18,7 @@ from felixresp.commands.groups import (
     xdlq,
     xgroup,
     xgroup_reports,
+    xjob,
     xoverview,
     xpoll,
 )
@@ -97,6 +98,7 @@ _ROWS = (
     *xgroup.ROWS,
     *xgroup_reports.ROWS,
     *xinfo.ROWS,
+    *xjob.ROWS,
     *xoverview.ROWS,
     *xpoll.ROWS,
     # These handlers read the table itself.

@@ -588,6 +588,9 @@ class Server:
     def log_for_script(self, level: int, text: str) -> None:
         log_line(f"a script logs {text}", ("debug", "debug", "info", "warning")[level])
 
+    def log_action(self, line: str) -> None:
+        log_line(line, "info")
+
     def load(self, missing: NotResident) -> None:
         self.partition.load(missing)
 

@@ -87,6 +87,7 @@ class FakeServer:
     scripting: Scripting = field(default_factory=lambda: Scripting(COMMANDS))
     monitors: Mapping[int, Client] = field(default_factory=dict)
     logged: list[tuple[int, str]] = field(default_factory=list)
+    actions: list[str] = field(default_factory=list)
     run_id: str = "a" * 40
     peers: Sequence[Peer] = ()
     memory: Mapping[str, object] = field(default_factory=dict)
@@ -121,6 +122,9 @@ class FakeServer:
 
     def log_for_script(self, level: int, text: str) -> None:
         self.logged.append((level, text))
+
+    def log_action(self, line: str) -> None:
+        self.actions.append(line)
 
     def keep_settings(self, texts: Mapping[str, str]) -> None:
         """There is no other server."""

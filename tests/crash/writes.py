@@ -143,6 +143,8 @@ both  | XADD $ 1-1 f v ; XCFGSET $ DUE-FIELD d | XADD $ * d +9999999            
 both  | XADD $ 1-1 f v                       | XCRON SET $ c '0 0 29 2 *' FIELDS f v     | XCRON LIST $
 both  | XCRON SET $ c '0 0 29 2 *' FIELDS f v | XCRON DEL $ c                             | XCRON LIST $
 both  | READ                                 | XACKADD $ g 1-1 $2 f v                    | XPENDING $ g ; XLEN $2
+both  | GROUP                                | XJOB ADD $ f v                            | XLEN $
+both  | GROUP                                | XJOB CANCEL $ g 1-1                       | XLEN $
 both  | READ                                 | XACKDEL $ g IDS 1 1-1                     | XPENDING $ g
 
 redis | GROUP                                | XREADGROUP GROUP g a STREAMS $ >          | XPENDING $ g
@@ -159,6 +161,7 @@ lease | GROUP                                | XGROUP SEEK $ g LATEST           
 lease | GROUP                                | XGROUP PAUSE $ g                          | XEXPLAIN $ g
 lease | GROUP ; XGROUP PAUSE $ g             | XGROUP RESUME $ g                         | XGROUP DESCRIBE $ g
 lease | GROUP                                | XGROUP CONFIG SET $ g max-attempts 7      | XGROUP CONFIG GET $ g max-attempts
+lease | READ ; XNACK $ g FAIL IDS 1 1-1 DELAY 600000 | XJOB RUN $ g 1-1                  | XINFO GROUPS $
 lease | DEAD                                 | XDLQ REDRIVE $ g 1-1                      | XDLQ LEN $ g
 lease | DEAD                                 | XDLQ DISCARD $ g 1-1                      | XDLQ LEN $ g
 """

@@ -19,6 +19,9 @@ _REQUESTS = {
         (b"discard", b"XDLQ DISCARD <key> <group> ALL"),
         (b"config", b"XGROUP CONFIG SET <key> <group> name value"),
         (b"nack", b"XNACK <key> <group> FAIL IDS 1 1-1"),
+        (b"run", b"XJOB RUN <key> <group> 1-1"),
+        (b"cancel", b"XJOB CANCEL <key> <group> 1-1"),
+        (b"enqueue", b"XJOB ADD <key> field value"),
     )
 }
 

@@ -13,6 +13,7 @@ from felixresp.commands.error_texts import (
     LIMIT_NEGATIVE,
     CommandError,
 )
+from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.xdlq_filters import OPTIONS, Filters
 from felixresp.commands.groups.xdlq_reasons import SAMPLE, Reasons
 from felixresp.commands.groups.xdlq_scan import (
@@ -246,7 +247,12 @@ def _for_letters(
         if limit:
             ids = ids[: limit - done]
         done += len(ids) if dry_run else ctx.at_once(partial(action, group, ids))
-        return done if scanner.ended or 0 < limit <= done else None
+        if not (scanner.ended or 0 < limit <= done):
+            return None
+        if done and not dry_run:
+            verb = "redrove" if action is redrive_letters else "discarded"
+            log_action(ctx, f"{verb} {done} of the dead letters of", key, name)
+        return done
 
     return step_by_step(step, ctx)
 

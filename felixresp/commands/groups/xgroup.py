@@ -21,6 +21,7 @@ from felixresp.commands.error_texts import (
     unknown_group_setting,
 )
 from felixresp.commands.glob import matches
+from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.allowed import allowed
 from felixresp.commands.groups.held_by import held_by, visible_holds
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
@@ -213,15 +214,19 @@ def seek(ctx: Context, args: Args) -> Reply:
 
 
 def pause(ctx: Context, args: Args) -> Reply:
-    group = managed_group(ctx, args.bytes(), args.bytes())
-    admin.pause(group, ctx.now_ms, paused=True)
-    return OK
+    return _set_paused(ctx, args, paused=True)
 
 
 def resume(ctx: Context, args: Args) -> Reply:
-    admin.pause(
-        managed_group(ctx, args.bytes(), args.bytes()), ctx.now_ms, paused=False
-    )
+    return _set_paused(ctx, args, paused=False)
+
+
+def _set_paused(ctx: Context, args: Args, *, paused: bool) -> Reply:
+    key, name = args.bytes(), args.bytes()
+    group = managed_group(ctx, key, name)
+    if paused != group.paused:
+        admin.pause(group, ctx.now_ms, paused=paused)
+        log_action(ctx, "paused" if paused else "resumed", key, name)
     return OK
 
 

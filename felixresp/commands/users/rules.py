@@ -315,4 +315,8 @@ def _allow(
         selector.allowed.difference_update(names)
     for name in names:
         selector.first_args.pop(name, None)
-    selector.manages = selector.allowed.issuperset(catalog.by_category[b"manage"])
+    # XJOB does not count: rules from before it existed keep their meaning.
+    selector.manages = all(
+        name in selector.allowed or name.startswith(b"xjob")
+        for name in catalog.by_category[b"manage"]
+    )

@@ -1,0 +1,237 @@
+"""XJOB: an operator's view of a queue's jobs, and logged changes to single ones."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from functools import partial
+
+from felixresp.commands.args import Args
+from felixresp.commands.context import Answer, Context, Unfinished
+from felixresp.commands.error_texts import (
+    EXHAUSTED,
+    INVALID_CURSOR,
+    SYNTAX,
+    CommandError,
+    no_group,
+    wrong_arity,
+)
+from felixresp.commands.groups.action_log import log_action
+from felixresp.commands.groups.paging import read_count
+from felixresp.commands.groups.xjob_scan import ALL, Job, Scan, ScanByDue, ScanByTicket
+from felixresp.commands.incremental import step_by_step
+from felixresp.commands.row import Row, container, one_key
+from felixresp.commands.streams.entries import xadd
+from felixresp.engine.groups import intervention
+from felixresp.engine.groups.admin import Explained, expire_due, explain
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.intervention import (
+    RETRYING,
+    RUNNING,
+    SCHEDULED,
+    WAITING,
+    job_state,
+    scheduled,
+)
+from felixresp.engine.ids import MAX_ID, format_id
+from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.streams.stream import Stream
+from felixresp.protocol.reply import Map, Reply, Simple
+
+_ADD = b"xjob|add"
+_STATES = WAITING, SCHEDULED, RUNNING, RETRYING, ALL
+_CURSOR = re.compile(rb"[0-9a-f]{1,64}")
+_COUNT = 20
+_TURN_WORK = 256 * 1024  # About a millisecond.
+_CALL_WORK = 200 * _TURN_WORK  # After this a call replies, however few jobs it found.
+_ROW_WORK = 4096
+_REPLY_BYTES = 4 * 1024 * 1024
+_STRING_BYTES, _STRINGS = 1000, 100  # What SCAN shows of an entry.
+
+_HELP = (
+    b"XJOB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    b"SCAN <key> <groupname> <state> <cursor> [COUNT <count>] [TEXT <text>]",
+    b"    List the jobs that are WAITING, SCHEDULED, RUNNING or RETRYING, or ALL",
+    b"    entries, some at a time.",
+    b"GET <key> <groupname> <id>",
+    b"    Show one job.",
+    b"RUN <key> <groupname> <id>",
+    b"    End the wait of a job that is scheduled or retrying.",
+    b"CANCEL <key> <groupname> <id>",
+    b"    Delete a job that is scheduled, waiting or retrying.",
+    b"ADD <key> <field> <value> [<field> <value> ...]",
+    b"    Like XADD to an existing stream, with a line in the log.",
+    b"HELP",
+    b"    Print this help.",
+)
+
+
+def scan(ctx: Context, args: Args) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    key, name = args.bytes(), args.bytes()
+    scanner, rows, size = _scanner(args), list[Reply](), 0
+
+    def step(ctx: Context) -> Reply | None:
+        nonlocal size
+        stream, group = _queue(ctx, key, name)
+        turn_end = scanner.work + _TURN_WORK
+        while (start := scanner.position) is not None:
+            if not scanner.wanted or size >= _REPLY_BYTES:
+                break
+            if scanner.work >= _CALL_WORK and not isinstance(scanner, ScanByDue):
+                break
+            if scanner.work >= turn_end:
+                return None
+            for job in ctx.at_once(partial(scanner.advance, stream, group, start)):
+                fields = decode_fields(job.entry)
+                shown = [string[:_STRING_BYTES] for string in fields[:_STRINGS]]
+                rows.append(_row(ctx, group, job, shown, is_cut=shown != fields))
+                reason = group.reason(job.id) if group else b""
+                size += sum(map(len, shown)) + len(reason)
+                scanner.work += _ROW_WORK
+        return [b"%x" % (scanner.position or 0), rows]
+
+    return step_by_step(step, ctx)
+
+
+def get(ctx: Context, args: Args) -> Reply:
+    key, name, id_ = args.bytes(), args.bytes(), args.id()
+    stream, group = _queue(ctx, key, name)
+    if entry := ctx.at_once(partial(stream.entry, id_)):
+        job = Job(id_, entry)
+    elif waiting := ctx.at_once(partial(scheduled, stream, id_)):
+        job = Job(id_, waiting.entry, waiting.due_ms)
+    else:
+        return None
+    return _row(ctx, group, job, decode_fields(job.entry), is_cut=False)
+
+
+def run(ctx: Context, args: Args) -> Reply:
+    key, name, id_ = args.bytes(), args.bytes(), args.id()
+    stream, group = _queue(ctx, key, name)
+    action = f"ran job {format_id(id_).decode()} now in"
+    if group is not None and id_ in group.delayed:
+        intervention.end_backoff(group, id_, ctx.now_ms)
+    elif stream.last_id == MAX_ID:
+        raise CommandError(EXHAUSTED)
+    elif ctx.at_once(partial(intervention.append_now, stream, id_, ctx.wall_ms)):
+        id_ = stream.last_id
+    else:
+        return None
+    log_action(ctx, action, key, None)
+    return format_id(id_)
+
+
+def cancel(ctx: Context, args: Args) -> Reply:
+    key, name, id_ = args.bytes(), args.bytes(), args.id()
+    stream, group = _queue(ctx, key, name)
+    if not ctx.at_once(partial(intervention.cancel, stream, group, id_)):
+        return 0
+    log_action(ctx, f"cancelled job {format_id(id_).decode()} in", key, None)
+    return 1
+
+
+def add(ctx: Context, args: Args) -> Reply:
+    key, fields = args.bytes(), args.rest()
+    if len(fields) % 2:
+        raise wrong_arity(_ADD)
+    id_ = xadd(ctx, Args([b"XADD", key, b"NOMKSTREAM", b"*", *fields], 1))
+    if isinstance(id_, bytes):
+        log_action(ctx, f"enqueued job {id_.decode()} in", key, None)
+    return id_
+
+
+def help_(_ctx: Context, _args: Args) -> Reply:
+    return [Simple(line) for line in _HELP]
+
+
+def _queue(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group | None]:
+    """Look up the stream and the group, with its due claims and delays ended. Any
+    name will do for a stream without groups."""
+    stream = ctx.keyspace.read_stream(ctx.client.db, key)
+    group = ctx.at_once(partial(stream.group, name)) if stream else None
+    if stream is None or (group is None and stream.groups):
+        raise no_group(key, name)
+    if group is not None:
+        ctx.at_once(partial(expire_due, group, ctx.now_ms))
+    return stream, group
+
+
+def _scanner(args: Args) -> Scan:
+    state, cursor, text, count = args.bytes().lower(), args.bytes(), b"", _COUNT
+    if state not in _STATES:
+        raise CommandError(SYNTAX)
+    if not _CURSOR.fullmatch(cursor):
+        raise CommandError(INVALID_CURSOR)
+    while args:
+        option = args.token()
+        if option == b"COUNT":
+            count = read_count(args)
+        elif option == b"TEXT":
+            text = args.bytes()
+        else:
+            raise CommandError(SYNTAX)
+    kind = Scan if state != SCHEDULED else ScanByTicket if text else ScanByDue
+    return kind(int(cursor, 16), state, text, count)
+
+
+def _row(
+    ctx: Context,
+    group: Group | None,
+    job: Job,
+    fields: Sequence[bytes],
+    *,
+    is_cut: bool,
+) -> Reply:
+    state, found, consumer = SCHEDULED, Explained(b""), b""
+    if not job.due_ms:
+        state = job_state(group, job.id)
+        if group is not None:
+            found = explain(group, job.id)
+            is_pending = job.id in group.pending
+            consumer = group.last_consumer(job.id) if is_pending else found.consumer
+    since_ms, until_ms = (
+        time_ms and ctx.on_the_wall(time_ms)
+        for time_ms in (found.held_since_ms, found.until_ms)
+    )
+    return Map(
+        (
+            (b"id", format_id(job.id)),
+            (b"state", state),
+            (b"attempts", found.attempts),
+            (b"consumer", consumer),
+            (b"since", since_ms),
+            (b"until", job.due_ms or until_ms),
+            (b"reason", found.reason),
+            (b"fields", list(fields)),
+            (b"cut", int(is_cut)),
+        )
+    )
+
+
+ROWS: tuple[Row, ...] = (
+    container("XJOB", "stream", "0.3.0", "Commands of an operator on a queue's jobs."),
+    Row("XJOB|ADD key field value [field value ...]",
+        add, -5, "write denyoom @stream", one_key("RW update", at=2),
+        "stream", "0.3.0", "O(1)", "Appends an entry, and logs who did.",
+        tips="nondeterministic_output"),
+    Row("XJOB|CANCEL key group id",
+        cancel, 5, "write @stream @manage", one_key("RW delete", at=2),
+        "stream", "0.3.0", "O(log N)", "Deletes a job, unless it is running or over."),
+    Row("XJOB|GET key group id",
+        get, 5, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.3.0", "O(log N)", "One job's state and fields."),
+    Row("XJOB|HELP",
+        help_, 2, "loading stale @stream", None,
+        "stream", "0.3.0", "O(1)", "What XJOB can do."),
+    Row("XJOB|RUN key group id",
+        run, 5, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.3.0", "O(log N)", "Ends the wait of a scheduled or retrying job.",
+        tips="nondeterministic_output"),
+    Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | ALL> cursor"
+        " [COUNT count] [TEXT text]",
+        scan, -6, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.3.0", "O(N) where N is the number of jobs looked at",
+        "Goes over a queue's jobs in one state."),
+)  # fmt: skip

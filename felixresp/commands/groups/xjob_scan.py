@@ -1,0 +1,198 @@
+"""Scan a queue of any size for jobs, a node at a time.
+
+Each scan has a ``position``: the rank from which on nothing was visited yet, and None
+at the end. A job that keeps its state throughout is visited exactly once.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from felixresp.engine.due import NEVER
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.intervention import RETRYING, WAITING, job_state
+from felixresp.engine.ids import MAX_ID, EntryID
+from felixresp.engine.streams.nodes import Node, View, decode_fields
+from felixresp.engine.streams.schedule import Page
+from felixresp.engine.streams.stream import Stream
+
+ALL = b"all"
+# Work is counted in bytes read; these are the costs of everything else.
+_NODE_COST, _ENTRY_COST, _ID_COST = 4096, 256, 16
+_PENDING_STEP = 1000
+_POSITION_BITS, _DUE_SHIFT = 8, 136
+
+
+class Job(NamedTuple):
+    id: EntryID
+    entry: bytes
+    due_ms: int = 0  # Only of an entry for later.
+
+
+class Scan:
+    """The entries of the stream that have a state and contain a text, by ID."""
+
+    def __init__(self, position: int, state: bytes, text: bytes, count: int) -> None:
+        self.position: int | None = position
+        self.work = 0
+        self.wanted = count  # Jobs still to be found.
+        self._state = state
+        self._text = text
+
+    def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:
+        """Visit one node from ``start`` on. Raises NotResident before moving."""
+        start = self._lowest(group, start)
+        at = bisect_left(stream.nodes, start, key=lambda node: node.last)
+        if at == len(stream.nodes):
+            self.position = None
+            return ()
+        node, jobs = stream.nodes[at], []
+        has_reasons = group is not None and self._state == RETRYING
+        if self._may_have_text(stream, node) or has_reasons:
+            view = stream.view(node)
+            for position in range(view.position(start), node.count):
+                id_ = view.ids[position]
+                if view.is_live(position) and self._has_state(group, id_):
+                    reason = group.reason(id_) if group and has_reasons else b""
+                    if self._has_text(entry := view.entry(position), reason):
+                        jobs.append(Job(id_, entry))
+        return self._leave(node, jobs)
+
+    def _lowest(self, group: Group | None, start: EntryID) -> EntryID:
+        """A lower bound of the next ID in the state, which skips finished entries."""
+        if group is None:
+            return start if self._state in (ALL, WAITING) else MAX_ID + 1
+        if self._state == ALL:
+            return start
+        if self._state == WAITING:
+            masks = group.passed_over.masks
+            at = bisect_left(masks, start, key=lambda mask: mask.node.last)
+            new = masks[at].first if at < len(masks) else group.head + 1
+            return max(start, min(new, next(group.owed_from(start), new)))
+        delayed = len(group.delayed)
+        if not (delayed if self._state == RETRYING else group.in_flight - delayed):
+            return MAX_ID + 1
+        seen, id_ = 0, start
+        for id_ in islice(group.pending_from(start), _PENDING_STEP):
+            if job_state(group, id_) == self._state:
+                return id_
+            seen += 1
+            self.work += 4 * _ID_COST
+        return id_ if seen == _PENDING_STEP else MAX_ID + 1
+
+    def _has_state(self, group: Group | None, id_: EntryID) -> bool:
+        return self._state == ALL or self._state == job_state(group, id_)
+
+    def _may_have_text(self, stream: Stream, node: Node) -> bool:
+        """A search of the whole payload rules out most nodes. Raises NotResident."""
+        if not node.resident:
+            raise NotResident(stream, [node])
+        self.work += _NODE_COST + node.listpack_bytes
+        return node.payload is None or self._text in node.payload
+
+    def _has_text(self, entry: bytes, reason: bytes = b"") -> bool:
+        self.work += _ENTRY_COST + len(reason)
+        if self._text in reason:
+            return True
+        # The raw entry also has its ID and lengths.
+        return self._text in entry and any(
+            self._text in string for string in decode_fields(entry)
+        )
+
+    def _leave(self, node: Node, jobs: Sequence[Job]) -> Sequence[Job]:
+        """Move past the node, or past the last of its jobs that are wanted."""
+        self.work += node.count * _ID_COST
+        is_whole, jobs = len(jobs) <= self.wanted, jobs[: self.wanted]
+        self.position = (node.last if is_whole else jobs[-1].id) + 1
+        self.wanted -= len(jobs)
+        return jobs
+
+
+class ScanByTicket(Scan):
+    """The entries for later that contain a text, by ticket."""
+
+    def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
+        pages = _pages(stream)
+        at = bisect_left(pages, start, key=lambda page: page.node.last)
+        if at == len(pages):
+            self.position = None
+            return ()
+        page, jobs = pages[at], []
+        if self._may_have_text(stream, page.node):
+            view = View(page.node)
+            jobs = [
+                Job(view.ids[position], view.entry(position), page.dues[position])
+                for position in page.positions()
+                if view.ids[position] >= start and self._has_text(view.entry(position))
+            ]
+        return self._leave(page.node, jobs)
+
+
+class ScanByDue(Scan):
+    """The entries for later, soonest first. One pass over the due times, which are
+    always in memory, finds the lowest ranks; only their entries are read.
+
+    A rank is the due time, the first ticket of the page, and the position in it.
+    """
+
+    def __init__(self, position: int, state: bytes, text: bytes, count: int) -> None:
+        super().__init__(position, state, text, count)
+        self._next_page: EntryID | None = 0  # None once the pass is over.
+        self._ranks: list[int] = []
+
+    def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
+        pages = _pages(stream)
+        if self._next_page is not None:
+            at = _page_from(pages, self._next_page)
+            self._next_page = pages[at].node.first + 1 if at < len(pages) else None
+            if at < len(pages):
+                self._rank(pages[at], start)
+            return ()
+        jobs = self._read(stream, self._ranks[0]) if self._ranks else ()
+        del self._ranks[:1]
+        self.position = self._ranks[0] if self._ranks else None
+        self.wanted -= 1
+        return jobs
+
+    def _rank(self, page: Page, start: int) -> None:
+        """Keep one rank more than is wanted: the position of the next scan."""
+        ranks, low_ms = self._ranks, start >> _DUE_SHIFT
+        high_ms = ranks[-1] >> _DUE_SHIFT if len(ranks) > self.wanted else NEVER
+        self.work += _ENTRY_COST
+        if page.due_ms >= high_ms:
+            return
+        first = page.node.first << _POSITION_BITS
+        found = [
+            due_ms << _DUE_SHIFT | first | position
+            for position, due_ms in enumerate(page.dues)
+            if low_ms <= due_ms < high_ms
+        ]
+        self.work += _ID_COST * (len(page.dues) + 4 * len(found))
+        if found := [rank for rank in found if rank >= start]:
+            self.work += _ID_COST * len(ranks)
+            self._ranks = sorted(ranks + found)[: self.wanted + 1]
+
+    def _read(self, stream: Stream, rank: int) -> Sequence[Job]:
+        """The entry of this rank, unless it has left meanwhile. Raises NotResident."""
+        first, position = divmod(rank % (1 << _DUE_SHIFT), 1 << _POSITION_BITS)
+        pages, due_ms = _pages(stream), rank >> _DUE_SHIFT
+        at = _page_from(pages, first)
+        if at == len(pages) or pages[at].node.first != first:
+            return ()
+        node = pages[at].node
+        if position >= node.count or pages[at].dues[position] != due_ms:
+            return ()
+        self._may_have_text(stream, node)
+        return [Job(node.id_at(position), node.entry_at(position), due_ms)]
+
+
+def _pages(stream: Stream) -> Sequence[Page]:
+    return stream.schedule.pages if stream.schedule else ()
+
+
+def _page_from(pages: Sequence[Page], ticket: EntryID) -> int:
+    return bisect_left(pages, ticket, key=lambda page: page.node.first)
