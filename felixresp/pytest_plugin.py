@@ -7,7 +7,8 @@ imports are deferred until a test requests a fixture.
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -15,6 +16,9 @@ import pytest
 
 if TYPE_CHECKING:
     import redis
+
+    from felixresp.tasks import App
+    from felixresp.tasks.testing import InlineWorker
 
 # Test data need not be durable, and should use little disk space.
 _FLAGS = (
@@ -61,3 +65,21 @@ def felixresp_client(felixresp_url: str) -> Iterator[redis.Redis]:
         pytest.fail(_NO_LIBRARY, pytrace=False)
     with redis.Redis.from_url(felixresp_url, decode_responses=True) as client:
         yield client
+
+
+@pytest.fixture
+def felixresp_worker(felixresp_url: str) -> Iterator[Callable[[App], InlineWorker]]:
+    """``felixresp_worker(app)`` points an App at a server that is empty when the test
+    begins, and returns a worker that runs its jobs in the test's thread."""
+    from felixresp.system.interpreter import standard_library_first  # noqa: PLC0415
+
+    with standard_library_first():
+        from felixresp.tasks.testing import InlineWorker  # noqa: PLC0415
+
+    def connect(app: App) -> InlineWorker:
+        undo.callback(setattr, app, "url", app.url)
+        app.url = felixresp_url
+        return InlineWorker(app)
+
+    with ExitStack() as undo:
+        yield connect

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from types import ModuleType
 from typing import Any
 
 from felixresp.client.url import ServerUrl
@@ -15,8 +16,7 @@ from felixresp.worker.failures import warn
 
 try:
     from redis import exceptions
-    from redis.asyncio import Connection, ConnectionPool, Redis
-    from redis.asyncio.connection import parse_url
+    from redis.asyncio import ConnectionPool, Redis, connection
     from redis.exceptions import RedisError, ResponseError
 except ModuleNotFoundError as error:
     _MSG = "felixresp.worker needs redis-py: pip install 'felixresp[tools]'"
@@ -61,7 +61,8 @@ class Client:
         self, url: str, connections: int, is_stopping: Callable[[], bool]
     ) -> None:
         """Raises ValueError for an invalid URL."""
-        self._pool = ConnectionPool(**_options(url), max_connections=connections)
+        options = pool_options(url, connection)
+        self._pool = ConnectionPool(**options, max_connections=connections)
         self._redis: Any = Redis(connection_pool=self._pool)
         self._is_stopping = is_stopping
         self._outage_logged = False
@@ -96,7 +97,7 @@ class Client:
             except exceptions.AuthenticationError as error:
                 raise ResponseError(*error.args) from None
             except (RedisError, OSError) as error:
-                if not _is_transient(error):
+                if not is_transient(error):
                     if deadline:  # An error reply, such as NOGROUP, ends an outage too.
                         self._end_outage()
                     raise
@@ -119,15 +120,16 @@ class Client:
             warn("the server is available again")
 
 
-def _is_transient(error: Exception) -> bool:
+def is_transient(error: Exception) -> bool:
     return isinstance(error, _TRANSIENT) or str(error).startswith(_TRANSIENT_REPLIES)
 
 
-def _options(url: str) -> dict[str, Any]:
-    """Return the keyword arguments for redis-py's ConnectionPool."""
+def pool_options(url: str, module: ModuleType) -> dict[str, Any]:
+    """Return the keyword arguments for a ConnectionPool of ``module``, which is
+    redis.connection or redis.asyncio.connection."""
     ServerUrl.parse(url)  # Validate first: redis-py's errors quote the password.
-    parsed: dict[str, Any] = dict(parse_url(url.strip()))
-    connection_class = parsed.pop("connection_class", Connection)
+    parsed: dict[str, Any] = dict(module.parse_url(url.strip()))
+    connection_class = parsed.pop("connection_class", module.Connection)
     options = {
         name: value
         for name, value in parsed.items()

@@ -1,0 +1,41 @@
+"""Typed tasks: define a function, enqueue a call, read its result.
+
+docs/tasks.md is the guide, and docs/tasks-protocol.md describes what is on the server.
+"""
+
+from importlib.util import find_spec
+
+if not (find_spec("pydantic") and find_spec("redis")):
+    _MSG = "felixresp.tasks needs pydantic and redis-py: pip install 'felixresp[tasks]'"
+    raise ImportError(_MSG)
+
+from felixresp.tasks.app import App
+from felixresp.tasks.errors import (
+    JobCancelled,
+    JobFailed,
+    QueueFull,
+    Retry,
+    SerializationError,
+    TaskTimeout,
+)
+from felixresp.tasks.job import Job, JobStatus
+from felixresp.tasks.message import Message, TaskContext, current_job
+from felixresp.tasks.retries import Backoff
+from felixresp.tasks.task import Task
+
+__all__ = [
+    "App",
+    "Backoff",
+    "Job",
+    "JobCancelled",
+    "JobFailed",
+    "JobStatus",
+    "Message",
+    "QueueFull",
+    "Retry",
+    "SerializationError",
+    "Task",
+    "TaskContext",
+    "TaskTimeout",
+    "current_job",
+]

@@ -1,0 +1,253 @@
+"""The application: its server, tasks, queues, cron schedules and hooks."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, ParamSpec, Protocol, TypedDict, TypeVar, Unpack, overload
+
+from felixresp.tasks import producer
+from felixresp.tasks.codec import Codec
+from felixresp.tasks.connection import Server, in_thread
+from felixresp.tasks.errors import seconds
+from felixresp.tasks.job import Job
+from felixresp.tasks.message import Message
+from felixresp.tasks.queues import CRON_PREFIX, Cron, Queue
+from felixresp.tasks.retries import MAX_ATTEMPTS, Backoff
+from felixresp.tasks.task import Call, Task
+from felixresp.worker.failures import ExceptionTypes
+from felixresp.worker.partitions import partition_keys
+
+P = ParamSpec("P")
+R = TypeVar("R")
+Hook = Callable[[Message], AbstractContextManager[object]]
+H = TypeVar("H", bound=Hook)
+
+RESULT_TTL_S = 3600
+
+
+class TaskOptions(TypedDict, total=False):
+    """docs/tasks.md describes each. Durations are seconds or timedeltas."""
+
+    name: str
+    queue: str
+    partitions: int
+    priority: int
+    max_attempts: int
+    backoff: float | timedelta | Callable[[int], float]
+    give_up_on: ExceptionTypes
+    timeout: float | timedelta | None
+    result_ttl: float | timedelta
+
+
+class _Decorator(Protocol):
+    @overload
+    def __call__(
+        self, function: Callable[P, Coroutine[Any, Any, R]], /
+    ) -> Task[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
+
+
+class App:
+    """Creating one connects to nothing, so it can be made when a module is imported."""
+
+    def __init__(self, url: str = "redis://localhost:6379") -> None:
+        self.server = Server(url)
+        self.tasks: dict[str, Task[..., Any]] = {}
+        self.queues: dict[str, Queue] = {}
+        self.enqueue_hooks: list[Hook] = []
+        self.run_hooks: list[Hook] = []
+
+    @property
+    def url(self) -> str:
+        return self.server.url
+
+    @url.setter
+    def url(self, url: str) -> None:
+        previous, self.server = self.server, Server(url)
+        previous.close()
+
+    def close(self) -> None:
+        """Close the connections. They are opened again when needed."""
+        self.server.close()
+
+    # --- definitions
+
+    @overload
+    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    @overload
+    def task(self, /, **options: Unpack[TaskOptions]) -> _Decorator: ...
+    def task(self, function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
+        """Make the decorated function a task."""
+        if function is None:
+            return lambda function: self._add_task(function, options)
+        return self._add_task(function, options)
+
+    def cron(
+        self, line: str, /, *, tz: str = "UTC", **options: Unpack[TaskOptions]
+    ) -> _Decorator:
+        """Make the decorated function a task that the server enqueues at the times of
+        a crontab line. It may be a task already."""
+
+        def add(function: Any) -> Any:
+            is_task = isinstance(function, Task)
+            if is_task and options:
+                msg = f"{function.name} is a task: give its options to @app.task"
+                raise TypeError(msg)
+            task = function if is_task else self._add_task(function, options)
+            inspect.signature(task.func).bind()  # A cron job has no arguments.
+            cron = Cron(task.name, line, tz)
+            if cron not in task.queue.crons:
+                task.queue.crons.append(cron)
+            return task
+
+        return add
+
+    def configure_queue(
+        self,
+        name: str,
+        *,
+        partitions: int | None = None,
+        max_backlog: int | None = None,
+        **group_settings: str | int,
+    ) -> None:
+        """Set a queue's limits, such as ``rate="100 1000"``."""
+        queue = self.queue(name)
+        if partitions is not None:
+            partition_keys(name, partitions)  # Raises ValueError.
+            if queue.partitions not in (1, partitions):
+                msg = f"{name} has {queue.partitions} partitions: pass the same"
+                raise ValueError(msg)
+            queue.partitions = partitions
+        if max_backlog is not None:
+            queue.max_backlog = max_backlog
+        for setting, value in group_settings.items():
+            queue.group_settings[setting.replace("_", "-")] = value
+
+    def around_enqueue(self, hook: H) -> H:
+        """Enter ``hook(message)``, a context manager, around each job's enqueue."""
+        self.enqueue_hooks.append(hook)
+        return hook
+
+    def around_run(self, hook: H) -> H:
+        """Enter ``hook(message)`` around each attempt, in the task's thread."""
+        self.run_hooks.append(hook)
+        return hook
+
+    def queue(self, name: str) -> Queue:
+        return self.queues.get(name) or self.queues.setdefault(name, Queue(name))
+
+    def find_task(self, name: str) -> Task[..., Any] | None:
+        return self.tasks.get(name)
+
+    def _add_task(self, function: Any, options: TaskOptions) -> Task[..., Any]:
+        _check(function, options)
+        name = options.get("name") or _default_name(function)
+        known = self.tasks.get(name)
+        if known and _default_name(known.func) != _default_name(function):
+            msg = f"two functions have the task name {name}: give one another name="
+            raise ValueError(msg)
+        queue, timeout = options.get("queue", "default"), options.get("timeout")
+        self.configure_queue(queue, partitions=options.get("partitions"))
+        backoff = options.get("backoff", Backoff())
+        if not callable(backoff):
+            fixed_s = seconds("backoff", backoff)
+            backoff = Backoff(fixed_s, factor=1, maximum=fixed_s, jitter=0)
+        task = self.tasks[name] = Task(
+            self,
+            function,
+            Codec(function, name),
+            name=name,
+            queue_name=queue,
+            max_attempts=options.get("max_attempts", MAX_ATTEMPTS),
+            backoff=backoff,
+            give_up_on=options.get("give_up_on", ()),
+            timeout=None if timeout is None else seconds("timeout", timeout) or None,
+            result_ttl=seconds("result_ttl", options.get("result_ttl", RESULT_TTL_S)),
+            priority=options.get("priority", 0),
+        )
+        return task
+
+    # --- the server
+
+    def enqueue_many(self, calls: Iterable[Call[R]]) -> list[Job[R]]:
+        """Enqueue calls from ``task.prepare()``, with one round trip for each 100.
+
+        After an error some may be enqueued: the same calls, sent again, have the same
+        job IDs.
+        """
+        listed = list(calls)
+        size = producer.BATCH_MAX
+        batches = (listed[at : at + size] for at in range(0, len(listed), size))
+        return [job for batch in batches for job in self._enqueue_batch(batch)]
+
+    async def aenqueue_many(self, calls: Iterable[Call[R]]) -> list[Job[R]]:
+        return await in_thread(self.enqueue_many, list(calls))
+
+    def set_up(self, queue_name: str) -> None:
+        """Create or update a queue on the server, as each worker does when it starts.
+        This removes the cron schedules of tasks that no longer have them."""
+        queue = self.queue(queue_name)
+        for stream in queue.streams:
+            producer.set_up(self.server, queue, stream)
+        first, wanted = queue.streams[0], {cron.name for cron in queue.crons}
+        for stream in dict.fromkeys([first, queue.name]):
+            for cron in self.server.call("XCRON", "LIST", stream):
+                name = producer.fields_of(cron)["name"]
+                is_wanted = stream == first and name in wanted
+                if name.startswith(CRON_PREFIX) and not is_wanted:
+                    self.server.call("XCRON", "DEL", stream, name)
+
+    def _enqueue_batch(self, calls: Sequence[Call[R]]) -> list[Job[R]]:
+        places: dict[int, tuple[str, str]] = {}
+        by_stream: dict[str, list[Call[R]]] = {}
+        with ExitStack() as hooks:
+            for call in calls:
+                for hook in self.enqueue_hooks:
+                    hooks.enter_context(hook(call.message))
+                stream = call.task.queue.stream_for(call.message)
+                by_stream.setdefault(stream, []).append(call)
+            for stream, group in by_stream.items():
+                queue, messages = group[0].task.queue, [call.message for call in group]
+                entry_ids = producer.add_jobs(self.server, queue, stream, messages)
+                for call, entry_id in zip(group, entry_ids, strict=True):
+                    places[id(call)] = stream, entry_id
+        return [Job(call.task, call.message.id, places[id(call)]) for call in calls]
+
+
+def _check(function: Any, options: TaskOptions) -> None:
+    if unknown := options.keys() - TaskOptions.__annotations__.keys():
+        known = ", ".join(TaskOptions.__annotations__)
+        msg = f"a task has no option {min(unknown)}; there are {known}"
+        raise TypeError(msg)
+    if not callable(function):
+        msg = f"{function!r} is no function: pass options by name, as queue='mail'"
+        raise TypeError(msg)
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        msg = f"{function.__name__} yields, so calling it runs nothing: make it return"
+        raise TypeError(msg)
+    if options.get("max_attempts", 1) < 0:
+        msg = "max_attempts is negative: pass 1 or more, or 0 for no limit"
+        raise ValueError(msg)
+    try:
+        issubclass(object, options.get("give_up_on", ()))
+    except TypeError:
+        msg = "give_up_on takes an exception class, or a tuple of them"
+        raise TypeError(msg) from None
+
+
+def _default_name(function: Any) -> str:
+    """``module.function``, also in a script: the worker will import that by name."""
+    module = function.__module__
+    if module in ("__main__", "__mp_main__"):
+        main = sys.modules[module]
+        spec = getattr(main, "__spec__", None)
+        module = spec.name if spec else Path(getattr(main, "__file__", module)).stem
+    return f"{module}.{function.__qualname__}"

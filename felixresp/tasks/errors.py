@@ -1,0 +1,57 @@
+"""The exceptions of the task API."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+
+class Retry(Exception):
+    """Raise this in a task to retry its job after so many seconds, or else after the
+    usual backoff. The attempt counts."""
+
+    def __init__(self, after: float | timedelta | None = None) -> None:
+        super().__init__(after)
+        self.after = None if after is None else seconds("after", after)
+
+    def __str__(self) -> str:
+        return "" if self.after is None else f"in {self.after:g} s"
+
+
+class SerializationError(TypeError):
+    """A value does not fit its annotation, or does not survive JSON."""
+
+
+class QueueFull(Exception):
+    """The queue has reached its MAX-BACKLOG; the job was not enqueued."""
+
+
+class JobFailed(Exception):
+    """The job is a dead letter. The message is its exception and traceback."""
+
+
+class JobCancelled(JobFailed):
+    """The job was cancelled before it ran."""
+
+
+class TaskTimeout(Exception):
+    """An attempt took longer than the task's timeout."""
+
+
+class UnknownTask(Exception):
+    """The worker has no task of the job's name."""
+
+
+class WorkerLost(Exception):
+    """The worker died during an attempt."""
+
+
+YEAR_S = 366 * 86_400
+
+
+def seconds(name: str, duration: float | timedelta) -> float:
+    """Return an option's duration in seconds. Raises ValueError."""
+    value = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if not 0 <= value <= YEAR_S:
+        msg = f"{name} is {duration!r}: pass seconds or a timedelta, from 0 to a year"
+        raise ValueError(msg)
+    return value

@@ -1,0 +1,102 @@
+"""A job as the fields of a stream entry, and what a running task knows of its job."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Mapping
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from types import TracebackType
+
+
+def new_job_id() -> str:
+    """32 hexadecimal digits. The first 12 are the time, which speeds up cancel()."""
+    return f"{time.time_ns() // 1_000_000:012x}{os.urandom(10).hex()}"
+
+
+@dataclass(slots=True)
+class Message:
+    """One call of a task. Hooks see it, and may add ``headers`` before it is sent."""
+
+    task: str
+    queue: str
+    id: str = field(default_factory=new_job_id)
+    args: str = "[]"  # JSON.
+    kwargs: str = "{}"
+    run_after: str = ""  # Unix ms, or + and a delay in ms.
+    priority: str = ""
+    key: str = ""
+    unique: str = ""
+    headers: dict[str, str] = field(default_factory=dict)
+
+    def fields(self) -> list[str]:
+        """Names and values for XADD, without those that are empty."""
+        values = {
+            "task": self.task,
+            "id": self.id,
+            "args": "" if self.args == "[]" else self.args,
+            "kwargs": "" if self.kwargs == "{}" else self.kwargs,
+            "run_after": self.run_after,
+            "priority": self.priority,
+            "key": self.key,
+            "unique": self.unique,
+            "headers": json.dumps(self.headers) if self.headers else "",
+        }
+        return [word for pair in values.items() if pair[1] for word in pair]
+
+    @classmethod
+    def read(cls, queue: str, entry_id: str, fields: Mapping[str, str]) -> Message:
+        """Any entry gives a message; decoding checks its arguments later."""
+        return cls(
+            task=fields.get("task", ""),
+            queue=queue,
+            id=fields.get("id") or entry_id,
+            args=fields.get("args") or "[]",
+            kwargs=fields.get("kwargs") or "{}",
+            run_after=fields.get("run_after", ""),
+            priority=fields.get("priority", ""),
+            key=fields.get("key", ""),
+            unique=fields.get("unique", ""),
+            headers=_headers(fields["headers"]) if "headers" in fields else {},
+        )
+
+
+def _headers(text: str) -> dict[str, str]:
+    """Broken headers lose the trace, not the job."""
+    try:
+        pairs = json.loads(text).items()
+    except (ValueError, RecursionError, AttributeError):
+        return {}
+    return {name: value for name, value in pairs if isinstance(value, str)}
+
+
+_current: ContextVar[TaskContext] = ContextVar("felixresp.tasks.current_job")
+
+
+@dataclass(slots=True)
+class TaskContext:
+    """The running attempt. A test makes one: ``with TaskContext(attempt=3):``"""
+
+    id: str = field(default_factory=new_job_id)
+    attempt: int = 1
+    last_reason: str = ""  # Why the previous attempt failed.
+    _token: object = field(default=None, init=False, repr=False, compare=False)
+
+    def __enter__(self) -> TaskContext:
+        self._token = _current.set(self)
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        _current.reset(self._token)  # type: ignore[arg-type]
+
+
+def current_job() -> TaskContext:
+    """The calling task's job. A task that was called directly is in its attempt 1."""
+    return _current.get(None) or TaskContext()

@@ -1,0 +1,54 @@
+"""Tracing: a span for each enqueue, and one for each attempt as its child."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+try:
+    from opentelemetry import context, propagate, trace
+except ModuleNotFoundError as error:
+    _MSG = "tracing needs OpenTelemetry: pip install 'felixresp[opentelemetry]'"
+    raise ImportError(_MSG) from error
+
+from felixresp.tasks.message import Message, current_job
+
+if TYPE_CHECKING:
+    from felixresp.tasks.app import App
+
+
+def instrument(app: App, tracer_provider: trace.TracerProvider | None = None) -> None:
+    """Call this once, in the module that producers and workers both import."""
+    tracer = trace.get_tracer("felixresp.tasks", tracer_provider=tracer_provider)
+
+    @app.around_enqueue
+    @contextmanager
+    def send(message: Message) -> Iterator[None]:
+        name, kind = f"send {message.task}", trace.SpanKind.PRODUCER
+        # Not the current span: the jobs of a batch are siblings.
+        with tracer.start_span(name, None, kind, _attributes(message, "send")) as span:
+            propagate.inject(message.headers, trace.set_span_in_context(span))
+            yield
+
+    @app.around_run
+    @contextmanager
+    def process(message: Message) -> Iterator[None]:
+        name, kind = f"process {message.task}", trace.SpanKind.CONSUMER
+        attributes = _attributes(message, "process")
+        attributes["felixresp.attempt"] = current_job().attempt
+        token = context.attach(propagate.extract(message.headers))  # With its baggage.
+        try:
+            with tracer.start_as_current_span(name, None, kind, attributes):
+                yield
+        finally:
+            context.detach(token)
+
+
+def _attributes(message: Message, operation: str) -> dict[str, str | int]:
+    return {
+        "messaging.system": "felixresp",
+        "messaging.operation.type": operation,
+        "messaging.destination.name": message.queue,
+        "messaging.message.id": message.id,
+    }

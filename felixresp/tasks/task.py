@@ -1,0 +1,130 @@
+"""A function that workers run, with its options, and enqueueing calls of it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
+
+from felixresp.tasks.codec import Codec
+from felixresp.tasks.connection import in_thread
+from felixresp.tasks.job import Job
+from felixresp.tasks.message import Message
+from felixresp.tasks.queues import Queue
+from felixresp.worker.failures import ExceptionTypes
+
+if TYPE_CHECKING:
+    from felixresp.tasks.app import App
+
+P = ParamSpec("P")
+R_co = TypeVar("R_co", covariant=True)
+
+_PRIORITY_MAX = 100
+_DUE_MS_MAX = 10**13 - 1  # The server takes 13 digits: up to the year 2286.
+_DUE_MS_MIN = 10**11
+
+
+@dataclass(frozen=True, slots=True)
+class Call(Generic[R_co]):
+    """A job that is encoded, but not enqueued yet."""
+
+    task: Task[..., R_co]
+    message: Message
+
+
+@dataclass(frozen=True, eq=False)
+class Task(Generic[P, R_co]):
+    """Made by ``@app.task``. ``R_co`` is the result, also of an ``async`` function."""
+
+    app: App = field(repr=False)
+    func: Callable[P, Any] = field(repr=False)
+    codec: Codec = field(repr=False)
+    name: str
+    queue_name: str
+    max_attempts: int
+    backoff: Callable[[int], float]
+    give_up_on: ExceptionTypes
+    timeout: float | None
+    result_ttl: float
+    priority: int
+    run_after: datetime | timedelta | None = None
+    key: str = ""
+    unique: str = ""
+
+    def __post_init__(self) -> None:
+        if not (isinstance(self.priority, int) and abs(self.priority) <= _PRIORITY_MAX):
+            msg = f"priority is {self.priority!r}: pass a whole number from -100 to 100"
+            raise ValueError(msg)
+        _due_field(self.run_after)
+
+    @property
+    def queue(self) -> Queue:
+        return self.app.queue(self.queue_name)
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
+        """Call the function here and now."""
+        return self.func(*args, **kwargs)
+
+    def using(
+        self,
+        *,
+        run_after: datetime | timedelta | None = None,
+        priority: int | None = None,
+        key: str | None = None,
+        unique: str | None = None,
+        queue: str | None = None,
+    ) -> Task[P, R_co]:
+        """Return a copy with other options for its jobs."""
+        changes: dict[str, Any] = {
+            "run_after": run_after,
+            "priority": priority,
+            "key": None if key is None else str(key),
+            "unique": None if unique is None else str(unique),
+            "queue_name": queue,
+        }
+        return replace(self, **{k: v for k, v in changes.items() if v is not None})
+
+    def prepare(self, *args: P.args, **kwargs: P.kwargs) -> Call[R_co]:
+        """Encode a call for ``app.enqueue_many``. Raises SerializationError."""
+        message = Message(self.name, self.queue_name, key=self.key, unique=self.unique)
+        message.args, message.kwargs = self.codec.encode_call(args, kwargs)
+        message.run_after = _due_field(self.run_after)
+        message.priority = f"{self.priority:d}" if self.priority else ""
+        return Call(self, message)
+
+    def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> Job[R_co]:
+        """Return when the job is durable."""
+        return self.app.enqueue_many([self.prepare(*args, **kwargs)])[0]
+
+    async def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Job[R_co]:
+        return (await self.app.aenqueue_many([self.prepare(*args, **kwargs)]))[0]
+
+    def get_result(self, job_id: str) -> Job[R_co]:
+        """Return the job of that ID, with its current status."""
+        job = Job(self, job_id)
+        job.refresh()
+        return job
+
+    async def aget_result(self, job_id: str) -> Job[R_co]:
+        return await in_thread(self.get_result, job_id)
+
+
+def _due_field(run_after: datetime | timedelta | None) -> str:
+    """A delay is left to the server's clock. Times are rounded up: never early."""
+    if run_after is None:
+        return ""
+    if isinstance(run_after, timedelta):
+        ms = math.ceil(run_after / timedelta(milliseconds=1))
+        text, is_past, is_far = f"+{ms}", ms <= 0, ms >= 10**12
+    elif isinstance(run_after, datetime) and run_after.utcoffset() is not None:
+        ms = math.ceil(run_after.timestamp() * 1000)
+        text, is_past, is_far = str(ms), ms < _DUE_MS_MIN, ms > _DUE_MS_MAX
+    else:
+        msg = f"run_after is {run_after!r}: pass a timedelta or a datetime with tzinfo"
+        raise ValueError(msg)
+    if is_far:
+        msg = f"run_after is {run_after!r}: pass a time within 30 years"
+        raise ValueError(msg)
+    return "" if is_past else text

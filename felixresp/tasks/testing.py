@@ -1,0 +1,142 @@
+"""A worker for tests: it runs jobs in the caller's thread, and skips every delay."""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from itertools import count
+from typing import TYPE_CHECKING
+
+from felixresp.tasks.connection import raise_first_error
+from felixresp.tasks.execution import Delivery, Run, Settlement
+from felixresp.tasks.job import scheduled_jobs
+from felixresp.tasks.message import Message
+from felixresp.tasks.queues import GROUP
+
+if TYPE_CHECKING:
+    from felixresp.tasks.app import App
+
+_CONSUMER = "test"
+_CLAIM_MS = 86_400_000  # Outlasts a debugging session.
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    task: str
+    id: str
+    attempt: int
+    outcome: str  # "done", "retry" or "dead".
+    error: BaseException | None
+    after_s: float  # The delays that were skipped before this attempt.
+
+
+class InlineWorker:
+    """Jobs run one at a time, in the order in which real time would bring them.
+    Timeouts and cron schedules do not apply."""
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self._skipped_s = 0.0
+        self._order = count()
+        # Delayed jobs and retries: when each is due, and what makes it ready.
+        self._later: list[tuple[float, int, Callable[[], object]]] = []
+        self._unseen_from: dict[str, str] = {}  # A position in each stream's schedule.
+
+    def run_until_empty(self, limit: int = 10_000) -> list[Attempt]:
+        """Run every job, with its retries and the jobs that it enqueues. A task's
+        exception is in its Attempt, and is not raised."""
+        attempts: list[Attempt] = []
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as loop:
+            for run in self._runs(attempts, limit):
+                settlement = run.refusal or (
+                    loop.run(run.acall()) if run.is_async else run.call()
+                )
+                self._settle(run, settlement, attempts)
+        return attempts
+
+    async def arun_until_empty(self, limit: int = 10_000) -> list[Attempt]:
+        """For an async test: ``async`` tasks run in its loop."""
+        attempts: list[Attempt] = []
+        for run in self._runs(attempts, limit):
+            settlement = run.refusal or await (
+                run.acall() if run.is_async else asyncio.to_thread(run.call)
+            )
+            self._settle(run, settlement, attempts)
+        return attempts
+
+    def _runs(self, attempts: list[Attempt], limit: int) -> Iterator[Run]:
+        while (delivery := self._poll()) or self._skip_to_next():
+            if delivery and len(attempts) >= limit:
+                msg = f"jobs are left after {limit} attempts: does a task loop?"
+                raise RuntimeError(msg)
+            if delivery:
+                yield Run(self._app, delivery)
+
+    def _streams(self) -> list[tuple[str, str]]:
+        queues = list(self._app.queues.values())
+        return [(queue.name, stream) for queue in queues for stream in queue.streams]
+
+    def _poll(self) -> Delivery | None:
+        for queue, stream in self._streams():
+            poll = (
+                "XPOLL",
+                stream,
+                GROUP,
+                _CONSUMER,
+                "COUNT",
+                1,
+                "VISIBILITY",
+                _CLAIM_MS,
+            )
+            (reply,) = self._app.server.send([poll])
+            raise_first_error([reply], ignored=("NOGROUP",))
+            if isinstance(reply, list) and reply:
+                return Delivery.read(queue, stream, reply[0])
+        return None
+
+    def _settle(
+        self, run: Run, settlement: Settlement, attempts: list[Attempt]
+    ) -> None:
+        error = settlement.failure.error if settlement.failure else None
+        if isinstance(error, KeyboardInterrupt):
+            raise error
+        if settlement.outcome == "postponed" and error:  # No other worker will come.
+            raise error
+        if settlement.outcome == "retry" and settlement.failure:
+            # The claim stays until the retry is due, and holds the job's key meanwhile.
+            nack = run.nack("FAIL", settlement.failure, delay_s=0)
+            self._after(settlement.delay_s, partial(self._app.server.call, *nack))
+        else:
+            raise_first_error(self._app.server.send(settlement.commands))
+        if settlement.outcome != "postponed":
+            job = run.message.task, run.message.id, run.delivery.attempt
+            attempts.append(Attempt(*job, settlement.outcome, error, self._skipped_s))
+
+    def _after(self, delay_s: float, release: Callable[[], object]) -> None:
+        due_s = self._skipped_s + delay_s
+        heapq.heappush(self._later, (due_s, next(self._order), release))
+
+    def _skip_to_next(self) -> bool:
+        """Release the next delayed job or retry. Return whether there was one."""
+        for queue, stream in self._streams():
+            start = self._unseen_from.get(stream, "-")
+            for entry in scheduled_jobs(self._app.server, stream, start):
+                ticket = entry["id"]
+                self._unseen_from[stream] = f"({ticket}"
+                message = Message.read(queue, ticket, entry["fields"])
+                release = partial(self._make_due, stream, ticket, message)
+                self._after(max(entry["due"] / 1000 - time.time(), 0), release)
+        if not self._later:
+            return False
+        self._skipped_s, _, due = heapq.heappop(self._later)
+        due()
+        return True
+
+    def _make_due(self, stream: str, ticket: str, message: Message) -> None:
+        if self._app.server.call("XDEL", stream, ticket):  # Unless it was cancelled.
+            message.run_after = ""
+            self._app.server.call("XADD", stream, "*", *message.fields())

@@ -1,0 +1,56 @@
+"""The trace context goes from the producer to the worker."""
+
+from __future__ import annotations
+
+import pytest
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+from felixresp.tasks import current_job
+from felixresp.tasks.opentelemetry import instrument
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_each_attempt_is_a_child_of_its_enqueue(app, worker, is_async):
+    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    tracer = provider.get_tracer("shop")
+    instrument(app, provider)
+
+    def plain():
+        with tracer.start_as_current_span("query"):
+            assert current_job().attempt > 1
+
+    async def asynchronous():
+        plain()
+
+    mail = app.task(name="mail")(asynchronous if is_async else plain)
+    with tracer.start_as_current_span("request"):
+        app.enqueue_many([mail.prepare(), mail.prepare()])
+    worker.run_until_empty()
+
+    spans = exporter.get_finished_spans()
+    names = {span.context.span_id: span.name for span in spans}
+    found = [
+        (names[s.parent.span_id], s.name, s.status.is_ok) for s in spans if s.parent
+    ]
+    assert sorted(found) == sorted(
+        2
+        * [
+            ("request", "send mail", True),
+            ("send mail", "process mail", False),
+            ("send mail", "process mail", True),
+            ("process mail", "query", False),
+            ("process mail", "query", True),
+        ]
+    )
+
+
+@pytest.mark.parametrize("headers", ["{", "[]", '{"traceparent": 7}'])
+def test_broken_headers_do_not_fail_a_job(app, client, worker, headers):
+    instrument(app, TracerProvider())
+    app.task(name="mail")(lambda: None)
+    client.xadd("default", {"task": "mail", "headers": headers})
+
+    assert [attempt.outcome for attempt in worker.run_until_empty()] == ["done"]
