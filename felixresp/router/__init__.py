@@ -1,0 +1,1 @@
+"""The router: serves plain clients, and passes their requests to the shards."""

@@ -1,0 +1,81 @@
+"""What an operation over several shards works with. It does no I/O itself.
+
+An operation is a generator. It asks shards through its caller, yields the calls of
+which it needs one to be done, and returns the client's reply.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Sequence
+from typing import Protocol
+
+from felixresp.engine.slots import hash_slot
+from felixresp.shard_map import DATABASE_SLOTS, ShardMap
+
+
+class Call:
+    """One request to a shard. ``reply`` is one whole reply in the client's protocol.
+
+    If the call has ``failed``, the reply is an error. A failed call that was ``sent``
+    may have run.
+    """
+
+    def __init__(self, shard: int) -> None:
+        self.shard = shard
+        self.done = False
+        self.failed = False
+        self.sent = True
+        self.reply = b""
+
+
+Operation = Generator[Sequence[Call], None, bytes]
+
+
+def all_of(calls: Iterable[Call]) -> Generator[Sequence[Call], None, None]:
+    for call in calls:
+        if not call.done:
+            yield (call,)
+
+
+class Shards:
+    """The IDs of the shards, by what they have."""
+
+    def __init__(self, shard_map: ShardMap) -> None:
+        self.map = shard_map
+        self.ids = sorted(shard_map.by_id)
+
+    def of_slot(self, slot: int) -> int:
+        return self.map.slot_ids[slot]
+
+    def of_key(self, key: bytes) -> int:
+        return self.of_slot(hash_slot(key))
+
+    def of_db(self, db: int) -> int:
+        return self.of_slot(DATABASE_SLOTS[db])
+
+    def is_local(self, shard: int) -> bool:
+        return self.map.is_local(self.map.by_id[shard])
+
+
+class Caller(Protocol):
+    """The client of an operation. ``home`` is the shard of its database."""
+
+    id: int
+    db: int
+    resp: int
+    home: int
+    shards: Shards
+
+    def ask(
+        self, shard: int, request: Sequence[bytes], *, interruptible: bool = False
+    ) -> Call:
+        """Send a request as the client. One that may block is ``interruptible``."""
+        ...
+
+    def interrupt(self, call: Call) -> None:
+        """Make the shard's newest call answer as at its timeout, if it blocks."""
+        ...
+
+    def close(self) -> None:
+        """Disconnect the client."""
+        ...
