@@ -11,7 +11,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -178,6 +178,8 @@ def _answers(process: subprocess.Popen[bytes], port: int) -> bool:
 
 
 def _free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port: int = listener.getsockname()[1]
-        return port
+    """Below the ephemeral ports, which any outgoing connection may take meanwhile."""
+    while True:
+        port = 2_000 + secrets.randbelow(9_000)
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port

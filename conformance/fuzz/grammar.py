@@ -20,7 +20,7 @@ COMMANDS = r"""
  1 XADD <key> IDMP <producer> <count> <new> <pairs>
  1 XCFGSET ( far | <key> ) ( IDMP-MAXSIZE ( 0 | 1 | 2 | 100 ) | IDMP-DURATION ( 0 | 100 | 86400 ) )
  1 XIDMPRECORD far <producer> <count> 9000000000000-0
- 1 XIDMPRECORD <key> <producer> <count> <id>
+ 1 XIDMPRECORD <key> <producer> <count> 9000000000000-0
  4 XDEL <key> <ids>
  2 XLEN <key>
  5 XRANGE <key> <start> <end> [COUNT <count>]
