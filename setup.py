@@ -47,7 +47,7 @@ PARTS = 8  # The core is compiled as this many files, in parallel.
 # pip first asks for the package's metadata, which needs no compilation.
 METADATA_ONLY = {"dist_info", "egg_info"}
 HOT = {
-    ".": ["build_info", "clock", "config"],
+    ".": ["build_info", "clock", "config", "shard_map"],
     "commands": [
         "args",
         "backpressure",
@@ -56,6 +56,7 @@ HOT = {
         "dispatch",
         "fast_path",
         "lookup",
+        "slot_checks",
     ],
     "commands/clients": ["exec_loop"],
     "commands/collections": [

@@ -29,11 +29,16 @@ from felixresp.log import (
 )
 from felixresp.server.config_files.acl_file import UsersFileError
 from felixresp.server.failover.relay import Relay
-from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
+from felixresp.server.net.addresses import (
+    bind_addresses,
+    bind_shard_port,
+    unlink_unix_socket,
+)
 from felixresp.server.net.client_info import address_of
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.server import Server
 from felixresp.server.tls.certificates import Certificates
+from felixresp.shard_map import OwnShard
 from felixresp.storage.base import NoAnswer, Recovered, Store, StoreError, TakenOver
 from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import choose_store
@@ -61,10 +66,16 @@ def run(settings: Settings, announce: Callable[[str], object]) -> None:
     """Serve until SIGTERM, SIGINT or SHUTDOWN. Raises StartError."""
     logging.getLogger().addHandler(LogHandler())
     with asyncio.Runner(loop_factory=Loop) as runner:
-        runner.run(_serve(settings, announce))
+        runner.run(serve(settings, announce))
 
 
-async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
+async def serve(
+    settings: Settings,
+    announce: Callable[[str], object],
+    shard: OwnShard | None = None,
+    on_ready: Callable[[Server], object] = lambda _: None,
+) -> None:
+    """The body of ``run``, and of a shard's process."""
     shorten_slices()
     loop = asyncio.get_running_loop()
     ping_watchdog(loop)
@@ -72,20 +83,20 @@ async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
     began_ms = clock.now_ms()
     try:
         certificates = Certificates(settings) if settings.tls_port else None
-        sockets = await bind_addresses(settings)
+        sockets = await (bind_shard_port if shard else bind_addresses)(settings)
     except InvalidSetting as error:
         raise StartError(str(error)) from None
     loop.add_signal_handler(signal.SIGHUP, _on_sighup, settings, certificates)
     try:
-        store = await _choose_store(settings, sockets, certificates)
+        store = await _choose_store(settings, sockets, certificates, shard)
     except asyncio.CancelledError:  # A standby was asked to stop.
         notify_stopping()
-        unlink_unix_socket(settings)
+        unlink_unix_socket(settings, sockets)
         _ignore_signals(loop)
         return
     notify_loading()
     with gc_paused():
-        server = _open_server(settings, store, clock, certificates)
+        server = _open_server(settings, store, clock, certificates, shard)
         gc.freeze()
     _fit_maxclients(settings)  # maxclients may come from a host with a higher limit.
     warn_if_unprotected(server, sockets)
@@ -96,13 +107,14 @@ async def _serve(settings: Settings, announce: Callable[[str], object]) -> None:
     gc_tuner.start()
     ready = _ready_line(server, clock.now_ms() - began_ms)
     announce(ready)
+    on_ready(server)
     notify_ready(ready)
     await server.stopped.wait()
     if isinstance(store, SharedStore):
         await store.retire()
     notify_stopping()
     began_ms = clock.now_ms()
-    unlink_unix_socket(settings)
+    unlink_unix_socket(settings, sockets)
     await server.stop()
     gc_tuner.stop()
     log_line(f"stopped in {(clock.now_ms() - began_ms) / 1000:.2f} s", "info")
@@ -145,12 +157,15 @@ def _fit_maxclients(settings: Settings) -> None:
 
 
 async def _choose_store(
-    settings: Settings, sockets: Sequence[socket], certificates: Certificates | None
+    settings: Settings,
+    sockets: Sequence[socket],
+    certificates: Certificates | None,
+    shard: OwnShard | None,
 ) -> Store:
     """Return the store. With a shared store, first act as a standby and proxy clients
     until this server becomes the primary."""
     try:
-        store = choose_store(settings)
+        store = choose_store(settings, shard.map.by_id[shard.id] if shard else None)
         if isinstance(store, SharedStore):
             # Each proxied client takes two descriptors.
             clients = raise_file_limit(2 * settings.maxclients) // 2
@@ -184,9 +199,10 @@ def _open_server(
     store: Store,
     clock: SystemClock,
     certificates: Certificates | None,
+    shard: OwnShard | None,
 ) -> Server:
     try:
-        return Server(settings, store, clock, certificates=certificates)
+        return Server(settings, store, clock, certificates=certificates, shard=shard)
     except (NoAnswer, TakenOver) as error:
         restart_process(str(error))
     except (StoreError, UsersFileError) as error:
@@ -198,19 +214,25 @@ def _open_server(
 
 
 def _ready_line(server: Server, took_ms: int) -> str:
-    settings = server.settings
-    return (
+    settings, shard = server.settings, server.shard
+    ready = (
         f"felixresp {__version__} ({build_info.name_and_remedy()}) ready on"
-        f" {_addresses(server)}, data in {server.partition.store.place},"
+        f" {listening_addresses(settings, server.port)}"
+    )
+    if shard is not None:
+        slots = f"{shard.first_slot} to {shard.last_slot}"
+        ready = f"serving the slots {slots} on {settings.bind}:{server.port}"
+    return (
+        f"{ready}, data in {server.partition.store.place},"
         f" durability {settings.durability};"
         f" {_recovery(server.partition.recovered)} in {took_ms / 1000:.2f} s"
     )
 
 
-def _addresses(server: Server) -> str:
+def listening_addresses(settings: Settings, first_port: int) -> str:
     """The addresses for the ready line, the plain port first."""
-    settings, addresses = server.settings, []
-    if port := settings.port or (not settings.tls_port and server.port):
+    addresses = []
+    if port := settings.port or (not settings.tls_port and first_port):
         addresses.append(f"{settings.bind}:{port}")
     if settings.tls_port:
         addresses.append(f"{settings.bind}:{settings.tls_port} (TLS)")

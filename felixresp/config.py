@@ -31,6 +31,7 @@ _EVENT_FLAGS = f"A{KEY_EVENTS}nocKEmSTIV"  # In CONFIG GET's order.
 TLS_PROTOCOLS = ("TLSv1.2", "TLSv1.3")
 RETENTIONS = ("limits", "acked", "queue")  # The stores keep the index.
 FIELD_NAME_BYTES_MAX = 128  # Of a field that a setting names.
+SHARDS_MAX = 64
 _PERMISSIONS = re.compile(r"0*[0-7]{1,3}")
 _UNITS = {
     "": 1,
@@ -52,7 +53,7 @@ class InvalidSetting(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One row of the table; ``kind`` is int, bytes, enum, bool or one of ``_TEXTS``."""
+    """One row of the table; ``kind`` is one of ``parse`` or of ``_TEXTS``."""
 
     name: str
     kind: str
@@ -81,6 +82,8 @@ class Setting:
                 return self._within(_integer(text))
             case "bytes":
                 return self._within(_memory(text))
+            case "shards":
+                return _shards(text)
             case "bool":
                 return _choice(text, ("yes", "no"), "argument must be 'yes' or 'no'")
             case "enum":
@@ -110,6 +113,8 @@ _ROWS = (
     Setting("announce-ip", "text", "", fixed=True),
     Setting("redirect-port", "int", 0, 0, 65535, fixed=True),
     Setting("sentinel-port", "int", 0, 0, 65535, fixed=True),
+    Setting("shards", "shards", 0, fixed=True),
+    Setting("routers", "int", -1, -1, 256, fixed=True),
     Setting("unixsocket", "text", "", fixed=True),
     Setting("unixsocketperm", "octal", "0", fixed=True),
     Setting("protected-mode", "bool", "no"),
@@ -221,6 +226,8 @@ class Settings:
     announce_ip: str  # The address that other servers use for this one.
     redirect_port: int  # Port for Redis Cluster clients; 0 for none.
     sentinel_port: int  # Port for Redis Sentinel clients; 0 for none.
+    shards: int  # For an empty store; 0 for a single server without a supervisor.
+    routers: int  # With shards; -1 for half of the cores.
     unixsocket: str  # A path.
     unixsocketperm: str  # Octal; with 0 the umask decides.
     protected_mode: str
@@ -369,6 +376,14 @@ def _memory(text: str) -> int:
         msg = "argument must be a memory value"
         raise InvalidSetting(msg)
     return int(found[1]) * _UNITS[found[2]]
+
+
+def _shards(text: str) -> int:
+    count = _integer(text)
+    if not 0 <= count <= SHARDS_MAX or count.bit_count() > 1:
+        msg = f"argument must be a power of two up to {SHARDS_MAX}, or 0 for no shards"
+        raise InvalidSetting(msg)
+    return count
 
 
 def _choice(text: str, choices: tuple[str, ...], error_text: str) -> str:

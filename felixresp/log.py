@@ -105,6 +105,10 @@ def note_stop_request() -> None:
     _Log.stopping = True
 
 
+def stop_was_requested() -> bool:
+    return _Log.stopping
+
+
 def restart_process(line: str) -> NoReturn:
     """Discard all memory by re-executing with the same PID and arguments. Exits instead
     if a stop was requested."""

@@ -47,8 +47,11 @@ def main(argv: Sequence[str] | None = None) -> int:
         return demo.run()
     from felixresp import app  # noqa: PLC0415  # --help and --version need no server.
 
+    run = app.run
+    if settings.shards:
+        from felixresp.shards.supervisor import run  # noqa: PLC0415
     try:
-        app.run(settings, announce)
+        run(settings, announce)
     except app.StartError as error:
         log_line(str(error), "error")
         if settings.logfile:  # The operator looks at the terminal first.

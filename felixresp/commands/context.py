@@ -14,6 +14,7 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.value import Value
 from felixresp.protocol.reply import NIL_ARRAY, Reply
+from felixresp.shard_map import OwnShard
 
 if TYPE_CHECKING:
     from felixresp.commands.args import Args
@@ -46,12 +47,15 @@ class Client:
         self.no_evict = self.no_touch = False
         self.address = self.local_address = b"?:0"
         self.port_kind = PortKind.PLAIN
+        self.shard: OwnShard | None = None  # The server's.
+        self.checks_keys = False  # See choose_path().
         self.relayed = ""  # ID of the standby that proxies this connection, if any.
         self.redirected = False  # Gets MOVED for requests with keys.
         self.reads_anywhere = False  # READONLY: reads are served without MOVED.
         self.created_ms = self.active_ms = now_ms
         self.queued: list[Queued] | None = None  # None outside MULTI.
         self.queued_bytes = 0
+        self.queued_db = 0  # In a shard: the database after the queued SELECTs.
         self.queue_failed = False
         # The version that WATCH saw, by database and key.
         self.watched: dict[tuple[int, bytes], int] = {}
@@ -64,8 +68,9 @@ class Client:
         self.attachment: Attachment | None = None  # The group member that it last used.
 
     def choose_path(self) -> None:
-        """Recompute ``slow_path``. Call this when one of its three inputs changes: the
-        fast paths check none of them."""
+        """Recompute ``slow_path`` and ``checks_keys``. Call this when one of their
+        inputs changes: the hot paths check none of those."""
+        self.checks_keys = self.shard is not None or self.port_kind is PortKind.CLUSTER
         self.slow_path = (
             self.no_touch
             or self.tracking is not None
@@ -144,6 +149,7 @@ class Server(Protocol):
     channels: Channels
     tracker: Tracker
     scripting: Scripting
+    shard: OwnShard | None  # None without --shards.
     run_id: str  # 40 hex digits, new at each start.
     active_expiry: bool  # Whether expired keys are deleted without being accessed.
 

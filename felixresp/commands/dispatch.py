@@ -40,12 +40,13 @@ from felixresp.commands.fast_path import FAST_PATHS
 from felixresp.commands.operations.cluster import check_keys
 from felixresp.commands.operations.sentinel import sentinel_commands
 from felixresp.commands.ports import PortKind
+from felixresp.commands.slot_checks import check_slots
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.permission import check_permissions
 from felixresp.engine.errors import WrongType
 from felixresp.protocol.reply import QUEUED, Error, Reply
 
-_CLUSTER = PortKind.CLUSTER  # Cached: an enum lookup costs as much as a small check.
+# Cached: an enum lookup costs as much as a small check.
 _SENTINEL: Final = PortKind.SENTINEL
 _ARG_BYTES = 56  # Overhead of a queued argument.
 _COMMAND_BYTES = 152  # Overhead of a queued command, besides its arguments.
@@ -93,8 +94,8 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
             command = _narrow(command, request)
         if command.names_channel or not (client.user.unrestricted or command.no_auth):
             check_permissions(ctx, command, request)
-        if client.port_kind is _CLUSTER:
-            check_keys(ctx, command, request)
+        if client.checks_keys:
+            _check_keys(ctx, command, request)
         if command.writes and is_short(ctx):
             check_request(ctx, command, request)
         if (
@@ -117,6 +118,14 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
         return Error(exc.text)
     except WrongType:
         return Error(WRONG_TYPE)
+
+
+def _check_keys(ctx: Context, command: Command, request: Sequence[bytes]) -> None:
+    shard = ctx.client.shard
+    if shard is None:
+        check_keys(ctx, command, request)
+    else:
+        check_slots(ctx, shard, command, request)
 
 
 def _run_slow_path(

@@ -20,6 +20,7 @@ from felixresp.engine.streams.nodes import total_bytes
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.fast_parser import intern_command
 from felixresp.protocol.reply import OK, PONG, Reply, Streams
+from felixresp.shard_map import key_slot
 
 _GET_ARGC: Final = 2
 _SET_ARGC: Final = 3
@@ -53,6 +54,15 @@ def set_(ctx: Context, argv: list[bytes]) -> Reply | Fallback:
         return FALLBACK
     ctx.keyspace.set_string(ctx.client.db, argv[1], argv[2])
     return OK
+
+
+def _set_in_shard(ctx: Context, argv: list[bytes]) -> Reply | Fallback:
+    shard = ctx.client.shard
+    if len(argv) != _SET_ARGC or not (
+        shard is None or shard.has(key_slot(ctx.client.db, argv[1]))
+    ):
+        return FALLBACK
+    return set_(ctx, argv)
 
 
 def xadd(ctx: Context, argv: list[bytes]) -> Reply | Fallback:
@@ -175,3 +185,9 @@ FAST_PATHS: Final[dict[bytes, FastPath]] = {
     for upper, path in _PATHS.items()
     for name in (upper, upper.lower())
 }
+
+
+def check_slots_in_fast_paths() -> None:
+    """For a shard's process. Only SET needs the check: the other fast paths touch keys
+    that exist, and those are the shard's own."""
+    FAST_PATHS[b"SET"] = FAST_PATHS[b"set"] = _set_in_shard

@@ -39,6 +39,7 @@ from felixresp.protocol.reply import Error
 from felixresp.server.backups import Backups
 from felixresp.server.group_commit import Committer
 from felixresp.server.turn import Turn
+from felixresp.shard_map import OwnShard, drop_foreign_keys
 from felixresp.storage.base import (
     Failure,
     NoAnswer,
@@ -49,7 +50,7 @@ from felixresp.storage.base import (
     Unreadable,
     new_keyspace,
 )
-from felixresp.storage.shared import SharedStore
+from felixresp.storage.shared import SharedStore, Slots
 
 TICK_MS: Final = 10  # Delay before the store's next tick once it has work.
 _BUSY_TICK_MS: Final = 100  # Tick interval while changes are uncommitted.
@@ -64,7 +65,7 @@ class Partition:
     called when ``keyspace`` was replaced, with whether changes were lost.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         store: Store,
         settings: Settings,
@@ -72,6 +73,8 @@ class Partition:
         loop: asyncio.AbstractEventLoop,
         turn: Turn,
         fatal: Callable[[str], None],
+        *,
+        shard: OwnShard | None = None,
     ) -> None:
         self.on_changes: Callable[[list[Change]], None] = lambda _: None
         self.on_due: Callable[[], None] = lambda: None
@@ -92,6 +95,10 @@ class Partition:
         self.saved_s = clock.wall_ms() // 1000
         self._checkpoints = store.statistics.checkpoints
         store.on_failure = self._on_failure
+        self._shard = shard
+        self._pruning_seq = 0  # The batch that drops the keys of other shards.
+        if self._prune():
+            self.take_changes(clock.now_ms())
 
     # --- opening and closing
 
@@ -104,6 +111,27 @@ class Partition:
         keyspace.resume(self._clock.now_ms(), crashed=not recovered.clean)
         keyspace.ledger.caught_up_ms = 0
         return keyspace, recovered
+
+    def _prune(self) -> bool:
+        """Take a shard's slots from the store that was just opened, and drop the keys
+        of other slots, which a split leaves. Returns whether there were any."""
+        shard, self._pruning_seq = self._shard, 0
+        if shard is None:
+            return False
+        slots = self.store.slots if isinstance(self.store, SharedStore) else None
+        if slots is None:  # A directory's map does not change while servers run.
+            row = shard.map.by_id[shard.id]
+            slots = Slots(row.first_slot, row.last_slot, pruned=False)
+        shard.take_slots(slots.first, slots.last)
+        if slots.pruned or shard.alone or not drop_foreign_keys(self.keyspace, shard):
+            return False
+        self._pruning_seq = self.committer.open_seq
+        return True
+
+    @property
+    def pruned(self) -> bool:
+        """Whether the store has no key of another shard."""
+        return self.committer.durable >= self._pruning_seq
 
     def _loaded_ahead(self) -> Keyspace | None:
         if not isinstance(self.store, SharedStore):
@@ -125,6 +153,7 @@ class Partition:
             self._fatal(f"the store cannot be opened again: {failure}")
             raise
         self.keyspace.inherit_counts(before)
+        self._prune()
         self.on_due()
 
     def _on_failure(self, failure: Failure) -> None:

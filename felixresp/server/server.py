@@ -33,6 +33,7 @@ from felixresp.commands.context import (
 )
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.error_texts import STORE_AWAY, UNBLOCKED
+from felixresp.commands.fast_path import check_slots_in_fast_paths
 from felixresp.commands.operations.statistics import Statistics, is_done
 from felixresp.commands.ports import PortKind, port_in
 from felixresp.commands.scripts.scripting import Scripting
@@ -68,6 +69,7 @@ from felixresp.server.pushes import Pushes
 from felixresp.server.timers import Timers
 from felixresp.server.tls.certificates import Certificates, read_contexts
 from felixresp.server.turn import Turn
+from felixresp.shard_map import OwnShard
 from felixresp.storage.base import NoAnswer, Store
 from felixresp.storage.shared import SharedStore
 from felixresp.system.file_limit import has_spare_fds
@@ -91,6 +93,8 @@ class Server:
         clock: SystemClock,
         fatal: Callable[[str], None] = fatal_exit,
         certificates: Certificates | None = None,
+        *,
+        shard: OwnShard | None = None,
     ) -> None:
         loop = asyncio.get_running_loop()
         self.usage = Usage(clock.now_ms())
@@ -105,8 +109,10 @@ class Server:
         self.statistics = Statistics(COMMANDS, settings, clock.ns)
         self._calls = self.statistics.spellings
         self.turn = Turn(loop)
-        self.partition = Partition(store, settings, clock, loop, self.turn, fatal)
-        self._secret = ""
+        self.partition = Partition(
+            store, settings, clock, loop, self.turn, fatal, shard=shard
+        )
+        self.shard, self._secret = shard, shard.secret if shard else ""
         self.owner_lease: OwnerLease | None = None
         if isinstance(store, SharedStore):  # Another server may take the store over.
             self._secret, self.run_id = store.secret, store.node
@@ -150,6 +156,8 @@ class Server:
     async def listen(self, sockets: Sequence[socket]) -> None:
         """Start serving clients on these bound sockets."""
         self.port = port_in(sockets[0].getsockname())
+        if self.shard is not None:
+            check_slots_in_fast_paths()
         self.usage.clear(self.clock.now_ms(), 0)  # Startup does not count as busy time.
         await self.listener.open(sockets)
 

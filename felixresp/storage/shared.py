@@ -35,7 +35,16 @@ class SharedSettings(NamedTuple):
     value: bytes
 
 
+class Slots(NamedTuple):
+    """A shard's slots, and whether its data is known to have no key of others."""
+
+    first: int
+    last: int
+    pruned: bool
+
+
 class SharedStore(ABC):
+    slots: Slots | None = None  # Of a shard, as read when the store was last opened.
     node: str  # This server's ID: 40 hex digits.
 
     @property

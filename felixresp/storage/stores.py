@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from felixresp.config import Settings
 from felixresp.redaction import has_misplaced_password
-from felixresp.storage.base import Store, StoreError
+from felixresp.shard_map import Shard
+from felixresp.storage.base import Sharded, Store, StoreError
 from felixresp.storage.checkpoint.checkpoint import Image
+from felixresp.storage.local.shard_file import ShardFile, has_map, shard_directory
 from felixresp.storage.local.store import JournalStore
+from felixresp.storage.survey import StoredMap
 
+if TYPE_CHECKING:
+    from felixresp.storage.postgresql.connecting import Address
+
+_POSTGRESQL = ("postgresql", "postgres")  # URL schemes.
 _URL = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 _MISTYPED = (
     "the URL of the store cannot be read; write"
@@ -31,42 +37,60 @@ class CheckpointedStore(Store, Protocol):
         ...
 
 
-def _postgresql(settings: Settings) -> CheckpointedStore:
-    try:
-        # An optional dependency, and slow to import.
-        from felixresp.storage.postgresql import connecting, store  # noqa: PLC0415
-    except ImportError:
-        msg = "a store in PostgreSQL needs asyncpg: pip install asyncpg"
-        raise StoreError(msg) from None
-    allowed = settings.store_allow.split()
-    address = connecting.Address(settings.store, allowed)
-    settings.store = address.shown  # Clients can read this setting: hide the password.
-    return store.PostgresStore(address, settings, asyncio.get_running_loop())
-
-
-# By URL scheme, in lower case.
-_STORES: Mapping[str, Callable[[Settings], CheckpointedStore]] = {
-    "postgresql": _postgresql,
-    "postgres": _postgresql,
-}
-
-
 def is_url(location: str) -> bool:
     return _URL.match(location) is not None
 
 
-def choose_store(settings: Settings) -> CheckpointedStore:
-    """Return the unopened store for ``store``, or else ``dir``. Raises StoreError."""
+def choose_store(settings: Settings, shard: Shard | None = None) -> CheckpointedStore:
+    """Return the unopened store for ``store``, or else ``dir``; with ``shard``, that
+    shard's. Raises StoreError."""
     if not settings.store:
-        if is_url(settings.dir):  # Do not echo it: it may hold a password.
-            msg = "--dir takes a directory; a URL goes to --store"
-            raise StoreError(msg)
-        return JournalStore(Path(settings.dir), settings)
+        directory = _directory(settings)
+        if shard is not None:
+            return JournalStore(shard_directory(directory, shard.id), settings)
+        if has_map(directory):
+            raise Sharded(settings.dir)
+        return JournalStore(directory, settings)
+    address = postgresql_address(settings)
+    from felixresp.storage.postgresql.store import PostgresStore  # noqa: PLC0415
+
+    settings.store = address.shown  # Clients can read this setting: hide the password.
+    loop = asyncio.get_running_loop()
+    if shard is None:
+        return PostgresStore(address, settings, loop)
+    own = address.of_shard(shard.id, shard.place)
+    return PostgresStore(own, settings, loop, address.of_shard(0))
+
+
+def open_map(settings: Settings) -> StoredMap:
+    """Return the shard map of ``store``, or else ``dir``. Raises StoreError."""
+    if not settings.store:
+        return ShardFile(_directory(settings))
+    address = postgresql_address(settings)
+    from felixresp.storage.postgresql.shard_table import ShardTable  # noqa: PLC0415
+
+    return ShardTable(address.of_shard(0))
+
+
+def _directory(settings: Settings) -> Path:
+    if is_url(settings.dir):  # Do not echo it: it may hold a password.
+        msg = "--dir takes a directory; a URL goes to --store"
+        raise StoreError(msg)
+    return Path(settings.dir)
+
+
+def postgresql_address(settings: Settings) -> Address:
+    """Return the address in ``store``. Raises StoreError."""
     url = _URL.match(settings.store)
-    factory = _STORES.get(url[1].lower()) if url else None
-    if factory is None:
+    if url is None or url[1].lower() not in _POSTGRESQL:
         msg = "--store takes postgresql://USER@HOST/DATABASE; a directory goes to --dir"
         raise StoreError(msg)
     if has_misplaced_password(settings.store):
         raise StoreError(_MISTYPED)
-    return factory(settings)
+    try:
+        # An optional dependency, and slow to import.
+        from felixresp.storage.postgresql.connecting import Address  # noqa: PLC0415
+    except ImportError:
+        msg = "a store in PostgreSQL needs asyncpg: pip install asyncpg"
+        raise StoreError(msg) from None
+    return Address(settings.store, settings.store_allow.split())

@@ -13,6 +13,7 @@ from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Keys, Row
+from felixresp.commands.slot_checks import break_rule
 from felixresp.engine.collections.hash_value import Hash
 from felixresp.engine.collections.list_value import PUSH_RIGHT, ListValue
 from felixresp.engine.collections.set_value import SetValue
@@ -68,10 +69,14 @@ def _pattern(ctx: Context, key: bytes, args: Args, option: bytes) -> bytes:
     """Consume a pattern. The keys that it forms are not checked before the command
     runs, so every possible one must be allowed."""
     pattern = args.bytes()
-    if ctx.client.port_kind is PortKind.CLUSTER and pattern != b"#":
+    client = ctx.client
+    if client.checks_keys and not client.db and pattern != b"#":
         tagged = _FIXED_TAG.match(pattern)
         if tagged is None or hash_slot(tagged[0]) != hash_slot(key):
-            raise CommandError(_OTHER_SLOTS % option)
+            if client.shard is None or client.port_kind is PortKind.CLUSTER:
+                raise CommandError(_OTHER_SLOTS % option)
+            if b"*" in pattern:  # Otherwise it names no key, as in BY nosort.
+                break_rule(ctx, client.shard, b"sort", _OTHER_SLOTS % option)
     if not ctx.client.user.may_read_any_key(args.argv[0].lower()):
         raise CommandError(_DENIED % option)
     return pattern

@@ -28,6 +28,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.glob import matcher
 from felixresp.commands.lookup import database, refuse_in_cluster
 from felixresp.commands.row import Row, key_range, one_key
+from felixresp.commands.slot_checks import refuse_other_database
 from felixresp.engine.errors import BadPayload, TooLarge
 from felixresp.engine.keys import payload
 from felixresp.engine.keys.databases import swap
@@ -119,6 +120,7 @@ def move(ctx: Context, args: Args) -> Reply:
     key, new_db = args.bytes(), database(ctx, args.int())
     if new_db == db:
         raise CommandError(SAME_OBJECT)
+    refuse_other_database(ctx, b"MOVE")
     value = keyspace.get(db, key)
     if value is None or keyspace.get(new_db, key) is not None:
         return 0
@@ -131,6 +133,7 @@ def swapdb(ctx: Context, args: Args) -> Reply:
     first, second = _index(args, INVALID_FIRST_DB), _index(args, INVALID_SECOND_DB)
     first, second = database(ctx, first), database(ctx, second)
     if first != second:
+        refuse_other_database(ctx, b"SWAPDB")
         swap(ctx.keyspace, first, second)
     return OK
 
@@ -304,6 +307,8 @@ def copy(ctx: Context, args: Args) -> Reply:
                 raise CommandError(SYNTAX)
     if (db, source) == (new_db, destination):
         raise CommandError(SAME_OBJECT)
+    if new_db != db:
+        refuse_other_database(ctx, b"COPY")
 
     value = keyspace.count_read(keyspace.use(db, source))
     if value is None:

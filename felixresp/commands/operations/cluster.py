@@ -1,6 +1,7 @@
 """Redis Cluster emulation on the redirect port: CLUSTER, READONLY and MOVED.
 
 The primary is presented as the master of all slots, and the standbys as its replicas.
+With shards, each shard has such a set of nodes, and slot_checks.py checks the keys.
 Standbys proxy everything to the primary, so it replies for them too, and redirects
 requests with keys that arrive through a standby to its own port.
 """
@@ -27,6 +28,7 @@ from felixresp.commands.ports import PortKind, own_host
 from felixresp.commands.row import Row, container
 from felixresp.engine.slots import SLOT_COUNT, hash_slot
 from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
+from felixresp.shard_map import OwnShard, Shard
 
 _INFO = """\
 cluster_state:ok
@@ -35,7 +37,7 @@ cluster_slots_ok:16384
 cluster_slots_pfail:0
 cluster_slots_fail:0
 cluster_known_nodes:%d
-cluster_size:1
+cluster_size:%d
 cluster_current_epoch:0
 cluster_my_epoch:0
 cluster_stats_messages_sent:0
@@ -83,6 +85,12 @@ class Node(NamedTuple):
     port: int
 
 
+class SlotRange(NamedTuple):
+    first: int
+    last: int
+    nodes: Sequence[Node]  # The primary, then its standbys.
+
+
 def check_keys(ctx: Context, command: Command, request: Sequence[bytes]) -> None:
     """Raise CROSSSLOT or MOVED where Redis Cluster would. EXEC counts the keys of all
     queued commands, unless the transaction has already failed."""
@@ -115,18 +123,44 @@ def _primary(ctx: Context) -> Node:
     """Return the primary, at the host that the client or its proxying standby
     reached."""
     host = own_host(ctx.settings, ctx.client.local_address)
-    return Node(ctx.server.run_id.encode(), host, ctx.settings.redirect_port)
+    return Node(_primary_id(ctx), host, ctx.settings.redirect_port)
 
 
-def _nodes(ctx: Context) -> tuple[Node, Sequence[Node]]:
-    """Return the primary and the standbys. Raises CommandError on other ports."""
+def _primary_id(ctx: Context) -> bytes:
+    """With a directory, the shards know each other by the IDs in the map."""
+    own = ctx.client.shard
+    if own is not None and not ctx.settings.store:
+        return own.map.by_id[own.id].processes[0].id.encode()
+    return ctx.server.run_id.encode()
+
+
+def _ranges(ctx: Context) -> Sequence[SlotRange]:
+    """Return who serves which slots. Raises CommandError on other ports."""
     _require_cluster(ctx)
+    own = ctx.client.shard
+    if own is not None:
+        ranges = [_range_of(ctx, own, shard) for shard in own.map.shards]
+        return [each for each in ranges if each.nodes]
     standbys = [
         Node(peer.id.encode(), peer.host.encode(), peer.redirect_port)
         for peer in ctx.server.peers
         if peer.redirect_port
     ]
-    return _primary(ctx), standbys
+    return [SlotRange(0, SLOT_COUNT - 1, [_primary(ctx), *standbys])]
+
+
+def _range_of(ctx: Context, own: OwnShard, shard: Shard) -> SlotRange:
+    """This server knows better than the map that it owns its own shard."""
+    here = _primary(ctx)
+    nodes = [
+        Node(process.id.encode(), process.host.encode() or here.host, process.port)
+        for process in shard.processes
+        if process.supervised
+    ]
+    if shard.id == own.id:
+        others = [n for n in nodes if (n.host, n.port) != (here.host, here.port)]
+        nodes = [here, *others]
+    return SlotRange(shard.first_slot, shard.last_slot, nodes)
 
 
 def _require_cluster(ctx: Context) -> None:
@@ -135,16 +169,17 @@ def _require_cluster(ctx: Context) -> None:
 
 
 def slots(ctx: Context, _args: Args) -> Reply:
-    primary, standbys = _nodes(ctx)
-    nodes = [(node.host, node.port, node.id, Map(())) for node in (primary, *standbys)]
-    return [(0, SLOT_COUNT - 1, *nodes)]
+    return [
+        (first, last, *[(node.host, node.port, node.id, Map(())) for node in nodes])
+        for first, last, nodes in _ranges(ctx)
+    ]
 
 
 def shards(ctx: Context, _args: Args) -> Reply:
-    primary, standbys = _nodes(ctx)
     port = b"tls-port" if ctx.settings.tls_port else b"port"
-    nodes = [
-        Map(
+
+    def describe(node: Node, primary: Node) -> Reply:
+        return Map(
             (
                 (b"id", node.id),
                 (port, node.port),
@@ -155,33 +190,40 @@ def shards(ctx: Context, _args: Args) -> Reply:
                 (b"health", b"online"),
             )
         )
-        for node in (primary, *standbys)
+
+    return [
+        Map(
+            (
+                (b"slots", (first, last)),
+                (b"nodes", [describe(node, nodes[0]) for node in nodes]),
+            )
+        )
+        for first, last, nodes in _ranges(ctx)
     ]
-    return [Map(((b"slots", (0, SLOT_COUNT - 1)), (b"nodes", nodes)))]
 
 
 def nodes(ctx: Context, _args: Args) -> Reply:
-    primary, standbys = _nodes(ctx)
-    lines = [_line(ctx, node, primary) + b"\n" for node in (primary, *standbys)]
-    return Verbatim(b"".join(lines))
+    lines = [_line(ctx, node, each) for each in _ranges(ctx) for node in each.nodes]
+    return Verbatim(b"".join(line + b"\n" for line in lines))
 
 
 def replicas(ctx: Context, args: Args) -> Reply:
-    primary, standbys = _nodes(ctx)
-    wanted = args.bytes()
-    if wanted in {node.id for node in standbys}:
-        raise CommandError(NODE_NOT_A_MASTER)
-    if wanted != primary.id:
-        raise unknown_node(wanted)
-    return [_line(ctx, node, primary) for node in standbys]
+    ranges, wanted = _ranges(ctx), args.bytes()
+    for each in ranges:
+        primary, *standbys = each.nodes
+        if wanted == primary.id:
+            return [_line(ctx, node, each) for node in standbys]
+        if wanted in {node.id for node in standbys}:
+            raise CommandError(NODE_NOT_A_MASTER)
+    raise unknown_node(wanted)
 
 
-def _line(ctx: Context, node: Node, primary: Node) -> bytes:
+def _line(ctx: Context, node: Node, served: SlotRange) -> bytes:
     """Format a CLUSTER NODES line. There is no cluster bus, so its port is 0."""
     flags = b"myself," if node.id == _own_id(ctx) else b""
-    state = b"slave %b 0 0 0 connected" % primary.id
-    if node is primary:
-        state = b"master - 0 0 0 connected 0-%d" % (SLOT_COUNT - 1)
+    state = b"slave %b 0 0 0 connected" % served.nodes[0].id
+    if node is served.nodes[0]:
+        state = b"master - 0 0 0 connected %d-%d" % (served.first, served.last)
     return b"%b %b:%d@0 %b%b" % (*node, flags, state)
 
 
@@ -192,12 +234,13 @@ def myid(ctx: Context, _args: Args) -> Reply:
 
 def _own_id(ctx: Context) -> bytes:
     """Return the ID of the server that the client connected to."""
-    return (ctx.client.relayed or ctx.server.run_id).encode()
+    return ctx.client.relayed.encode() or _primary_id(ctx)
 
 
 def info(ctx: Context, _args: Args) -> Reply:
-    _, standbys = _nodes(ctx)
-    return Verbatim((_INFO % (1 + len(standbys))).replace("\n", "\r\n").encode())
+    ranges = _ranges(ctx)
+    counts = sum(len(each.nodes) for each in ranges), len(ranges)
+    return Verbatim((_INFO % counts).replace("\n", "\r\n").encode())
 
 
 def keyslot(ctx: Context, args: Args) -> Reply:

@@ -26,6 +26,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.row import Flags
 from felixresp.commands.scripts import texts
 from felixresp.commands.scripts.shebang import ALLOW_OOM, NO_WRITES, UNDECLARED
+from felixresp.commands.slot_checks import NO_SLOT, check_call, declared_slot
 from felixresp.commands.users.permission import check_permissions, is_refused
 from felixresp.engine.streams.nodes import total_bytes
 from felixresp.protocol.reply import NIL_ARRAY, Error, Reply
@@ -111,6 +112,11 @@ class ScriptRun:
         self._undo: list[bytes] | None = None  # While a heartbeat is its only write.
         self._written_bytes = 0
         self._counted_error = b""
+        self._checks_calls = not ctx.client.user.unrestricted
+        self._slot = NO_SLOT  # In a shard: that of the script's keys.
+        if ctx.client.shard is not None and request:
+            self._checks_calls = True
+            self._slot = declared_slot(ctx, request)
 
     @property
     def busy_text(self) -> bytes:
@@ -187,7 +193,6 @@ class ScriptRun:
             raise ScriptEnded(texts.OUT_OF_MEMORY)
 
     def _check(self, request: list[bytes]) -> Callee:
-        ctx = self.ctx
         callee = self._callees.find(request)
         if callee is None:
             raise CallError(texts.UNKNOWN_COMMAND)
@@ -196,16 +201,28 @@ class ScriptRun:
             raise CallError(texts.WRONG_ARITY)
         if callee.forbidden:
             raise CallError(texts.NOT_FROM_SCRIPT)
-        if command.names_channel or not ctx.client.user.unrestricted:
-            try:
-                check_permissions(ctx, command, request)
-            except CommandError as refusal:
-                raise CallError(acl_failure(refusal.text)) from None
+        if command.names_channel or self._checks_calls:
+            self._check_keys(command, request)
         if callee.writes and self._flags & NO_WRITES:
             raise CallError(SCRIPT_IS_READ_ONLY)
         if self._is_short and command.writes and self._flags & UNDECLARED:
             self._admit(command, request)
         return callee
+
+    def _check_keys(self, command: Command, request: list[bytes]) -> None:
+        """Check the user's permissions, and in a shard the slot."""
+        ctx = self.ctx
+        if command.names_channel or not ctx.client.user.unrestricted:
+            try:
+                check_permissions(ctx, command, request)
+            except CommandError as refusal:
+                raise CallError(acl_failure(refusal.text)) from None
+        shard = ctx.client.shard
+        if shard is not None:
+            try:
+                self._slot = check_call(ctx, shard, self._slot, command, request)
+            except CommandError as refusal:
+                raise CallError(refusal.text) from None
 
     def _admit(self, command: Command, request: list[bytes]) -> None:
         """Check a write while memory or disk space is short.

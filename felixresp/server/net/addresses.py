@@ -10,6 +10,7 @@ import errno
 import os
 import socket
 import stat
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -20,18 +21,25 @@ from felixresp.log import log_line
 from felixresp.server.net.epoll import AVAILABLE
 from felixresp.server.net.event_loop import backlog, bind
 
-_PORTS: Final = ("tls-port", "port", "redirect-port", "sentinel-port")
+_ROUTER_PORTS: Final = ("tls-port", "port")
+_PORTS: Final = (*_ROUTER_PORTS, "redirect-port", "sentinel-port")
 _ALL_PERMISSIONS: Final = 0o777
 
 
+async def bind_shard_port(settings: Settings) -> list[socket.socket]:
+    """A shard has only its redirect-port; the other addresses are the routers'."""
+    return await _bind_port(settings, "redirect-port", settings.redirect_port)
+
+
 async def bind_addresses(settings: Settings) -> list[socket.socket]:
-    """Bind all addresses. Raises InvalidSetting with advice on what to change."""
+    """Bind all addresses, or with shards those of the routers. Raises InvalidSetting
+    with advice on what to change."""
     if settings.tls_port and not AVAILABLE:  # asyncio would serve it unencrypted.
         msg = "tls-port needs Linux; elsewhere put a proxy for TLS before the --port"
         raise InvalidSetting(msg)
     sockets: list[socket.socket] = []
     with ExitStack() as stack:
-        for flag in _PORTS:
+        for flag in _ROUTER_PORTS if settings.shards else _PORTS:
             port = int(settings.get(flag))
             if port and port in {port_in(sock.getsockname()) for sock in sockets}:
                 msg = f"port {port} is named twice; pass another --{flag}"
@@ -39,7 +47,7 @@ async def bind_addresses(settings: Settings) -> list[socket.socket]:
             if port or (flag == "port" and _wants_free_port(settings)):
                 bound = await _bind_port(settings, flag, port)
                 sockets += map(stack.enter_context, bound)
-        if settings.store and not sockets:
+        if settings.store and not (sockets or settings.shards):
             msg = "other servers have to reach this one; pass a --port or a --tls-port"
             raise InvalidSetting(msg)
         if settings.unixsocket:
@@ -59,10 +67,10 @@ def _check_backlog(wanted: int) -> None:
             )
 
 
-def unlink_unix_socket(settings: Settings) -> None:
-    """Remove the Unix socket's file. Call this while still listening: afterwards
-    another server may have replaced the file as stale."""
-    if settings.unixsocket:
+def unlink_unix_socket(settings: Settings, sockets: Sequence[socket.socket]) -> None:
+    """Remove the file of the Unix socket among ``sockets``. Call this while still
+    listening: afterwards another server may have replaced the file as stale."""
+    if any(sock.family == socket.AF_UNIX for sock in sockets):
         with suppress(OSError):
             os.unlink(settings.unixsocket)
 

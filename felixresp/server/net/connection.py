@@ -99,6 +99,7 @@ class Connection(Client):
         self.address, self.local_address = endpoints_of(transport.get_extra_info)
         port = int(self.local_address.rpartition(b":")[2])
         self.port_kind = port_kind_at(server.settings, port)
+        self.shard = server.shard
         self.choose_path()
         sock = transport.get_extra_info("socket")
         if port and server.settings.tcp_keepalive:  # A Unix socket has no port.

@@ -11,6 +11,7 @@ import socket
 import ssl
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import parse_qs, unquote, urlsplit
 
 import asyncpg
 
@@ -98,6 +99,7 @@ class Address:
     def __init__(
         self, url: str, allowed: Collection[str] = (), shard: int | None = None
     ) -> None:
+        self._url, self._password = url, ""
         self.shard = shard
         self.schema = schema_of(shard or 0)
         found = _HOSTS.fullmatch(url)
@@ -110,6 +112,16 @@ class Address:
         self.shown = "PostgreSQL"
         if found := _PLACE.fullmatch(url):
             self.shown = f"postgresql://{found[1]}"
+
+    def of_shard(self, shard: int, place: str = "") -> Address:
+        """A shard's address. One in another PostgreSQL, at ``place``, gets the password
+        of this URL."""
+        address = Address(place or self._url, self._allowed, shard)
+        if place:
+            url = urlsplit(self._url)
+            in_query = parse_qs(url.query).get("password", [""])[-1]
+            address._password = unquote(url.password or "") or in_query
+        return address
 
     @property
     def durable_sql(self) -> str:
@@ -128,6 +140,7 @@ class Address:
             try:
                 connection = await asyncpg.connect(
                     before + ",".join(hosts) + after,
+                    password=self._password or None,
                     timeout=timeout_s,
                     server_settings=settings,
                 )

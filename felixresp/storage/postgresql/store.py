@@ -54,6 +54,7 @@ from felixresp.storage.postgresql.recovery import Preload, Recovery
 from felixresp.storage.postgresql.reserve import Reserve
 from felixresp.storage.postgresql.schema import make_tables, read_secret
 from felixresp.storage.postgresql.setting_table import SettingTable
+from felixresp.storage.postgresql.shard_table import claim_slots
 from felixresp.storage.shared import Owner, Peer, SharedSettings, SharedStore
 from felixresp.system.gc_tuning import gc_paused
 
@@ -95,8 +96,14 @@ class PostgresStore(SharedStore):
     partitions = 1
 
     def __init__(
-        self, address: Address, settings: Settings, loop: asyncio.AbstractEventLoop
+        self,
+        address: Address,
+        settings: Settings,
+        loop: asyncio.AbstractEventLoop,
+        map_address: Address | None = None,
     ) -> None:
+        """A shard's store has the ``map_address``, where the shard map is."""
+        self._map_address = map_address
         self.on_durable: Callable[[int], None] = lambda _: None
         self.on_failure: Callable[[Failure], None] = lambda _: None
         self.statistics = Statistics()
@@ -218,7 +225,8 @@ class PostgresStore(SharedStore):
                 if not self._checked:  # Otherwise commits wait, and say why.
                     raise
             if not self._checked:
-                await make_tables(link)
+                if not self._address.shard:  # Other shards get theirs with the map.
+                    await make_tables(link)
                 await read_secret(link)
 
         with self._links.temporary(_SILENCE_S) as link:
@@ -309,6 +317,10 @@ class PostgresStore(SharedStore):
         owned, self._owned = self._owned, None
         if owned is None:
             owned = self._own_now()
+        if self._map_address is not None and self._address.shard is not None:
+            links = Links(self._map_address, self.node)
+            claim = claim_slots(links, self._address.shard, owned.epoch)
+            self.slots = self._io.call(claim)
         self._records.loading = True
         recovery = self._recover(keyspace, owned)
         self._records.loading = False

@@ -1,0 +1,95 @@
+"""Which node runs which shard, and what a supervisor does about it next.
+
+These are pure functions of a survey, so nodes need not agree on anything. Safety does
+not rest on them: each shard's epoch decides who owns it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from felixresp.shard_map import Process, Shard, ShardMap
+from felixresp.storage.survey import Machine, Running, Survey
+
+
+def nodes_for(shard: int, machines: Mapping[Machine, bool]) -> list[Machine]:
+    """The nodes for the owner and the standby. A dead node keeps its seat, so only its
+    own shards move, and they spread over the others."""
+    seats = sorted(machines)
+    if not seats:
+        return []
+    round_, first = divmod(shard, len(seats))
+    others = seats[first + 1 :] + seats[:first]
+    turn = round_ % max(len(others), 1)
+    order = seats[first], *others[turn:], *others[:turn]
+    return [node for node in order if machines[node]][:2]
+
+
+def wanted_here(survey: Survey, here: Machine) -> set[int]:
+    """The shards that this node is to run, including those that a split is making."""
+    ids = [shard.id for shard in survey.shards] + list(survey.splits.values())
+    return {id_ for id_ in ids if here in nodes_for(id_, survey.machines)}
+
+
+def is_spare(survey: Survey, shard: int, here: Machine) -> bool:
+    """Whether this node's standby can go: the shard runs on the nodes meant for it."""
+    nodes = nodes_for(shard, survey.machines)
+    if shard not in survey.running:  # It waits for a split, or the split was given up.
+        return shard not in wanted_here(survey, here)
+    alive = _alive(survey, shard)
+    return here not in nodes and set(nodes) <= set(alive) and any(alive.values())
+
+
+def next_handover(survey: Survey, owned: Collection[int], here: Machine) -> int | None:
+    """One of the ``owned`` shards that belongs on another node, which is ready for it.
+
+    A handover leaves a shard without a standby for a moment, so none begins while any
+    shard lacks one.
+    """
+    if lacking_standby(survey):
+        return None
+    for shard in sorted(owned):
+        nodes, alive = nodes_for(shard, survey.machines), _alive(survey, shard)
+        # A spare standby would take over as readily as the right one.
+        if nodes and nodes[0] != here and set(alive) == {here, *nodes}:
+            return shard
+    return None
+
+
+def lacking_standby(survey: Survey) -> list[int]:
+    """The shards with fewer than two live processes."""
+    return [shard.id for shard in survey.shards if len(_alive(survey, shard.id)) < 2]
+
+
+def _alive(survey: Survey, shard: int) -> dict[Machine, bool]:
+    """The nodes on which the shard has a live process, and whether that owns it."""
+    return {
+        Machine(each.process.host, each.process.port - shard): each.owns
+        for each in sorted(survey.running.get(shard, ()), key=lambda each: each.owns)
+        if each.process.supervised and not each.silent
+    }
+
+
+def map_of(survey: Survey, here: Machine) -> ShardMap:
+    """The map as clients and routers are to see it."""
+    shards = [
+        shard._replace(processes=_listed(survey, shard)) for shard in survey.shards
+    ]
+    return ShardMap(shards, *here)
+
+
+def _listed(survey: Survey, shard: Shard) -> tuple[Process, ...]:
+    """A silent owner gives way to a standby, which holds requests until it serves:
+    clients would use up their retries on the owner before the takeover."""
+    running: Sequence[Running] = survey.running.get(shard.id, ())
+    owner_is_alive = any(each.owns and not each.silent for each in running)
+    if not owner_is_alive and not all(each.silent for each in running):
+        running = [each for each in running if not each.silent]
+    by_address: dict[tuple[str, int], Process] = {}
+    for each in sorted(running, key=lambda r: (r.silent, not r.owns, r.process)):
+        by_address.setdefault((each.process.host, each.process.port), each.process)
+    starting = [
+        Process(f"{shard.id:040}", host, port + shard.id)
+        for host, port in nodes_for(shard.id, survey.machines)[:1]
+    ]
+    return tuple(by_address.values() or starting)

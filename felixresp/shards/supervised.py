@@ -1,0 +1,140 @@
+"""The supervisor's end of one child process: start it, hear it, and notice its end."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+from typing import Final
+
+import felixresp
+from felixresp.clock import seconds
+from felixresp.log import RESTARTED, log_line
+from felixresp.shards.child import ASK_FOR_MAP, DESCRIPTORS, MESSAGE_BYTES_MAX
+from felixresp.storage.survey import Report
+
+_SYSTEMD: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID")
+
+
+class Supervised:
+    """A running child. ``wake`` is called when it has become ready, or has ended."""
+
+    def __init__(
+        self,
+        name: str,
+        module: Sequence[str],
+        launch: bytes,
+        *,
+        listeners: Sequence[int],
+        rejoins: bool,
+        wake: Callable[[], object],
+    ) -> None:
+        """``module`` is what follows ``python -m``. A child that ``rejoins`` waits out
+        trouble with the store that would fail a first start. Raises OSError."""
+        self.name = name
+        self.started_s = seconds()
+        self.ready = False
+        self.owns = False  # It serves a shard, and is not just a standby.
+        self.report: Report | None = None  # The newest one, until it is taken.
+        self.asked_to_stop = False
+        self.asks_for_shutdown = False
+        self._wake = wake
+        self._sent = b""  # The map that it has.
+        self._watchdog_s = self._alive_s = inf
+        self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with theirs, open(os.memfd_create("felixresp"), "wb", buffering=0) as file:
+            file.write(launch)
+            own = file.fileno(), theirs.fileno()
+            environment = {k: v for k, v in os.environ.items() if k not in _SYSTEMD}
+            environment[DESCRIPTORS] = " ".join(map(str, own))
+            if rejoins:
+                environment[RESTARTED] = "1"
+            self._process = subprocess.Popen(
+                [sys.executable, *_path_flags(), "-m", *module],
+                stdin=subprocess.DEVNULL,
+                env=environment,
+                pass_fds=(*own, *listeners),
+                process_group=0,  # Ctrl-C is for the supervisor, which keeps the order.
+            )
+        self._channel.setblocking(False)
+        asyncio.get_running_loop().add_reader(self._channel, self._hear)
+
+    def status(self) -> int | None:
+        """The exit status, negative for a signal; None while it runs."""
+        status = self._process.poll()
+        if status is not None:
+            self._hear()
+            self._close()
+        return status
+
+    def signal(self, number: signal.Signals) -> None:
+        self._process.send_signal(number)
+
+    def stop(self) -> None:
+        if not self.asked_to_stop:
+            self.asked_to_stop = True
+            self.signal(signal.SIGTERM)
+
+    def send_map(self, message: bytes) -> None:
+        """A child that does not read gets the newest map when it does again."""
+        if message != self._sent:
+            with suppress(OSError):
+                self._channel.send(message)
+                self._sent = message
+
+    def kill_if_hung(self) -> None:
+        """Do for the child what systemd's watchdog does for a single server."""
+        if seconds() - self._alive_s > self._watchdog_s:
+            self._alive_s = inf
+            log_line(f"{self.name} hangs, and is killed", "error")
+            self.signal(signal.SIGKILL)
+
+    def _hear(self) -> None:
+        while self._channel.fileno() >= 0:
+            try:
+                message = self._channel.recv(MESSAGE_BYTES_MAX)
+            except BlockingIOError:
+                return
+            except ConnectionResetError:  # It ended before it had read the last map.
+                continue
+            if not message:
+                self._close()
+                self._wake()
+            self._alive_s = seconds()
+            for line in message.decode().split("\n"):
+                self._note(line)
+
+    def _note(self, line: str) -> None:
+        name, _, value = line.partition("=")
+        if line == ASK_FOR_MAP:  # Also after a restart in place.
+            self._sent, self.owns, self._watchdog_s = b"", False, inf
+            self._wake()
+        elif name == "READY":
+            self.ready = True
+            self._wake()
+        elif name == "WATCHDOG_USEC":
+            self._watchdog_s = int(value) / 1_000_000
+        elif name == "REPORT":
+            self.owns, self.report = True, Report(*json.loads(value))
+        elif name == "SHUTDOWN":
+            self.asks_for_shutdown = True
+
+    def _close(self) -> None:
+        if self._channel.fileno() >= 0:
+            asyncio.get_running_loop().remove_reader(self._channel)
+            self._channel.close()
+
+
+def _path_flags() -> Sequence[str]:
+    """Keep the working directory out of the child's import path, unless felixresp
+    itself was found there."""
+    home = Path(felixresp.__file__).parent.parent
+    return () if home.samefile(os.curdir) else ("-P",)

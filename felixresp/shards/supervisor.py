@@ -1,0 +1,286 @@
+"""The supervisor of a node: it runs this node's shards and routers as child processes.
+
+It surveys the store five times a second, starts and stops children as the placement
+says, and sends them the map. It passes signals on, and alone speaks to systemd.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from importlib.util import find_spec
+from socket import socket
+from typing import Final
+
+from felixresp import __version__, build_info
+from felixresp.app import StartError, listening_addresses
+from felixresp.clock import seconds
+from felixresp.commands.ports import is_local, port_in
+from felixresp.config import InvalidSetting, Settings
+from felixresp.log import LogHandler, log_line, reopen_log
+from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
+from felixresp.server.net.epoll import AVAILABLE
+from felixresp.server.net.event_loop import backlog
+from felixresp.server.net.hosts import hosts
+from felixresp.shards import placement
+from felixresp.shards.child import encode_launch, encode_map
+from felixresp.shards.start_checks import check_ports
+from felixresp.shards.supervised import Supervised
+from felixresp.storage.base import StoreError
+from felixresp.storage.stores import open_map
+from felixresp.storage.survey import Machine, StoredMap, Survey
+from felixresp.system.systemd import notify_ready, notify_stopping, ping_watchdog
+
+_SURVEY_S: Final = 0.2
+# After a gap in the surveys the other nodes only look dead, until they reconnect too.
+_GAP_S: Final = 1.5
+_SETTLE_S: Final = 3.0
+# A child that ends sooner after its start is restarted with a growing delay.
+_STEADY_S: Final = 10.0
+_DELAY_MAX_S: Final = 5.0
+_MODULES: Final = {
+    "shard": "felixresp.shards.shard_process",
+    "router": "felixresp.router",
+}
+
+_Role = tuple[str, int]  # "shard" or "router", and its number.
+
+
+def run(settings: Settings, announce: Callable[[str], object]) -> None:
+    """Supervise until SIGTERM, SIGINT or SHUTDOWN. Raises StartError."""
+    logging.getLogger().addHandler(LogHandler())
+    try:
+        asyncio.run(_run(settings, announce))
+    except (InvalidSetting, StoreError) as error:
+        raise StartError(str(error)) from None
+
+
+async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
+    ping_watchdog(asyncio.get_running_loop())
+    check_ports(settings, settings.shards)
+    if settings.routers < 0:
+        settings.routers = max(len(os.sched_getaffinity(0)) // 2, 1)
+    if not AVAILABLE:
+        msg = "shards need Linux; leave out --shards"
+        raise InvalidSetting(msg)
+    if find_spec("felixresp.router.__main__") is None:
+        settings.routers = 0
+    stored = open_map(settings)
+    sockets = await bind_addresses(settings) if settings.routers else []
+    try:
+        for sock in sockets:
+            sock.listen(backlog(settings))
+        await stored.create(settings.shards)
+        here = await stored.renew(
+            _own_host(settings), settings.redirect_port, alive=True
+        )
+        survey = await stored.survey()
+        count = len(survey.shards)
+        check_ports(settings, count)
+        if count != settings.shards:
+            log_line(
+                f"--shards {settings.shards} is only for an empty store: this one keeps"
+                f" its number of shards, {count}, until felixresp shards grow"
+            )
+        await Supervisor(settings, stored, sockets, here, survey).run(announce)
+    finally:
+        unlink_unix_socket(settings, sockets)
+        stored.close()
+
+
+def _own_host(settings: Settings) -> str:
+    """The address at which routers, clients and other nodes reach this node's shards;
+    empty for the one that PostgreSQL sees."""
+    bound = hosts(settings.bind) or ["::"]
+    if settings.announce_ip or not {"0.0.0.0", "::"}.isdisjoint(bound):
+        return settings.announce_ip
+    return min(bound, key=lambda host: is_local(f"{host}:0".encode()))
+
+
+class Supervisor:
+    def __init__(
+        self,
+        settings: Settings,
+        stored: StoredMap,
+        sockets: Sequence[socket],
+        here: Machine,
+        survey: Survey,
+    ) -> None:
+        # All of a node's processes must have one address, whichever PostgreSQL asks.
+        settings.announce_ip = settings.announce_ip or here.host
+        self._settings = settings
+        self._stored = stored
+        self._sockets = sockets
+        self._here = here
+        self._survey = survey
+        self._wanted = placement.wanted_here(survey, here)
+        self._surveyed_s = self._settled_s = seconds()
+        self._children: dict[_Role, Supervised] = {}
+        self._delays: dict[_Role, tuple[float, float]] = {}  # The length, and the end.
+        self._woken = asyncio.Event()
+        self._ready = self._stopping = False
+        self._failure = ""
+
+    async def run(self, announce: Callable[[str], object]) -> None:
+        loop, began_s = asyncio.get_running_loop(), seconds()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(
+                number, self._stop, f"{number.name} asks for a stop"
+            )
+        loop.add_signal_handler(signal.SIGHUP, self._on_sighup)
+        loop.add_signal_handler(signal.SIGCHLD, self._woken.set)
+        async with asyncio.TaskGroup() as tasks:
+            surveying = tasks.create_task(self._keep_surveying())
+            while self._children or not self._stopping:
+                self._step()
+                if not (self._ready or self._stopping) and self._all_are_ready():
+                    self._ready = True
+                    announce(line := self._ready_line(seconds() - began_s))
+                    notify_ready(line)
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(self._woken.wait(), _SURVEY_S)
+                self._woken.clear()
+            surveying.cancel()
+        if self._failure:
+            raise StartError(self._failure)
+
+    def _stop(self, reason: str) -> None:
+        if not self._stopping:
+            self._stopping = True
+            log_line(reason, "info")
+            notify_stopping()
+            self._woken.set()
+
+    def _on_sighup(self) -> None:
+        reopen_log()
+        for child in self._children.values():
+            child.signal(signal.SIGHUP)
+
+    async def _keep_surveying(self) -> None:
+        failing = False
+        while True:
+            await asyncio.sleep(_SURVEY_S)
+            try:
+                await self._survey_once()
+            except StoreError as error:
+                if not failing:
+                    log_line(f"the shards stay where they are: {error}")
+                failing = True
+            else:
+                failing = False
+                self._woken.set()
+
+    async def _survey_once(self) -> None:
+        await self._stored.renew(*self._here, alive=not self._stopping)
+        self._survey, now_s = await self._stored.survey(), seconds()
+        if now_s - self._surveyed_s > _GAP_S:
+            self._settled_s = now_s + _SETTLE_S
+        self._surveyed_s = now_s
+        reports = {}
+        for id_, child in self._shards().items():
+            if child.report is not None:
+                reports[id_], child.report = child.report, None
+        if reports:
+            await self._stored.save_reports(reports)
+
+    def _shards(self) -> dict[int, Supervised]:
+        children = self._children.items()
+        return {id_: child for (kind, id_), child in children if kind == "shard"}
+
+    def _step(self) -> None:
+        for role, child in list(self._children.items()):
+            if (status := child.status()) is not None:
+                del self._children[role]
+                self._note_end(role, child, status)
+            else:
+                child.kill_if_hung()
+        if self._stopping:
+            # Routers go last: they pass on the shards' last replies.
+            for child in self._shards().values() or self._children.values():
+                child.stop()
+        else:
+            if self._settled_s <= seconds() <= self._surveyed_s + _GAP_S:
+                self._place()
+            self._start_missing()
+        message = encode_map(placement.map_of(self._survey, self._here))
+        for child in self._children.values():
+            child.send_map(message)
+
+    def _note_end(self, role: _Role, child: Supervised, status: int) -> None:
+        if child.asks_for_shutdown:
+            self._stop(f"{child.name} got SHUTDOWN")
+        elif status > 0 and (self._stopping or not (self._ready or child.ready)):
+            doing = "stop" if child.asked_to_stop else "start"
+            failure = f"{child.name} failed to {doing}; its own line says why"
+            self._failure = self._failure or failure
+            self._stop("the other processes are stopped")
+        elif not child.asked_to_stop:
+            delay_s = 0.0
+            if seconds() - child.started_s < _STEADY_S:
+                delay_s = min(2 * self._delays.get(role, (0, 0))[0] + 0.1, _DELAY_MAX_S)
+            self._delays[role] = delay_s, seconds() + delay_s
+            how = f"status {status}" if status >= 0 else f"signal {-status}"
+            log_line(f"{child.name} ended with {how}, and is started again", "error")
+
+    def _place(self) -> None:
+        """Stop the shards' processes that belong elsewhere, or must end a split."""
+        survey, here, shards = self._survey, self._here, self._shards()
+        self._wanted = placement.wanted_here(survey, here)
+        for id_, child in shards.items():
+            if child.owns:
+                if id_ in survey.cloned:
+                    child.stop()
+            elif placement.is_spare(survey, id_, here):
+                child.stop()
+        if not any(child.asked_to_stop for child in shards.values()):
+            owned = [id_ for id_, child in shards.items() if child.owns]
+            if (leaving := placement.next_handover(survey, owned, here)) is not None:
+                log_line(f"shard {leaving} is handed over to its own node", "info")
+                shards[leaving].stop()
+
+    def _start_missing(self) -> None:
+        roles = [("shard", id_) for id_ in sorted(self._wanted)]
+        roles += [("router", number) for number in range(self._settings.routers)]
+        for role in roles:
+            due_s = self._delays.get(role, (0, 0))[1]
+            if role not in self._children and seconds() >= due_s:
+                self._start(*role)
+
+    def _start(self, kind: str, number: int) -> None:
+        name = f"{kind} {number}"
+        listeners = [sock.fileno() for sock in self._sockets if kind == "router"]
+        try:
+            self._children[kind, number] = Supervised(
+                name,
+                (_MODULES[kind], str(number)),
+                encode_launch(self._settings, self._stored.secret, listeners),
+                listeners=listeners,
+                rejoins=self._ready,
+                wake=self._woken.set,
+            )
+        except OSError as error:
+            self._delays[kind, number] = _DELAY_MAX_S, seconds() + _DELAY_MAX_S
+            log_line(f"{name} cannot be started: {error.strerror}", "error")
+
+    def _all_are_ready(self) -> bool:
+        """A shard that a split is making does not count."""
+        roles = [("shard", id_) for id_ in self._wanted if id_ in self._survey.running]
+        roles += [("router", number) for number in range(self._settings.routers)]
+        return all(r in self._children and self._children[r].ready for r in roles)
+
+    def _ready_line(self, took_s: float) -> str:
+        settings, count = self._settings, len(self._survey.shards)
+        first = f"{settings.bind}:{settings.redirect_port}"
+        addresses = first
+        if self._sockets:
+            port = port_in(self._sockets[0].getsockname())
+            addresses = listening_addresses(settings, port)
+        return (
+            f"felixresp {__version__} ({build_info.name_and_remedy()}) ready on"
+            f" {addresses}, data in {self._stored.place}; {count} shards from {first}"
+            f" on, {settings.routers} routers; started in {took_s:.2f} s"
+        )

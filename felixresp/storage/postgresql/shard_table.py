@@ -1,0 +1,266 @@
+"""The shard map and the list of nodes, as tables in the schema of shard 0."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any, Final
+
+from felixresp.shard_map import Process, Shard, even_shards
+from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql.connecting import (
+    MISCONFIGURED,
+    TROUBLE,
+    Address,
+    schema_of,
+)
+from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.schema import (
+    FORMAT,
+    SHARDED_FORMAT,
+    make_tables,
+    read_secret,
+    tables_sql,
+)
+from felixresp.storage.shared import Slots
+from felixresp.storage.survey import Machine, Report, Running, Survey
+
+_SHARD_CONNECTIONS: Final = 8  # For an owner and its standby.
+_SILENCE_S: Final = 2.0
+_CREATE_S: Final = 10.0
+_START_S: Final = 15.0
+_OTHER_PLACE_S: Final = 0.1  # A survey waits this long for another PostgreSQL.
+
+_HAS_MAP: Final = "select where to_regclass('felixresp.shard') is not null"
+# Keeps other supervisors out, and a server without one from joining.
+_LOCK: Final = "begin; lock table node in share row exclusive mode"
+_IS_EMPTY: Final = f"""
+select from partition, cluster
+where id = 0 and seq = 0 and node is null and format = {FORMAT}
+    and not exists(select from node where seen > now() - interval '3 s')
+    and not exists(select from record where partition = 0 and part <> 'state')
+    and not exists(select from setting)
+"""
+_TABLES: Final = """
+create table shard (
+    id int primary key, first_slot int not null, last_slot int not null, place text,
+    epoch bigint not null default 0, split_to int, cloned bool);
+create table machine (
+    host text, port int, seen timestamptz not null, primary key (host, port));
+create table report (
+    shard int primary key, keys bigint not null, rate bigint not null,
+    cross_slot_s bigint not null, digest text not null, pruned int not null);
+"""
+_ADD: Final = "insert into shard (id, first_slot, last_slot) values ($1, $2, $3)"
+_NEEDS: Final = """
+select count(*) filter (where place is null),
+    (select count(*) from machine where seen > now() - interval '2 s'),
+    current_setting('max_connections')::int
+from shard
+"""
+# A node that stops counts as dead at once, and keeps its seat for a minute.
+_RENEW: Final = """
+with swept as (delete from machine where seen < now() - interval '1 day')
+insert into machine values (
+    coalesce($1, host(inet_client_addr()), '127.0.0.1'), $2,
+    case when $3 then now() else now() - interval '2 s' end)
+on conflict (host, port) do update set seen = excluded.seen returning host, port
+"""
+_MACHINES: Final = """
+select host, port, seen > now() - interval '2 s' from machine
+where seen > now() - interval '1 min'
+"""
+_SHARDS: Final = """
+select id, first_slot, last_slot, coalesce(place, ''), split_to, cloned from shard
+"""
+# An owner's row in ``node`` goes when it does. So ``partition`` is read rarely: under a
+# long transaction its row has a version per commit.
+_RUNNING: Final = """
+select {id}, id, host, port, port = redirect_port, id is not distinct from owner,
+    seen < now() - interval '0.8 s'
+from {schema}.node, coalesce(
+    (select id from {schema}.node where id = any($1::text[]) limit 1),
+    (select node from {schema}.partition where id = 0)) as owner
+where id = owner or seen > now() - interval '3 s'
+"""
+_REPORT: Final = """
+insert into report values ($1, $2, $3, $4, $5, $6) on conflict (shard) do update
+set keys = $2, rate = $3, cross_slot_s = greatest(report.cross_slot_s, $4),
+    digest = $5, pruned = $6
+"""
+_REPORTS: Final = "select shard, keys, rate, cross_slot_s, digest, pruned from report"
+_CLAIM: Final = """
+update felixresp.shard set epoch = greatest(epoch, $2) where id = $1
+returning first_slot, last_slot, exists(
+    select from felixresp.report
+    where shard = $1 and pruned = last_slot - first_slot + 1)
+"""
+
+
+async def claim_slots(links: Links, shard: int, epoch: int) -> Slots:
+    """Read the slots of a shard that was just taken. The epoch that this leaves in the
+    map keeps an earlier owner from splitting it. Raises StoreError, or one of
+    TROUBLE."""
+    with links.temporary(_SILENCE_S) as link:
+        rows = await link.retry(partial(link.fetch, _CLAIM, shard, epoch), _START_S)
+    if not rows:
+        msg = f"the map in {links.address.shown} has no shard {shard}"
+        raise StoreError(msg)
+    return Slots(*rows[0])
+
+
+async def make_shard_tables(link: Link, shard: int, secret: str) -> None:
+    """Create the tables of a shard other than 0."""
+    schema = schema_of(shard)
+    # Even "if not exists" needs the right to create schemas.
+    exists = await link.fetch("select where to_regnamespace($1) is not null", schema)
+    await link.execute(
+        ("" if exists else f"create schema {schema};")
+        + f"set local search_path = {schema};"
+        + tables_sql(SHARDED_FORMAT, secret)
+        + "reset search_path"
+    )
+
+
+class ShardTable:
+    """Implements storage.survey.StoredMap."""
+
+    def __init__(self, address: Address) -> None:
+        self.place = address.shown
+        self.secret = ""
+        self._address = address
+        self._links = Links(address, secrets.token_hex(20))
+        self._link = Link(self._links, _SILENCE_S)
+        self._places = {"": _Place(self._link)}
+
+    async def create(self, count: int) -> None:
+        with self._errors(), self._links.temporary(_CREATE_S) as link:
+            create = partial(self._create, link, count)
+            await link.retry(create, _START_S, MISCONFIGURED)
+
+    async def _create(self, link: Link, count: int) -> None:
+        await self._address.check(link)
+        await make_tables(link)
+        self.secret = await read_secret(link)
+        if await link.fetch(_HAS_MAP):
+            await self._check_connections(link)
+            return
+        await link.execute(_LOCK)
+        await link.execute(_TABLES)  # Fails if another node was first, and is retried.
+        shards = even_shards(count if await link.fetch(_IS_EMPTY) else 1)
+        for shard in shards:
+            await link.execute(_ADD, shard.id, shard.first_slot, shard.last_slot)
+        await self._check_connections(link)
+        for shard in shards[1:]:
+            await make_shard_tables(link, shard.id, self.secret)
+        if len(shards) > 1:
+            await link.execute(f"update cluster set format = {SHARDED_FORMAT}")
+        await link.execute("commit")
+
+    async def _check_connections(self, link: Link) -> None:
+        ((shards, others, limit),) = await link.fetch(_NEEDS)
+        needed = _SHARD_CONNECTIONS * shards + others + 1
+        if limit < needed:
+            msg = (
+                f"{self.place} has max_connections = {limit}, and {shards} shards need"
+                f" {needed}: {_SHARD_CONNECTIONS} each, and one for each node; raise"
+                " max_connections"
+            )
+            raise StoreError(msg)
+
+    async def renew(self, host: str, port: int, *, alive: bool) -> Machine:
+        with self._errors():
+            await self._connect()
+            (row,) = await self._link.fetch(_RENEW, host or None, port, alive)
+        return Machine(*row)
+
+    async def _connect(self) -> None:
+        """Nothing that is written here needs to wait for a disk or a standby."""
+        if not self._link.connected:
+            await self._link.execute("set synchronous_commit = off")
+
+    async def survey(self) -> Survey:
+        with self._errors():
+            if not self.secret and not await self._link.fetch(_HAS_MAP):
+                msg = f"{self.place} has no shards; start a server with --shards"
+                raise StoreError(msg)
+            rows = await self._link.fetch(_SHARDS)
+            machines = await self._link.fetch(_MACHINES)
+            shards = [Shard(*row[:4]) for row in rows]
+            running = await self._read_running(shards)
+        self._link.succeeded()
+        return Survey(
+            shards,
+            running,
+            {Machine(host, port): alive for host, port, alive in machines},
+            {row[0]: row[4] for row in rows if row[4] is not None},
+            [row[0] for row in rows if row[5]],
+        )
+
+    async def _read_running(self, shards: Sequence[Shard]) -> dict[int, list[Running]]:
+        """Another PostgreSQL that is slow or down does not hold up the rest: its last
+        answer stands."""
+        running: dict[int, list[Running]] = {shard.id: [] for shard in shards}
+        for url in {shard.place for shard in shards}:
+            if url not in self._places:
+                links = Links(self._address.of_shard(0, url), self._links.node)
+                self._places[url] = _Place(Link(links, _SILENCE_S))
+            place, ids = self._places[url], [s.id for s in shards if s.place == url]
+            await (place.read_in_background(ids) if url else place.read(ids))
+            for id_, *process, owns, silent in place.rows:
+                running[id_].append(Running(Process(*process), owns, silent))
+        return running
+
+    async def save_reports(self, reports: Mapping[int, Report]) -> None:
+        with self._errors():
+            await self._connect()
+            for shard, report in reports.items():
+                await self._link.execute(_REPORT, shard, *report)
+
+    async def read_reports(self) -> Mapping[int, Report]:
+        with self._errors():
+            rows = await self._link.fetch(_REPORTS)
+        return {shard: Report(*figures) for shard, *figures in rows}
+
+    def close(self) -> None:
+        for place in self._places.values():
+            place.close()
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except TROUBLE as trouble:
+            msg = f"cannot use {self.place}: {str(trouble) or repr(trouble)}"
+            raise StoreError(msg) from trouble
+
+
+class _Place:
+    """The processes of the shards in one PostgreSQL."""
+
+    def __init__(self, link: Link) -> None:
+        self.rows: list[Any] = []
+        self._link = link
+        self._reading: asyncio.Task[None] | None = None
+
+    async def read(self, ids: Sequence[int]) -> None:
+        parts = (_RUNNING.format(id=id_, schema=schema_of(id_)) for id_ in sorted(ids))
+        owners = [row[1] for row in self.rows if row[5]]
+        self.rows = await self._link.fetch("union all".join(parts), owners)
+
+    async def read_in_background(self, ids: Sequence[int]) -> None:
+        async def read() -> None:
+            with suppress(*TROUBLE, StoreError):
+                await self.read(ids)
+
+        if self._reading is None or self._reading.done():
+            self._reading = asyncio.create_task(read())
+            await asyncio.wait([self._reading], timeout=_OTHER_PLACE_S)
+
+    def close(self) -> None:
+        if self._reading is not None:
+            self._reading.cancel()
+        self._link.close()
