@@ -191,7 +191,7 @@ def test_the_oldest_environment_pins_the_bounds_of_setup_cfg() -> None:
 
     bounds = " ".join([setup["options"]["install_requires"], *extras.values()])
 
-    pins = {bound.replace(">=", "==") for bound in bounds.split()}
+    pins = {pin.replace(">=", "==") for pin in re.findall(r"[\w-]+>=[\d.]+", bounds)}
     assert pins - set(tox["testenv:oldest"]["deps"].split()) == set()
 
 

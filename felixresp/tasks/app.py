@@ -16,7 +16,7 @@ from felixresp.tasks.connection import Server, in_thread
 from felixresp.tasks.errors import seconds
 from felixresp.tasks.job import Job
 from felixresp.tasks.message import Message
-from felixresp.tasks.queues import CRON_PREFIX, Cron, Queue
+from felixresp.tasks.queues import CRON_PREFIX, Command, Cron, Queue
 from felixresp.tasks.retries import MAX_ATTEMPTS, Backoff
 from felixresp.tasks.task import Call, Task
 from felixresp.worker.failures import ExceptionTypes
@@ -146,6 +146,10 @@ class App:
 
     def find_task(self, name: str) -> Task[..., Any] | None:
         return self.tasks.get(name)
+
+    def result_commands(self, message: Message, ttl_s: float) -> list[Command]:  # noqa: ARG002
+        """What a subclass sends along with a finished job's result."""
+        return []
 
     def _add_task(self, function: Any, options: TaskOptions) -> Task[..., Any]:
         _check(function, options)

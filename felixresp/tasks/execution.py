@@ -80,7 +80,7 @@ class Run:
         self.task: Task[..., Any] | None = app.find_task(self.message.task)
         self.timeout = self.task.timeout if self.task else None
         self.is_async = bool(self.task and inspect.iscoroutinefunction(self.task.func))
-        self._hooks = app.run_hooks
+        self._app = app
         self._args: list[Any] = []
         self._kwargs: dict[str, Any] = {}
         self.refusal = self._check()
@@ -113,11 +113,7 @@ class Run:
         """Apply the retry policy, also to a timeout or the death of a process."""
         assert self.task is not None
         failure, attempt = Failure(error), self.delivery.attempt
-        is_last = 0 < self.task.max_attempts <= attempt
-        is_final = not isinstance(error, Retry) and failure.is_one_of(
-            self.task.give_up_on
-        )
-        if is_last or is_final:
+        if self.task.gives_up(failure, attempt):
             return self._dead(failure)
         delay_s = error.after if isinstance(error, Retry) else None
         if delay_s is None:
@@ -178,10 +174,12 @@ class Run:
 
     @contextmanager
     def _context(self) -> Iterator[None]:
-        delivery = self.delivery
-        job = TaskContext(self.message.id, delivery.attempt, delivery.last_reason)
+        claim = self.delivery
+        job = TaskContext(
+            self.message.id, claim.attempt, claim.last_reason, claim.queue
+        )
         with job, ExitStack() as hooks:
-            for hook in self._hooks:
+            for hook in self._app.run_hooks:
                 hooks.enter_context(hook(self.message))
             yield
 
@@ -202,7 +200,8 @@ class Run:
 
     def _result(self, status: JobStatus, text: str) -> list[Command]:
         ttl_s = self.task.result_ttl if self.task else _ORPHAN_TTL_S
-        return store_result(self.delivery.stream, self.message.id, ttl_s, status, text)
+        own = store_result(self.delivery.stream, self.message.id, ttl_s, status, text)
+        return own + self._app.result_commands(self.message, ttl_s)
 
     def nack(
         self, mode: str, failure: Failure, delay_s: float | None = None

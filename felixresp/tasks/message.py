@@ -82,6 +82,7 @@ class TaskContext:
     id: str = field(default_factory=new_job_id)
     attempt: int = 1
     last_reason: str = ""  # Why the previous attempt failed.
+    queue: str = "default"
     _token: object = field(default=None, init=False, repr=False, compare=False)
 
     def __enter__(self) -> TaskContext:

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
 from felixresp.tasks.codec import Codec
 from felixresp.tasks.connection import in_thread
+from felixresp.tasks.errors import Retry
 from felixresp.tasks.job import Job
 from felixresp.tasks.message import Message
 from felixresp.tasks.queues import Queue
-from felixresp.worker.failures import ExceptionTypes
+from felixresp.worker.failures import ExceptionTypes, Failure
 
 if TYPE_CHECKING:
     from felixresp.tasks.app import App
@@ -62,6 +63,13 @@ class Task(Generic[P, R_co]):
     @property
     def queue(self) -> Queue:
         return self.app.queue(self.queue_name)
+
+    def gives_up(self, failure: Failure, attempt: int) -> bool:
+        if 0 < self.max_attempts <= attempt:
+            return True
+        return not isinstance(failure.error, Retry) and failure.is_one_of(
+            self.give_up_on
+        )
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Any:
         """Call the function here and now."""

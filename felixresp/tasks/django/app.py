@@ -1,0 +1,189 @@
+"""An App whose tasks are Django's. It keeps each job's TaskResult up to date."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from django.db import connections
+from django.utils import timezone
+from django.utils.module_loading import import_string
+from redis.exceptions import RedisError
+
+from felixresp.tasks import App, Message, Task, current_job, errors
+from felixresp.tasks.django import records
+from felixresp.tasks.django.framework import base, exceptions, signals
+from felixresp.tasks.queues import Command, result_key
+from felixresp.worker.failures import Failure, warn
+
+TASK_OPTIONS = "max_attempts", "backoff", "give_up_on", "timeout", "result_ttl"
+# The record of a job that never ends, as when it is deleted, goes away after this.
+_UNFINISHED_TTL_S = 30 * 86_400
+_ERRORS_MAX = 20
+_Status = base.TaskResultStatus
+
+
+class DjangoApp(App):
+    def __init__(self, url: str, backend: Any, defaults: dict[str, Any]) -> None:
+        super().__init__(url)
+        self._sender = type(backend)
+        self._defaults = defaults
+        self.around_run(_fresh_database_connections)
+
+    def find_task(self, name: str) -> Task[..., Any] | None:
+        """Import the task by its path, on first use. Nothing but a task is run."""
+        if name not in self.tasks and (found := _import_task(name)):
+            self._adopt(found)
+        return self.tasks.get(name)
+
+    def result_commands(self, message: Message, ttl_s: float) -> list[Command]:
+        key = records.record_key(message.queue, message.id)
+        return [("PEXPIRE", key, math.ceil(ttl_s * 1000))]
+
+    def enqueue(self, django_task: Any, args: Any, kwargs: Any) -> Any:
+        task = self.tasks.get(django_task.module_path) or self._adopt(django_task)
+        run_after = django_task.run_after and django_task.run_after.astimezone()
+        task = task.using(
+            queue=django_task.queue_name,
+            priority=int(django_task.priority),
+            run_after=run_after,
+        )
+        result = records.new_result(django_task, "", args, kwargs)
+        call = task.prepare(*result.args, **result.kwargs)
+        records.update(result, id=call.message.id)
+        self._save(result)  # First, since a worker may start the job at once.
+        self.enqueue_many([call])
+        signals.task_enqueued.send(self._sender, task_result=result)
+        return result
+
+    def get_result(self, job_id: str) -> Any:
+        record = self._read(job_id)
+        task = record and self.find_task(record["task"])
+        if not (record and task):
+            raise exceptions.TaskResultDoesNotExist(job_id)
+        result = records.load(record, import_string(record["task"]), job_id)
+        job = task.using(queue=record["queue"]).get_result(job_id)
+        if not job.is_finished:
+            return result
+        try:
+            records.update(result, _return_value=job.return_value)
+            records.update(result, status=_Status.SUCCESSFUL)
+        except errors.JobFailed as failed:
+            if not result.finished_at:  # It was cancelled, or its process was killed.
+                result.errors.append(_error_outside_the_task(failed))
+            records.update(result, status=_Status.FAILED)
+        return result
+
+    def _adopt(self, django_task: Any) -> Task[..., Any]:
+        def run(*args: Any, **kwargs: Any) -> Any:
+            return self._run(task, django_task, args, kwargs)
+
+        own = {name: getattr(django_task, name, None) for name in TASK_OPTIONS}
+        options = self._defaults | {k: v for k, v in own.items() if v is not None}
+        name, queue = django_task.module_path, django_task.queue_name
+        task: Task[..., Any] = self.task(name=name, queue=queue, **options)(run)
+        return task
+
+    def _run(
+        self, task: Task[..., Any], django_task: Any, args: Any, kwargs: Any
+    ) -> Any:
+        result = self._start(django_task, args, kwargs)
+        context = [base.TaskContext(task_result=result)] * django_task.takes_context
+        try:
+            value = django_task.call(*context, *args, **kwargs)
+        except BaseException as error:
+            failure = Failure(error)
+            path = f"{type(error).__module__}.{type(error).__qualname__}"
+            entry = records.task_error(path, failure.reason.decode().partition("\n")[2])
+            records.update(result, errors=[*result.errors, entry][-_ERRORS_MAX:])
+            if task.gives_up(failure, current_job().attempt):
+                self._finish(result, _Status.FAILED)
+            else:
+                records.update(result, status=_Status.READY)
+                self._save(result)
+            raise
+        value = base.normalize_json(value)
+        records.update(result, _return_value=value)
+        self._finish(result, _Status.SUCCESSFUL)
+        return value
+
+    def _start(self, django_task: Any, args: Any, kwargs: Any) -> Any:
+        job, now = current_job(), timezone.now()
+        if record := self._read(job.id):
+            result = records.load(record, django_task, job.id)
+        else:  # Another program enqueued the job, or it was redriven after its TTL.
+            used = django_task.using(queue_name=job.queue)
+            result = records.new_result(used, job.id, args, kwargs)
+        if job.last_reason or result.finished_at:  # A redriven job may have a result.
+            for stream in self.queue(job.queue).streams:
+                self.server.call("DEL", result_key(stream, job.id))
+        result.worker_ids.append(f"{socket.gethostname()}-{os.getpid()}")
+        records.update(
+            result,
+            status=_Status.RUNNING,
+            started_at=result.started_at or now,
+            last_attempted_at=now,
+            finished_at=None,
+        )
+        self._save(result)
+        signals.task_started.send_robust(self._sender, task_result=result)
+        return result
+
+    def _finish(self, result: Any, status: Any) -> None:
+        """The stored status stays RUNNING: the job's result, stored next, decides."""
+        records.update(result, finished_at=timezone.now())
+        try:
+            self._save(result)
+        except (RedisError, OSError) as error:  # No reason to run the task again.
+            warn("the end of job %s was not recorded: %s", result.id, error)
+        records.update(result, status=status)
+        signals.task_finished.send_robust(self._sender, task_result=result)
+
+    def _read(self, job_id: str) -> dict[str, Any] | None:
+        keys = [records.record_key(queue, job_id) for queue in list(self.queues)]
+        text = next(filter(None, self.server.call("MGET", *keys)), None)
+        return json.loads(text) if text else None
+
+    def _save(self, result: Any) -> None:
+        run_after = result.task.run_after
+        delay_s = (run_after - timezone.now()).total_seconds() if run_after else 0
+        key = records.record_key(result.task.queue_name, result.id)
+        ttl_s = _UNFINISHED_TTL_S + max(int(delay_s), 0)
+        self.server.call("SET", key, records.dump(result), "EX", ttl_s)
+
+
+def _import_task(path: str) -> Any:
+    try:
+        found = import_string(path)
+    except Exception as error:
+        warn("the task %r cannot be imported: %r", path, error)
+        return None
+    return found if isinstance(found, base.Task) and found.module_path == path else None
+
+
+def _error_outside_the_task(failed: errors.JobFailed) -> Any:
+    name = str(failed).partition(":")[0]
+    kind = getattr(errors, name, None)
+    name = name if isinstance(kind, type) else type(failed).__name__
+    return records.task_error(f"{errors.__name__}.{name}", str(failed))
+
+
+@contextmanager
+def _fresh_database_connections(_: Message) -> Iterator[None]:
+    """As around a request. A test's transaction is left alone."""
+
+    def close_old() -> None:
+        for connection in connections.all(initialized_only=True):
+            if not connection.in_atomic_block:
+                connection.close_if_unusable_or_obsolete()
+
+    close_old()
+    try:
+        yield
+    finally:
+        close_old()

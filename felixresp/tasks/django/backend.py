@@ -1,0 +1,65 @@
+"""The backend that the setting TASKS names."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import dataclass
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+
+from felixresp.tasks.django.app import TASK_OPTIONS, DjangoApp
+from felixresp.tasks.django.framework import BaseTaskBackend, base
+
+_OPTIONS = {"URL", "QUEUE_SETTINGS", *(name.upper() for name in TASK_OPTIONS)}
+# Django makes a backend for each thread. They share one App, and so its connections.
+_apps: dict[tuple[str, str], DjangoApp] = {}
+_apps_lock = threading.Lock()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Task(base.Task):  # type: ignore[misc]
+    """Lets ``@task`` take these options. None means the backend's."""
+
+    max_attempts: int | None = None
+    backoff: Any = None
+    give_up_on: Any = None
+    timeout: Any = None
+    result_ttl: Any = None
+
+
+class FelixrespBackend(BaseTaskBackend):  # type: ignore[misc]
+    task_class = Task
+    supports_async_task = True
+    supports_defer = True
+    supports_get_result = True
+    supports_priority = True
+
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        if unknown := self.options.keys() - _OPTIONS:
+            known = ", ".join(sorted(_OPTIONS))
+            msg = f"TASKS[{alias!r}] has no option {min(unknown)}; there are {known}"
+            raise ImproperlyConfigured(msg)
+        if not self.queues:
+            msg = f"TASKS[{alias!r}] must list its QUEUES, so that workers find them"
+            raise ImproperlyConfigured(msg)
+        key = alias, repr(params)
+        with _apps_lock:
+            self.app = _apps.get(key) or _apps.setdefault(key, self._make_app())
+
+    def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
+        self.validate_task(task)
+        return self.app.enqueue(task, args, kwargs)
+
+    def get_result(self, result_id: str) -> Any:
+        return self.app.get_result(result_id)
+
+    def _make_app(self) -> DjangoApp:
+        options = {name.lower(): value for name, value in self.options.items()}
+        url = options.pop("url", "redis://localhost:6379")
+        queue_settings = options.pop("queue_settings", {})
+        app = DjangoApp(url, self, options)
+        for queue in sorted(self.queues):
+            app.configure_queue(queue, **queue_settings.get(queue, {}))
+        return app

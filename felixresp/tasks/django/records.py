@@ -1,0 +1,83 @@
+"""Django's TaskResult as JSON, in a key beside the job's result."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from typing import Any
+
+from django.utils import timezone
+
+from felixresp.tasks.django.framework import base
+from felixresp.tasks.queues import result_key
+
+_TIMES = "enqueued_at", "started_at", "last_attempted_at", "finished_at"
+
+
+def record_key(queue: str, job_id: str) -> str:
+    return f"{result_key(queue, job_id)}:django"
+
+
+def update(result: Any, **changes: object) -> None:
+    """A TaskResult is frozen, and Django's own backends change it this way too."""
+    for name, value in changes.items():
+        object.__setattr__(result, name, value)
+
+
+def new_result(task: Any, job_id: str, args: Any, kwargs: Any) -> Any:
+    return base.TaskResult(
+        task=task,
+        id=job_id,
+        status=base.TaskResultStatus.READY,
+        args=args,
+        kwargs=kwargs,
+        backend=task.backend,
+        errors=[],
+        worker_ids=[],
+        **dict.fromkeys(_TIMES) | {"enqueued_at": timezone.now()},
+    )
+
+
+def dump(result: Any) -> str:
+    task = result.task
+    times = {name: getattr(result, name) for name in _TIMES}
+    times["run_after"] = task.run_after
+    record = {
+        "task": task.module_path,
+        "queue": task.queue_name,
+        "priority": task.priority,
+        "status": result.status,
+        "args": result.args,
+        "kwargs": result.kwargs,
+        "errors": [[e.exception_class_path, e.traceback] for e in result.errors],
+        "worker_ids": result.worker_ids,
+    }
+    return json.dumps(record | {k: at and at.timestamp() for k, at in times.items()})
+
+
+def load(record: dict[str, Any], task: Any, job_id: str) -> Any:
+    task = task.using(
+        queue_name=record["queue"],
+        priority=record["priority"],
+        run_after=_time(record["run_after"]),
+    )
+    result = new_result(task, job_id, record["args"], record["kwargs"])
+    update(
+        result,
+        status=base.TaskResultStatus(record["status"]),
+        errors=[task_error(*error) for error in record["errors"]],
+        worker_ids=record["worker_ids"],
+        **{name: _time(record[name]) for name in _TIMES},
+    )
+    return result
+
+
+def task_error(class_path: str, traceback: str) -> Any:
+    return base.TaskError(exception_class_path=class_path, traceback=traceback)
+
+
+def _time(timestamp: float | None) -> datetime | None:
+    """Naive where the project has USE_TZ off."""
+    if timestamp is None:
+        return None
+    return datetime.fromtimestamp(timestamp, timezone.now().tzinfo and UTC)

@@ -1,0 +1,157 @@
+"""A broker for taskiq: a task that raises is retried, and ends as a dead letter."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncGenerator
+from contextvars import ContextVar
+from functools import partial
+from typing import Any
+
+try:
+    from taskiq import AckableMessage, AsyncBroker, BrokerMessage, TaskiqMiddleware
+    from taskiq.exceptions import NoResultError, TaskRejectedError
+except ModuleNotFoundError as error:
+    _MSG = "the broker needs taskiq: pip install 'felixresp[taskiq]'"
+    raise ImportError(_MSG) from error
+
+from felixresp.tasks.errors import SerializationError, UnknownTask
+from felixresp.tasks.producer import fields_of
+from felixresp.tasks.retries import MAX_ATTEMPTS
+from felixresp.worker.client import POLL_S, Client, ResponseError
+from felixresp.worker.failures import ExceptionTypes, Failure, warn
+
+_GROUP = "taskiq"  # As in taskiq's RedisStreamBroker, whose jobs this one also runs.
+_GROUP_SETTINGS: dict[str, str | int] = {
+    "mode": "lease",
+    "backoff": "exponential 1000 2 3600000 0.2",
+    "max-in-flight": 2**31 - 1,  # Jobs in backoff count as in flight.
+    "claims-follow": "connection",  # taskiq has no hook for a heartbeat.
+}
+_CONNECTIONS_MAX = 2**31
+# taskiq runs and acknowledges a job in one asyncio task of its own.
+_failure: ContextVar[Failure | None] = ContextVar("felixresp.failure", default=None)
+
+
+class FelixrespBroker(AsyncBroker):
+    """``group_settings`` are those of the server, such as ``backoff="fixed 5000"``."""
+
+    def __init__(
+        self,
+        url: str = "redis://localhost:6379",
+        queue_name: str = "taskiq",
+        *,
+        max_attempts: int = MAX_ATTEMPTS,
+        give_up_on: ExceptionTypes = (),
+        **group_settings: str | int,
+    ) -> None:
+        super().__init__()
+        self.queue_name = queue_name
+        self._client = Client(url, _CONNECTIONS_MAX, is_stopping=lambda: False)
+        self._max_attempts = max_attempts
+        self._give_up_on = give_up_on
+        own = {name.replace("_", "-"): value for name, value in group_settings.items()}
+        self._settings = _GROUP_SETTINGS | own | {"max-attempts": max_attempts}
+        self._attempts: dict[str, int] = {}  # By task ID, while a job is here.
+        self.add_middlewares(_NoteFailure(self))
+
+    async def shutdown(self) -> None:
+        await super().shutdown()
+        await self._client.close()
+
+    async def kick(self, message: BrokerMessage) -> None:
+        queue = message.labels.get("queue_name") or self.queue_name
+        once = "IDMP", os.urandom(8).hex(), 1  # A resend adds no second job.
+        fields = "name", message.task_name, "data", message.message
+        while not await self._call("XADD", queue, "NOMKSTREAM", *once, "*", *fields):
+            await self._set_up(queue)
+
+    async def listen(self) -> AsyncGenerator[AckableMessage, None]:
+        await self._set_up(self.queue_name)
+        poll = "XPOLL", self.queue_name, _GROUP, f"taskiq-{os.urandom(8).hex()}"
+        while True:
+            try:
+                jobs = await self._call(*poll, "COUNT", 1, "BLOCK", POLL_S * 1000)
+            except ResponseError as error:
+                if not str(error).startswith("NOGROUP"):
+                    raise
+                await self._set_up(self.queue_name)
+                continue
+            for entry_id, fields, info in jobs or ():
+                data = (
+                    fields_of(fields).get("data", "").encode(errors="surrogateescape")
+                )
+                claim = fields_of(info)
+                if task_id := await self._admit(data, claim):
+                    settle = partial(self._settle, task_id, entry_id, claim["receipt"])
+                    yield AckableMessage(data=data, ack=settle)
+
+    def is_retried(self, task_id: str, failure: Failure) -> bool:
+        is_last = 0 < self._max_attempts <= self._attempts.get(task_id, 0)
+        return not (is_last or self._is_final(failure))
+
+    def _is_final(self, failure: Failure) -> bool:
+        return any(map(failure.is_one_of, (TaskRejectedError, self._give_up_on)))
+
+    async def _admit(self, data: bytes, claim: dict[str, Any]) -> str | None:
+        """Return the task ID, or nack a job that taskiq would drop."""
+        try:
+            message = self.formatter.loads(data)
+            message.parse_labels()
+        except Exception as error:
+            broken = SerializationError(f"taskiq cannot read the field data: {error}")
+            await self._nack(claim["receipt"], "FATAL", Failure(broken))
+            return None
+        if self.find_task(message.task_name) is None:
+            unknown = UnknownTask(f"this worker has no task {message.task_name}")
+            await self._nack(claim["receipt"], "FAIL", Failure(unknown))
+            return None
+        self._attempts[message.task_id] = claim["attempts"]
+        return message.task_id
+
+    async def _settle(self, task_id: str, entry_id: str, receipt: str) -> None:
+        self._attempts.pop(task_id, None)
+        if failure := _failure.get():
+            mode = "FATAL" if self._is_final(failure) else "FAIL"
+            await self._nack(receipt, mode, failure)
+        else:
+            await self._call("XACK", self.queue_name, _GROUP, entry_id)
+
+    async def _nack(self, receipt: str, mode: str, failure: Failure) -> None:
+        warn(
+            "%s %s failed: %s",
+            self.queue_name,
+            receipt.split(":", maxsplit=1)[0],
+            failure.summary,
+        )
+        claim = self.queue_name, _GROUP, mode, "IDS", 1, receipt
+        await self._call("XNACK", *claim, "REASON", failure.reason)
+
+    async def _set_up(self, queue: str) -> None:
+        try:
+            await self._call("XGROUP", "CREATE", queue, _GROUP, 0, "MKSTREAM")
+        except ResponseError as error:
+            if not str(error).startswith("BUSYGROUP"):
+                raise
+        words = [word for pair in self._settings.items() for word in pair]
+        await self._call("XGROUP", "CONFIG", "SET", queue, _GROUP, *words)
+        await self._call("XCFGSET", queue, "RETENTION", "QUEUE")
+
+    async def _call(self, *command: object) -> Any:
+        return await self._client.call(*command, grace_s=POLL_S)
+
+
+class _NoteFailure(TaskiqMiddleware):
+    """Added first, so its on_error() runs last, after any retry middleware."""
+
+    def __init__(self, broker: FelixrespBroker) -> None:
+        super().__init__()
+        self._broker = broker
+
+    def on_error(self, message: Any, result: Any, exception: BaseException) -> None:
+        if isinstance(result.error, NoResultError):  # The job was enqueued anew.
+            return
+        failure = Failure(exception)
+        _failure.set(failure)
+        if self._broker.is_retried(message.task_id, failure):
+            result.error = NoResultError()  # Who waits gets the last attempt's result.

@@ -1,0 +1,57 @@
+"""Settings and tasks of a Django project, with Django's framework or its backport."""
+
+from __future__ import annotations
+
+import os
+from importlib import import_module
+
+import django
+from django.conf import settings
+from django.db import connection
+
+IS_BACKPORT = django.VERSION < (6, 0) or "FELIXRESP_DJANGO_BACKPORT" in os.environ
+BACKEND = "felixresp.tasks.django.backend.FelixrespBackend"
+settings.configure(
+    INSTALLED_APPS=["felixresp.tasks.django", *["django_tasks"] * IS_BACKPORT],
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
+    LOGGING_CONFIG=None,
+    TIME_ZONE=None,  # Or Django sets TZ for all tests in this process.
+    TASKS={
+        "default": {
+            "BACKEND": BACKEND,
+            "QUEUES": ["default", "mail"],
+            "OPTIONS": {
+                "MAX_ATTEMPTS": 3,
+                "QUEUE_SETTINGS": {"mail": {"partitions": 2}},
+            },
+        }
+    },
+)
+django.setup()
+tasks = import_module("django_tasks" if IS_BACKPORT else "django.tasks")
+statuses = []
+
+
+@tasks.task
+def add(a, b=0):
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT %s + %s", (a, b))
+        return cursor.fetchone()
+
+
+@tasks.task(queue_name="mail")
+async def greet(name):
+    return f"hello {name}"
+
+
+@tasks.task(takes_context=True)
+def flaky(context, failures):
+    statuses.append(flaky.get_result(context.task_result.id).status)
+    if context.attempt <= failures:
+        msg = f"attempt {context.attempt}"
+        raise KeyError(msg)
+    return context.attempt
+
+
+def no_task():
+    statuses.append("called")

@@ -1,0 +1,163 @@
+"""The backend for Django's tasks framework."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from django.core.exceptions import ImproperlyConfigured
+
+from felixresp.tasks import TaskTimeout
+from felixresp.tasks.errors import UnknownTask
+from felixresp.tasks.execution import Delivery, Run
+
+from .django_project import add, flaky, greet, no_task, statuses, tasks
+
+
+@pytest.fixture
+def app(server, client):  # noqa: ARG001
+    app = tasks.default_task_backend.app
+    app.url = server.url
+    statuses.clear()
+    yield app
+    app.close()
+
+
+@pytest.fixture
+def sent():
+    """Django's signals, as pairs of a name and a status."""
+    from felixresp.tasks.django.framework import signals  # noqa: PLC0415
+
+    seen, names = [], {}
+    for name in "task_enqueued", "task_started", "task_finished":
+        names[getattr(signals, name)] = name
+
+    def receive(signal, task_result, **_):
+        seen.append((names[signal], task_result.status))
+
+    for signal in names:
+        signal.connect(receive)
+    yield seen
+    for signal in names:
+        signal.disconnect(receive)
+
+
+def test_a_result_follows_its_job(worker, sent):
+    result = add.enqueue(1, b=2)
+    assert add.get_result(result.id) == result
+
+    worker.run_until_empty()
+    result.refresh()
+
+    assert (result.status, result.return_value, result.attempts) == (
+        "SUCCESSFUL",
+        [3],
+        1,
+    )
+    assert result.enqueued_at <= result.started_at <= result.finished_at
+    assert sent == [
+        ("task_enqueued", "READY"),
+        ("task_started", "RUNNING"),
+        ("task_finished", "SUCCESSFUL"),
+    ]
+
+
+def test_an_async_task_is_enqueued_and_read_from_a_loop(worker):
+    result = asyncio.run(greet.aenqueue("ann"))
+    worker.run_until_empty()
+
+    assert asyncio.run(greet.aget_result(result.id)).return_value == "hello ann"
+
+
+def test_priorities_and_run_after_decide_the_order(worker):
+    tomorrow = datetime.now(UTC) + timedelta(days=1)
+    later = add.using(run_after=tomorrow, priority=100, queue_name="mail").enqueue(0)
+    low, high = add.using(priority=-5).enqueue(0), add.using(priority=5).enqueue(0)
+
+    attempts = worker.run_until_empty()
+
+    assert [attempt.id for attempt in attempts] == [high.id, low.id, later.id]
+    assert attempts[-1].after_s > 80_000
+    assert add.get_result(later.id).task == later.task
+
+
+def test_a_failure_is_retried_and_recorded(worker):
+    result = flaky.enqueue(1)
+    worker.run_until_empty()
+    result.refresh()
+
+    assert (result.return_value, statuses) == (2, ["RUNNING", "RUNNING"])
+    (error,) = result.errors
+    assert error.exception_class is KeyError
+    assert error.traceback.startswith("Traceback")
+
+
+def test_the_last_failure_is_a_dead_letter_that_can_be_redriven(app, worker, sent):
+    result = flaky.enqueue(3)
+    worker.run_until_empty()
+    result.refresh()
+    assert (result.status, len(result.errors)) == ("FAILED", 3)
+    assert [name for name, _ in sent].count("task_finished") == 1
+
+    app.server.call("XDLQ", "REDRIVE", "default", "workers", "ALL")
+    worker.run_until_empty()
+    result.refresh()
+
+    assert (result.return_value, statuses) == (4, ["RUNNING"] * 4)
+
+
+def test_a_job_that_was_killed_at_its_timeout_has_failed(app):
+    result = add.enqueue(1)
+    for _ in range(3):
+        (entry,) = app.server.call("XPOLL", "default", "workers", "w", "BLOCK", 20_000)
+        run = Run(app, Delivery.read("default", "default", entry))
+        settlement = run.failed(TaskTimeout("after 1 s"))
+        if settlement.outcome == "retry":
+            app.server.call(*run.nack("FAIL", settlement.failure, delay_s=0))
+    app.server.send(settlement.commands)
+    result.refresh()
+
+    assert (result.status, result.errors[-1].exception_class) == ("FAILED", TaskTimeout)
+
+
+def test_a_finished_jobs_keys_expire_with_its_result(client, worker):
+    greet.enqueue("ann")
+    worker.run_until_empty()
+
+    lives = [client.ttl(key) for key in client.scan_iter(_type="string")]
+    assert len(lives) == 2
+    assert all(0 < seconds <= 3600 for seconds in lives)
+
+
+def test_another_program_can_enqueue_a_task(client, worker):
+    client.xadd("default", {"task": add.module_path, "id": "7", "args": "[2, 3]"})
+    worker.run_until_empty()
+
+    assert add.get_result("7").return_value == [5]
+
+
+@pytest.mark.parametrize("path", [f"{no_task.__module__}.no_task", "no.such", "x"])
+def test_nothing_but_a_task_is_run(client, worker, path):
+    client.xadd("default", {"task": path})
+
+    with pytest.raises(UnknownTask):
+        worker.run_until_empty()
+    assert statuses == []
+
+
+@pytest.mark.usefixtures("app")
+def test_an_unknown_id_is_djangos_error():
+    from felixresp.tasks.django.framework import exceptions  # noqa: PLC0415
+
+    with pytest.raises(exceptions.TaskResultDoesNotExist):
+        add.get_result("nothing")
+
+
+@pytest.mark.parametrize(
+    ("params", "named"),
+    [({"OPTIONS": {"HOST": "a"}}, "HOST"), ({"QUEUES": []}, "QUEUES")],
+)
+def test_a_wrong_setting_is_named(params, named):
+    with pytest.raises(ImproperlyConfigured, match=named):
+        type(add.get_backend())("other", params)
