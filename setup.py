@@ -155,6 +155,7 @@ HOT = {
     ],
     "engine/streams": ["cache", "gaps", "nodes", "stream"],
     "protocol": ["doubles", "encoder", "fast_parser", "parser", "reply"],
+    "router": ["client", "frames", "link", "poller", "router", "routes", "routing"],
     "server": [
         "blocking",
         "group_commit",

@@ -28,6 +28,11 @@ def main(argv: Sequence[str] | None = None) -> int:
         action="store_true",
         help="a second authority in place of felixresp",
     )
+    parser.add_argument(
+        "--router",
+        action="store_true",
+        help="felixresp with two shards, through its router, in database 1",
+    )
     options = parser.parse_args(argv)
     if len(options.url) == 1:
         parser.error("--url is given once: name the servers to compare with it too")
@@ -37,6 +42,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             self_check=options.self_check,
             only=options.only,
             mode=options.mode,
+            through_router=options.router,
             protocols=options.resp or runner.PROTOCOLS,
         )
     except ServerDidNotStart as error:

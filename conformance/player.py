@@ -42,13 +42,20 @@ class Seen:
 class Player:
     """One case on one server; every connection is made for it alone."""
 
-    def __init__(self, host: str, port: int, protocol: int) -> None:
+    def __init__(self, host: str, port: int, protocol: int, db: int = 0) -> None:
         self._address = host, port
         self._protocol = protocol
-        self.observer = Connection(host, port)
+        self._db = db
+        self.observer = self._connect(2)
         self._connections: dict[str, Connection] = {}
         self._ids: dict[str, bytes] = {}
         self._answered_early: set[str] = set()
+
+    def _connect(self, protocol: int) -> Connection:
+        connection = Connection(*self._address, protocol)
+        if self._db:
+            connection.call(b"SELECT", b"%d" % self._db)
+        return connection
 
     def close(self) -> None:
         for connection in (self.observer, *self._connections.values()):
@@ -102,7 +109,7 @@ class Player:
 
     def connection(self, name: str) -> Connection:
         if name not in self._connections:
-            connection = Connection(*self._address, self._protocol)
+            connection = self._connect(self._protocol)
             self._connections[name] = connection
             self._ids[name] = connection.call(b"CLIENT", b"ID").text
         return self._connections[name]
@@ -160,9 +167,9 @@ def _lock_script(name: str) -> bytes:
     return text.encode()
 
 
-def play(case: Case, host: str, port: int, protocol: int) -> list[Seen]:
+def play(case: Case, host: str, port: int, protocol: int, db: int = 0) -> list[Seen]:
     try:
-        player = Player(host, port, protocol)
+        player = Player(host, port, protocol, db)
     except (OSError, ConnectionClosed, NoReply):
         return [_note(CLOSED)] * len(case.steps)
     try:

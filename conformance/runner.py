@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 
-from . import divergences, script, servers
+from . import divergences, routed, script, servers
 from .divergences import Divergence, Kind
 from .player import Seen, play
 from .script import Case, Step
@@ -93,7 +93,7 @@ class Report:
             yield "  ".join(cell.ljust(width) for cell, width in cells).rstrip()
 
 
-def compare(
+def compare(  # noqa: PLR0913
     subjects: Sequence[Target],
     references: Sequence[Target],
     *,
@@ -101,12 +101,13 @@ def compare(
     declared: Sequence[Divergence],
     protocols: Sequence[int] = PROTOCOLS,
     own_errors: bool = False,
+    db: int = 0,
 ) -> Report:
     """Every subject beside every reference; with ``own_errors`` the subjects must
     also give those errors that the cases say are felixresp's."""
     report = Report()
     for protocol in protocols:
-        play_all = partial(_play_all, cases, protocol)
+        play_all = partial(_play_all, cases, protocol, db)
         with ThreadPoolExecutor() as pool:  # A case waits for most of its time.
             answers = pool.map(play_all, subjects)
             wanted = list(pool.map(play_all, references))
@@ -123,8 +124,10 @@ def compare(
     return report
 
 
-def _play_all(cases: Sequence[Case], protocol: int, target: Target) -> list[list[Seen]]:
-    return [play(case, target.host, target.port, protocol) for case in cases]
+def _play_all(
+    cases: Sequence[Case], protocol: int, db: int, target: Target
+) -> list[list[Seen]]:
+    return [play(case, target.host, target.port, protocol, db) for case in cases]
 
 
 def _compare(
@@ -197,12 +200,13 @@ def report_to(report: Report, declared: Sequence[Divergence], print_: Print) -> 
     return report.ok
 
 
-def run(
+def run(  # noqa: PLR0913
     *,
     urls: Sequence[str] = (),
     self_check: bool = False,
     only: str = "",
     mode: str = servers.LEASE,
+    through_router: bool = False,
     protocols: Sequence[int] = PROTOCOLS,
     print_: Print = print,
 ) -> bool:
@@ -210,9 +214,14 @@ def run(
 
     ``self_check`` puts a second authority in felixresp's place; ``only`` keeps the
     cases whose name contains it. ``mode`` is that of felixresp's groups.
+    ``through_router`` plays them in a database that lies whole on one of two shards.
     """
     declared = divergences.load(mode=mode)
     cases = [case for case in script.load() if only in case.name]
+    if through_router:
+        playable = list(filter(routed.is_playable, cases))
+        print_(f"left out: {len(cases) - len(playable)} cases that shards refuse")
+        cases = playable
     with ExitStack() as stack:
         if urls:
             references = [servers.target_of_url(urls[0])]
@@ -222,6 +231,8 @@ def run(
             if not references:
                 return False
             subject = _second_authority() if self_check else servers.felixresp(mode)
+            if through_router:
+                subject = servers.felixresp(mode, flags=servers.shard_flags())
             subjects = [stack.enter_context(subject)]
         report = compare(
             subjects,
@@ -230,8 +241,9 @@ def run(
             declared=declared,
             protocols=protocols,
             own_errors=mode == servers.LEASE and not (urls or self_check),
+            db=routed.DATABASE if through_router else 0,
         )
-    whole = not (only or urls or self_check)
+    whole = not (only or urls or self_check or through_router)
     unused_are_told = declared if whole else []
     return report_to(report, unused_are_told, print_)
 

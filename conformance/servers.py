@@ -177,6 +177,14 @@ def _answers(process: subprocess.Popen[bytes], port: int) -> bool:
     return False
 
 
+def shard_flags() -> list[str]:
+    """Two shards, which need two ports in a row, and one router."""
+    while True:
+        port = _free_port()
+        with suppress(OSError), socket.create_server(("127.0.0.1", port + 1)):
+            return ["--shards", "2", "--routers", "1", "--redirect-port", str(port)]
+
+
 def _free_port() -> int:
     """Below the ephemeral ports, which any outgoing connection may take meanwhile."""
     while True:

@@ -33,6 +33,7 @@ ASYNC_ROOMS = (
     "server",
     "web",
     "app.py",
+    "router/",
     "shards/",
     "cli/offline_store.py",
     "worker/",

@@ -111,6 +111,7 @@ def apply(effect: Effect, server: Server, connection: Connection) -> None:
         case After():
             pass  # Already run by reply_after().
         case Close():
+            connection.dismiss()
             connection.end()
         case HangUp():
             connection.kill()
@@ -138,6 +139,8 @@ def apply(effect: Effect, server: Server, connection: Connection) -> None:
 def _kill(effect: Kill, server: Server, killer: Connection) -> None:
     wanted = frozenset(effect.client_ids)
     for connection in server.connections():
+        if connection.id in wanted:
+            connection.dismiss()
         if connection is killer and killer.id in wanted:
             connection.end()
         elif connection.id in wanted:

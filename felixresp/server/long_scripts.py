@@ -22,7 +22,9 @@ from felixresp.engine.due import NEVER
 from felixresp.log import log_line
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Error, Reply
+from felixresp.protocol.router_link import ADOPT, REPORT
 from felixresp.server.effects import Pause, begin_pause
+from felixresp.server.net import routed
 from felixresp.storage.shared import SharedStore
 from felixresp.system.systemd import notify_alive
 
@@ -41,6 +43,11 @@ _SERVED: Final = (
     b"function|kill",
     b"function|stats",
 )
+
+
+def _is_harmless_order(connection: Connection, request: list[bytes]) -> bool:
+    """Whether a router needs this to get SCRIPT KILL through on a new link."""
+    return request[0] == connection.router_mark and request[1] in (ADOPT, REPORT)
 
 
 class LongScripts:
@@ -67,6 +74,10 @@ class LongScripts:
         """Answer requests up to the first that has to wait for the script's end."""
         for _ in range(_REQUESTS_MAX):
             request = connection.request_out_of_turn()
+            if request is not None and _is_harmless_order(connection, request):
+                line = routed.obey(self._server, connection, connection.requests.pop())
+                connection.transport.write(line)
+                continue
             reply = None if request is None else self._reply(connection, request, busy)
             if reply is None:
                 return

@@ -1,7 +1,8 @@
 """Keep a sent pop in transit a little longer, until its receiver sends something.
 
 Celery saves a popped job with a second request, and drops the job if that fails.
-Without the grace, a crash between the two would lose it.
+Without the grace, a crash between the two would lose it. A pop that went to a router
+is held until the router confirms it: the router gives the grace.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ class PopGrace:
         self._clear = clear
         self._young: dict[object, list[Parcel]] = {}
         self._old: dict[object, list[Parcel]] = {}
+        self._held: dict[object, list[Parcel]] = {}
         self._is_timed = False
 
     def begin(self, receiver: object, parcels: list[Parcel]) -> None:
@@ -37,7 +39,17 @@ class PopGrace:
             self._is_timed = True
             self._loop.call_later(_STEP_S, self._age)
 
+    def hold(self, receiver: object, parcels: list[Parcel]) -> None:
+        """Begin a grace without a time limit."""
+        self._held.setdefault(receiver, []).extend(parcels)
+
+    def take_back(self, receiver: object) -> list[Parcel]:
+        """Return the held parcels, which stay in transit."""
+        return self._held.pop(receiver, [])
+
     def end(self, receiver: object) -> None:
+        if self._held and (parcels := self._held.pop(receiver, None)):
+            self._clear(parcels)
         if self._old and (parcels := self._old.pop(receiver, None)):
             self._clear(parcels)
         if parcels := self._young.pop(receiver, None):
@@ -45,11 +57,11 @@ class PopGrace:
 
     def end_all(self) -> None:
         """Before the data is loaded again, which would put the pops back."""
-        for receiver in [*self._old, *self._young]:
+        for receiver in [*self._old, *self._young, *self._held]:
             self.end(receiver)
 
     def forget_all(self) -> None:
-        self._young, self._old = {}, {}
+        self._young, self._old, self._held = {}, {}, {}
 
     def _age(self) -> None:
         over, self._old, self._young = self._old, self._young, {}

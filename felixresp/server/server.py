@@ -34,7 +34,7 @@ from felixresp.commands.context import (
 from felixresp.commands.dispatch import dispatch
 from felixresp.commands.error_texts import STORE_AWAY, UNBLOCKED
 from felixresp.commands.fast_path import check_slots_in_fast_paths
-from felixresp.commands.operations.statistics import Statistics, is_done
+from felixresp.commands.operations.statistics import Calls, Statistics, is_done
 from felixresp.commands.ports import PortKind, port_in
 from felixresp.commands.scripts.scripting import Scripting
 from felixresp.commands.table import COMMANDS
@@ -60,7 +60,7 @@ from felixresp.server.info.traffic import Traffic
 from felixresp.server.info.usage import Usage
 from felixresp.server.long_scripts import LongScripts
 from felixresp.server.memory_watch import watch_memory
-from felixresp.server.net import client_info
+from felixresp.server.net import client_info, routed
 from felixresp.server.net.connection import Connection
 from felixresp.server.net.event_loop import Listener
 from felixresp.server.net.slow_clients import OutputLimits
@@ -203,6 +203,14 @@ class Server:
         self._client_id += 1
         return self._client_id
 
+    def renumber(self, connection: Connection, client_id: int) -> None:
+        """Give a router's link the ID of its client, in place of an earlier link."""
+        if (earlier := self._connections.get(client_id)) is not None:
+            earlier.kill()
+        if client_id not in self._connections:
+            self._connections[client_id] = self._connections.pop(connection.id)
+            connection.id = client_id
+
     def accept(self, connection: Connection, descriptor: int) -> bool:
         connected = len(self._connections)
         if connected >= self.settings.maxclients or not has_spare_fds(descriptor):
@@ -238,6 +246,8 @@ class Server:
             keyspace.watches.unwatch(db, key)
         connection.watched.clear()
         now_ms = self.clock.now_ms()
+        if self._stopping:  # A router still passes on the pops that it has got.
+            connection.output.end_pop_grace()
         keyspace.return_claims(connection.drop(), now_ms)
         if not self._stopping:  # Workers keep their claims across a restart.
             keyspace.detach(connection.id, now_ms)
@@ -371,7 +381,7 @@ class Server:
             )
             self.unblocker.serve()
 
-    def execute(
+    def execute(  # noqa: PLR0912
         self, connection: Connection, request: list[bytes], began_ns: int
     ) -> int:
         """Run one request. ``began_ns`` is the current time, or 0 to read the clock.
@@ -379,7 +389,9 @@ class Server:
         Returns the start time for the next command, or 0 if more work than a short
         reply followed this command, so that the clock must be read again.
         """
-        calls = self._calls.get(request[0]) or self.statistics.find(request)
+        calls = self._calls.get(request[0]) or self._find_calls(connection, request)
+        if calls is None:
+            return 0
         connection.last_calls = calls
         ctx = connection.context
         lines = pushes.feed(self.monitors, ctx, request) if self.monitors else ()
@@ -435,6 +447,14 @@ class Server:
             self.read_clocks()
             next_ns = 0
         return next_ns
+
+    def _find_calls(self, connection: Connection, request: list[bytes]) -> Calls | None:
+        """None for a router's own request, which is run here, off the hot path."""
+        if request[0] != connection.router_mark:
+            return self.statistics.find(request)
+        if line := routed.obey(self, connection, request):
+            connection.output.put(line)
+        return None
 
     def _handle_answer(
         self,

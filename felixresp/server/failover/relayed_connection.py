@@ -1,4 +1,4 @@
-"""The primary's side of a connection that a standby may be proxying.
+"""The primary's side of a connection that a standby or a router may be proxying.
 
 A proxied connection starts with a preamble line that identifies the client. The line
 carries a secret known only to servers that share the store.
@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from felixresp.commands.ports import PortKind
+from felixresp.protocol.router_link import ROUTER, WAKE
+from felixresp.server.net import routed
 from felixresp.server.net.connection import Connection
 
 if TYPE_CHECKING:
@@ -25,21 +27,21 @@ def make_preamble(
     """The preamble for the client at ``address``. ``port_kind`` and ``here`` describe
     where it connected to the standby; ``node`` is the standby's ID."""
     fields = address, port_kind.value.encode(), here, node.encode()
-    return _mark(secret) + b" ".join(fields) + b"\r\n"
+    return make_mark(secret) + b" ".join(fields) + b"\r\n"
 
 
 def has_preamble(data: bytes) -> bool:
     return data.startswith(_MARK)
 
 
-def _mark(secret: str) -> bytes:
+def make_mark(secret: str) -> bytes:
     return _MARK + secret.encode() + b" "
 
 
 class RelayedConnection(Connection):
     def __init__(self, server: Server, secret: str) -> None:
         super().__init__(server)
-        self._mark = _mark(secret)
+        self._mark = make_mark(secret)
         # Input buffered until the client is identified.
         self._first: bytes | None = b""
 
@@ -51,7 +53,11 @@ class RelayedConnection(Connection):
                 if not end and len(data) < _LINE_BYTES_MAX:
                     self._first = data
                     return
-                self._apply_preamble(*line[len(self._mark) :].split(b" "))
+                words = line[len(self._mark) :].split(b" ")
+                if words[1] == ROUTER:  # It sends nothing before it is greeted.
+                    self._become_link(words[0], words[2], words[3])
+                    return
+                self._apply_preamble(*words)
                 self.output.put(GREETING)
                 self.output.flush()
                 data = rest
@@ -60,6 +66,40 @@ class RelayedConnection(Connection):
             if not data:
                 return
         super().data_received(data, began_ns)
+        if self.waiter is not None and self.router_mark is not None:
+            self._wake_if_told()
+
+    def take_turn(self) -> None:
+        super().take_turn()
+        if self.waiter is not None and self.router_mark is not None:
+            self._wake_if_told()
+
+    def _wake_if_told(self) -> None:
+        """End the wait if the router's next request says so."""
+        while not self.requests and self.busy and not self.parser.error:
+            self._parse()
+        if self.requests and self.requests[-1] == [self.router_mark, WAKE]:
+            self._server.unblock(self.id, error=False)
+
+    def _become_link(self, address: bytes, here: bytes, expected: bytes) -> None:
+        """Serve a router's client, if this shard has the slots that the router expects.
+        ``expected`` has the client's ID too, or 0 for a feed."""
+        server, shard = self._server, self._server.shard
+        client_id, _, slots = expected.partition(b":")
+        if shard is None or slots != b"%d-%d" % (shard.first_slot, shard.last_slot):
+            self.kill()
+            return
+        self._first = None
+        self.address, self.local_address = address, here
+        self.port_kind = PortKind.PLAIN
+        self.choose_path()
+        self.enforce_protected_mode()
+        if not self.closing:
+            if int(client_id):
+                server.renumber(self, int(client_id))
+            self.router_mark, self.output.to_router = self._mark, True
+            # It reveals no data, so it need not wait for a commit.
+            self.transport.write(routed.report(server, self))
 
     def enforce_protected_mode(self) -> None:
         """Enforce protected-mode only once the real client address is known."""

@@ -24,6 +24,7 @@ from felixresp.log import log_exception, log_line
 from felixresp.protocol.encoder import LARGE_BULK_BYTES, encode_parts, encode_short
 from felixresp.protocol.parser import Parser, ProtocolError
 from felixresp.protocol.reply import Error, Replies, Reply
+from felixresp.protocol.router_link import DISMISSED
 from felixresp.server.net.client_info import endpoints_of
 from felixresp.server.net.output import Output, Transport
 from felixresp.server.net.slow_clients import UNCOUNTED_BYTES
@@ -74,6 +75,7 @@ class Connection(Client):
         self.closing = False
         self.scheduled = False  # In the server's ready queue.
         self.monitoring = False
+        self.router_mark: bytes | None = None  # Names a router's own requests.
         self.waiter: Waiter | None = None  # Set while a request is blocked.
         self.last_waiter: Waiter | None = None
         self.wait_deadline_ms = NEVER  # When to check whether the wait timed out.
@@ -103,7 +105,7 @@ class Connection(Client):
         self.choose_path()
         sock = transport.get_extra_info("socket")
         if port and server.settings.tcp_keepalive:  # A Unix socket has no port.
-            _keep_alive(sock, server.settings.tcp_keepalive)
+            keep_alive(sock, server.settings.tcp_keepalive)
         if not server.accept(self, sock.fileno()):
             self.output.put(TOO_MANY_CLIENTS)
             self.end()
@@ -371,7 +373,8 @@ class Connection(Client):
         if parser.error:
             self._close_on_protocol_error(parser.error)
             return
-        parser.trusted = not self.unauthenticated
+        # A router has applied the limits for unauthenticated clients.
+        parser.trusted = self.router_mark is not None or not self.unauthenticated
         data = b""
         if not parser.more:
             data = self._next_chunk()
@@ -514,6 +517,13 @@ class Connection(Client):
         """Turn off the fast path: new input may have to wait or to authenticate."""
         self._idle = False
 
+    def dismiss(self) -> None:
+        """Before a close that is meant for the client: make its router, if it has one,
+        close the client's other links too."""
+        if self.router_mark is not None and not self.closing:
+            self.output.put(DISMISSED)
+            self.output.flush()
+
     def kill(self) -> None:
         """Close now, and drop the queued output."""
         self._server.forget(self)
@@ -535,7 +545,7 @@ def _do_nothing() -> None:
     pass
 
 
-def _keep_alive(sock: socket.socket, seconds: int) -> None:
+def keep_alive(sock: socket.socket, seconds: int) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (
         ("TCP_KEEPIDLE", seconds),

@@ -15,7 +15,7 @@ import selectors
 from collections.abc import Callable, Sequence
 from contextvars import Context
 from socket import socket
-from typing import TYPE_CHECKING, TypeVarTuple, cast
+from typing import TYPE_CHECKING, Protocol, TypeVarTuple, cast
 
 from felixresp.clock import seconds
 from felixresp.config import Settings
@@ -29,6 +29,14 @@ if TYPE_CHECKING:
 
 
 _Args = TypeVarTuple("_Args")
+
+
+class Turns(Protocol):
+    """An epoll loop: the server's, or a router's. See Sockets."""
+
+    wakeup_requested: bool
+
+    def run_turns(self, timeout_s: float | None) -> bool: ...
 
 
 class Loop(asyncio.SelectorEventLoop):
@@ -63,7 +71,7 @@ class Loop(asyncio.SelectorEventLoop):
 class Selector(selectors.DefaultSelector):
     """asyncio's selector. Once ``sockets`` is set, it runs turns while waiting."""
 
-    sockets: Sockets | None = None
+    sockets: Turns | None = None
 
     def request_wakeup(self) -> None:
         """Make the epoll loop return: asyncio has a new callback or timer."""

@@ -124,6 +124,7 @@ class Output:
         "in_pop_grace",
         "on_drained",
         "queued_bytes",
+        "to_router",
     )
 
     def __init__(
@@ -147,6 +148,7 @@ class Output:
         self._queue: deque[Held] | None = None
         self._sending: list[Sending] | None = None
         self.in_pop_grace = False  # Pops were sent since the client's last input.
+        self.to_router = False  # Pops stay in transit until the next input.
         self._paused = False
         self.draining = False  # Set while flushing output that was queued earlier.
         self._yielded = False  # A long flush is letting other clients run.
@@ -267,6 +269,8 @@ class Output:
             self._transport.abort()
 
     def end_pop_grace(self) -> None:
+        if self.to_router:  # The router may have the reply before _check_sent() runs.
+            self._clear_sent()
         self.in_pop_grace = False
         self._committer.pop_grace.end(self)
 
@@ -274,8 +278,8 @@ class Output:
         """Discard all output; return the deliveries that were never sent."""
         self._move_to_queue()
         self._clear_sent()
+        claims: list[HandOut | Parcel] = [*self._committer.pop_grace.take_back(self)]
         self.end_pop_grace()
-        claims: list[HandOut | Parcel] = []
         for sending in self._sending or ():
             claims += sending.parcels
         self._sending = None
@@ -383,6 +387,7 @@ class Output:
         if self._sending is None:
             self._sending = []
         self._sending.append(sending)  # First, as the write may drop the client.
+        self.in_pop_grace = self.in_pop_grace or self.to_router
         transport.write(data)
         if not transport.is_closing():
             sending.end_bytes = transport.sent_bytes() + self.unread_bytes
@@ -399,7 +404,10 @@ class Output:
             if queue[0].end_bytes > self._transport.sent_bytes():
                 return
             self.in_pop_grace = True
-            self._committer.pop_grace.begin(self, queue.pop(0).parcels)
+            if self.to_router:
+                self._committer.pop_grace.hold(self, queue.pop(0).parcels)
+            else:
+                self._committer.pop_grace.begin(self, queue.pop(0).parcels)
             if not queue:
                 self._sending = None
 

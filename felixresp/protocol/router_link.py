@@ -1,0 +1,77 @@
+"""What a router and a shard say to each other on a link, besides requests and replies.
+
+A link serves one client. The router's own requests are named by the preamble's mark,
+which holds the secret, so no client can send one. The shard's own lines begin with a
+null byte, as no reply does.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Final, NamedTuple
+
+ROUTER: Final = b"router"  # The port kind in a link's preamble.
+
+REPORT: Final = b"report"  # Answered by a Report, after all earlier replies.
+ADOPT: Final = b"adopt"  # Take over a Session. No reply.
+REFUSE: Final = b"refuse"  # Reply with this error, as if a request had been refused.
+DISCARD: Final = b"discard"  # End MULTI. No reply.
+RESUME: Final = b"resume"  # Begin MULTI, and skip this many replies. No reply.
+WAKE: Final = b"wake"  # End the preceding request's wait, as at its timeout. No reply.
+
+# Any input tells the shard that its last pop has reached the client. This has no other
+# meaning: it is an empty request.
+CONFIRM: Final = b"\r\n"
+DISMISSED: Final = b"\0\r\n"  # The client is to be disconnected, not just this link.
+
+
+class Session(NamedTuple):
+    """What a client has on all its links. Bytes are carried as Latin-1 text."""
+
+    db: int = 0
+    resp: int = 2
+    replies_to_skip: int = 0
+    user: str | None = None  # None until it has one.
+    gave_password: bool = False
+    name: str = ""
+    lib_name: str = ""
+    lib_version: str = ""
+    no_evict: bool = False
+    no_touch: bool = False
+
+    def encode(self) -> bytes:
+        return json.dumps(self).encode()
+
+
+class Report(NamedTuple):
+    """The state of one link at its shard. It is also the reply to the preamble."""
+
+    session: Session = Session()
+    signed_in: bool = False
+    in_multi: bool = False
+    watches: bool = False
+    subscribes: bool = False  # To channels or patterns.
+    subscribes_by_slot: bool = False
+    tracks: bool = False
+    monitors: bool = False
+    limits: tuple[int, ...] = ()  # The values of LIMITS.
+
+    def encode(self) -> bytes:
+        return b"\0%b\r\n" % json.dumps(self).encode()
+
+
+# Settings that routers enforce too, and that CONFIG SET may have changed.
+LIMITS: Final = (
+    "proto_max_bulk_len",
+    "client_query_buffer_limit",
+    "client_output_buffer_bytes",
+)
+
+
+def decode_session(text: bytes) -> Session:
+    return Session(*json.loads(text))
+
+
+def decode_report(line: bytes) -> Report:
+    session, *rest = json.loads(line[1:])
+    return Report(Session(*session), *rest)

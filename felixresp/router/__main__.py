@@ -1,0 +1,51 @@
+"""A router's process, which the supervisor starts."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import signal
+import sys
+
+from felixresp.log import reopen_log
+from felixresp.router.router import Router
+from felixresp.server.net.event_loop import Loop
+from felixresp.server.tls.certificates import Certificates
+from felixresp.shards.child import Child
+from felixresp.system.file_limit import raise_file_limit
+from felixresp.system.systemd import notify_ready, ping_watchdog
+from felixresp.system.time_slice import shorten_slices
+
+_FILES_PER_CLIENT = 65  # Its socket, and a link to each of the most shards.
+
+
+async def _serve(child: Child) -> None:
+    loop, settings = asyncio.get_running_loop(), child.settings
+    assert isinstance(loop, Loop)
+    shorten_slices()
+    ping_watchdog(loop)
+    raise_file_limit(settings.maxclients * _FILES_PER_CLIENT)
+    certificates = Certificates(settings) if settings.tls_port else None
+    router = Router(loop, settings, child.secret, child.map, certificates)
+    child.follow(router.follow)
+
+    def reload() -> None:
+        reopen_log()
+        if certificates is not None:
+            certificates.reload(settings)
+
+    stopped = asyncio.Event()
+    loop.add_signal_handler(signal.SIGHUP, reload)
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stopped.set)
+    gc.freeze()
+    router.listen(child.listeners)
+    notify_ready("routing")
+    await stopped.wait()
+    await router.stop()
+
+
+if __name__ == "__main__":
+    _child = Child(f"router {sys.argv[1]}")
+    with asyncio.Runner(loop_factory=Loop) as _runner:
+        _runner.run(_serve(_child))

@@ -1,0 +1,393 @@
+"""A router's client: its input, its links, and backpressure in both directions.
+
+Requests for one shard are pipelined. Before one goes to another shard, all replies
+must have come, so a crash leaves a prefix of what the client sent. No request is ever
+sent twice: if a link breaks under one, the client is closed.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from felixresp.config import MiB
+from felixresp.protocol.parser import Parser
+from felixresp.protocol.router_link import Report, Session
+from felixresp.router.link import Link
+from felixresp.router.operation import Operation
+from felixresp.router.poller import Peer
+from felixresp.router.routing import Routing
+from felixresp.router.running import Running
+
+if TYPE_CHECKING:
+    from felixresp.router.router import Router
+
+_CHUNK_BYTES: Final = 16 * 1024  # Of small requests, for one turn.
+_LARGE_CHUNK_BYTES: Final = 256 * 1024
+_BACKLOG_BYTES_MAX: Final = MiB
+_UNSENT_BYTES_MAX: Final = 64 * 1024
+
+
+class Client(Peer):
+    def __init__(self, router: Router, id_: int, address: bytes, here: bytes) -> None:
+        super().__init__(router.poller, _CHUNK_BYTES)
+        self.router = router
+        self.id = id_
+        self.address = address
+        self.local_address = here
+        self.session = Session()
+        self.signed_in = False
+        self.links: dict[int, Link] = {}  # By shard; feeds have negative keys.
+        self.notes: dict[str, object] = {}
+        self.active: Link | None = None  # It got the last request.
+        self.speaker: Link | None = None  # It is in the middle of a frame.
+        self.popping: Link | None = None  # The reply of its blocking pop has not left.
+        self.requests: list[list[bytes]] = []  # In reverse order.
+        self._parser = Parser(router.settings, trusted=False)
+        self._backlog: deque[bytes] = deque()  # Input that is not parsed yet.
+        self._backlog_bytes = 0
+        self._routing = Routing(self)
+        self._running: Running | None = None
+        self._greeted = False
+        self._scheduled = False
+        self._links_paused = False
+        self._ending = False
+
+    # --- events
+
+    def on_data(self, data: bytes) -> None:
+        if self._ending:
+            return
+        if self._greeted and not self._has_input():
+            self._parse(data)
+        else:
+            self._backlog.append(data)
+            self._backlog_bytes += len(data)
+        self.advance()
+
+    def on_change(self) -> None:
+        self.advance()
+
+    def on_lost(self) -> None:
+        self.close()
+
+    def on_bug(self) -> None:
+        self.close()
+
+    def again(self) -> bool:
+        """Go on after the other clients' turns. Returns False, as the request waits."""
+        if not self._scheduled:
+            self._scheduled = True
+            self.router.loop.call_soon(self._take_turn)
+        return False
+
+    def _take_turn(self) -> None:
+        self._scheduled = False
+        try:
+            self.advance()
+        except Exception:
+            self.close()
+            raise
+
+    def advance(self) -> None:
+        """Do whatever has become possible."""
+        if self.closed:
+            return
+        if self.popping is not None:
+            self._settle_pop()
+        running = self._running
+        if running is not None and not self._ending and running.step():
+            self._running = None
+            self._routing.refresh()
+        active = self.active
+        if active is not None and active.transparent:
+            while self._backlog and active.unsent_bytes <= _UNSENT_BYTES_MAX:
+                active.write(self._next_chunk())
+        elif self._greeted and not self._ending:
+            self._dispatch()
+        if self.hung_up and not self._ending:
+            self._follow_hang_up()
+        if self._ending and not self.unsent_bytes:
+            self.close()
+        else:
+            self._apply_backpressure()
+
+    # --- requests
+
+    def _has_input(self) -> bool:
+        parser = self._parser
+        return (
+            len(self.requests) > 0
+            or self._backlog_bytes > 0
+            or parser.more
+            or parser.error is not None
+        )
+
+    def _next_chunk(self) -> bytes:
+        data = self._backlog.popleft()
+        self._backlog_bytes -= len(data)
+        return data
+
+    def _parse(self, data: bytes) -> None:
+        parser = self._parser
+        parser.trusted = self.signed_in
+        self.requests = parser.feed(data)
+        self.requests.reverse()
+        is_large = parser.missing_bytes >= _LARGE_CHUNK_BYTES
+        self.read_bytes = _LARGE_CHUNK_BYTES if is_large else _CHUNK_BYTES
+
+    def _dispatch(self) -> None:
+        """Send requests until one has to wait, of one chunk of input at most."""
+        parsed = len(self.requests) > 0
+        while self._has_input() and self._may_send():
+            if self.requests:
+                if not self._routing.dispatch(self.requests[-1]) or self.closed:
+                    break
+                self.requests.pop()
+            elif (error := self._parser.error) is not None:
+                if self._is_drained() and self.speaker is None:
+                    self.end(b"-%b\r\n" % _one_line(error.text) if error.text else b"")
+                break
+            elif parsed:
+                self.again()
+                break
+            else:
+                self._parse(b"" if self._parser.more else self._next_chunk())
+                parsed = True
+        if self.active is not None:
+            self.active.flush()
+
+    def _may_send(self) -> bool:
+        active = self.active
+        if active is not None and (
+            active.report_due or active.unsent_bytes > _UNSENT_BYTES_MAX
+        ):
+            return False
+        return (
+            self.popping is None
+            and self._running is None
+            and (not self.unsent_bytes or self.unsent_bytes <= self._unsent_bytes_max())
+        )
+
+    def _is_drained(self) -> bool:
+        """Whether all replies have come. Without replies, a report is asked for."""
+        active = self.active
+        if active is not None and active.unreported:
+            active.ask_for_report()
+        return active is None or not active.busy
+
+    def turn_to(self, shard: int) -> Link | None:
+        """The link for the next request; None if the request has to wait."""
+        link = self.active
+        if link is None or link.shard != shard or not link.ready:
+            link = self.link_to(shard)
+            if not (self._is_drained() and link.ready):
+                return None
+            self.active = link
+        if link.may_block and not link.busy:
+            link.may_block = False
+        return link
+
+    def current_shard(self) -> int:
+        """A shard that needs no new link and no wait."""
+        if self.active is not None:
+            return self.active.shard
+        return next(link.shard for link in self.links.values() if link.ready)
+
+    def subscriber_shard(self) -> int:
+        """Where its channels and patterns are, which SELECT does not change."""
+        for link in self.links.values():
+            if link.report.subscribes:
+                return link.shard
+        return self.router.shards.of_db(self.session.db)
+
+    def start(self, running: Running, operation: Operation) -> bool:
+        if not self._is_drained():
+            return False
+        running.begin(operation)
+        if running.step():
+            self._routing.refresh()
+        else:
+            self._running = running
+        return True
+
+    # --- links
+
+    def link_to(self, shard: int) -> Link:
+        link = self.links.get(shard)
+        if link is None:
+            link = self.links[shard] = Link(self, shard)
+            self.router.connect(link)
+        return link
+
+    def open_feed(self, shard: int, on_message: Callable[[bytes], bytes]) -> Link:
+        link = Link(self, shard)
+        link.key, link.on_message, link.used = ~shard, on_message, True
+        self.links[link.key] = link
+        self.router.connect(link)
+        return link
+
+    def greet(self, link: Link, report: Report | None) -> None:
+        """A link is ready. Without a report, it is a transparent one."""
+        link.ready = True
+        if report is None:
+            link.transparent, self.active = True, link
+            if self._greeted:
+                self.close()
+        elif self._greeted:
+            self.router.take_limits(report)
+            link.session = report.session
+            link.adopt(self.session)
+            link.flush()
+        else:
+            self._greeted = True
+            self.take_report(link, report)
+        link.set_reading(not self._links_paused)
+        self.advance()
+
+    def take_report(self, link: Link, report: Report) -> None:
+        link.report, link.session = report, report.session
+        self.signed_in = report.signed_in
+        self.router.take_limits(report)
+        self.session = report.session
+        self._routing.follow(link)
+        self.share(report.session)
+
+    def share(self, session: Session) -> None:
+        """Make this the session on all links. None has a request under way."""
+        self.session = session
+        for link in self.links.values():
+            if link.ready:
+                link.adopt(session)
+                link.flush()
+
+    def drop(self, link: Link, refusal: bytes = b"") -> None:
+        """Close a link, but not the client, unless that is owed the rest of a frame."""
+        if self.speaker is link or link.deferred:
+            self.end()
+        del self.links[link.key]
+        link.close(refusal)
+        if self.active is link:
+            self.active = None
+
+    def reroute(self, link: Link) -> None:
+        """The shard was split before its link was ready."""
+        if link.report_due:  # An operation waits for it.
+            self.end()
+        self.drop(link)
+        if not self.links:
+            self.link_to(link.shard)
+        self.advance()
+
+    def lose(self, link: Link, refusal: bytes = b"") -> None:
+        """A link broke, or could not be opened.
+
+        A client keeps at least one link, so that CLIENT KILL and ACL DELUSER reach it.
+        """
+        held = not link.ready and not link.calls  # A request waited for it.
+        needed = link.busy or link.has_state or link is self._routing.transaction
+        self.drop(link, refusal)
+        if held or needed or not any(other.ready for other in self.links.values()):
+            self.end(refusal if self._is_drained() and self.speaker is None else b"")
+        self.advance()
+
+    # --- replies
+
+    def pass_on(self, link: Link, data: bytes, in_frame: bool) -> None:
+        """Send a link's output. ``in_frame``: it ends in the middle of a frame."""
+        if self._ending:
+            return
+        if self.speaker is not None and self.speaker is not link:
+            link.deferred += data
+            link.set_reading(False)
+            return
+        self.write(data)
+        was_speaker = self.speaker is not None
+        self.speaker = link if in_frame else None
+        if was_speaker:
+            for other in self.links.values():
+                if other.deferred and self.speaker is None:
+                    self.write(other.deferred)
+                    other.deferred = b""
+                    other.set_reading(not self._links_paused)
+                    self.speaker = other if other.in_frame else None
+
+    def _settle_pop(self) -> None:
+        """Begin a pop's grace once the socket has its reply. Until then nothing more is
+        sent to the shard, which takes any input for a confirmation."""
+        link = self.popping
+        if link is not None and not self.unsent_bytes and not link.busy:
+            self.popping = None
+            self.router.begin_grace(link)
+
+    def _unsent_bytes_max(self) -> int:
+        """A client may send a whole pipeline before it reads. Otherwise its output can
+        wait at the shards, whose limits then apply."""
+        if self.signed_in and self._has_input():
+            return self.router.settings.client_output_buffer_bytes
+        return _UNSENT_BYTES_MAX
+
+    def _apply_backpressure(self) -> None:
+        backlog_bytes_max = _BACKLOG_BYTES_MAX if self.signed_in else _CHUNK_BYTES
+        self.set_reading(self._backlog_bytes <= backlog_bytes_max)
+        paused = self._ending or (
+            self.unsent_bytes > 0 and self.unsent_bytes > self._unsent_bytes_max()
+        )
+        if paused != self._links_paused:
+            self._links_paused = paused
+            for link in self.links.values():
+                link.set_reading(not (paused or link.deferred))
+
+    # --- its end
+
+    def _follow_hang_up(self) -> None:
+        """As at a shard's port: a client that waits is dropped, so that nothing is
+        delivered to it. Otherwise the requests that it has sent are answered."""
+        active, running = self.active, self._running
+        is_last = self.at_eof and not self._has_input()
+        if self.popping is not None and self.popping.busy:
+            self.close()
+        elif running is not None:
+            if running.may_block:
+                self.close()
+        elif active is not None and (active.busy or active.transparent):
+            if (is_last or active.may_block) and not active.unsent_bytes:
+                self._discard_input()
+                active.shut_down()
+        elif is_last:
+            self.end()
+
+    def _discard_input(self) -> None:
+        self.requests = []
+        self._backlog.clear()
+        self._backlog_bytes = 0
+        self._parser = Parser(self.router.settings)
+        self.at_eof = self.hung_up = True
+
+    def stop(self) -> None:
+        """Take no more requests, and close after the replies that are under way."""
+        self._discard_input()
+        self.advance()
+
+    def end(self, error: bytes = b"") -> None:
+        """Close once the output so far, and then this error, is sent."""
+        if not self._ending:
+            self._ending = True
+            if error:
+                self.write(error)
+
+    def close(self) -> None:
+        if self.closed:
+            return
+        self._settle_pop()
+        self._ending = True
+        self.close_socket()
+        for link in self.links.values():
+            link.close()
+        self._discard_input()
+        self.router.forget(self)
+
+
+def _one_line(text: bytes) -> bytes:
+    return text.replace(b"\r", b" ").replace(b"\n", b" ")

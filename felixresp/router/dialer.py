@@ -1,0 +1,164 @@
+"""Open links: connect to a shard's owner, with TLS if it is on, and send the preamble.
+
+While a shard does not answer, one link keeps trying, and the others wait for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from felixresp.commands.ports import PortKind
+from felixresp.protocol.router_link import ROUTER, decode_report
+from felixresp.router.link import Link
+from felixresp.server.failover.relayed_connection import GREETING
+from felixresp.server.net.hosts import own_address
+from felixresp.server.tls.certificates import Certificates
+from felixresp.server.tls.session import TLSSession
+from felixresp.shard_map import Process, Shard
+
+if TYPE_CHECKING:
+    from felixresp.router.router import Router
+
+_HOLD_S: Final = 4.0  # Wait for an owner; most clients time out after 5 s.
+_RETRY_S: Final = 0.05
+_CHUNK_BYTES: Final = 16 * 1024
+_GREETING_BYTES_MAX: Final = 16 * 1024
+
+
+class _Opened(NamedTuple):
+    sock: socket.socket
+    tls: TLSSession | None
+    greeting: bytes
+
+
+class Dialer:
+    def __init__(self, router: Router, certificates: Certificates | None) -> None:
+        self._router = router
+        self._certificates = certificates
+        self._own_host = own_address(router.settings.bind)
+        self._retrying: dict[int, asyncio.Event] = {}  # By shard; set when it ends.
+
+    def first_shard(self) -> int:
+        """The shard for a new client: one that is likely to answer."""
+        shards = self._router.shards
+        return min(
+            shards.ids,
+            key=lambda id_: (
+                id_ in self._retrying or not shards.map.by_id[id_].processes,
+                not shards.is_local(id_),
+            ),
+        )
+
+    async def open(self, link: Link) -> None:
+        """Tell the link's client of the outcome, within 4 s."""
+        client, opened = link.client, None
+        slots = self._slots(link)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_HOLD_S):
+                opened = await self._retry(link, slots)
+        link.connecting = None
+        try:
+            if opened is None and self._slots(link) != slots:
+                client.reroute(link)
+            elif opened is None:
+                client.lose(link)
+            elif opened.greeting.startswith(b"-"):
+                opened.sock.close()
+                client.lose(link, opened.greeting)
+            else:
+                link.attach(opened.sock, opened.tls)
+                is_plain = opened.greeting == GREETING
+                client.greet(link, None if is_plain else decode_report(opened.greeting))
+        except Exception:
+            client.close()
+            raise
+
+    def _shard(self, link: Link) -> Shard:
+        return self._router.shards.map.by_id[link.shard]
+
+    def _slots(self, link: Link) -> tuple[int, int]:
+        shard = self._shard(link)
+        return shard.first_slot, shard.last_slot
+
+    async def _retry(self, link: Link, slots: tuple[int, int]) -> _Opened | None:
+        """None if the shard was split meanwhile: the request may belong elsewhere."""
+        mine: asyncio.Event | None = None
+        try:
+            while self._slots(link) == slots:
+                event = self._retrying.get(link.shard)
+                if event is not None and event is not mine:
+                    await event.wait()
+                    continue
+                if (opened := await self._try(link)) is not None:
+                    return opened
+                if link.shard not in self._retrying:
+                    mine = self._retrying[link.shard] = asyncio.Event()
+                await asyncio.sleep(_RETRY_S)
+        finally:
+            if mine is not None:
+                self._retrying.pop(link.shard).set()
+        return None
+
+    async def _try(self, link: Link) -> _Opened | None:
+        """Wait for a busy owner, but not for one that the map no longer names."""
+        shard, loop = self._shard(link), self._router.loop
+        if not shard.processes:
+            return None
+        process = shard.processes[0]
+        timer: asyncio.TimerHandle
+
+        def check() -> None:
+            nonlocal timer
+            if self._shard(link).processes[:1] == (process,):
+                timer = loop.call_later(_RETRY_S, check)
+            else:
+                timeout.reschedule(0)
+
+        timer = loop.call_later(_RETRY_S, check)
+        try:
+            async with asyncio.timeout(None) as timeout:
+                opened = await self._connect(process, self._preamble(link, shard))
+        except OSError:  # Includes TimeoutError.
+            return None
+        finally:
+            timer.cancel()
+        link.process = process.id
+        return opened
+
+    def _preamble(self, link: Link, shard: Shard) -> bytes:
+        client = link.client
+        client_id = client.id if link.on_message is None else 0
+        kind, last = ROUTER, b"%d:%d-%d" % (client_id, *self._slots(link))
+        if not shard.processes[0].supervised:
+            kind, last = PortKind.PLAIN.value.encode(), ROUTER
+        words = client.address, kind, client.local_address, last
+        return b"%b%b\r\n" % (self._router.mark, b" ".join(words))
+
+    async def _connect(self, process: Process, preamble: bytes) -> _Opened:
+        """Raises OSError unless a greeting or an error comes: a standby, and a shard
+        with other slots, close the connection."""
+        loop, host = self._router.loop, process.host or self._own_host
+        with ExitStack() as stack:
+            family = socket.AF_INET6 if ":" in host else socket.AF_INET
+            sock = stack.enter_context(socket.socket(family))
+            sock.setblocking(False)
+            self._router.tune(sock)
+            await loop.sock_connect(sock, (host, process.port))
+            receive = partial(loop.sock_recv, sock, _CHUNK_BYTES)
+            send = partial(loop.sock_sendall, sock)
+            tls, greeting = None, b""
+            if self._certificates is not None:
+                tls = await self._certificates.connect(receive, send)
+            await send(preamble if tls is None else tls.encrypt(preamble))
+            while not greeting.endswith(b"\r\n"):
+                data = await receive()
+                if not data or len(greeting) > _GREETING_BYTES_MAX:
+                    raise ConnectionResetError
+                greeting += data if tls is None else tls.decrypt(data)
+            stack.pop_all()
+        # A server without --shards greets before it applies protected mode.
+        return _Opened(sock, tls, greeting.removeprefix(GREETING) or GREETING)

@@ -1,0 +1,231 @@
+"""A link: one client's connection to one shard.
+
+Replies are counted and passed on as they arrive. Where their number is unknown, as for
+SUBSCRIBE, the router asks for a report, which follows the last of them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from felixresp.protocol.router_link import (
+    ADOPT,
+    CONFIRM,
+    DISMISSED,
+    REPORT,
+    Report,
+    Session,
+    decode_report,
+)
+from felixresp.router.frames import PUSH, Frames
+from felixresp.router.operation import Call
+from felixresp.router.poller import Peer
+
+if TYPE_CHECKING:
+    from asyncio import Task
+
+    from felixresp.router.client import Client
+
+_READ_BYTES: Final = 64 * 1024
+_SHORT: Final = 512
+# Each ends the preceding line.
+_HEADERS: Final[list[bytes]] = [b"\r\n$%d\r\n" % size for size in range(_SHORT)]
+_COUNTS: Final[list[bytes]] = [b"*%d" % count for count in range(_SHORT)]
+_NO_OWNER: Final = b"-TRYAGAIN shard %d has no owner that answers\r\n"
+_BROKEN: Final = b"-TRYAGAIN the link to shard %d broke; the command may have run\r\n"
+
+
+class Link(Peer):
+    def __init__(self, client: Client, shard: int) -> None:
+        super().__init__(client.router.poller, _READ_BYTES)
+        self.client = client
+        self.shard = shard
+        self.key = shard  # Among its client's links.
+        self.on_message: Callable[[bytes], bytes] | None = None  # Set for a feed.
+        self.process = ""  # The ID of the shard's server.
+        self.connecting: Task[None] | None = None
+        self.ready = False
+        self.transparent = False  # To a server without --shards: bytes are only copied.
+        self.report = Report()
+        self.session: Session | None = None  # What the shard has.
+        self.replies_due = 0
+        self.report_due = False
+        self.unreported = False  # Requests were sent under CLIENT REPLY OFF.
+        self.calls: deque[Call] = deque()
+        self.may_block = False  # Said of the requests that are under way.
+        self.used = False  # It carried more than a session's setup.
+        self.confirm_step = 0  # When the last pop's grace ends; 0 if it is confirmed.
+        self.deferred = b""  # Output that waits for the end of another link's frame.
+        self._until_report: Call | None = None
+        self._out: list[bytes] = []
+        self._frames = Frames()
+        self._cut = b""
+        self._collected: list[bytes] = []
+
+    @property
+    def busy(self) -> bool:
+        """Whether a request is under way."""
+        return (
+            self.replies_due > 0
+            or self.report_due
+            or self.unreported
+            or len(self.deferred) > 0
+        )
+
+    @property
+    def subscribes(self) -> bool:
+        return self.report.subscribes or self.report.subscribes_by_slot
+
+    @property
+    def has_state(self) -> bool:
+        """Whether the client has something at this shard that a new link would lack."""
+        report = self.report
+        follows = report.tracks or report.monitors or self.on_message is not None
+        return self.subscribes or report.watches or follows
+
+    @property
+    def in_frame(self) -> bool:
+        """Whether the client has got only the beginning of a frame."""
+        return self._frames.missing > 0 and not self._is_for_router()
+
+    # --- requests
+
+    def put(self, request: list[bytes]) -> None:
+        out, count = self._out, len(request)
+        out.append(_COUNTS[count] if count < _SHORT else b"*%d" % count)
+        for argument in request:
+            size = len(argument)
+            out.append(_HEADERS[size] if size < _SHORT else b"\r\n$%d\r\n" % size)
+            out.append(argument)
+        out.append(b"\r\n")
+
+    def order(self, *words: bytes) -> None:
+        """Queue a request of the router's own."""
+        self.put([self.client.router.mark, *words])
+
+    def ask_for_report(self) -> None:
+        self.order(REPORT)
+        self.report_due, self.unreported = True, False
+
+    def adopt(self, session: Session) -> None:
+        """Give the shard this session, before the requests that are not sent yet."""
+        if session != self.session:
+            later, self._out = self._out, []
+            self.order(ADOPT, session.encode())
+            self._out += later
+            self.session = session
+
+    def ask(self, request: Sequence[bytes]) -> Call:
+        call = Call(self.shard)
+        self.calls.append(call)
+        self.used = True
+        self.put(list(request))
+        return call
+
+    def send(self, request: Sequence[bytes]) -> Call:
+        """The replies are not the call's: it is done when they have all come."""
+        call = self._until_report = Call(self.shard)
+        self.used = True
+        self.put(list(request))
+        self.ask_for_report()
+        return call
+
+    def flush(self) -> None:
+        if self._out and self.ready:
+            data = b"".join(self._out)
+            self._out = []
+            self.confirm_step = 0
+            self.write(data)
+
+    def confirm(self) -> None:
+        """Tell the shard that the client has its popped job."""
+        if self.confirm_step:
+            self.confirm_step = 0
+            self.write(CONFIRM)
+
+    # --- replies
+
+    def on_data(self, data: bytes) -> None:
+        client = self.client
+        if self.transparent:
+            client.write(data)
+        else:
+            self._sort(self._cut + data if self._cut else data)
+        client.advance()
+
+    def _sort(self, data: bytes) -> None:
+        """Pass frames to the client, except those that are for the router."""
+        frames, client = self._frames, self.client
+        at = passed = 0
+        size = len(data)
+        while at < size:
+            start = at
+            at = frames.scan(data, at)
+            if self._is_for_router():
+                if start > passed:
+                    client.pass_on(self, data[passed:start], False)
+                passed = at
+                self._collected.append(data[start:at])
+                if not frames.missing:
+                    self._take_collected()
+            elif not frames.missing and self.replies_due and frames.kind != PUSH:
+                self.replies_due -= 1
+            if frames.missing or self.closed:
+                break
+        self._cut = data[at:] if at < size else b""
+        if at > passed:
+            whole = at - passed == size
+            client.pass_on(self, data if whole else data[passed:at], frames.missing > 0)
+
+    def _is_for_router(self) -> bool:
+        kind = self._frames.kind
+        if kind == 0 or self.on_message is not None:
+            return True
+        return kind != PUSH and len(self.calls) > 0
+
+    def _take_collected(self) -> None:
+        frame = b"".join(self._collected)
+        self._collected = []
+        if frame == DISMISSED:
+            self.client.end()
+        elif self._frames.kind == 0:
+            self.report_due = False
+            if self._until_report is not None:
+                self._until_report.done, self._until_report = True, None
+            if self.on_message is None:
+                self.client.take_report(self, decode_report(frame))
+        elif self.on_message is not None:
+            if message := self.on_message(frame):
+                self.client.pass_on(self, message, False)
+        else:
+            call = self.calls.popleft()
+            call.reply, call.done = frame, True
+
+    # --- its end
+
+    def on_change(self) -> None:
+        if self.at_eof:
+            self.on_lost()
+        else:
+            self.client.advance()
+
+    def on_lost(self) -> None:
+        self.client.lose(self)
+
+    def on_bug(self) -> None:
+        self.client.close()
+
+    def close(self, refusal: bytes = b"") -> None:
+        """Close, and fail the calls that are under way."""
+        if self.connecting is not None:
+            self.connecting.cancel()
+            self.connecting = None
+        self.confirm()
+        self.close_socket()
+        for call in self.calls:
+            call.done = call.failed = True
+            call.sent = self.ready
+            call.reply = refusal or (_BROKEN if self.ready else _NO_OWNER) % self.shard
+        self.calls.clear()

@@ -1,0 +1,200 @@
+"""The router: accepts clients, and follows the shard map."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import socket
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from felixresp.commands.ports import port_in, speaks_tls
+from felixresp.config import Settings
+from felixresp.protocol.router_link import LIMITS, Report
+from felixresp.router.client import Client
+from felixresp.router.dialer import Dialer
+from felixresp.router.link import Link
+from felixresp.router.operation import Shards
+from felixresp.router.poller import Poller
+from felixresp.server.failover.relayed_connection import make_mark
+from felixresp.server.net.client_info import address_of
+from felixresp.server.net.connection import TOO_MANY_CLIENTS, keep_alive
+from felixresp.server.tls.certificates import Certificates
+from felixresp.server.tls.handshakes import HANDSHAKE_S
+from felixresp.server.tls.session import TLSSession
+from felixresp.shard_map import ShardMap
+from felixresp.system.file_limit import has_spare_fds
+
+if TYPE_CHECKING:
+    from felixresp.server.net.event_loop import Loop
+
+_ACCEPT_PAUSE_S: Final = 0.1  # After running out of descriptors or memory.
+_ACCEPTS_MAX: Final = 4  # At a time, so that the routers share a burst of clients.
+_GRACE_STEP_S: Final = 0.015  # A pop's grace lasts one to two of these.
+# The map names a standby 0.8 s after the owner fell silent; it takes over after 2 s.
+_TAKEOVER_S: Final = 1.3
+_STOP_S: Final = 2.0
+_HANDSHAKE_BYTES: Final = 16 * 1024
+
+
+class Router:
+    def __init__(
+        self,
+        loop: Loop,
+        settings: Settings,
+        secret: str,
+        shard_map: ShardMap,
+        certificates: Certificates | None,
+    ) -> None:
+        self.loop = loop
+        self.settings = settings
+        self.mark = make_mark(secret)
+        self.poller = Poller(loop)
+        self.shards = Shards(shard_map)
+        self.slot_ids = shard_map.slot_ids
+        self.alone = len(shard_map.shards) == 1  # One shard has no rules.
+        self._certificates = certificates
+        self._dialer = Dialer(self, certificates)
+        self._listeners: list[socket.socket] = []
+        self._clients: dict[int, Client] = {}
+        self._handshakes: set[asyncio.Task[None]] = set()
+        # Routers do not know each other. JavaScript's numbers have 53 bits.
+        self._client_id = (1 + secrets.randbelow(2**20)) << 32
+        self._grace_step = 1
+        self._in_grace: list[Link] = []
+
+    # --- clients
+
+    def listen(self, listeners: Sequence[socket.socket]) -> None:
+        self._listeners += listeners
+        for listener in listeners:
+            listener.setblocking(False)
+            self._resume_accepts(listener)
+
+    def _resume_accepts(self, listener: socket.socket) -> None:
+        if listener in self._listeners:
+            self.loop.add_reader(listener, self._accept, listener)
+
+    def _accept(self, listener: socket.socket) -> None:
+        port = port_in(listener.getsockname())
+        has_tls = speaks_tls(self.settings, port)
+        for _ in range(_ACCEPTS_MAX):
+            try:
+                sock, _address = listener.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError:  # Out of descriptors or buffer memory.
+                self.loop.remove_reader(listener)
+                self.loop.call_later(_ACCEPT_PAUSE_S, self._resume_accepts, listener)
+                return
+            try:
+                self._welcome(sock, port, has_tls)
+            except OSError:  # The client is gone already.
+                sock.close()
+
+    def _welcome(self, sock: socket.socket, port: int, has_tls: bool) -> None:
+        sock.setblocking(False)
+        if port:
+            self.tune(sock)
+        count = len(self._clients) + len(self._handshakes)
+        if count >= self.settings.maxclients or not has_spare_fds(sock.fileno()):
+            if not has_tls:
+                sock.send(TOO_MANY_CLIENTS)
+            sock.close()
+        elif has_tls:
+            task = self.loop.create_task(self._handshake(sock))
+            self._handshakes.add(task)
+            task.add_done_callback(self._handshakes.discard)
+        else:
+            self._admit(sock, None)
+
+    def tune(self, sock: socket.socket) -> None:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self.settings.tcp_keepalive:
+            keep_alive(sock, self.settings.tcp_keepalive)
+
+    async def _handshake(self, sock: socket.socket) -> None:
+        assert self._certificates is not None
+        receive = partial(self.loop.sock_recv, sock, _HANDSHAKE_BYTES)
+        send = partial(self.loop.sock_sendall, sock)
+        try:
+            async with asyncio.timeout(HANDSHAKE_S):
+                tls = await self._certificates.accept(receive, send)
+            self._admit(sock, tls)
+        except OSError:  # Includes TimeoutError.
+            sock.close()
+
+    def _admit(self, sock: socket.socket, tls: TLSSession | None) -> None:
+        """Open a first link at once: a shard applies protected mode and ``timeout``,
+        and says whether the client has to sign in."""
+        local = sock.getsockname()
+        address = address_of(local if isinstance(local, str) else sock.getpeername())
+        self._client_id += 1
+        client = Client(self, self._client_id, address, address_of(local))
+        self._clients[client.id] = client
+        client.attach(sock, tls)
+        client.link_to(self._dialer.first_shard())
+        client.decrypt(b"")  # A request may have come with the handshake.
+
+    def forget(self, client: Client) -> None:
+        del self._clients[client.id]
+
+    async def stop(self) -> None:
+        listeners, self._listeners = self._listeners, []
+        for listener in listeners:
+            self.loop.remove_reader(listener)
+            listener.close()
+        for client in list(self._clients.values()):
+            client.stop()
+        deadline_s = self.loop.time() + _STOP_S
+        while self._clients and self.loop.time() < deadline_s:
+            await asyncio.sleep(0.005)
+        for client in list(self._clients.values()):
+            client.close()
+
+    # --- shards
+
+    def connect(self, link: Link) -> None:
+        link.connecting = self.loop.create_task(self._dialer.open(link))
+
+    def take_limits(self, report: Report) -> None:
+        for name, value in zip(LIMITS, report.limits, strict=True):
+            setattr(self.settings, name, value)
+
+    def follow(self, shard_map: ShardMap) -> None:
+        before = self._owners()
+        self.shards, self.slot_ids = Shards(shard_map), shard_map.slot_ids
+        self.alone = len(shard_map.shards) == 1
+        if replaced := before - self._owners():
+            self.loop.call_later(_TAKEOVER_S, self._leave, replaced)
+
+    def _owners(self) -> set[str]:
+        shards = self.shards.map.shards
+        return {shard.processes[0].id for shard in shards if shard.processes}
+
+    def _leave(self, replaced: set[str]) -> None:
+        """Close the links to former owners: an unreachable machine does not."""
+        replaced -= self._owners()
+        for client in list(self._clients.values()):
+            for link in list(client.links.values()):
+                if link.process in replaced and not link.closed:
+                    client.lose(link)
+
+    # --- pops
+
+    def begin_grace(self, link: Link) -> None:
+        """Confirm a pop a little later, unless the client's next request does."""
+        link.confirm_step = self._grace_step + 2
+        if not self._in_grace:
+            self.loop.call_later(_GRACE_STEP_S, self._age_graces)
+        self._in_grace.append(link)
+
+    def _age_graces(self) -> None:
+        self._grace_step += 1
+        for link in self._in_grace:
+            if link.confirm_step <= self._grace_step:
+                link.confirm()
+        self._in_grace = list({link for link in self._in_grace if link.confirm_step})
+        if self._in_grace:
+            self.loop.call_later(_GRACE_STEP_S, self._age_graces)

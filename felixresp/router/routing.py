@@ -1,0 +1,357 @@
+"""Decide where each of a client's requests goes, and follow its transaction.
+
+The router interprets no command that changes a connection. It sends the command to one
+shard, and reads the outcome in that link's report.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from felixresp.commands.error_texts import CROSS_SLOT
+from felixresp.protocol.router_link import DISCARD, REFUSE, RESUME
+from felixresp.router.fanout.plans import plan, refusal_in_multi
+from felixresp.router.link import Link
+from felixresp.router.routes import (
+    NO_SLOT,
+    SEVERAL_SLOTS,
+    SUBSCRIPTIONS,
+    Route,
+    find_route,
+)
+from felixresp.router.running import Running
+from felixresp.shard_map import DATABASE_SLOTS
+
+if TYPE_CHECKING:
+    from felixresp.router.client import Client
+
+_DATABASES: Final[dict[bytes, int]] = {b"%d" % db: db for db in range(16)}
+_ARGUMENT_BYTES: Final = 56  # Overhead of a kept argument.
+_ONE_SHARD_ONLY: Final = (
+    b"ERR %b is not allowed in database 0, which is spread over shards"
+)
+_SELECT_IN_MULTI: Final = b"ERR SELECT is not allowed in a transaction with shards"
+_SELECT_WHILE_FOLLOWING: Final = (
+    b"ERR SELECT is not allowed after MONITOR or CLIENT TRACKING ON with shards"
+)
+
+
+class Routing:
+    """Each method that takes a request returns False if the request has to wait."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._db = 0
+        self._regular = False  # Signed in, and each request has one reply or none.
+        self._counts = True  # Replies are on.
+        self._rechecked = False
+        self._unsubscribing: list[
+            int
+        ] = []  # Shards that SUNSUBSCRIBE has yet to reach.
+        # A transaction lasts from WATCH or MULTI until its end, on one link.
+        self.transaction: Link | None = None
+        self._in_multi = False
+        self._slot = NO_SLOT
+        self._reported_exec = False
+        # What was queued before the first key, which may lie on another shard.
+        self._keyless: list[list[bytes]] = []
+        self._keyless_bytes = 0
+
+    def refresh(self) -> None:
+        """Take in the client's new session."""
+        session = self._client.session
+        self._db, self._counts = session.db, session.replies_to_skip >= 0
+        self._regular = (
+            self._client.signed_in
+            and session.replies_to_skip <= 0
+            and self._streaming_link() is None
+        )
+
+    def follow(self, link: Link) -> None:
+        """Take in a link's new report."""
+        client, report = self._client, link.report
+        self.refresh()
+        if report.in_multi or report.watches:
+            self.transaction, self._in_multi = link, report.in_multi
+        elif self.transaction is link:
+            self._end_transaction()
+        if self._db and link.shard == self._shard_of(NO_SLOT):
+            for other in list(client.links.values()):  # The first is of no more use.
+                if not (other is link or other.used):
+                    client.drop(other)
+
+    def dispatch(self, request: list[bytes]) -> bool:
+        route = find_route(request)
+        if route is not None and route.ordinary and self._regular:
+            if self._in_multi:
+                return self._queue(route, request)
+            slot = self._slot_of(route, request)
+            if slot >= 0 and not route.anywhere:
+                shard = self._client.router.slot_ids[slot]
+                return self._send(shard, route, request, False)
+        return self._dispatch_other(route, request)
+
+    def _slot_of(self, route: Route, request: list[bytes]) -> int:
+        if self._client.router.alone:
+            return 0
+        return DATABASE_SLOTS[self._db] if self._db else route.slot(request)
+
+    def _shard_of(self, slot: int) -> int:
+        """The slot's shard; without a slot, that of the database."""
+        slot_ids = self._client.router.slot_ids
+        return slot_ids[slot if slot >= 0 else DATABASE_SLOTS[self._db]]
+
+    def _send(
+        self, shard: int, route: Route | None, request: list[bytes], reported: bool
+    ) -> bool:
+        client = self._client
+        link = client.turn_to(shard)
+        if link is None:
+            return False
+        reported = reported or not self._regular
+        link.put(request)
+        if reported:
+            link.ask_for_report()
+        elif self._counts:
+            link.replies_due += 1
+        else:
+            link.unreported = True
+        if route is not None:
+            if not route.anywhere:
+                link.used = True
+            if (route.pops or route.has_block) and not self._in_multi:
+                link.may_block = link.may_block or route.may_block(request)
+            if route.pops:
+                client.popping = link
+        return True
+
+    def _refuse(self, text: bytes) -> bool:
+        """A shard sends the error, so that it has its place among the replies."""
+        request = [self._client.router.mark, REFUSE, text]
+        if self._in_multi:
+            return self._enqueue(None, request)
+        return self._send(self._client.current_shard(), None, request, False)
+
+    def _dispatch_other(self, route: Route | None, request: list[bytes]) -> bool:
+        if route is None:
+            return self._send_invalid(request)
+        if not (self._client.signed_in or route.command.no_auth):
+            return self._send_as_guest(request)
+        name = route.name
+        if name == b"reset":
+            return self._reset(route, request)
+        if name in (b"exec", b"discard") or (name == b"unwatch" and not self._in_multi):
+            return self._end(route, request)
+        if self._in_multi:
+            return self._queue(route, request)
+        return self._dispatch_outside_multi(route, request)
+
+    def _send_invalid(self, request: list[bytes]) -> bool:
+        if request[0].lower() == b"exec" and self.transaction is not None:
+            return self._send(self.transaction.shard, None, request, True)
+        if self._in_multi:
+            return self._enqueue(None, request)
+        return self._send(self._client.current_shard(), None, request, False)
+
+    def _dispatch_outside_multi(self, route: Route, request: list[bytes]) -> bool:
+        client, name = self._client, route.name
+        streaming = self._streaming_link()
+        if streaming is not None and not name.endswith(b"subscribe"):
+            if streaming.subscribes:  # It refuses all but PING and QUIT.
+                return self._send(streaming.shard, route, request, True)
+        elif route.anywhere:
+            return self._send(client.current_shard(), route, request, route.reported)
+        if name == b"multi":
+            return self._begin(route, request)
+        if name == b"watch":
+            return self._watch(route, request)
+        if refusal := self._refusal(route, request):
+            return self._refuse(refusal)
+        return self._dispatch_by_slot(route, request)
+
+    def _dispatch_by_slot(self, route: Route, request: list[bytes]) -> bool:
+        client, name = self._client, route.name
+        if name == b"select":
+            slot = DATABASE_SLOTS[_DATABASES.get(request[1], self._db)]
+            return self._send(self._shard_of(slot), route, request, True)
+        slot = self._slot_of(route, request)
+        if name == b"sunsubscribe" and slot < 0:
+            return self._unsubscribe_by_slot(route, request)
+        if (route.planned or slot == SEVERAL_SLOTS) and not client.router.alone:
+            running = Running(client)
+            operation = plan(running, route.command, request)
+            if operation is not None:
+                return client.start(running, operation)
+        if slot == SEVERAL_SLOTS:
+            return self._refuse(CROSS_SLOT)
+        shard = self._shard_of(slot)
+        if name in SUBSCRIPTIONS:
+            shard = client.subscriber_shard()
+        return self._send(shard, route, request, route.reported)
+
+    def _refusal(self, route: Route, request: list[bytes]) -> bytes:
+        """The error for what cannot work over several shards, if this is such."""
+        client, name = self._client, route.name
+        if client.router.alone:
+            return b""
+        if name == b"select" and _DATABASES.get(request[1], self._db) != self._db:
+            if self._in_multi:
+                return _SELECT_IN_MULTI
+            reports = [link.report for link in client.links.values()]
+            if any(report.tracks or report.monitors for report in reports):
+                return _SELECT_WHILE_FOLLOWING
+        if not self._db and (
+            name == b"monitor"
+            or (name == b"client|tracking" and request[2].upper() == b"ON")
+        ):
+            return _ONE_SHARD_ONLY % name.upper().replace(b"|", b" ")
+        if route.planned and self._in_multi:
+            return refusal_in_multi(self._db, route.command, request) or b""
+        return b""
+
+    def _streaming_link(self) -> Link | None:
+        """A link whose messages cannot be told from replies."""
+        client = self._client
+        for link in client.links.values():
+            if link.report.monitors or (link.subscribes and client.session.resp == 2):
+                return link
+        return None
+
+    def _send_as_guest(self, request: list[bytes]) -> bool:
+        """Any shard can refuse it. First ask again whether one would: the default user
+        may have lost its password."""
+        client = self._client
+        if self._rechecked:
+            self._rechecked = not self._send(
+                client.current_shard(), None, request, True
+            )
+            return not self._rechecked
+        if (link := client.turn_to(client.current_shard())) is not None:
+            link.ask_for_report()
+            self._rechecked = True
+        return False
+
+    def _reset(self, route: Route, request: list[bytes]) -> bool:
+        client = self._client
+        shard = client.current_shard()
+        if not self._send(shard, route, request, True):
+            return False
+        self._end_transaction()
+        for link in list(client.links.values()):
+            if link.key != shard:
+                client.drop(link)
+        client.notes.clear()
+        return True
+
+    def _unsubscribe_by_slot(self, route: Route, request: list[bytes]) -> bool:
+        """Each channel has a reply of its own, so the request can be taken apart."""
+        client = self._client
+        if len(request) > 1:
+            client.requests[-1:] = [[request[0], name] for name in request[:0:-1]]
+            return client.again()
+        shards = self._unsubscribing
+        if not shards:
+            links = client.links.values()
+            shards += [link.shard for link in links if link.report.subscribes_by_slot]
+            shards += [] if shards else [client.current_shard()]
+        if self._send(shards[-1], route, request, True):
+            shards.pop()
+        return not shards
+
+    # --- transactions
+
+    def _watch(self, route: Route, request: list[bytes]) -> bool:
+        slot = self._slot_of(route, request)
+        watching = self.transaction is not None
+        if slot == SEVERAL_SLOTS or (watching and slot != self._slot):
+            return self._refuse(CROSS_SLOT)
+        if not self._send(self._shard_of(slot), route, request, True):
+            return False
+        self._slot = slot
+        return True
+
+    def _begin(self, route: Route, request: list[bytes]) -> bool:
+        """Send MULTI to the shard of its first key. Until that is known, the
+        database's shard answers, and the transaction may still move."""
+        slot = self._slot if self.transaction is not None else self._first_slot()
+        if not self._send(self._shard_of(slot), route, request, slot == NO_SLOT):
+            return False
+        self.transaction, self._in_multi = self._client.active, True
+        self._slot = slot
+        return True
+
+    def _first_slot(self) -> int:
+        """Look for the transaction's first key among the requests that are parsed."""
+        requests = self._client.requests
+        for at in range(len(requests) - 1, -1, -1):
+            route = find_route(requests[at])
+            if route is not None:
+                slot = self._slot_of(route, requests[at])
+                if slot >= 0:
+                    return slot
+                if route.command.immediate and at < len(requests) - 1:
+                    break
+        return NO_SLOT
+
+    def _queue(self, route: Route, request: list[bytes]) -> bool:
+        if route.command.immediate:
+            return self._enqueue(route, request)
+        if not route.ordinary and (refusal := self._refusal(route, request)):
+            return self._refuse(refusal)
+        slot = self._slot_of(route, request)
+        if slot not in (NO_SLOT, self._slot):
+            if slot == SEVERAL_SLOTS or self._slot != NO_SLOT:
+                return self._refuse(CROSS_SLOT)
+            if not self._move(self._shard_of(slot)):
+                return False
+            self._slot = slot
+        self._reported_exec = self._reported_exec or route.reported
+        return self._enqueue(route, request)
+
+    def _enqueue(self, route: Route | None, request: list[bytes]) -> bool:
+        assert self.transaction is not None
+        if not self._send(self.transaction.shard, route, request, False):
+            return False
+        if self._slot == NO_SLOT:
+            self._keyless.append(request)
+            self._keyless_bytes += sum(len(each) + _ARGUMENT_BYTES for each in request)
+            settings = self._client.router.settings
+            if self._keyless_bytes > settings.client_query_buffer_limit:
+                self._client.close()
+        return True
+
+    def _move(self, shard: int) -> bool:
+        """Queue the requests again at this shard. None of them has run."""
+        old = self.transaction
+        assert old is not None
+        if shard != old.shard:
+            link = self._client.turn_to(shard)
+            if link is None:
+                return False
+            old.order(DISCARD)
+            old.flush()
+            link.order(RESUME, b"%d" % len(self._keyless))
+            for request in self._keyless:
+                link.put(request)
+            self.transaction = link
+        self._keyless, self._keyless_bytes = [], 0
+        return True
+
+    def _end(self, route: Route, request: list[bytes]) -> bool:
+        """EXEC ends a MULTI even if it is refused. Otherwise only a report tells."""
+        link = self.transaction
+        if link is None:
+            return self._send(self._client.current_shard(), route, request, False)
+        certain = self._in_multi and route.name == b"exec"
+        reported = not certain or self._reported_exec or link.report.watches
+        if not self._send(link.shard, route, request, reported):
+            return False
+        if certain:
+            self._end_transaction()
+        return True
+
+    def _end_transaction(self) -> None:
+        self.transaction, self._slot = None, NO_SLOT
+        self._in_multi = self._reported_exec = False
+        if self._keyless:
+            self._keyless, self._keyless_bytes = [], 0

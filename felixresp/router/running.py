@@ -1,0 +1,85 @@
+"""Run an operation over several shards on a client's links."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from felixresp.protocol.router_link import WAKE
+from felixresp.router.operation import Call, Feed, Operation
+
+if TYPE_CHECKING:
+    from felixresp.router.client import Client
+
+
+class Running:
+    """The Caller of one operation."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self.id = client.id
+        self.db = client.session.db
+        self.resp = client.session.resp
+        self.shards = client.router.shards
+        self.home = self.shards.of_db(self.db)
+        self.subscriber_shard = client.subscriber_shard()
+        self.notes = client.notes
+        self.may_block = False
+        self._skip = client.session.replies_to_skip
+        self._operation: Operation | None = None
+        self._awaited: Sequence[Call] = ()
+        self._reply = b""
+
+    def ask(
+        self, shard: int, request: Sequence[bytes], *, interruptible: bool = False
+    ) -> Call:
+        self.may_block = self.may_block or interruptible
+        return self._client.link_to(shard).ask(request)
+
+    def interrupt(self, call: Call) -> None:
+        if not call.done:
+            self._client.links[call.shard].order(WAKE)
+
+    def forward(self, shard: int, request: Sequence[bytes]) -> Call:
+        link = self._client.active = self._client.link_to(shard)
+        return link.send(request)
+
+    def listen(self, shard: int, on_message: Callable[[bytes], bytes]) -> Feed:
+        return self._client.open_feed(shard, on_message)
+
+    def close(self) -> None:
+        self._client.close()
+
+    def begin(self, operation: Operation) -> None:
+        """The operation needs its replies, also after CLIENT REPLY OFF."""
+        self._operation = operation
+        self._set_skip(0)
+
+    def step(self) -> bool:
+        """Run until the operation has to wait; return whether it is over."""
+        client = self._client
+        while self._operation is not None and not client.closed:
+            if self._awaited and not any(call.done for call in self._awaited):
+                break
+            try:
+                self._awaited = next(self._operation)
+            except StopIteration as stop:
+                self._operation, self._reply = None, stop.value
+            if self._operation is not None and not self._awaited:
+                client.again()
+                break
+        links = list(client.links.values())
+        for link in links:
+            link.flush()
+        if self._operation is not None or client.speaker is not None:
+            return False
+        if any(link.calls or link.report_due for link in links):
+            return False
+        if not self._skip:
+            client.write(self._reply)
+        self._set_skip(self._skip - (self._skip > 0))
+        return True
+
+    def _set_skip(self, count: int) -> None:
+        if self._skip:
+            self._client.share(self._client.session._replace(replies_to_skip=count))

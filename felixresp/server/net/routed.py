@@ -1,0 +1,85 @@
+"""A shard's side of a router's link: the router's own requests."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from felixresp.commands.channels import Kind, Subscriptions
+from felixresp.commands.clients.transactions import end_multi
+from felixresp.protocol import router_link
+from felixresp.protocol.reply import Error
+from felixresp.protocol.router_link import LIMITS, Report, Session, decode_session
+
+if TYPE_CHECKING:
+    from felixresp.server.net.connection import Connection
+    from felixresp.server.server import Server
+
+
+def obey(server: Server, link: Connection, request: list[bytes]) -> bytes:
+    """Run a router's own request. Returns a line for the router, or nothing."""
+    match request[1]:
+        case router_link.REPORT:
+            return report(server, link)
+        case router_link.ADOPT:
+            return _adopt(server, link, decode_session(request[2]))
+        case router_link.REFUSE:
+            link.queue_failed = link.queued is not None
+            server.answer(link, Error(request[2]), ())
+        case router_link.DISCARD:
+            end_multi(link.context)
+        case router_link.RESUME:
+            link.queued = []
+            link.replies_to_skip = link.replies_to_skip or int(request[2])
+        case _:
+            pass  # WAKE has had its effect, if there was a wait.
+    return b""
+
+
+def report(server: Server, link: Connection) -> bytes:
+    user = None if link.user is server.users.guest else link.user.name.decode("latin-1")
+    session = Session(
+        link.db,
+        link.resp,
+        link.replies_to_skip,
+        user,
+        link.gave_password,
+        link.name.decode("latin-1"),
+        link.lib_name.decode("latin-1"),
+        link.lib_version.decode("latin-1"),
+        link.no_evict,
+        link.no_touch,
+    )
+    channels, patterns, by_slot = map(
+        (link.subscriptions or Subscriptions()).count, Kind
+    )
+    return Report(
+        session,
+        signed_in=not link.unauthenticated,
+        in_multi=link.queued is not None,
+        watches=bool(link.watched),
+        subscribes=bool(channels or patterns),
+        subscribes_by_slot=bool(by_slot),
+        tracks=link.tracking is not None,
+        monitors=link.monitoring,
+        limits=tuple(getattr(server.settings, name) for name in LIMITS),
+    ).encode()
+
+
+def _adopt(server: Server, link: Connection, session: Session) -> bytes:
+    """The user is taken over without a password: as on a single connection, a client
+    stays signed in when its password changes."""
+    users, name = server.users, session.user
+    user = users.guest if name is None else users.get(name.encode("latin-1"))
+    if user is None:
+        link.output.put(router_link.DISMISSED)
+        link.end()
+        return b""
+    link.user, link.gave_password = user, session.gave_password
+    link.db, link.resp = session.db, session.resp
+    link.replies_to_skip = session.replies_to_skip
+    link.name = session.name.encode("latin-1")
+    link.lib_name = session.lib_name.encode("latin-1")
+    link.lib_version = session.lib_version.encode("latin-1")
+    link.no_evict, link.no_touch = session.no_evict, session.no_touch
+    link.choose_path()
+    return b""
