@@ -39,6 +39,9 @@ ASYNC_ROOMS = (
     "worker/",
     "tasks/",
     "storage/postgresql",
+    "storage/survey.py",
+    "storage/local/shard_file.py",
+    "cli/shards/",
 )
 MAY_LOAD = {  # within a part: the rooms that each room builds on
     "engine": (),

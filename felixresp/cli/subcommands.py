@@ -36,6 +36,7 @@ SUBCOMMANDS = {
     "backup": Subcommand("backup", "back up a running server to a file"),
     "restore": Subcommand("restore", "restore a backup into an empty store"),
     "move": Subcommand("move", "copy a stopped server's data to another store"),
+    "shards": Subcommand("shards.command", "list or split the shards of a store"),
     "completion": Subcommand("completion", "print a shell completion script"),
     "help": Subcommand("help", "show this help, or the help of a command"),
 }

@@ -37,7 +37,8 @@ def is_spare(survey: Survey, shard: int, here: Machine) -> bool:
     if shard not in survey.running:  # It waits for a split, or the split was given up.
         return shard not in wanted_here(survey, here)
     alive = _alive(survey, shard)
-    return here not in nodes and set(nodes) <= set(alive) and any(alive.values())
+    has_other_owner = any(owns for node, owns in alive.items() if node != here)
+    return here not in nodes and set(nodes) <= set(alive) and has_other_owner
 
 
 def next_handover(survey: Survey, owned: Collection[int], here: Machine) -> int | None:

@@ -47,6 +47,7 @@ class Supervised:
         self.asked_to_stop = False
         self.asks_for_shutdown = False
         self._wake = wake
+        self._heard = False
         self._sent = b""  # The map that it has.
         self._watchdog_s = self._alive_s = inf
         self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -75,13 +76,15 @@ class Supervised:
             self._close()
         return status
 
-    def signal(self, number: signal.Signals) -> None:
-        self._process.send_signal(number)
+    def hang_up(self) -> None:
+        """SIGHUP would end a child that has not set its handlers yet."""
+        if self._heard:
+            self._process.send_signal(signal.SIGHUP)
 
     def stop(self) -> None:
         if not self.asked_to_stop:
             self.asked_to_stop = True
-            self.signal(signal.SIGTERM)
+            self._process.send_signal(signal.SIGTERM)
 
     def send_map(self, message: bytes) -> None:
         """A child that does not read gets the newest map when it does again."""
@@ -95,7 +98,7 @@ class Supervised:
         if seconds() - self._alive_s > self._watchdog_s:
             self._alive_s = inf
             log_line(f"{self.name} hangs, and is killed", "error")
-            self.signal(signal.SIGKILL)
+            self._process.send_signal(signal.SIGKILL)
 
     def _hear(self) -> None:
         while self._channel.fileno() >= 0:
@@ -108,7 +111,7 @@ class Supervised:
             if not message:
                 self._close()
                 self._wake()
-            self._alive_s = seconds()
+            self._alive_s, self._heard = seconds(), True
             for line in message.decode().split("\n"):
                 self._note(line)
 

@@ -158,7 +158,7 @@ class Supervisor:
     def _on_sighup(self) -> None:
         reopen_log()
         for child in self._children.values():
-            child.signal(signal.SIGHUP)
+            child.hang_up()
 
     async def _keep_surveying(self) -> None:
         failing = False

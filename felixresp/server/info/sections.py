@@ -441,8 +441,11 @@ def _modules(_: Server) -> Section:
     return {}
 
 
-def _cluster(_: Server) -> Section:
-    return {"cluster_enabled": 0}
+def _cluster(server: Server) -> Section:
+    if server.shard is None:
+        return {"cluster_enabled": 0}
+    count = server.shard.cross_slot_requests
+    return {"cluster_enabled": 0, "cross_slot_requests": count}
 
 
 def _server_of_cluster(server: Server) -> Section:
@@ -458,8 +461,8 @@ def _server_at(server: Server, mode: str, port: int) -> Section:
     return {**_server(server), "redis_mode": mode, **here}
 
 
-def _cluster_enabled(_: Server) -> Section:
-    return {"cluster_enabled": 1}
+def _cluster_enabled(server: Server) -> Section:
+    return {**_cluster(server), "cluster_enabled": 1}
 
 
 def _latency_statistics(server: Server) -> Section:

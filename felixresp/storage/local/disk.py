@@ -99,6 +99,16 @@ class Lock:
             self._file = -1
 
 
+def lock_holder(directory: Path) -> int:
+    """The process that last locked the directory, if it is alive; otherwise 0. Trying
+    the lock instead could fail a server's start."""
+    try:
+        pid = int((directory / _LOCK).read_bytes())
+    except (OSError, ValueError):
+        return 0
+    return pid if Path(f"/proc/{pid}").exists() else 0
+
+
 def _make_directory(directory: Path, disk: Disk) -> None:
     """Create the directory and its parents so that they survive a power loss."""
     path = directory.absolute()

@@ -19,7 +19,7 @@ from felixresp.engine.slots import SLOT_COUNT
 from felixresp.shard_map import Process, Shard, even_shards
 from felixresp.storage.base import Corrupt, StoreError
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
-from felixresp.storage.local.disk import Disk, Lock
+from felixresp.storage.local.disk import Disk, Lock, lock_holder
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.survey import Machine, Report, Running, Survey
 
@@ -99,10 +99,16 @@ class ShardFile:
                 self.close()  # The only shard locks the directory itself.
                 return
             try:
+                for id_ in range(count):
+                    (directory / f"shard-{id_}").mkdir(exist_ok=True)
                 write_shards(directory, even_shards(count))
             except OSError as error:
                 msg = f"cannot write in {directory}: {error.strerror}"
                 raise StoreError(msg) from None
+        for shard in read_shards(directory):
+            if not (folder := shard_directory(directory, shard.id)).is_dir():
+                msg = f"{folder} is missing; put it back or restore a backup"
+                raise Corrupt(msg)
 
     def _has_own_data(self) -> bool:
         directory = self._directory
@@ -117,7 +123,8 @@ class ShardFile:
     async def survey(self) -> Survey:
         shards = self._shards = self._shards or read_shards(self._directory)
         if self._here is None:
-            return Survey(shards, {}, {}, {}, ())
+            owners = {shard.id: self._owners(shard.id) for shard in shards}
+            return Survey(shards, owners, {}, {}, ())
         running = {
             id_: [
                 Running(Process(f"{id_:040}", "", self._here.port + id_), True, False)
@@ -125,6 +132,11 @@ class ShardFile:
             for id_, *_ in shards
         }
         return Survey(shards, running, {self._here: True}, {}, ())
+
+    def _owners(self, shard: int) -> list[Running]:
+        """For a tool: the process that has locked the shard, by its ID."""
+        pid = lock_holder(shard_directory(self._directory, shard))
+        return [Running(Process(str(pid), "", 0), True, False)] if pid else []
 
     async def save_reports(self, reports: Mapping[int, Report]) -> None:
         """Not durable, and skipped on a full disk."""
