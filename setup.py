@@ -144,7 +144,7 @@ HOT = {
         "passed_over",
         "planning",
     ],
-    "engine/groups/stats": ["activity", "overview"],
+    "engine/groups/stats": ["activity", "overview", "trouble"],
     "engine/keys": [
         "databases",
         "key_order",

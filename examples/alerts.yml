@@ -22,12 +22,31 @@ groups:
             Their jobs keep failing, so only single probes are delivered. felixresp queues lists them, and
             felixresp explain shows a failure. Fix its cause: the first acknowledged job closes the breaker.
       - alert: NobodyWorks
-        expr: felixresp_streams{state="unread"} > 0
+        expr: felixresp_streams{state=~"unread|nogroup"} > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Queues on {{ $labels.instance }} with waiting jobs and no workers: {{ $value }}"
+          summary: "Queues on {{ $labels.instance }} with waiting jobs and no workers ({{ $labels.state }}): {{ $value }}"
           description: "felixresp queues lists them. Check that their workers are running and polling the right group."
+      - alert: JobOverdue
+        expr: felixresp_streams{state="overdue"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queues on {{ $labels.instance }} where a job runs too long while others wait: {{ $value }}"
+          description: >-
+            felixresp explain names the job and its worker. If the job hangs, stop the worker.
+            If jobs may take this long, raise the group's overdue-ms.
+      - alert: JobsKeepFailing
+        # A worse state can hide this one.
+        expr: >-
+          count by (instance) (felixresp_group_failing_since_timestamp_seconds > 0)
+          or sum by (instance) (felixresp_streams{state="failing"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs on {{ $labels.instance }} keep failing, and are still being retried"
+          description: "felixresp queues lists the queues, and felixresp explain the exceptions. Fix the cause before the jobs run out of attempts."
       - alert: WorkPilesUp
         expr: felixresp_streams{state=~"behind|cap"} > 0
         for: 15m

@@ -11,6 +11,10 @@ tests:
       - {series: 'felixresp_streams{instance="a", state="full"}', values: "0 0 1x120"}
       - {series: 'felixresp_streams{instance="a", state="breaker"}', values: "0 0 1x120"}
       - {series: 'felixresp_streams{instance="a", state="unread"}', values: "0 0 2x120"}
+      - {series: 'felixresp_streams{instance="a", state="nogroup"}', values: "0 0 1x120"}
+      - {series: 'felixresp_streams{instance="a", state="overdue"}', values: "0 0 1x120"}
+      - {series: 'felixresp_streams{instance="a", state="failing"}', values: "0 0 1x120"}
+      - {series: 'felixresp_group_failing_since_timestamp_seconds{instance="b"}', values: "0 0 1800000000x120"}
       - {series: 'felixresp_streams{instance="a", state="behind"}', values: "0 0 1x120"}
       - {series: 'felixresp_streams{instance="a", state="paused"}', values: "0 0 1x120"}
       - {series: 'felixresp_dead_entries_total{instance="a", cause="attempts"}', values: "0+5x120"}
@@ -33,7 +37,9 @@ tests:
         exp_samples:
           - {labels: '{alertname="QueueStandsStill"}', value: 1}
           - {labels: '{alertname="BreakerOpen"}', value: 1}
-          - {labels: '{alertname="NobodyWorks"}', value: 1}
+          - {labels: '{alertname="NobodyWorks"}', value: 2}
+          - {labels: '{alertname="JobOverdue"}', value: 1}
+          - {labels: '{alertname="JobsKeepFailing"}', value: 2}
           - {labels: '{alertname="WorkPilesUp"}', value: 1}
           - {labels: '{alertname="PausedAndForgotten"}', value: 1}
           - {labels: '{alertname="JobsDie"}', value: 1}
@@ -68,6 +74,7 @@ tests:
       - {series: 'felixresp_up{instance="a"}', values: "1x120"}
       - {series: 'felixresp_writable{instance="a"}', values: "1x120"}
       - {series: 'felixresp_streams{instance="a", state="runs"}', values: "7x120"}
+      - {series: 'felixresp_group_failing_since_timestamp_seconds{instance="a"}', values: "0x120"}
       - {series: 'felixresp_streams{instance="a", state="idle"}', values: "9x120"}
       - {series: 'felixresp_dead_entries_total{instance="a", cause="attempts"}', values: "5x120"}
       - {series: 'felixresp_lapsed_claims_while_connected_total{instance="a"}', values: "3x120"}

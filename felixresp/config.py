@@ -205,6 +205,7 @@ _ROWS = (
     Setting("group-max-age-ms", "int", 0, 0, 10**12),
     Setting("group-breaker", "pace", "none", words=True),
     Setting("group-max-lookahead-bytes", "bytes", 64 * MiB, 64 * 1024, 2**50),
+    Setting("group-overdue-ms", "int", 600_000, 0, 10**12),
 )
 # fmt: on
 
@@ -300,6 +301,7 @@ class Settings:
     group_durable_claims: str
     group_claims_follow: str
     group_follow_max_ms: int
+    group_overdue_ms: int
     group_disconnect_grace_ms: int
     group_consumer_expiry_ms: int
     group_key_field: str

@@ -110,13 +110,18 @@ class Hour:
 
 @dataclass(frozen=True, slots=True)
 class Reason:
-    """A row of XDLQ REASONS."""
+    """A row of XDLQ REASONS or XGROUP RETRIES."""
 
     reason: bytes = b""
     cause: str = ""
     count: int = 0
     first: int = 0
     last: int = 0
+    # Only when counted by pattern. ``reason`` is then the exception of the latest job.
+    id: bytes = b""
+    pattern: bytes = b""
+    pattern_id: str = ""
+    varies: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +168,7 @@ class EntryStory:
     history: Sequence[Attempt] = ()
     key: bytes = b""  # The value of the group's key-field.
     behind: bytes = b""  # The entry of that key that this one waits for.
+    renewed: int = 0  # The claim is being renewed.
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,6 +43,11 @@ class Group:
     key_rate: str = "none"
     expired: int = 0
     deliverable: int | None = None  # None if the server does not tell.
+    consumers: int = 0  # Unlike workers, also those not connected.
+    longest_run: int = 0  # Of the jobs in progress.
+    longest_run_id: bytes = b""
+    failing_since: int = 0  # Of a job that keeps failing.
+    failing_id: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)

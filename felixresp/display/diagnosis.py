@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from felixresp.client.overview import Group, Overview, Stream
+from felixresp.display.escaping import printable
 from felixresp.display.formatting import age, counted, number, rate, timestamp
 from felixresp.display.scheduling import limit_notes
 
@@ -47,7 +48,8 @@ class Badge:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The diagnosis of one group."""
+    """The diagnosis of one group. For a task queue without any, ``group`` has no
+    name."""
 
     stream: Stream
     group: Group
@@ -67,9 +69,12 @@ BADGES: Mapping[str, Badge] = {
     "stuck": Badge(Severity.BAD, "Stalled", NextStep.WHY),
     "breaker": Badge(Severity.BAD, "Breaker open", NextStep.WHY),
     "unread": Badge(Severity.BAD, "No workers", NextStep.WORKERS),
+    "nogroup": Badge(Severity.BAD, "No group", NextStep.WHY),
+    "overdue": Badge(Severity.WARN, "Job overdue", NextStep.WORKERS),
     "behind": Badge(Severity.WARN, "Falling behind", NextStep.WHY),
     "cap": Badge(Severity.WARN, "At limit", NextStep.WORKERS),
     "dying": Badge(Severity.WARN, "New dead letters", NextStep.LETTERS),
+    "failing": Badge(Severity.WARN, "Jobs failing", NextStep.WHY),
     "paused": Badge(Severity.HOLD, "Paused", NextStep.RESUME),
     "runs": Badge(Severity.OK, "Active"),
     "idle": Badge(Severity.IDLE, "Idle"),
@@ -80,6 +85,19 @@ _TIME_UNITS = ((1, "second"), (60, "minute"), (3600, "hour"))
 def badge(state: str) -> Badge:
     """Return a state's badge. A state from a newer server is shown by its name."""
     return BADGES.get(state) or Badge(Severity.WARN, state.capitalize(), NextStep.WHY)
+
+
+def stream_badge(stream: Stream) -> Badge:
+    if stream.state == "idle" and not stream.groups:
+        return Badge(Severity.IDLE, "No group")
+    return badge(stream.state)
+
+
+def worst_group(stream: Stream) -> Group:
+    """The stream's first group, or a nameless one that stands for the stream."""
+    if stream.groups:
+        return stream.groups[0]
+    return Group(state=stream.state, waiting=stream.waiting, oldest=stream.oldest)
 
 
 def needs_attention(group: Group) -> bool:
@@ -98,9 +116,9 @@ def finding(stream: Stream, group: Group, now: int, reason: str = "") -> Finding
 def findings(overview: Overview) -> Sequence[Finding]:
     """Diagnose the streams in the overview's WORST list, worst first."""
     return [
-        finding(stream, stream.groups[0], overview.now)
+        finding(stream, worst_group(stream), overview.now)
         for stream in overview.worst
-        if stream.groups and needs_attention(stream.groups[0])
+        if stream.state == "nogroup" or any(map(needs_attention, stream.groups[:1]))
     ]
 
 
@@ -125,12 +143,16 @@ def counted_streams(overview: Overview) -> str:
 
 
 def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
-    """Describe the group's state, with the figures behind it. ``reason`` is the last
-    hour's most frequent failure reason, already escaped, if known."""
+    """Describe the group's state, with the figures behind it. ``reason`` is the
+    failure behind that state, already escaped, if known."""
     describe = _SENTENCES.get(group.state)
     text = describe(stream, group, now) if describe else _counts(group)
     if group.state == "dying" and reason:
         text += f" Top reason: “{reason}”."
+    if group.failing_id:
+        text = f"{text} {_failing(group, now)}".lstrip()
+        if reason and group.state != "dying":
+            text += f" Its last reason: “{reason}”."
     return " ".join((text, *limit_notes(group)))
 
 
@@ -159,6 +181,27 @@ def _breaker(_stream: Stream, group: Group, _now: int) -> str:
 def _unread(_stream: Stream, group: Group, now: int) -> str:
     since = timestamp(group.last_poll, now) if group.last_poll else "the server started"
     return f"No worker has polled since {since}. {_waiting(group)}."
+
+
+def _no_group(_stream: Stream, group: Group, now: int) -> str:
+    waiting = _paused(_stream, group, now)
+    return f"No consumer group reads this task queue. {waiting} Start a worker."
+
+
+def _overdue(_stream: Stream, group: Group, _now: int) -> str:
+    id_, lasted = printable(group.longest_run_id), age(group.longest_run)
+    return f"Job {id_} has been running for {lasted}.{_and_waiting(group)}"
+
+
+def _in_backoff(_stream: Stream, group: Group, _now: int) -> str:
+    if not group.delayed:
+        return ""
+    return f"{counted(group.delayed, 'job waits', 'jobs wait')} for a retry."
+
+
+def _failing(group: Group, now: int) -> str:
+    since = timestamp(group.failing_since, now)
+    return f"Job {printable(group.failing_id)} has been failing since {since}."
 
 
 def _behind(stream: Stream, group: Group, _now: int) -> str:
@@ -190,6 +233,9 @@ _SENTENCES: Mapping[str, Callable[[Stream, Group, int], str]] = {
     "stuck": _stuck,
     "breaker": _breaker,
     "unread": _unread,
+    "nogroup": _no_group,
+    "overdue": _overdue,
+    "failing": _in_backoff,
     "behind": _behind,
     "cap": _cap,
     "dying": _dying,
@@ -218,8 +264,9 @@ def _and_waiting(group: Group) -> str:
 
 
 def _counts(group: Group) -> str:
-    if not group.waiting and not group.in_work:
+    if not (group.waiting or group.in_work or group.delayed):
         return "No jobs are waiting."
-    return (
-        f"{counted(group.waiting, 'job')} waiting, {number(group.in_work)} in progress."
+    text = (
+        f"{counted(group.waiting, 'job')} waiting, {number(group.in_work)} in progress"
     )
+    return f"{text}, {number(group.delayed)} delayed." if group.delayed else f"{text}."

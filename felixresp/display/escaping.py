@@ -12,6 +12,8 @@ import shlex
 from collections.abc import Sequence
 from unicodedata import category, east_asian_width
 
+from felixresp.engine.groups.dlq.reasons import summary_of
+
 # Printable but invisible: fillers, joiners, variation selectors.
 _INVISIBLE = re.compile(
     "[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0"
@@ -49,6 +51,17 @@ def value_lines(data: bytes) -> Sequence[str]:
 def printable_lines(text: str) -> str:
     """Escape the text but keep its line feeds."""
     return "\n".join(printable(line.encode()) for line in text.split("\n"))
+
+
+def reason_line(reason: bytes) -> str:
+    """Return a failure reason for a list: of a stack trace, only the exception."""
+    return printable(summary_of(reason))
+
+
+def reason_text(reason: bytes) -> str:
+    """Return a whole failure reason, with its line breaks and indentation."""
+    lines = reason.replace(b"\r\n", b"\n").rstrip().split(b"\n")
+    return "\n".join(printable(line.expandtabs(4)) for line in lines)
 
 
 def whole_characters(start: bytes) -> bytes:

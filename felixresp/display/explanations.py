@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from felixresp.client.details import Attempt, EntryStory, Letter, Position
-from felixresp.display.escaping import printable
+from felixresp.client.details import Attempt, EntryStory, Letter, Position, Reason
+from felixresp.display.escaping import printable, reason_line, reason_text
 from felixresp.display.formatting import age, due, timestamp
 
 _EARLIEST_MS = 1_262_304_000_000  # 2010: an ID below this is not a timestamp.
@@ -87,7 +87,9 @@ def _pending(
     next_attempt = _attempt(story.attempts + 1, attempts_max)
     if story.state == "delayed":
         until = timestamp(story.until, now)
-        return "Delayed", f"The job is delayed until {until}. Next is {next_attempt}."
+        text = f"The job is delayed until {until}. Next is {next_attempt}."
+        reason = quoted(story.history[-1].reason) if story.history else ""
+        return "Delayed", f"{text} The last one failed{reason}." if reason else text
     if story.state == "owed":
         if why := _waits_for(story, blocked_by):
             return "Awaiting redelivery", f"{why} Next is {next_attempt}."
@@ -124,9 +126,15 @@ def _in_progress_text(story: EntryStory, attempts_max: int, now: int) -> str:
     text = f"{printable(story.consumer)} has held the job for {age(lasted)}: {this}."
     if not story.until:
         return text
+    if story.renewed:
+        return (
+            f"{text} Its claim is being renewed, so no other worker gets the job."
+            " If the job hangs, stop its worker."
+        )
     is_last = story.attempts == attempts_max
     then = "becomes a dead letter" if is_last else "is redelivered"
-    return f"{text} Unless acknowledged by {timestamp(story.until, now)}, it {then}."
+    until = timestamp(story.until, now)
+    return f"{text} Unless acknowledged or extended by {until}, it {then}."
 
 
 def _attempt(number: int, attempts_max: int) -> str:
@@ -137,7 +145,27 @@ def _attempt(number: int, attempts_max: int) -> str:
 
 def quoted(reason: bytes) -> str:
     """Format a reason as a suffix; empty without one."""
-    return f": “{printable(reason)}”" if reason else ""
+    return f": “{reason_line(reason)}”" if reason else ""
+
+
+def pattern_line(row: Reason) -> str:
+    """Name a group of failures: by its pattern, unless all have the same exception."""
+    return printable(row.pattern) if row.varies else reason_line(row.reason)
+
+
+def long_reasons(story: EntryStory) -> Sequence[tuple[str, str]]:
+    """Return the reasons of which lists show only a part, newest first, each with a
+    title. One that repeats is returned once."""
+    first = max(story.attempts - len(story.history), 0) + 1
+    reasons = [
+        (f"Attempt {number}", attempt.reason)
+        for number, attempt in enumerate(story.history, first)
+    ]
+    titles: dict[str, str] = {}
+    for title, reason in (*reversed(reasons), ("Last failure", story.last_reason)):
+        if (text := reason_text(reason)).strip() != reason_line(reason):
+            titles.setdefault(text, title)
+    return [(title, text) for text, title in titles.items()]
 
 
 def attempt_end(attempt: Attempt) -> str:

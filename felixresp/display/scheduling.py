@@ -81,6 +81,8 @@ def held_by(stream: Stream) -> str:
     if hold is None:
         return ""
     why = _HELD_AS.get(hold.state, "needs entry {}").format(printable(hold.id))
+    if stream.retention == "queue":  # Later entries are deleted all the same.
+        return f"The oldest entry stays in the stream: {printable(hold.group)} {why}."
     return f"The stream cannot shrink further: {printable(hold.group)} {why}."
 
 

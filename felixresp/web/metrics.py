@@ -8,6 +8,7 @@ counters.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from prometheus_client import CollectorRegistry
@@ -78,7 +79,15 @@ _GROUP_GAUGES: Sequence[_Spec] = (
     ("claimed_entries", "in_work", 1, "Entries in progress."),
     ("delayed_entries", "delayed", 1, "Entries in backoff before a retry."),
     ("dead_letters", "dead_letters", 1, "Entries in the dead-letter queue."),
-    ("consumers", "workers", 1, "Consumers in the group."),
+    ("consumers", "consumers", 1, "Consumers in the group, connected or not."),
+    ("workers", "workers", 1, "Connected consumers."),
+    ("longest_run_seconds", "longest_run", 1e-3, "Age of the oldest claim."),
+    (
+        "failing_since_timestamp_seconds",
+        "failing_since",
+        1e-3,
+        "First delivery of an entry that keeps failing; 0 for none.",
+    ),
     ("oldest_entry_age_seconds", "oldest", 1e-3, "Age of the oldest unfinished entry."),
     ("last_poll_timestamp_seconds", "last_poll", 1e-3, "Time of the last poll."),
     ("deliverable_entries", "deliverable", 1, "Entries that more workers could take."),
@@ -267,7 +276,10 @@ def _of_streams(streams: Mapping[str, Stream]) -> Iterator[Metric]:
 
 def _groups(streams: Mapping[str, Stream]) -> Mapping[tuple[str, str], Group]:
     groups = {
-        (name, _label(group.name)): group
+        # An older server counts all consumers as workers.
+        (name, _label(group.name)): replace(
+            group, consumers=group.consumers or group.workers
+        )
         for name, stream in streams.items()
         for group in stream.groups
     }

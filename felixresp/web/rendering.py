@@ -9,6 +9,7 @@ from pathlib import Path
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from felixresp.display import diagnosis, escaping, explanations, formatting, scheduling
+from felixresp.display.task_calls import task_call
 from felixresp.web.links import in_url, link, name_in_url
 from felixresp.web.widgets.charts import chart
 from felixresp.web.widgets.field_values import read_value
@@ -38,6 +39,8 @@ class Rendering:
             "timestamp": formatting.timestamp,
             "number": formatting.number,
             "preview": scheduling.preview,
+            "pattern": explanations.pattern_line,
+            "reason": escaping.reason_line,
             "rate": formatting.rate,
             "text": escaping.printable,
             "url_name": name_in_url,
@@ -50,8 +53,10 @@ class Rendering:
             "attempt_end": explanations.attempt_end,
             "badge": diagnosis.badge,
             "limit_notes": scheduling.limit_notes,
+            "stream_badge": diagnosis.stream_badge,
             "stream_notes": scheduling.stream_notes,
             "sentence": diagnosis.sentence,
+            "task_call": task_call,
             "server": server,
         }
 

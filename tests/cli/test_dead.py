@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 from redis import Redis
@@ -66,9 +67,9 @@ def test_a_list_has_reasons_and_then_letters(queue: Queue, call: Calls) -> None:
     title, _, reasons, *rest = call.lines("dead", "list", "mail")
 
     assert title == "2 dead letters of mail senders"
-    assert reasons.split() == ["Count", "Last", "Cause", "Reason"]
-    assert rest[0].endswith(f"failed permanently  {SHOWN}")
-    assert rest[1].endswith("attempts exhausted  timeout")
+    assert reasons.split() == ["Count", "Last", "Cause", "Pattern", "Reason"]
+    assert rest[0].split()[4:] == ["failed", "permanently", ANY, SHOWN]
+    assert rest[1].split()[4:] == ["attempts", "exhausted", ANY, "timeout"]
     assert rest[4].split()[0] == second
     assert rest[4].endswith(f"body={SHOWN} picture=89 50 4e 47 0d 0a (6 bytes)")
     assert rest[5].split()[0] == first
@@ -79,7 +80,8 @@ def test_numbers_are_true_with_more_reasons_than_the_server_tells(
     queue: Queue, call: Calls
 ) -> None:
     for number in range(1005):
-        queue.kill(f"no order {number}")
+        name = "".join(chr(ord("g") + int(digit)) for digit in str(number))
+        queue.kill(f"no order {name}")
 
     lines = call.lines("dead", "list", "mail")
     chosen = call.lines("dead", "list", "mail", "--reason", "no")

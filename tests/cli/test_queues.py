@@ -74,7 +74,7 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
             "0",
             "0",
         ],
-        ["log", "-", "No", "group", "-", "-", "-", "-", "-", "<1", "-", "-"],
+        ["log", "-", "No", "group", "1", "-", "-", "-", "-", "<1", "-", "-"],
         ["push", "phones", "Idle", "0", "0", "0", "0", "-", "0", "0", "0"],
         ["all", "3", "queues", "3", "0", "0", "0", "s", "<1", "0"],
     ]

@@ -60,8 +60,12 @@ SENTENCES = {
     " was enqueued at 02:12:20.",
     "dying": "298 dead letters in the last hour.",
     "paused": "18,442 jobs are waiting, the oldest for 41 min.",
-    "runs": "18,442 jobs waiting, 9,990 in progress.",
-    "idle": "18,442 jobs waiting, 9,990 in progress.",
+    "nogroup": "No consumer group reads this task queue. 18,442 jobs are waiting, the"
+    " oldest for 41 min. Start a worker.",
+    "overdue": "Job 7-0 has been running for 24 min. 18,442 jobs are waiting.",
+    "failing": "10 jobs wait for a retry.",
+    "runs": "18,442 jobs waiting, 9,990 in progress, 10 delayed.",
+    "idle": "18,442 jobs waiting, 9,990 in progress, 10 delayed.",
 }
 
 
@@ -76,6 +80,8 @@ def test_each_state_says_what_is_wrong(state: str) -> None:
         finished_rate=17.2,
         dead_letters=100_000,
         dead_hour=298,
+        longest_run=24 * MINUTE,
+        longest_run_id=b"7-0",
         last_poll=NOW - 22 * MINUTE,
     )
 

@@ -78,13 +78,25 @@ def test_each_state_says_why(
 @pytest.mark.parametrize(
     ("attempts_max", "told"),
     [
-        (5, "attempt 3 of 5. Unless acknowledged by 02:53:38, it is redelivered."),
+        (
+            5,
+            (
+                "attempt 3 of 5. Unless acknowledged or extended by 02:53:38,"
+                " it is redelivered."
+            ),
+        ),
         (
             3,
-            "attempt 3 of 3. Unless acknowledged by 02:53:38,"
+            "attempt 3 of 3. Unless acknowledged or extended by 02:53:38,"
             " it becomes a dead letter.",
         ),
-        (0, "attempt 3. Unless acknowledged by 02:53:38, it is redelivered."),
+        (
+            0,
+            (
+                "attempt 3. Unless acknowledged or extended by 02:53:38,"
+                " it is redelivered."
+            ),
+        ),
     ],
 )
 def test_work_says_what_follows(attempts_max: int, told: str) -> None:

@@ -142,7 +142,7 @@ def test_what_holds_a_stream_and_a_full_backlog_are_shown(tools):
     for text in (queues, explain, overview, page):
         assert "The backlog is at its limit of 1, so XADD is refused." in text
     for text in (queues, explain, page):
-        assert "cannot shrink further: g has entry 7000-0 as a dead letter." in text
+        assert "stays in the stream: g has entry 7000-0 as a dead letter." in text
     found = tools.metrics()
     assert found["stream_held_entry_timestamp_seconds g dead s"] == 7
     assert found["stream_retention queue s"] == 1

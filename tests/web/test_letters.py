@@ -99,7 +99,7 @@ def test_all_that_match_are_discarded(
     question = choose(page, reader, "discard")
 
     assert "Discard 9 dead letters?" in question.text
-    assert f"Reason “{GONE}”" in question.text
+    assert f"Reason like “{GONE}”" in question.text
     done = reader.send(question.forms["do"])
     assert "9 discarded." in done.text
     assert left(redis) == 21

@@ -31,6 +31,7 @@ _EPILOG = """
 examples:
   felixresp dead {0} mail senders 1797906491730-0
   felixresp dead {0} mail senders --reason timeout --until 10m --yes
+  felixresp dead {0} mail senders --pattern 5f0c2a9e
 
 Select dead letters by ID, by filters, or with --all. The command previews the
 selection and asks for confirmation. Jobs that fail after the preview are not
@@ -75,7 +76,8 @@ _CHANGES = (
         "discard",
         "remove dead letters permanently",
         "Remove jobs from the dead-letter queue permanently: they are not delivered to"
-        " the group again. Their entries stay in the stream.",
+        " the group again. Their entries stay in the stream, unless its retention is"
+        " QUEUE.",
         "Discard",
         "discarded",
         needs_entry=False,
@@ -127,7 +129,7 @@ def _run(server: Client, args: Namespace) -> int:
         plan = _plan_by_ids(selection, change, chain.from_iterable(found))
         terminal.show_progress("")
     else:
-        plan = _plan_by_filter(selection, change)
+        plan = _plan_by_filter(selection, change, by_pattern=not args.json)
     if not args.json and (args.dry_run or not args.yes):
         for line in _preview(terminal, plan, server_time(server)):
             print(line)
@@ -168,7 +170,7 @@ def _plan_by_ids(
     return _Plan(len(ids), (), first, requests)
 
 
-def _plan_by_filter(selection: Search, change: _Change) -> _Plan:
+def _plan_by_filter(selection: Search, change: _Change, *, by_pattern: bool) -> _Plan:
     """Plan a change by filter. Its time bound excludes jobs that fail after the
     preview, however long the confirmation takes."""
     latest = next(selection.letters(_LATEST), ())
@@ -177,7 +179,8 @@ def _plan_by_filter(selection: Search, change: _Change) -> _Plan:
     fixed = selection.until(latest[0].dead_at + 1)
     count = fixed.ask(change.name, "ALL", "DRYRUN")
     request = fixed.request(change.name, "ALL", "LIMIT", count)
-    return _Plan(count, fixed.reasons(), latest, [request])
+    reasons = fixed.patterns() if by_pattern else fixed.reasons()
+    return _Plan(count, reasons, latest, [request])
 
 
 def _preview(terminal: Terminal, plan: _Plan, now: int) -> Iterator[str]:

@@ -24,14 +24,14 @@ from felixresp.client.details import REASONS_MAX, Letter, Reason
 from felixresp.client.errors import FatalError
 from felixresp.client.overview import Overview, read_overview
 from felixresp.client.reply_maps import named
-from felixresp.display.escaping import printable
+from felixresp.display.escaping import printable, shell_quoted
 from felixresp.display.formatting import counted, number
 
 _DESCRIPTION = "List a group's dead letters, newest first, with their failure reasons."
 _EPILOG = """
 examples:
   felixresp dead list                   the groups that have dead letters
-  felixresp dead list mail senders --since 1h --reason timeout
+  felixresp dead list mail senders --since 1h --reason-contains timeout
 
 With --json, each dead letter is one line.
 """
@@ -134,10 +134,11 @@ def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]
     would scan every entry a second time."""
     target = f"{printable(selection.key)} {printable(selection.group)}"
     now = server_time(selection.server)
+    reasons: Sequence[Reason] = ()
     if "TEXT" in selection.filters:
         yield terminal.paint(f"Dead letters of {target} with this text", BOLD)
     else:
-        reasons = selection.reasons()
+        reasons = selection.patterns()
         yield terminal.paint(f"{_total(selection, reasons)} of {target}", BOLD)
         if not reasons:
             return
@@ -146,6 +147,13 @@ def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]
     for letters in _batches(terminal, selection, count):
         yield ""
         yield from letter_lines(terminal, letters, now)
+    if reasons and reasons[0].pattern_id and not selection.filters:
+        names = f"{shell_quoted(selection.key)} {shell_quoted(selection.group)}"
+        first = reasons[0]
+        yield ""
+        yield f"Show one in full: felixresp dead show {names} {printable(first.id)}"
+        redrive = f"felixresp dead redrive {names} --pattern {first.pattern_id}"
+        yield f"Retry a pattern: {redrive}"
 
 
 def _total(selection: Search, reasons: Sequence[Reason]) -> str:

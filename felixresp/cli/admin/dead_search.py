@@ -12,7 +12,9 @@ from typing import Any
 
 from felixresp.client.connection import Arg, Client, Request
 from felixresp.client.details import REASONS_MAX, Letter, Reason
+from felixresp.client.errors import ReplyError
 from felixresp.client.overview import NOW, read_overview
+from felixresp.client.reasons import read_reasons
 from felixresp.client.reply_maps import read_map
 
 _UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -31,6 +33,16 @@ def add_filters(parser: ArgumentParser) -> None:
         "--reason-is",
         metavar="TEXT",
         help="the failure reason is exactly TEXT; '' matches jobs without a reason",
+    )
+    group.add_argument(
+        "--reason-contains",
+        metavar="TEXT",
+        help="the failure reason has TEXT anywhere, also in its traceback",
+    )
+    group.add_argument(
+        "--pattern",
+        help="the failure reason has this pattern: its ID or its text, as 'dead list'"
+        " shows them",
     )
     group.add_argument(
         "--cause",
@@ -89,8 +101,14 @@ class Search:
 
     def reasons(self) -> Sequence[Reason]:
         """Return the failure reasons, most frequent first."""
-        rows = self.ask("REASONS", "COUNT", REASONS_MAX)
-        return [read_map(Reason, row) for row in rows]
+        return read_reasons(self.ask("REASONS", "COUNT", REASONS_MAX))
+
+    def patterns(self) -> Sequence[Reason]:
+        """Like reasons(), but by pattern, unless the server is too old for that."""
+        try:
+            return read_reasons(self.ask("REASONS", "BYPATTERN", "COUNT", REASONS_MAX))
+        except ReplyError:
+            return self.reasons()
 
     def letters(
         self, count: int, on_progress: Callable[[int], object] = lambda _: None
@@ -116,6 +134,8 @@ def search(server: Client, args: Namespace) -> Search:
     for option, text in (
         ("REASON", args.reason),
         ("REASONIS", args.reason_is),
+        ("REASONCONTAINS", args.reason_contains),
+        ("PATTERN", args.pattern),
         ("CAUSE", args.cause),
         ("TEXT", args.text),
     ):

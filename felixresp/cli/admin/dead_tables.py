@@ -7,11 +7,22 @@ from collections.abc import Iterator, Sequence
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.details import REASONS_MAX, Letter, Reason
-from felixresp.display.escaping import printable, printable_value, whole_characters
+from felixresp.display.escaping import (
+    printable,
+    printable_value,
+    reason_line,
+    whole_characters,
+)
+from felixresp.display.explanations import pattern_line
 from felixresp.display.formatting import age, number
+from felixresp.display.task_calls import task_call
 
 _REASONS_SHOWN = 10
-_CAUSES = {"attempts": "attempts exhausted", "consumer": "failed permanently"}
+_CAUSES = {
+    "attempts": "attempts exhausted",
+    "consumer": "failed permanently",
+    "": "both",
+}
 _DELETED = "(no longer in the stream)"
 
 
@@ -23,6 +34,7 @@ def reason_lines(
         Column("Count"),
         Column("Last", drop_order=1),
         Column("Cause", is_name=True, drop_order=2),
+        Column("Pattern"),
         Column("Reason", is_name=True),
     )
     rows = [
@@ -30,7 +42,8 @@ def reason_lines(
             number(one.count),
             f"{age(now - one.last, 1)} ago",
             _CAUSES.get(one.cause, one.cause),
-            printable(one.reason) or "(none given)",
+            one.pattern_id or "-",
+            pattern_line(one) or "(none given)",
         )
         for one in reasons[:_REASONS_SHOWN]
     ]
@@ -43,13 +56,14 @@ def reason_lines(
 def letter_lines(
     terminal: Terminal, letters: Sequence[Letter], now: int
 ) -> Iterator[str]:
+    calls = [task_call(one.fields or ()) for one in letters]
     columns = (
         Column("Entry"),
         Column("Failed"),
         Column("Attempts", drop_order=2),
         Column("Last worker", is_name=True, drop_order=1),
         Column("Reason", is_name=True),
-        Column("Fields", is_name=True),
+        Column("Task" if all(calls) else "Fields", is_name=True),
     )
     rows = [
         (
@@ -57,10 +71,10 @@ def letter_lines(
             f"{age(now - one.dead_at, 1)} ago",
             number(one.attempts),
             printable(one.last_consumer),
-            printable(one.reason),
-            _fields(one),
+            reason_line(one.reason),
+            call or _fields(one),
         )
-        for one in letters
+        for one, call in zip(letters, calls, strict=True)
     ]
     yield from terminal.table(columns, rows)
 

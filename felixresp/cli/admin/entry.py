@@ -18,8 +18,9 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import exactly, read_overview
 from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import printable, shell_quoted, value_lines
-from felixresp.display.explanations import attempt_end, entry_state
+from felixresp.display.explanations import attempt_end, entry_state, long_reasons
 from felixresp.display.formatting import age, timestamp
+from felixresp.display.task_calls import task_call
 
 _DESCRIPTION = "Show one job: its state, its delivery attempts and its fields."
 _EPILOG = """
@@ -127,10 +128,16 @@ def _lines(terminal: Terminal, entry: Entry, target: str) -> Iterator[str]:
         has_tickets=entry.has_tickets,
     )
     yield f"{terminal.paint(label, BOLD)}  {printable(story.id)} of {target}"
+    if call := task_call(entry.fields or ()):
+        yield from terminal.paragraph(call)
     yield from terminal.paragraph(why)
     if story.history:
         yield ""
         yield from _history(terminal, entry)
+    for title, text in long_reasons(story):
+        yield ""
+        yield terminal.paint(title, GREY)
+        yield from (f"{_INDENT}{line}".rstrip() for line in text.split("\n"))
     if entry.fields:
         yield ""
         yield from _fields(terminal, entry.fields)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
-from felixresp.cli.admin.overview_request import ask_overview
+from felixresp.cli.admin.overview_request import ask_if_possible, ask_overview
 from felixresp.cli.admin.queue_tables import group_lines, list_table
 from felixresp.cli.admin.stream_details import (
     ask_timetable,
@@ -22,14 +22,20 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.connection import Client, checked
-from felixresp.client.details import Description, Position, Worker
+from felixresp.client.details import Description, Position, Reason, Worker
 from felixresp.client.errors import FatalError
 from felixresp.client.overview import Group, Lists, Stream, exactly
+from felixresp.client.reasons import RETRIES_MAX, read_reasons
 from felixresp.client.reply_maps import read_map
 from felixresp.client.timetable import Timetable
-from felixresp.display.diagnosis import finding
+from felixresp.display.diagnosis import finding, worst_group
 from felixresp.display.escaping import printable, shell_quoted, wrapped
-from felixresp.display.explanations import finished_part, oldest_unfinished, quoted
+from felixresp.display.explanations import (
+    finished_part,
+    oldest_unfinished,
+    pattern_line,
+    quoted,
+)
 from felixresp.display.formatting import age, counted, number, timestamp
 from felixresp.display.scheduling import group_limits, stream_settings
 
@@ -43,27 +49,37 @@ An ID may be the ticket of a scheduled job. If the queue has one group or
 none, the group can be left out.
 """
 _ID = re.compile(r"[0-9]+-[0-9]+")
-_WORKERS_MAX = 10
-# Advice for each state: a text, and a command with {} for the key and the group.
+_WORKERS_MAX = _REASONS_MAX = 10
+# Advice for each state: a text, and a command with {0} for the key and the group,
+# and {job} for the job behind the state.
 _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
     "full": (
-        ("See why jobs failed", "felixresp dead list {}"),
-        ("Redrive the dead letters", "felixresp dead redrive {} --all"),
+        ("See why jobs failed", "felixresp dead list {0}"),
+        ("Redrive the dead letters", "felixresp dead redrive {0} --all"),
     ),
     "breaker": (
         ("Fix what makes the jobs fail; the next probe then closes the breaker", ""),
-        ("Or turn the breaker off", "redis-cli XGROUP CONFIG SET {} breaker none"),
+        ("Or turn the breaker off", "redis-cli XGROUP CONFIG SET {0} breaker none"),
     ),
     "unread": (("Start workers, or check why they do not poll", ""),),
+    "overdue": (
+        ("See the job", "felixresp explain {0} {job}"),
+        ("If it hangs, stop its worker", ""),
+        ("If jobs may take this long", "redis-cli XGROUP CONFIG SET {0} overdue-ms MS"),
+    ),
+    "failing": (
+        ("See why the job fails", "felixresp explain {0} {job}"),
+        ("Fix the cause; each job is retried when its delay ends", ""),
+    ),
     "behind": (("Start more workers, or check why jobs are slow", ""),),
     "cap": (
         (
             "Raise the limit",
-            "redis-cli XGROUP CONFIG SET {} max-in-flight NUMBER",
+            "redis-cli XGROUP CONFIG SET {0} max-in-flight NUMBER",
         ),
     ),
-    "dying": (("See why jobs failed", "felixresp dead list {} --since 1h"),),
-    "paused": (("Resume delivery", "redis-cli XGROUP RESUME {}"),),
+    "dying": (("See why jobs failed", "felixresp dead list {0} --since 1h"),),
+    "paused": (("Resume delivery", "redis-cli XGROUP RESUME {0}"),),
 }
 
 
@@ -77,6 +93,7 @@ class Explained:
     position: Position
     workers: Sequence[Worker]
     timetable: Timetable
+    retries: Sequence[Reason]  # The jobs that await a retry, by why they failed.
 
 
 def parser() -> ArgumentParser:
@@ -155,6 +172,7 @@ def _ask(
     )
     checked(replies)
     described = read_map(Description, replies[0])
+    retries = "XGROUP", "RETRIES", stream.key, name, "COUNT", _REASONS_MAX
     return Explained(
         stream,
         next(
@@ -165,13 +183,16 @@ def _ask(
         read_map(Position, replies[1]),
         [read_map(Worker, row) for row in replies[2]],
         timetable,
+        read_reasons(ask_if_possible(server, [retries])),
     )
 
 
 def _groups(
     terminal: Terminal, stream: Stream, timetable: Timetable, now: int
 ) -> Iterator[str]:
-    if not stream.groups:
+    if stream.state == "nogroup":
+        yield from _state(terminal, stream, worst_group(stream), now)
+    elif not stream.groups:
         entries = counted(stream.length, "entry", "entries")
         yield f"No group reads {printable(stream.key)}. It has {entries}."
     for group in stream.groups:
@@ -207,6 +228,9 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
         text = oldest_unfinished(entry, attempts_max, now, described.blocked_by)
         yield ""
         yield from wrapped(text, terminal.columns)
+    if explained.retries:
+        yield ""
+        yield from _retries(terminal, explained, now)
     if explained.workers:
         yield ""
         yield from _workers(terminal, explained.workers, now)
@@ -214,14 +238,44 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     yield from stream_lines(terminal, stream, explained.timetable, now)
     settings = *stream_settings(stream), *group_limits(described.settings)
     yield from setting_lines(terminal, settings)
-    target = f"{shell_quoted(stream.key)} {shell_quoted(explained.group.name)}"
-    advice = _ADVICE.get(explained.group.state, ())
+    yield from _advice(explained)
+
+
+def _advice(explained: Explained) -> Iterator[str]:
+    group, entry = explained.group, explained.position.waits_for
+    target = f"{shell_quoted(explained.stream.key)} {shell_quoted(group.name)}"
+    advice = _ADVICE.get(group.state, ())
+    if group.state == "cap" and group.failing_id:  # A higher limit would fill up too.
+        advice = *_ADVICE["failing"], *advice
     if advice:
         yield ""
-    if explained.group.state == "breaker" and entry and entry.last_reason:
+    if group.state == "breaker" and entry and entry.last_reason:
         yield f"Job {printable(entry.id)} failed{quoted(entry.last_reason)}."
+    job = group.longest_run_id if group.state == "overdue" else group.failing_id
     for text, command in advice:
-        yield f"{text}: {command.format(target)}" if command else f"{text}."
+        filled = command.format(target, job=printable(job) or "ID")
+        yield f"{text}: {filled}" if command else f"{text}."
+
+
+def _retries(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
+    columns = (
+        Column("To retry"),
+        Column("Last failed", drop_order=2),
+        Column("Latest job", drop_order=1),
+        Column("Reason", is_name=True),
+    )
+    rows = [
+        (
+            number(one.count),
+            f"{age(now - one.last, 1)} ago",
+            printable(one.id),
+            pattern_line(one) or "(none given)",
+        )
+        for one in explained.retries
+    ]
+    yield from terminal.table(columns, rows)
+    if explained.description.delayed + explained.description.owed > RETRIES_MAX:
+        yield f"Only {number(RETRIES_MAX)} jobs were counted."
 
 
 def _workers(terminal: Terminal, workers: Sequence[Worker], now: int) -> Iterator[str]:

@@ -13,6 +13,7 @@ from felixresp.display.diagnosis import (
     badge,
     counted_streams,
     headline,
+    stream_badge,
 )
 from felixresp.display.escaping import printable, shell_quoted, wrapped
 from felixresp.display.formatting import age, counted, number, rate, timestamp
@@ -84,7 +85,7 @@ def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator
     """Yield a group's state and its diagnosis."""
     style = RED if found.badge.severity is Severity.BAD else ""
     state = terminal.paint(f"{found.badge.sign} {found.badge.label}", style)
-    name = f"{printable(found.stream.key)} {printable(found.group.name)}"
+    name = f"{printable(found.stream.key)} {printable(found.group.name)}".rstrip()
     yield f"{state}  {terminal.paint(name, BOLD)}{terminal.paint(since, GREY)}"
     yield from terminal.paragraph(found.sentence)
 
@@ -92,8 +93,8 @@ def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator
 def _next_commands(first: Finding, more: int) -> Iterator[str]:
     if more > 0:
         yield f"and {number(more)} more: felixresp queues --state attention --all"
-    target = f"{shell_quoted(first.stream.key)} {shell_quoted(first.group.name)}"
-    yield f"Details: felixresp explain {target}"
+    names = [first.stream.key, *(group.name for group in first.stream.groups[:1])]
+    yield f"Details: felixresp explain {' '.join(map(shell_quoted, names))}"
 
 
 def _notes(
@@ -104,7 +105,11 @@ def _notes(
     for stream in overview.rows:
         key, notes = printable(stream.key), list(stream_notes(stream, overview.now))
         # A busy queue always holds its newest entries, which is not worth a line.
-        if stream.length > stream.waiting + stream.in_work or not stream.groups:
+        delayed = sum(group.delayed for group in stream.groups)
+        if (
+            stream.length > stream.waiting + stream.in_work + delayed
+            or not stream.groups
+        ):
             notes.append(held_by(stream))
         texts = {key: " ".join(notes).strip()} | {
             f"{key} {printable(group.name)}": " ".join(limit_notes(group))
@@ -161,8 +166,10 @@ def _rows(stream: Stream) -> Iterator[Sequence[str]]:
             *_figures(group, added),
         )
     if not stream.groups:
-        figures = [_NOTHING] * 5
-        yield ("", name, _NOTHING, "No group", *figures, added, _NOTHING, _NOTHING)
+        state = stream_badge(stream)
+        oldest = age(stream.oldest, 1) if stream.oldest else _NOTHING
+        figures = number(stream.waiting), *[_NOTHING] * 3, oldest, added
+        yield (state.sign, name, _NOTHING, state.label, *figures, _NOTHING, _NOTHING)
     elif more := stream.group_count - len(stream.groups):
         yield ("", name, f"and {number(more)} more", *[""] * 9)
 

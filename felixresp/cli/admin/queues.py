@@ -8,17 +8,17 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from felixresp.cli.admin import invocation, queue_tables
-from felixresp.cli.admin.overview_request import ask_overview
+from felixresp.cli.admin.overview_request import ask_if_possible, ask_overview
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
 from felixresp.client.connection import Arg, Client
-from felixresp.client.details import Reason
-from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.overview import ListQueue, Overview, Stream
-from felixresp.client.reply_maps import read_map
+from felixresp.client.errors import FatalError
+from felixresp.client.overview import ListQueue, Overview, Stream, read_overview
+from felixresp.client.reasons import cause_requests, read_cause
 from felixresp.display.diagnosis import BADGES, Finding, finding, findings
 from felixresp.display.escaping import printable, truncate
+from felixresp.display.explanations import pattern_line
 from felixresp.display.formatting import timestamp
 
 _DESCRIPTION = "Show which queues need attention and why, then list them, worst first."
@@ -31,13 +31,12 @@ Exits with status 0 if all queues are healthy, 3 if a queue needs attention,
 and 1 if the server is unreachable or refuses the request.
 """
 _EXIT_NEEDS_ATTENTION = 3
-_NO_GROUP = "no-group"  # XOVERVIEW counts these streams as idle.
+_NO_GROUP = "no-group"  # Task queues among these are nogroup, the others idle.
 # The values of --state, mapped to those of XOVERVIEW, which are accepted as well.
 _STATES = {
     "attention": "look",
     "dead": "dead",
     **{one.label.lower().replace(" ", "-"): state for state, one in BADGES.items()},
-    _NO_GROUP: _NO_GROUP,
 }
 _SORTS = {
     "state": "state",
@@ -54,7 +53,6 @@ _PAGE, _SKIP_MAX = 10_000, 100_000  # The largest COUNT and SKIP of XOVERVIEW.
 _FINDINGS_MAX = 7
 _EVERY_MIN_S, _EVERY_MAX_S = 0.1, 86_400
 _LINES_PER_FINDING = 8
-_HOUR_MS = 3_600_000
 _REASON_COLUMNS = 60
 
 
@@ -182,7 +180,14 @@ class _View:
             arguments += ["MATCH", os.fsencode(args.match)]
         if args.state == _NO_GROUP:
             idle = self._all_pages([*arguments, "STATE", "idle"])
-            rows = [row for row in idle.rows if not row.groups]
+            tasks = ask_if_possible(
+                self._server,
+                [("XOVERVIEW", *arguments, "STATE", "nogroup", "COUNT", _PAGE)],
+            )
+            rows = [
+                *read_overview(tasks).rows,
+                *(row for row in idle.rows if not row.groups),
+            ]
             listed = rows if args.all else rows[: max(args.count, 0)]
             return replace(idle, rows=listed, matching=len(rows))
         if args.state:
@@ -206,16 +211,10 @@ class _View:
         return replace(overview, rows=list(rows.values()), lists=all_lists)
 
     def _with_reason(self, found: Finding, now: int) -> Finding:
-        """Add the top failure reason to a finding, if the user may read it."""
-        if found.group.state != "dying":
-            return found
-        arguments = "XDLQ", "REASONS", found.stream.key, found.group.name
-        try:
-            reasons = self._server.ask(*arguments, "SINCE", now - _HOUR_MS, "COUNT", 1)
-        except ReplyError:
-            return found
-        reason = read_map(Reason, reasons[0]).reason if reasons else b""
-        text = printable(reason)
+        """Add the failure reason to a finding, if the user may read it."""
+        requests = cause_requests(found.stream.key, found.group, now)
+        reply = ask_if_possible(self._server, requests)
+        text = pattern_line(read_cause(found.group, reply))
         if self.terminal.is_tty:
             text = truncate(text, _REASON_COLUMNS)
         return finding(found.stream, found.group, now, text)

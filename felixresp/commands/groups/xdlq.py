@@ -14,6 +14,7 @@ from felixresp.commands.error_texts import (
     CommandError,
 )
 from felixresp.commands.groups.action_log import log_action
+from felixresp.commands.groups.reason_patterns import REASONS_PER_STEP, Patterns
 from felixresp.commands.groups.xdlq_filters import OPTIONS, Filters
 from felixresp.commands.groups.xdlq_reasons import SAMPLE, Reasons
 from felixresp.commands.groups.xdlq_scan import (
@@ -50,8 +51,8 @@ _HELP = (
     b"    Show the group's dead letters in ID order.",
     b"SCAN <key> <groupname> <cursor> [COUNT <count>] [<filter> ...]",
     b"    Show them with their entries, newest death first, some at a time.",
-    b"REASONS <key> <groupname> [COUNT <count>] [<filter> ...]",
-    b"    Count them by reason and cause.",
+    b"REASONS <key> <groupname> [BYPATTERN] [COUNT <count>] [<filter> ...]",
+    b"    Count them by reason and cause, or by the pattern of their reasons.",
     b"LEN <key> <groupname>",
     b"    Return how many dead letters the group has.",
     b"REDRIVE <key> <groupname> <id> [<id> ...]",
@@ -63,8 +64,8 @@ _HELP = (
     b"HELP",
     b"    Print this help.",
     b"A filter is one of these:",
-    b"    REASON <prefix>, REASONIS <text>, CAUSE <attempts|consumer>,",
-    b"    SINCE <ms>, UNTIL <ms>, TEXT <text>",
+    b"    REASON <prefix>, REASONIS <text>, REASONCONTAINS <text>, PATTERN <pattern>,",
+    b"    CAUSE <attempts|consumer>, SINCE <ms>, UNTIL <ms>, TEXT <text>",
 )
 
 _Action = Callable[[Group, Iterable[EntryID]], int]
@@ -125,12 +126,33 @@ def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
+    if args and args.peek().upper() == b"BYPATTERN":
+        args.bytes()
+        return _patterns(ctx, key, name, *_parse_filters(args))
     filters, count = _parse_filters(args)
     sample = existing_group(ctx, key, name).dead_letters.by_death.sample(SAMPLE)
     found, scanner = Reasons(sample), by_death(filters)
 
     def step(ctx: Context) -> Reply | None:
         found.add(scanner.step(ctx, existing_group(ctx, key, name), STEP))
+        if not scanner.ended:
+            return None
+        return found.rows(min(count or _REASONS_ROWS, _ROWS_MAX))
+
+    return step_by_step(step, ctx)
+
+
+def _patterns(
+    ctx: Context, key: bytes, name: bytes, filters: Filters, count: int
+) -> Answer | Unfinished:
+    index = existing_group(ctx, key, name).dead_letters.by_death
+    found = Patterns(letter.reason for letter in index.sample(REASONS_PER_STEP))
+    scanner = by_death(filters)
+    scanner.reads_reasons = True
+
+    def step(ctx: Context) -> Reply | None:
+        letters = scanner.step(ctx, existing_group(ctx, key, name), STEP)
+        found.add((each.id, each.reason, each.cause, each.dead_ms) for each in letters)
         if not scanner.ended:
             return None
         return found.rows(min(count or _REASONS_ROWS, _ROWS_MAX))
@@ -278,6 +300,7 @@ ROWS: tuple[Row, ...] = (
     container("XDLQ", "stream", "0.1.0",
               "Commands on dead letters: entries a group gave up on."),
     Row("XDLQ|DISCARD key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
+        " [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>",
         discard, -5, "write @stream @manage", one_key("RW delete", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
@@ -289,21 +312,25 @@ ROWS: tuple[Row, ...] = (
         len_, 4, "readonly @stream @consume", one_key("RO", at=2),
         "stream", "0.1.0", "O(1)", "How many dead letters a group has."),
     Row("XDLQ|LIST key group [start end] [COUNT count] [REASON prefix]"
-        " [REASONIS text] [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
+        " [REASONIS text] [REASONCONTAINS text] [PATTERN pattern]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
         list_, -4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
         "A group's dead letters, with their causes."),
-    Row("XDLQ|REASONS key group [COUNT count] [REASON prefix] [REASONIS text]"
+    Row("XDLQ|REASONS key group [BYPATTERN] [COUNT count] [REASON prefix]"
+        " [REASONIS text] [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
         reasons, -4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
         "Counts a group's dead letters by why they died."),
     Row("XDLQ|REDRIVE key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
+        " [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>",
         redrive, -5, "write @stream @manage", one_key("RW update", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
         "Puts dead letters back in play."),
     Row("XDLQ|SCAN key group cursor [COUNT count] [REASON prefix] [REASONIS text]"
+        " [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
         scan, -5, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(N) where N is the number of letters looked at",

@@ -8,9 +8,21 @@ from dataclasses import dataclass
 from felixresp.commands.args import Args
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS, DeadLetter
+from felixresp.engine.groups.dlq.reasons import pattern_id, pattern_of
 from felixresp.engine.streams.nodes import decode_fields
 
-OPTIONS = frozenset((b"REASON", b"REASONIS", b"CAUSE", b"SINCE", b"UNTIL", b"TEXT"))
+OPTIONS = frozenset(
+    (
+        b"REASON",
+        b"REASONIS",
+        b"REASONCONTAINS",
+        b"PATTERN",
+        b"CAUSE",
+        b"SINCE",
+        b"UNTIL",
+        b"TEXT",
+    )
+)
 _CAUSES = (b"attempts", b"consumer")
 
 
@@ -20,6 +32,8 @@ class Filters:
 
     reason: bytes = b""  # Prefix of the reason.
     reason_is: bytes | None = None
+    reason_part: bytes = b""
+    pattern: bytes | None = None  # The pattern of the reason, or its ID.
     cause: bytes = b""
     since_ms: int = 0  # Inclusive lower bound of dead_ms.
     until_ms: int = TOO_LATE_MS  # Exclusive upper bound.
@@ -31,6 +45,10 @@ class Filters:
             self.reason = args.bytes()
         elif option == b"REASONIS":
             self.reason_is = args.bytes()
+        elif option == b"REASONCONTAINS":
+            self.reason_part = args.bytes()
+        elif option == b"PATTERN":
+            self.pattern = args.bytes()
         elif option == b"CAUSE":
             self.cause = args.bytes().lower()
             if self.cause not in _CAUSES:
@@ -44,9 +62,14 @@ class Filters:
         else:
             raise CommandError(SYNTAX)
 
+    @property
+    def reads_reasons(self) -> bool:
+        """Whether a filter goes through the whole of each reason, which is slow."""
+        return bool(self.reason_part) or self.pattern is not None
+
     def pick(self, letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
         """Apply every filter except TEXT, which needs the entries."""
-        if self.reason or self.reason_is is not None:
+        if self.reason or self.reason_is is not None or self.reads_reasons:
             # Reasons repeat, so test each distinct one once.
             distinct = {letter.reason for letter in letters}
             wanted = {text for text in distinct if self._matches_reason(text)}
@@ -59,7 +82,13 @@ class Filters:
         return letters
 
     def _matches_reason(self, reason: bytes) -> bool:
-        return reason.startswith(self.reason) and self.reason_is in (None, reason)
+        if not reason.startswith(self.reason) or self.reason_is not in (None, reason):
+            return False
+        if self.pattern is not None:
+            pattern = pattern_of(reason)
+            if self.pattern not in (pattern, pattern_id(pattern)):
+                return False
+        return self.reason_part in reason
 
     def may_find(self, entries: bytes | None) -> bool:
         """Whether TEXT may occur in a node's payload; True if that is not in memory."""

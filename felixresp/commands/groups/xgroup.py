@@ -93,6 +93,8 @@ _OWN_HELP = (
     b"    Hand out again.",
     b"SEEK <key> <groupname> <EARLIEST|LATEST|id|TIME unix-time-milliseconds>",
     b"    Start again from there: every claim is void.",
+    b"RETRIES <key> <groupname> [COUNT <count>]",
+    b"    Count the entries that await a retry, by the pattern of their reasons.",
     b"WORKERS <key> <groupname> [SKIP <count>] [COUNT <count>]",
     b"    Show the consumers and what they hold, longest held first.",
 )
@@ -436,6 +438,7 @@ def _explain_entry(ctx: Context, group: Group, id_: EntryID) -> list[_Pair]:
         (b"history", attempts),
         (b"key", key),
         (b"behind", blocker and format_id(blocker)),
+        (b"renewed", int(found.is_renewed)),
     ]
 
 

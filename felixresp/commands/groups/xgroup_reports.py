@@ -1,16 +1,22 @@
-"""XGROUP WORKERS, CLAIMS and HOUR: a group's consumers, their claims, its
-throughput."""
+"""XGROUP WORKERS, CLAIMS, RETRIES and HOUR: a group's consumers, their claims, its
+failed entries, its throughput."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain, islice
 from typing import NamedTuple
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.groups.paging import read_count, read_skip
+from felixresp.commands.groups.reason_patterns import (
+    REASONS_PER_STEP,
+    Failure,
+    Patterns,
+)
 from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.lookup import managed_group
 from felixresp.commands.row import Row, one_key
@@ -18,10 +24,13 @@ from felixresp.engine.groups.admin import expire_due
 from felixresp.engine.groups.claims import still_claimed
 from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stats.trouble import has_failed
 from felixresp.engine.ids import EntryID, format_id
 from felixresp.protocol.reply import Map, Reply
 
 _COUNT = 100  # The default COUNT.
+_UNITS_PER_REASON = 8
+_RETRIES_MAX = 10_000  # A dashboard asks every few seconds.
 _IDS_PER_UNIT = (
     100  # Checking this many entries costs one unit of work, like one group.
 )
@@ -35,10 +44,15 @@ class _Worker(NamedTuple):
     oldest: EntryID
     handout: HandOut | None
 
-    def order(self) -> tuple[bool, int, bytes]:
+    def order(self) -> tuple[bool, int, bool, bytes]:
         handout = self.handout
         began_ms = handout.began_ms if handout else 0
-        return handout is None, began_ms, self.consumer.name
+        return (
+            handout is None,
+            began_ms,
+            not self.consumer.is_connected,
+            self.consumer.name,
+        )
 
 
 def workers(ctx: Context, args: Args) -> Answer | Unfinished:
@@ -60,13 +74,7 @@ def workers(ctx: Context, args: Args) -> Answer | Unfinished:
 
 def claims(ctx: Context, args: Args) -> Reply:
     key, name, consumer_name = args.bytes(), args.bytes(), args.bytes()
-    count = _COUNT
-    if args:
-        if args.token() != b"COUNT":
-            raise CommandError(SYNTAX)
-        count = read_count(args)
-        if args:
-            raise CommandError(SYNTAX)
+    count = _only_count(args)
     group = _current_group(ctx, key, name)
     consumer = group.consumers.get(consumer_name)
     handouts = sorted(consumer.handouts, key=_expiry_order) if consumer else []
@@ -79,6 +87,29 @@ def claims(ctx: Context, args: Args) -> Reply:
     return rows
 
 
+def retries(ctx: Context, args: Args) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    key, name = args.bytes(), args.bytes()
+    count = _only_count(args)
+    return run_incrementally(_count_retries(_current_group(ctx, key, name), count))
+
+
+def _count_retries(group: Group, count: int) -> Steps:
+    latest = chain(reversed(group.delayed), group.owed)
+    patterns, ids = Patterns(), list(islice(latest, _RETRIES_MAX))
+    for at in range(0, len(ids), REASONS_PER_STEP):
+        failures: list[Failure] = []
+        for id_ in ids[at : at + REASONS_PER_STEP]:
+            history = group.histories.get(id_)
+            if history and id_ in group.pending and has_failed(group, id_, history[-1]):
+                last = history[-1]
+                failures.append((id_, last.reason, last.how, last.ended_ms))
+        patterns.add(failures)
+        yield _UNITS_PER_REASON * REASONS_PER_STEP
+    return patterns.rows(count)
+
+
 def hour(ctx: Context, args: Args) -> Reply:
     group = managed_group(ctx, args.bytes(), args.bytes())
     rates = group.ledger.rates
@@ -89,6 +120,17 @@ def hour(ctx: Context, args: Args) -> Reply:
             (b"finished", rates.hour(group.number)),
         )
     )
+
+
+def _only_count(args: Args) -> int:
+    if not args:
+        return _COUNT
+    if args.token() != b"COUNT":
+        raise CommandError(SYNTAX)
+    count = read_count(args)
+    if args:
+        raise CommandError(SYNTAX)
+    return count
 
 
 def _current_group(ctx: Context, key: bytes, name: bytes) -> Group:
@@ -165,6 +207,10 @@ ROWS: tuple[Row, ...] = (
         hour, 4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(1)",
         "How much came in and got done in each minute of the last hour."),
+    Row("XGROUP|RETRIES key group [COUNT count]",
+        retries, -4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.3.0", "O(N) where N is the number of entries counted",
+        "Counts the entries that await a retry by why they failed."),
     Row("XGROUP|WORKERS key group [SKIP count] [COUNT count]",
         workers, -4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(N) where N is the number of claims",

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from heapq import merge, nsmallest
 from itertools import islice
 from typing import Generic, TypeVar
@@ -30,9 +31,12 @@ from felixresp.commands.incremental import Steps, run_incrementally
 from felixresp.commands.row import Row
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.due import NEVER
+from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import count_lanes, held_back_by
 from felixresp.engine.groups.stats.holds import hold_of
 from felixresp.engine.groups.stats.overview import STATES, GroupStatus, State
+from felixresp.engine.groups.stats.task_queues import holds_tasks
+from felixresp.engine.groups.stats.trouble import LOOKS_MAX
 from felixresp.engine.ids import format_id
 from felixresp.engine.rates import DIGITS, MINUTES
 from felixresp.engine.streams.stream import Stream
@@ -46,6 +50,10 @@ _ATTENTION, _DEAD = b"look", b"dead"
 _KEYS = 100  # Keys per scan step, which costs as much as ten groups.
 _SORTED = 1000  # Rows sorted per batch.
 _PACKED_MAX = 1000  # A short list is measured by counting its elements.
+_LOOKS = 50  # Looking at this many consumers or retries costs as much as a group.
+_LOADS_MAX = 20  # Most entries that one call reads from disk.
+# Released fields keep their positions, so these come last.
+_LATER_STATES = State.BREAKER, State.NOGROUP, State.OVERDUE, State.FAILING
 
 _Pair = tuple[bytes, Reply]
 _Item = TypeVar("_Item")
@@ -55,9 +63,9 @@ _Ranked = tuple[tuple[float, ...], bytes, _Item]
 
 # The sort key of each SORT column, ascending. The stream's key breaks ties.
 _ORDERS: dict[bytes, Callable[[StreamRow], tuple[float, ...]]] = {
-    b"state": lambda row: (row.state, -row.waiting),
+    b"state": lambda row: (row.state, -row.backlog),
     b"key": lambda _: (),
-    b"waiting": lambda row: (-row.waiting,),
+    b"waiting": lambda row: (-row.backlog,),
     b"in-work": lambda row: (-row.in_progress,),
     b"oldest": lambda row: (row.oldest_ms or float("inf"),),
     b"added-rate": lambda row: (-row.added_rate,),
@@ -163,7 +171,7 @@ class _Overview:
         self._keyspace, self._db = ctx.keyspace, ctx.client.db
         self._now_ms, self._ahead_ms = ctx.now_ms, ctx.wall_ms - ctx.now_ms
         self._ctx = ctx
-        self._matching = 0
+        self._matching = self._loads = 0
         self._sums, self._added, self._finished = Sums(), Hours(), Hours()
         self._lists = _TopK[ListRow](options.skip + options.count)
         self._list_count, self._list_sums = 0, ListRow()
@@ -276,8 +284,23 @@ class _Overview:
                 if in_full:
                     row.keep(status)
                     row.holds.append(hold_of(status))
-            yield 1
+            looks = len(group.consumers) + min(len(group.tallies), LOOKS_MAX)
+            yield 1 + looks // _LOOKS
+        if not stream.groups:
+            loads = self._loads
+            row.add_unread(self._ahead_ms, holds_tasks=self._holds_tasks(stream))
+            yield _KEYS * (self._loads - loads)
         yield 1
+
+    def _holds_tasks(self, stream: Stream) -> bool:
+        """Whether it is a task queue. Past the limit on reads, a later call tells."""
+        try:
+            return holds_tasks(stream)
+        except NotResident:
+            if self._loads == _LOADS_MAX or not stream.ledger.holds(stream):
+                return False
+        self._loads += 1
+        return self._ctx.at_once(partial(holds_tasks, stream))
 
     def _count(self, row: StreamRow) -> None:
         self._sums.add(row)
@@ -294,8 +317,8 @@ class _Overview:
         yield b"streams", sums.streams
         states = {STATES[state]: count for state, count in sums.states.items()}
         states |= {_ATTENTION: sums.needing_attention, _DEAD: sums.with_dead_letters}
-        breaker = STATES[State.BREAKER]
-        states[breaker] = states.pop(breaker)  # Released fields keep their positions.
+        for state in _LATER_STATES:
+            states[STATES[state]] = states.pop(STATES[state])
         yield b"states", Map(tuple(states.items()))
         yield b"matching", self._matching
         yield b"waiting", sums.waiting
@@ -351,7 +374,7 @@ class _Overview:
         yield b"finished-rate", round(status.finished_rate, DIGITS)
         yield b"dead-letters", status.dead_letters
         yield b"dead-hour", status.dead_hour
-        yield b"workers", status.workers
+        yield b"workers", status.count_workers()
         last_poll_ms = group.activity.last_poll_ms
         yield b"last-poll", last_poll_ms and ctx.on_the_wall(last_poll_ms)
         lanes, settings = count_lanes(group), group.settings
@@ -362,6 +385,12 @@ class _Overview:
         yield b"key-rate", settings.group_key_rate.encode()
         yield b"expired", group.activity.expired
         yield b"deliverable", status.count_deliverable()
+        yield b"consumers", status.consumers
+        longest, failing = status.longest_id, status.failing_id
+        yield b"longest-run", self._age_ms(status.longest_ms)
+        yield b"longest-run-id", format_id(longest) if longest else None
+        yield b"failing-since", status.failing_ms and ctx.on_the_wall(status.failing_ms)
+        yield b"failing-id", format_id(failing) if failing else None
 
 
 ROWS: tuple[Row, ...] = (

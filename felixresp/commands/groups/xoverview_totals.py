@@ -8,6 +8,7 @@ from typing import Final
 from felixresp.engine.groups.stats.holds import Hold
 from felixresp.engine.groups.stats.overview import GroupStatus, State
 from felixresp.engine.rates import MINUTES
+from felixresp.engine.streams.gaps import next_known
 from felixresp.engine.streams.stream import Stream
 
 _GROUPS_MAX: Final = 20  # Most groups shown per row.
@@ -45,6 +46,11 @@ class StreamRow:
         self.holds: list[Hold | None] = []
         self.finished_hour: Sequence[int] = ()
 
+    @property
+    def backlog(self) -> int:
+        """``waiting`` for totals and sorting: events without a group are no work."""
+        return self.waiting if self.group_count or self.needs_attention else 0
+
     def add(self, group: GroupStatus) -> None:
         self.state = min(self.state, group.state)
         self.needs_attention |= group.needs_attention
@@ -56,6 +62,14 @@ class StreamRow:
         if not self.group_count or group.finished_rate < self.finished_rate:
             self.finished_rate = group.finished_rate
         self.group_count += 1
+
+    def add_unread(self, ahead_ms: int, *, holds_tasks: bool) -> None:
+        """Describe a stream without groups: all its entries wait."""
+        self.waiting = self.stream.length
+        if holds_tasks:
+            self.state, self.needs_attention = State.NOGROUP, True
+            first = next_known(self.stream, 0) or self.stream.nodes[0].first
+            self.oldest_ms = max((first >> 64) - ahead_ms, 1)
 
     def add_hour(self, finished: Sequence[int]) -> None:
         """Use the per-minute counts of the group that finished the fewest entries."""
@@ -91,7 +105,7 @@ class Sums:
         self.states[row.state] += 1
         self.needing_attention += row.needs_attention
         self.with_dead_letters += row.dead_letters > 0
-        self.waiting += row.waiting
+        self.waiting += row.backlog
         self.in_progress += row.in_progress
         self.dead_letters += row.dead_letters
         if row.stream.schedule is not None:

@@ -9,6 +9,7 @@ from felixresp.config import SETTINGS
 from felixresp.engine.changes import Configured, GroupMoved, Sought
 from felixresp.engine.errors import WrongMode
 from felixresp.engine.groups.consumers.handouts import Attempt
+from felixresp.engine.groups.consumers.liveness import is_being_renewed
 from felixresp.engine.groups.consumers.members import sweep_soon
 from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
@@ -107,6 +108,7 @@ class Explained:
     until_ms: int = 0  # When the claim or the delay ends.
     reason: bytes = b""
     history: Sequence[Attempt] = ()
+    is_renewed: bool = False
 
 
 def expire_due(group: Group, now_ms: int) -> None:
@@ -180,6 +182,7 @@ def _pending(group: Group, id_: EntryID) -> Explained:
         held_since_ms=handout.began_ms if claimed else 0,
         until_ms=group.delayed.get(id_, deadline_ms),
         reason=group.reason(id_),
+        is_renewed=claimed and is_being_renewed(group, handout),
         history=group.histories.get(id_, ()),
     )
 

@@ -59,6 +59,7 @@ REDIS = Mode(
         "group_rate": "none",
         "group_breaker": "none",
         "group_max_age_ms": 0,
+        "group_overdue_ms": 0,
     },
 )
 

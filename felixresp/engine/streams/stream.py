@@ -99,6 +99,7 @@ class Stream(Value):
         "entries_added",
         "groups",
         "heads_max",
+        "holds_tasks",
         "last_id",
         "length",
         "max_deleted_id",
@@ -128,6 +129,8 @@ class Stream(Value):
         self.schedule: Schedule | None = None  # The entries for later.
         self.cron: Cron | None = None
         self.releases: Releases | None = None  # Made by the first trim that needs it.
+        # Cached for XOVERVIEW: see groups/stats/task_queues.py.
+        self.holds_tasks: tuple[tuple[int, int], bool] | None = None
         # Cached views of the sealed node read last, and of the node sealed last.
         self._view: View | None = None
         self._sealed: View | None = None

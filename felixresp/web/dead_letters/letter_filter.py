@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from felixresp.client.connection import Arg
-from felixresp.display.escaping import printable
+from felixresp.display.escaping import printable, reason_line
 from felixresp.display.formatting import timestamp
 from felixresp.web.links import Value
 from felixresp.web.visit import Visit
@@ -31,7 +31,8 @@ _UNTIL = {"before-1h": _HOUR, "before-1d": _DAY, "before-7d": 7 * _DAY}
 
 @dataclass(frozen=True, slots=True)
 class LetterFilter:
-    """``reason`` is a prefix. ``exactly`` is a whole reason, which may be empty."""
+    """``reason`` is a prefix. ``exactly`` is a whole reason, which may be empty, as
+    may ``pattern``."""
 
     reason: str = ""
     exactly: bytes | None = None
@@ -40,6 +41,8 @@ class LetterFilter:
     text: str = ""
     since: int = 0
     until: int = 0
+    contains: str = ""
+    pattern: bytes | None = None
 
     @classmethod
     def read(cls, visit: Visit, now: int) -> LetterFilter:
@@ -54,6 +57,8 @@ class LetterFilter:
             visit.text("text"),
             now - _SINCE[age] if age in _SINCE else visit.number("since"),
             now - _UNTIL[age] if age in _UNTIL else visit.number("until"),
+            visit.text("contains"),
+            visit.name("pattern") if "pattern" in visit.values else None,
         )
 
     def arguments(self) -> Sequence[Arg]:
@@ -62,7 +67,10 @@ class LetterFilter:
             options += ["REASONIS", self.exactly]
         elif self.reason:
             options += ["REASON", self.reason]
+        if self.pattern is not None:
+            options += ["PATTERN", self.pattern]
         for name, value in (
+            ("REASONCONTAINS", self.contains),
             ("CAUSE", self.cause),
             ("SINCE", self.since),
             ("UNTIL", self.until),
@@ -76,6 +84,8 @@ class LetterFilter:
         return {
             "reason": self.reason,
             "exactly": self.exactly,
+            "contains": self.contains,
+            "pattern": self.pattern,
             "cause": self.cause,
             "age": self.age,
             "text": self.text,
@@ -96,6 +106,11 @@ class LetterFilter:
             parts.append(self._reason_text)
         elif self.reason:
             parts.append(f"reason starts with “{self.reason}”")
+        if self.pattern is not None:
+            like = f"reason like “{printable(self.pattern)}”"
+            parts.append(like if self.pattern else "no reason")
+        if self.contains:
+            parts.append(f"reason contains “{self.contains}”")
         if self.cause:
             parts.append(CAUSES[self.cause].lower())
         if self.text:
@@ -109,4 +124,4 @@ class LetterFilter:
 
     @property
     def _reason_text(self) -> str:
-        return f"reason “{printable(self.exactly)}”" if self.exactly else "no reason"
+        return f"reason “{reason_line(self.exactly)}”" if self.exactly else "no reason"

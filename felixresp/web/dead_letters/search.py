@@ -9,6 +9,7 @@ from felixresp.client.details import Letter
 from felixresp.client.reply_maps import read_map
 from felixresp.clock import seconds
 from felixresp.display.escaping import whole_characters
+from felixresp.engine.groups.dlq.reasons import summary_of
 from felixresp.web.dead_letters.letter_filter import LetterFilter
 from felixresp.web.visit import Visit
 
@@ -63,7 +64,8 @@ class Search:
 
 
 def _brief(letter: Letter) -> Letter:
-    """Trim the fields to what one table row shows, because pages are cached."""
+    """Trim the reason and the fields to what one table row shows: pages are cached."""
+    letter = replace(letter, reason=summary_of(letter.reason))
     if letter.fields is None:
         return letter
     fields = [

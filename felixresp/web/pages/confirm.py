@@ -108,12 +108,12 @@ def _discard_effect(plan: Plan) -> str:
     name = printable(plan.group)
     if plan.amount == 1:
         return (
-            "The job leaves the dead-letter queue permanently. Its entry stays in the"
-            f" stream, but is not delivered to {name} again."
+            "The job leaves the dead-letter queue permanently, and is not delivered to"
+            f" {name} again."
         )
     return (
-        "The jobs leave the dead-letter queue permanently. Their entries stay in the"
-        f" stream, but are not delivered to {name} again."
+        "The jobs leave the dead-letter queue permanently, and are not delivered to"
+        f" {name} again."
     )
 
 

@@ -10,7 +10,8 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.overview import exactly, read_overview
 from felixresp.client.reply_maps import named, read_map
 from felixresp.display.escaping import whole_characters
-from felixresp.display.explanations import entry_state
+from felixresp.display.explanations import entry_state, long_reasons
+from felixresp.display.task_calls import task_call
 from felixresp.web.visit import Page, Visit
 from felixresp.web.widgets.field_values import Value, read_value
 
@@ -50,6 +51,7 @@ async def entry(visit: Visit) -> Page:
         "buttons": _buttons(story, group.allowed),
         "attempts_max": attempts_max,
         "rows": _rows(story),
+        "reasons": long_reasons(story),
         **await _fields(visit, target[0], story),
     }
     return Page("entry.html", context, now)
@@ -82,7 +84,7 @@ async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, obje
             found = await visit.ask("XRANGE", key, story.id, story.id)
             flat = found[0][1] if found else ()
     except ReplyError as error:
-        return {"fields": (), "left_out": 0, "fields_error": str(error)}
+        return {"fields": (), "call": None, "left_out": 0, "fields_error": str(error)}
     pairs: list[tuple[bytes, Value]] = []
     budget = _TEXT_MAX
     for name, value in zip(flat[::2], flat[1::2], strict=True):
@@ -92,6 +94,7 @@ async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, obje
         budget -= len(pairs[-1][1].text)
     return {
         "fields": pairs,
+        "call": task_call(zip(flat[::2], flat[1::2], strict=True)),
         "left_out": len(flat) // 2 - len(pairs),
         "fields_error": "",
     }

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from felixresp.client.details import REASONS_MAX, Description, Letter, Reason
+from felixresp.client.errors import ReplyError
+from felixresp.client.reasons import pattern_requests, read_reasons
 from felixresp.client.reply_maps import read_map
 from felixresp.clock import seconds
 from felixresp.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
@@ -18,23 +19,22 @@ _REASONS_SHOWN = 20
 
 @dataclass(frozen=True, slots=True)
 class Reasons:
-    """The number of dead letters for each reason, most frequent first."""
+    """The number of dead letters for each pattern, most frequent first."""
 
-    counts: Sequence[tuple[bytes, int]]
+    rows: Sequence[Reason]
     is_whole: bool
 
     @property
     def total(self) -> int:
-        return sum(count for _, count in self.counts)
+        return sum(row.count for row in self.rows)
 
     def matching(self, filters: LetterFilter) -> int | None:
         """Return the number that match the filter, or None if unknown."""
         if filters.text or not self.is_whole:
             return None
-        if filters.exactly is not None:
-            return dict(self.counts).get(filters.exactly, 0)
-        start = filters.reason.encode()
-        return sum(count for reason, count in self.counts if reason.startswith(start))
+        return sum(
+            row.count for row in self.rows if filters.pattern in (None, row.pattern)
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ async def letters(visit: Visit) -> Page:
             "causes": CAUSES,
             "ages": AGES,
             "reasons": reasons,
-            "top_reasons": reasons.counts[:_REASONS_SHOWN],
+            "top_reasons": reasons.rows[:_REASONS_SHOWN],
             "search": search,
             "matching": matching,
             "is_scanning": is_scanning,
@@ -103,23 +103,24 @@ async def _find(
 async def _reasons(
     visit: Visit, target: tuple[bytes, bytes], filters: LetterFilter, total: int
 ) -> Reasons:
-    """Count by reason, ignoring the reason and text filters. The result is cached, as
+    """Count by pattern, ignoring the pattern and text filters. The result is cached, as
     counting a million dead letters is slow."""
     _, _, latest = await visit.ask("XDLQ", "SCAN", *target, 0, "COUNT", 1)
     # The total alone would miss equal numbers of additions and removals.
     newest_ms = [read_map(Letter, row).dead_at for row in latest]
-    name = f"reasons {target} {filters.cause} {total} {newest_ms}"
+    others = replace(filters, pattern=None, text="")
+    name = f"reasons {target} {others.values()} {total} {newest_ms}"
     cached = visit.session.cache.use(name)
     if isinstance(cached, Reasons) and not filters.age:
         return cached
-    others = LetterFilter(cause=filters.cause, since=filters.since, until=filters.until)
-    arguments = *target, *others.arguments(), "COUNT", REASONS_MAX
-    rows = await visit.ask("XDLQ", "REASONS", *arguments)
-    counts: Counter[bytes] = Counter()
-    for row in rows:
-        one = read_map(Reason, row)
-        counts[one.reason] += one.count
-    reasons = Reasons(counts.most_common(), len(rows) < REASONS_MAX)
+    request, older = pattern_requests(
+        *target, *others.arguments(), "COUNT", REASONS_MAX
+    )
+    try:
+        rows = await visit.ask(*request)
+    except ReplyError:
+        rows = await visit.ask(*older)
+    reasons = Reasons(read_reasons(rows), len(rows) < REASONS_MAX)
     if not filters.age:
         visit.session.cache.keep(name, reasons)
     return reasons

@@ -5,12 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from felixresp.client.connection import Arg
-from felixresp.client.details import Description, Reason
+from felixresp.client.details import Description
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Overview, exactly, read_overview
+from felixresp.client.reasons import cause_requests, read_cause
 from felixresp.client.reply_maps import read_map
 from felixresp.display.diagnosis import Finding, NextStep, findings, headline, sentence
-from felixresp.display.escaping import printable
+from felixresp.display.explanations import pattern_line
 from felixresp.web.visit import SKIP_MAX, Page, Visit
 
 ROWS = 20
@@ -32,8 +33,8 @@ _SORTS = (
     "finished-rate",
     "dead-letters",
 )
-_ALARM_STATES = ("full", "stuck", "breaker", "unread")  # These turn the favicon red.
-_HOUR_MS = 3_600_000
+# These turn the favicon red.
+_ALARM_STATES = ("full", "stuck", "breaker", "unread", "nogroup")
 # Above this, looking up the top failure reason would be slow.
 _LETTERS_MAX = 10_000
 
@@ -106,12 +107,7 @@ async def _allowed(visit: Visit, one: Finding) -> Finding:
 
 async def _sentence(visit: Visit, one: Finding, now: int) -> str:
     group = one.group
-    if group.state != "dying" or group.dead_letters > _LETTERS_MAX:
+    if group.state == "dying" and group.dead_letters > _LETTERS_MAX:
         return one.sentence
-    arguments = one.stream.key, group.name, "SINCE", now - _HOUR_MS, "COUNT", 1
-    try:
-        reasons = await visit.ask("XDLQ", "REASONS", *arguments)
-    except ReplyError:  # The user may not read dead letters.
-        return one.sentence
-    reason = read_map(Reason, reasons[0]).reason if reasons else b""
-    return sentence(one.stream, group, now, printable(reason))
+    reply = await visit.ask_if_possible(cause_requests(one.stream.key, group, now))
+    return sentence(one.stream, group, now, pattern_line(read_cause(group, reply)))

@@ -7,9 +7,10 @@ from collections.abc import Mapping, Sequence
 from felixresp.client.details import Claim, Description, Hour, Position, Worker
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Stream, exactly, read_overview
+from felixresp.client.reasons import RETRIES_MAX, read_reasons
 from felixresp.client.reply_maps import named, read_map
 from felixresp.client.timetable import Timetable, read_timetable, timetable_requests
-from felixresp.display.diagnosis import badge, needs_attention, sentence
+from felixresp.display.diagnosis import badge, needs_attention, sentence, worst_group
 from felixresp.display.escaping import printable
 from felixresp.display.explanations import entry_state
 from felixresp.display.formatting import age, counted, number, timestamp
@@ -19,6 +20,7 @@ from felixresp.web.visit import Message, Page, Visit
 
 ROWS = 20
 _CLAIMS = 100
+_REASONS = 10
 
 
 async def queue(visit: Visit) -> Page | Message:
@@ -60,6 +62,7 @@ async def _group(
     attempts_max = int(group.settings.get("max-attempts", 0))
     position = read_map(Position, await visit.ask("XEXPLAIN", *target))
     entry = position.waits_for
+    retries = "XGROUP", "RETRIES", *target, "COUNT", _REASONS
     return {
         "group": group,
         "name": target[1],
@@ -72,6 +75,8 @@ async def _group(
         "why": entry
         and entry_state(entry, None, attempts_max, now, group.blocked_by)[1],
         "workers": [read_map(Worker, row) for row in workers[:ROWS]],
+        "retries": read_reasons(await visit.ask_if_possible([retries])),
+        "retries_max": RETRIES_MAX,
         "has_more_workers": len(workers) > ROWS,
         "skip": skip,
         "rows": ROWS,
@@ -104,6 +109,8 @@ async def _unlisted_groups(
 
 def _lead(stream: Stream, now: int) -> str:
     """Summarize the queue's groups, starting with the worst."""
+    if stream.state == "nogroup":
+        return sentence(stream, worst_group(stream), now)
     if not stream.groups:
         return "No consumer group reads this queue."
     worst, others = stream.groups[0], stream.group_count - 1

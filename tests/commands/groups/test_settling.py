@@ -259,7 +259,7 @@ def test_a_reason_may_have_16_kib(pending: Driver) -> None:
     [
         ("Error\n" + "r" * 1018, "Error\n" + "r" * 1018),
         ("Error\n" + "r" * 1019, "Error"),
-        ("€" * 1000, "€" * 341),
+        ("€" * 1000, "€" * 166),
     ],
     ids=["short", "long", "one line"],
 )

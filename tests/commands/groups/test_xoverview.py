@@ -20,7 +20,18 @@ from tests.commands.driver import Driver
 from tests.commands.held import pairs, readable
 from tests.commands.moving import Moving
 
-NEEDS_LOOK = ("full", "stuck", "breaker", "unread", "behind", "cap", "dying")
+NEEDS_LOOK = (
+    "full",
+    "stuck",
+    "breaker",
+    "unread",
+    "behind",
+    "cap",
+    "dying",
+    "nogroup",
+    "overdue",
+    "failing",
+)
 
 
 @pytest.fixture
@@ -546,7 +557,7 @@ def test_rows_are_maps_in_resp3(many: Driver) -> None:
 
     assert wire.startswith(b"%12\r\n$3\r\nnow\r\n:")
     assert b"$4\r\nrows\r\n*1\r\n%21\r\n$3\r\nkey\r\n$2\r\nk2\r\n" in wire
-    assert b"$6\r\ngroups\r\n*1\r\n%21\r\n$4\r\nname\r\n" in wire
+    assert b"$6\r\ngroups\r\n*1\r\n%26\r\n$4\r\nname\r\n" in wire
 
 
 def test_a_row_has_its_twenty_worst_groups(moving: Moving) -> None:

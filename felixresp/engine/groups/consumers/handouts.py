@@ -7,8 +7,10 @@ number of the streams, groups and consumers that it used.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
+from felixresp.engine.groups.dlq.reasons import summary_of
 from felixresp.engine.ids import EntryID
 
 if TYPE_CHECKING:
@@ -52,6 +54,11 @@ class Consumer:
     def handouts(self) -> list[HandOut]:
         """The consumer's hand-outs, oldest first."""
         return [*self._older, self._newest] if self._newest else [*self._older]
+
+    def oldest_handouts(self, count: int) -> list[HandOut]:
+        """Like ``handouts``, but only the first ``count`` and the newest."""
+        older = list(islice(self._older, count)) if self._older else []
+        return [*older, self._newest] if self._newest else older
 
     @property
     def holds_any(self) -> bool:
@@ -146,15 +153,8 @@ class Attempt(NamedTuple):
 
 
 def brief_reason(reason: bytes) -> bytes:
-    """Cut a long reason, such as a traceback, to its first line."""
-    if len(reason) <= _BRIEF_BYTES:
-        return reason
-    end = reason.find(b"\n", 1, _BRIEF_BYTES)
-    if end < 0:
-        end = _BRIEF_BYTES
-        while end > _BRIEF_BYTES - 3 and reason[end] & 0xC0 == 0x80:
-            end -= 1  # Inside a UTF-8 character.
-    return reason[:end]
+    """Cut a long reason, such as a traceback, to the line that names the failure."""
+    return reason if len(reason) <= _BRIEF_BYTES else summary_of(reason)
 
 
 def with_brief_reasons(history: tuple[Attempt, ...]) -> tuple[Attempt, ...]:

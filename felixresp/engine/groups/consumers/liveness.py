@@ -44,6 +44,15 @@ def renewable_until(group: Group, handout: HandOut) -> int:
     return handout.handed_ms + max(group.learned_visibility_ms, consumer.min_idle_ms)
 
 
+def is_being_renewed(group: Group, handout: HandOut) -> bool:
+    """Whether the claim's deadline is likely to move: its member is connected, and
+    has extended it before or has it renewed by the server."""
+    if not handout.deadline_ms or not (handout.member and handout.member.connections):
+        return False
+    was_extended = handout.handed_ms > handout.began_ms
+    return was_extended or renewable_until(group, handout) > handout.deadline_ms
+
+
 def depart(group: Group, member: Member, now_ms: int) -> None:
     """Start the default grace period after a member's last connection closed."""
     if member.consumer.holds_any:

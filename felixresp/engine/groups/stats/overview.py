@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import first_passed_over
+from felixresp.engine.groups.stats.trouble import failing, longest_run
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
@@ -28,12 +29,15 @@ class State(IntEnum):
     STUCK = 1  # Too many out-of-order acks, so new entries are held back.
     BREAKER = 2  # The circuit breaker is open, and entries are unfinished.
     UNREAD = 3  # Entries wait, and no worker polls.
-    BEHIND = 4  # Entries are added faster than they are finished.
-    CAP = 5  # At max-in-flight, with entries waiting.
-    DYING = 6  # Entries were dead-lettered within the last hour.
-    PAUSED = 7
-    RUNS = 8
-    IDLE = 9
+    NOGROUP = 4  # A stream's state: it holds jobs of tasks, and has no group.
+    OVERDUE = 5  # A job has run for overdue-ms, and others wait.
+    BEHIND = 6  # Entries are added faster than they are finished.
+    CAP = 7  # At max-in-flight, with entries waiting.
+    DYING = 8  # Entries were dead-lettered within the last hour.
+    FAILING = 9  # An entry keeps failing, and is still being retried.
+    PAUSED = 10
+    RUNS = 11
+    IDLE = 12
 
 
 STATES: Final = {state: state.name.lower().encode() for state in State}
@@ -45,13 +49,13 @@ class EvictedCounts:
     """The counts of an evicted group. Such a group has nothing in flight."""
 
     __slots__ = (
+        "consumers",
         "dlq_rate",
         "first_letter",
         "letters",
         "oldest",
         "owed",
         "taken",
-        "workers",
     )
 
     def __init__(self, group: Group) -> None:
@@ -62,7 +66,7 @@ class EvictedCounts:
         letter = next(letters, None)
         self.first_letter = 0 if letter is None else letter.id
         self.dlq_rate = group.dead_letters.rate
-        self.workers = len(group.consumers)
+        self.consumers = len(group.consumers)
         self.taken = _not_handed_out(group) - _unread(group)
 
 
@@ -71,8 +75,9 @@ class GroupStatus:
     is ``ahead_ms`` ahead of that."""
 
     __slots__ = (
-        "dead_hour", "dead_letters", "delayed", "finished_rate", "group", "in_progress",
-        "oldest_ms", "owed", "state", "unread", "waiting", "workers",
+        "consumers", "dead_hour", "dead_letters", "delayed", "failing_id", "failing_ms",
+        "finished_rate", "group", "in_progress", "longest_id", "longest_ms", "new_ms",
+        "oldest_ms", "owed", "state", "unread", "waiting",
     )  # fmt: skip
 
     def __init__(self, group: Group, now_ms: int, ahead_ms: int = 0) -> None:
@@ -84,25 +89,31 @@ class GroupStatus:
             letters = group.dead_letters
             self.owed, self.delayed = len(group.owed), len(group.delayed)
             self.in_progress = len(group.pending) - self.owed - self.delayed
-            self.workers, self.dead_letters = len(group.consumers), len(letters.listed)
+            self.consumers = len(group.consumers)
+            self.dead_letters = len(letters.listed)
             self.unread = _unread(group)
             self.waiting = self.unread + self.owed - _vanished(group)
             oldest = next(group.pending_from(), 0) if group.pending else 0
             dlq_rate = letters.rate
         else:
             self.owed, self.delayed, self.in_progress = counts.owed, 0, 0
-            self.workers, self.dead_letters = counts.workers, counts.letters
+            self.consumers, self.dead_letters = counts.consumers, counts.letters
             self.unread = max(_not_handed_out(group) - counts.taken, 0)
             self.waiting = self.unread + self.owed
             oldest, dlq_rate = counts.oldest, counts.dlq_rate
+        self.new_ms = now_ms  # When the first new entry was added.
         if self.unread > 0:
             new = first_new(group)
+            self.new_ms = (new >> 64) - ahead_ms
             oldest = min(oldest, new) if oldest else new
         # When the oldest unfinished entry was added; 0 if there is none.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
         self.dead_hour = dlq_rate.within_hour(now_ms) if dlq_rate.newest_ms else 0
         rates, done = group.ledger.rates, group.activity.finished_since_sample
         self.finished_rate = rates.per_second(group.number, done, now_ms)
+        longest = longest_run(group) if self.in_progress else (0, 0)
+        self.longest_id, self.longest_ms = longest
+        self.failing_id, self.failing_ms = failing(group, now_ms)
         self.state = self._find_state(now_ms)
 
     @property
@@ -114,6 +125,10 @@ class GroupStatus:
         if self.state == State.PAUSED:
             return self.waiting > 0
         return self.state < State.PAUSED
+
+    def count_workers(self) -> int:
+        """Count the connected consumers. A dead worker's consumer stays for a day."""
+        return sum([each.is_connected for each in self.group.consumers.values()])
 
     def count_deliverable(self) -> int:
         """Estimate how many of the waiting entries more workers could take now."""
@@ -140,6 +155,10 @@ class GroupStatus:
                 since_ms = blocked_since(group, b"breaker")
             case State.UNREAD:
                 since_ms = self._unpolled_since_ms() + MINUTE_MS
+            case State.OVERDUE:
+                since_ms = self.longest_ms + group.settings.group_overdue_ms
+            case State.FAILING:
+                since_ms = self.failing_ms
             case State.BEHIND:
                 extra = _minutes_behind(group) - _BEHIND_MINUTES
                 since_ms = rates.end_ms - extra * MINUTE_MS
@@ -152,8 +171,8 @@ class GroupStatus:
             case State.IDLE:
                 ended_ms = rates.ended_ms(group.number)
                 since_ms = ended_ms and min(ended_ms + MINUTE_MS, now_ms)
-            case State.RUNS:
-                pass  # Unknown: any entry may have started it.
+            case _:
+                pass  # Unknown: any entry may have made the group active.
         return since_ms
 
     def _find_state(self, now_ms: int) -> State:
@@ -164,6 +183,8 @@ class GroupStatus:
             return State.DYING
         if self.group.paused:
             return State.PAUSED
+        if self.failing_id:
+            return State.FAILING
         is_active = self.in_progress or self.delayed or self.finished_rate
         return State.RUNS if is_active or self.waiting > 0 else State.IDLE
 
@@ -187,16 +208,28 @@ class GroupStatus:
         return self._too_slow(now_ms) or (State.CAP if is_full else None)
 
     def _too_slow(self, now_ms: int) -> State | None:
-        """UNREAD if there are no workers, BEHIND if there are too few."""
+        """UNREAD if there are no workers, OVERDUE if a job blocks one, BEHIND if there
+        are too few."""
         gate = self.group.gate
-        if gate is not None and (gate.waits_for_keys() or not gate.rate.room):
+        if gate is not None and not gate.rate.room:
             return None  # The entries wait on purpose.
+        if self._is_overdue(now_ms):
+            return State.OVERDUE
+        if gate is not None and gate.waits_for_keys():
+            return None
         if self._has_no_workers(now_ms):
             return State.UNREAD
         # Between two polls a limit is open, yet more workers would not help.
         if gate is not None and gate.limited_ms > max(now_ms - MINUTE_MS, 0):
             return None
         return State.BEHIND if self._is_behind() else None
+
+    def _is_overdue(self, now_ms: int) -> bool:
+        """Whether a job has run for too long, and others do more than pass through."""
+        limit_ms = self.group.settings.group_overdue_ms
+        if not (limit_ms and self.longest_id) or now_ms < self.longest_ms + limit_ms:
+            return False
+        return self.owed > 0 or now_ms >= self.new_ms + min(limit_ms, MINUTE_MS)
 
     def _has_no_workers(self, now_ms: int) -> bool:
         """Whether entries have waited for a minute without any poll.
@@ -219,6 +252,8 @@ class GroupStatus:
         group = self.group
         if self.waiting <= group.ledger.rates.last(group.number):
             return False
+        if self.failing_id and self.delayed >= self.waiting:
+            return False  # The backlog is one of failures: more workers would not help.
         return _minutes_behind(group, _BEHIND_MINUTES) == _BEHIND_MINUTES
 
 

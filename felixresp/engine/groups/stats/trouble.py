@@ -1,0 +1,61 @@
+"""Find a group's longest-running job, and a job that keeps failing.
+
+An overview may cover ten thousand groups, so each search has a limit, and begins where
+the oldest jobs are.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.ids import EntryID
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.consumers.handouts import Attempt
+    from felixresp.engine.groups.group import Group
+
+_FAILING_MS: Final = 300_000  # Retries that span less are routine.
+_FAILURES_MIN: Final = 2
+_FAILED: Final = (b"fail", b"lapse", b"disconnect")  # How such attempts end.
+LOOKS_MAX: Final = 1000
+
+
+def longest_run(group: Group) -> tuple[EntryID, int]:
+    """The entry that has been claimed longest, and since when; zeros if none is."""
+    longest, since_ms, looks = 0, 0, LOOKS_MAX
+    for consumer in group.consumers.values():
+        for handout in consumer.oldest_handouts(looks):
+            looks -= 1
+            if since_ms and handout.began_ms >= since_ms:
+                continue
+            for id_ in handout.ids:
+                if group.pending.get(id_) is handout and group.is_claimed(id_):
+                    longest, since_ms = id_, handout.began_ms
+                    break
+            looks -= len(handout.ids) // 10
+            if looks <= 0:
+                return longest, since_ms
+        if looks <= 0:
+            break
+    return longest, since_ms
+
+
+def has_failed(group: Group, id_: EntryID, attempt: Attempt) -> bool:
+    """Whether this attempt at a pending entry failed, and not before a redrive."""
+    return attempt.how in _FAILED and 0 < group.tally(id_).first_ms <= attempt.began_ms
+
+
+def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
+    """A pending entry that keeps failing, and when it was first delivered; zeros if
+    there is none. Its backoff counts to the end, which is known already."""
+    if group.histories:
+        for id_, tally in islice(group.tallies.items(), LOOKS_MAX):
+            if tally.attempts < _FAILURES_MIN or not tally.first_ms:
+                continue
+            if max(now_ms, group.delayed.get(id_, 0)) < tally.first_ms + _FAILING_MS:
+                continue
+            history = group.histories.get(id_, ())
+            if sum([has_failed(group, id_, each) for each in history]) >= _FAILURES_MIN:
+                return id_, tally.first_ms
+    return 0, 0
