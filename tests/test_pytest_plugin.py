@@ -15,6 +15,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from felixresp.worker import Job
+
 ROOT = Path(__file__).parent.parent
 PAGE = (ROOT / "docs" / "testing.md").read_text()
 EXAMPLE = "".join(re.findall(r"(?ms)^```python\n(.*?)^```", PAGE))
@@ -90,8 +92,14 @@ def run_tests(text: str, environment: dict[str, str], *options: str) -> str:
     return done.stdout + done.stderr
 
 
-def test_the_page_shows_a_test_that_passes(environment: dict[str, str]) -> None:
-    assert "1 passed" in run_tests(EXAMPLE, environment)
+def test_the_page_shows_tests_that_pass(environment: dict[str, str]) -> None:
+    assert "2 passed" in run_tests(EXAMPLE, environment)
+
+
+def test_a_job_can_be_made_by_hand() -> None:
+    job = Job({"to": "ann"}, attempts=3, last_reason="busy")
+
+    assert (job, job.attempts, job.last_reason) == ({"to": "ann"}, 3, "busy")
 
 
 @pytest.mark.parametrize(("options", "servers"), [((), 1), (("-n2",), 2)])

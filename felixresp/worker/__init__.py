@@ -10,7 +10,7 @@ import asyncio
 import os
 import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
@@ -34,11 +34,26 @@ _ACK_GRACE_S = 5.0
 
 
 class Job(dict[str, str]):
-    """An entry's fields. Undecodable bytes are kept with ``surrogateescape``."""
+    """An entry's fields. Undecodable bytes are kept with ``surrogateescape``.
 
-    def __init__(self, id_: str, fields: list[str], info: dict[str, Any]) -> None:
-        super().__init__(zip(fields[::2], fields[1::2], strict=True))
-        self.id = id_  # The same in every attempt.
+    A test makes one by hand: ``Job({"to": "ann"}, attempts=3)``.
+    """
+
+    def __init__(
+        self,
+        id_: str | Mapping[str, str],
+        fields: Sequence[str] = (),
+        info: Mapping[str, Any] | None = None,
+        *,
+        attempts: int = 1,
+        last_reason: str = "",
+    ) -> None:
+        if isinstance(id_, str):  # The three parts of an element of XPOLL's reply.
+            super().__init__(zip(fields[::2], fields[1::2], strict=True))
+        else:
+            super().__init__(id_)
+        info = info or {"attempts": attempts, "last-reason": last_reason, "receipt": ""}
+        self.id = id_ if isinstance(id_, str) else "1-0"  # The same in every attempt.
         self.attempts = int(info["attempts"])  # 1 in the first attempt.
         self.last_reason = str(info["last-reason"])
         self.receipt = str(info["receipt"])

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 import redis
@@ -74,10 +77,12 @@ def test_a_resent_batch_adds_no_second_job(app, echo, worker, monkeypatch, optio
 
 def test_an_outage_ends_in_an_error(monkeypatch):
     monkeypatch.setattr(connection, "OUTAGE_MAX_S", 0.05)
-    task = App("unix:///nowhere/felixresp.sock").task(lambda: None)
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        task = App(f"redis://127.0.0.1:{deaf.getsockname()[1]}").task(lambda: None)
 
-    with pytest.raises(redis.ConnectionError, match="/nowhere"):
-        task.enqueue()
+        with pytest.raises(redis.ConnectionError, match="refused"):
+            task.enqueue()
 
 
 def test_threads_and_event_loops_share_an_app(echo, worker):
@@ -293,3 +298,18 @@ def test_a_script_names_its_tasks_as_the_worker_will_and_loads_no_server(tmp_pat
     name, *loaded = done.stdout.split()
     assert name == "shop.send"
     assert set(loaded) == {"tasks", "worker", "client"}
+
+
+def test_the_manuals_permissions_suffice(app, echo, client, server, worker):
+    page = (Path(__file__).parents[3] / "docs" / "tasks-protocol.md").read_text()
+    rules = re.search(r"\| worker \| `(.*)`", page)[1].replace("\\", "").split()
+    client.execute_command("ACL", "SETUSER", "worker", "reset", "on", ">secret", *rules)
+    app.url = server.url.replace("//", "//worker:secret@")
+    app.cron("0 3 * * *", queue="mail")(lambda: None)
+
+    app.set_up("mail")
+    job, other = (echo.using(run_after=HOUR, unique=n).enqueue(1) for n in "ab")
+    assert other.cancel()
+    worker.run_until_empty()
+
+    assert job.result(timeout=0) == 1
