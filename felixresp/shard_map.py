@@ -117,3 +117,9 @@ def drop_foreign_keys(keyspace: Keyspace, shard: OwnShard) -> bool:
         if not shard.has(hash_slot(value.key)):
             keyspace.drop(value, b"")
     return len(keyspace.ledger.changes) > before
+
+
+def name_shards(ids: Sequence[int]) -> bytes:
+    """Such as ``shard 1`` or ``shards 1, 3``, for an error's text."""
+    noun = b"shard " if len(ids) == 1 else b"shards "
+    return noun + b", ".join(b"%d" % id_ for id_ in sorted(ids))

@@ -2,16 +2,22 @@
 
 A message's recipients are fixed when it is published. It is sent after the reply of the
 command or EXEC that published it, and so waits for that command's commit.
+
+The other shards are one more listener: see server/bus/. They get keyspace events only
+while a client of their plain port has a subscription that can match one.
 """
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from collections.abc import Callable, Sequence
 from enum import Enum
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from felixresp.commands.glob import compiled
+from felixresp.commands.ports import PortKind
 from felixresp.config import KEY_EVENTS
 from felixresp.engine.changes import Change
 from felixresp.engine.keys.events import events
@@ -24,6 +30,9 @@ if TYPE_CHECKING:
 
 _NAME_BYTES = 300  # Approximate overhead of a subscription, besides its name.
 _MATCHED_BYTES_MAX = 4096  # Longer channel names are not matched against patterns.
+_EVENT_PREFIXES = (b"__keyspace@", b"__keyevent@", b"__subkey")
+_WILDCARD = re.compile(rb"[*?\[\\]")
+OTHER_SHARDS = 0  # In place of a client's ID.
 
 
 class Kind(Enum):
@@ -65,6 +74,9 @@ class Channels:
             kind: {} for kind in Kind
         }
         self._matchers: dict[bytes, Callable[[bytes], object]] = {}
+        self.has_other_shards = self.other_shards_want_events = False
+        # By client: its subscriptions that ask for the events of all shards.
+        self.event_listeners: Counter[int] = Counter()
 
     def names(self, kind: Kind) -> Sequence[bytes]:
         """The channels or patterns that have a subscriber."""
@@ -83,6 +95,8 @@ class Channels:
         subscriptions.names[kind][name] = None
         subscriptions.bytes += size_bytes(name)
         self._subscribers[kind].setdefault(name, {})[client.id] = None
+        if wants_all_events(client, kind, name):
+            self.event_listeners[client.id] += 1
         if kind is Kind.PATTERN and name not in self._matchers:
             self._matchers[name] = compiled(name)
 
@@ -94,6 +108,10 @@ class Channels:
         subscriptions.bytes -= size_bytes(name)
         if not any(subscriptions.names.values()):
             client.subscriptions = None
+        if wants_all_events(client, kind, name):
+            self.event_listeners[client.id] -= 1
+            if not self.event_listeners[client.id]:
+                del self.event_listeners[client.id]
         listeners = self._subscribers[kind][name]
         del listeners[client.id]
         if not listeners:
@@ -109,11 +127,28 @@ class Channels:
                     self.unsubscribe(client, kind, name)
 
     def publish(self, channel: bytes, message: bytes, position: int = 0) -> int:
-        """Publish a message and return the number of deliveries.
+        """Publish a message and return the number of deliveries on this shard."""
+        if self.has_other_shards and (
+            self.other_shards_want_events or not is_event_channel(channel)
+        ):
+            self.outbox.append(
+                Message(position, Push((channel, message)), (OTHER_SHARDS,))
+            )
+        return self._publish_here(channel, message, position)
 
-        A client gets one copy per matching pattern. A very long channel name is not
-        matched against patterns.
-        """
+    def receive(self, channel: bytes, message: bytes) -> None:
+        """Publish another shard's message. Its events are not for cluster clients."""
+        start = len(self.outbox)
+        self._publish_here(channel, message, 0)
+        if is_event_channel(channel):
+            for at in range(start, len(self.outbox)):
+                sent = self.outbox[at]
+                wanted = [id_ for id_ in sent.listeners if id_ in self.event_listeners]
+                self.outbox[at] = sent._replace(listeners=wanted)
+
+    def _publish_here(self, channel: bytes, message: bytes, position: int) -> int:
+        """A client gets one copy per matching pattern. A very long channel name is not
+        matched against patterns."""
         sent = self._send(
             Kind.CHANNEL, channel, Push((b"message", channel, message)), position
         )
@@ -132,7 +167,8 @@ class Channels:
     def announce(self, changes: Sequence[Change], classes: str) -> None:
         """Publish the keyspace events of one command or EXEC that are in
         ``classes``."""
-        if not (self._subscribers[Kind.CHANNEL] or self._matchers):
+        is_heard_here = self._subscribers[Kind.CHANNEL] or self._matchers
+        if not (is_heard_here or self.other_shards_want_events):
             return
         if "A" in classes:
             classes += KEY_EVENTS
@@ -157,6 +193,22 @@ class Channels:
             return 0
         self.outbox.append(Message(position, push, tuple(listeners)))
         return len(listeners)
+
+
+def is_event_channel(channel: bytes) -> bool:
+    return channel.startswith(_EVENT_PREFIXES)
+
+
+def wants_all_events(client: Client, kind: Kind, name: bytes) -> bool:
+    """Whether this is a subscription at the plain port that can match an event."""
+    if client.port_kind is not PortKind.PLAIN or kind is Kind.SHARD:
+        return False
+    if kind is Kind.CHANNEL:
+        return is_event_channel(name)
+    start = _WILDCARD.split(name, maxsplit=1)[0]
+    return is_event_channel(start) or any(
+        prefix.startswith(start) for prefix in _EVENT_PREFIXES
+    )
 
 
 def size_bytes(name: bytes) -> int:

@@ -479,10 +479,21 @@ class Sleep:
 
 
 @dataclass(frozen=True, slots=True)
+class ShareUsers:
+    """Pass the users on to all shards, and then send ``reply``."""
+
+    reply: Reply
+
+
+class AskForEvents:
+    """Make the other shards send their keyspace events."""
+
+
+@dataclass(frozen=True, slots=True)
 class After:
     """Hold the reply until ``effect`` is done; if that fails, reply with its error."""
 
-    effect: Commit | TimedReply | Save | Reload | Sleep
+    effect: Commit | TimedReply | Save | Reload | Sleep | ShareUsers | AskForEvents
     # Inside EXEC: the command whose recorded time is to be extended, and its time so
     # far.
     request: Sequence[bytes] = field(default=())

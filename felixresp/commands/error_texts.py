@@ -499,6 +499,13 @@ def not_rewritten(reason: str) -> CommandError:
     return CommandError(b"ERR Rewriting config file: " + escaped(os.fsencode(reason)))
 
 
+def users_not_confirmed(shards: bytes) -> bytes:
+    return (
+        b"ERR not confirmed by %b, but by all others: a shard takes the change of users"
+        b" as soon as it reaches another one" % shards
+    )
+
+
 def config_failed(name: bytes, reason: bytes) -> CommandError:
     return CommandError(
         b"ERR CONFIG SET failed (possibly related to argument '%b') - %b"

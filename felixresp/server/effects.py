@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from felixresp.commands.command import Command, find
 from felixresp.commands.context import (
     After,
+    AskForEvents,
     Checkpoint,
     Client,
     Close,
@@ -30,6 +31,7 @@ from felixresp.commands.context import (
     Reset,
     ResumeClients,
     Save,
+    ShareUsers,
     Shutdown,
     Sleep,
     TimedReply,
@@ -90,6 +92,11 @@ def _complete(effect: After, server: Server, connection: Connection) -> Reply:
             return server.partition.reload()
         case Sleep(seconds):
             server.clock.sleep(seconds)
+        case ShareUsers(reply) if server.bus and not connection.replies_to_skip:
+            server.bus.confirm_users(connection, reply)
+            return Replies(())
+        case AskForEvents() if server.bus:
+            server.bus.ask_for_events(connection)
     return None
 
 

@@ -11,10 +11,10 @@ denied by ACL are not shown, and large commands are truncated.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from felixresp.commands.channels import Channels
+from felixresp.commands.channels import OTHER_SHARDS, Channels
 from felixresp.commands.command import find
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import CommandError
@@ -24,7 +24,7 @@ from felixresp.commands.row import Flags
 from felixresp.commands.table import COMMANDS
 from felixresp.commands.users.permission import is_refused
 from felixresp.protocol.encoder import encode
-from felixresp.protocol.reply import Simple
+from felixresp.protocol.reply import Push, Simple
 from felixresp.server.turn import Turn
 
 if TYPE_CHECKING:
@@ -47,6 +47,7 @@ class Pushes:
         self._outbox = channels.outbox
         self._connections = connections
         self._turn = turn
+        self.to_other_shards: Callable[[Push], None] = lambda _: None
 
     def deliver(self) -> None:
         """Queue what was published; it is sent at the end of the turn."""
@@ -58,6 +59,8 @@ class Pushes:
             encoded: dict[int, bytes] = {}
             for client_id in message.listeners:
                 connection = self._connections.get(client_id)
+                if client_id == OTHER_SHARDS and isinstance(message.push, Push):
+                    self.to_other_shards(message.push)
                 if connection is None or connection.closing:
                     continue  # Avoid encoding the message for nothing.
                 resp = connection.resp

@@ -49,6 +49,7 @@ from felixresp.log import fatal_exit, log_exception, log_line, restart_process
 from felixresp.protocol.reply import QUEUED, Error, Reply
 from felixresp.server import effects, pushes
 from felixresp.server.blocking import Unblocker, Waiters
+from felixresp.server.bus.bus import Bus
 from felixresp.server.config_files.acl_file import open_users
 from felixresp.server.config_files.settings_rewrite import rewrite
 from felixresp.server.effects import Pause
@@ -86,7 +87,7 @@ _INTERNAL_ERROR = Error(b"ERR internal error")
 class Server:
     """Runs on the event loop that it is created in. SHUTDOWN sets ``stopped``."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - one for each part
         self,
         settings: Settings,
         store: Store,
@@ -113,6 +114,7 @@ class Server:
             store, settings, clock, loop, self.turn, fatal, shard=shard
         )
         self.shard, self._secret = shard, shard.secret if shard else ""
+        self.bus: Bus | None = None  # A shard's, once it listens.
         self.owner_lease: OwnerLease | None = None
         if isinstance(store, SharedStore):  # Another server may take the store over.
             self._secret, self.run_id = store.secret, store.node
@@ -158,6 +160,8 @@ class Server:
         self.port = port_in(sockets[0].getsockname())
         if self.shard is not None:
             check_slots_in_fast_paths()
+            self.bus = Bus(self, self.shard)
+            await self.bus.start()
         self.usage.clear(self.clock.now_ms(), 0)  # Startup does not count as busy time.
         await self.listener.open(sockets)
 
@@ -182,6 +186,8 @@ class Server:
             connection.kill()
         # Killing them released undelivered claims.
         await self._wait_until_durable(lambda: True)
+        if self.bus is not None:
+            await self.bus.stop()
         self.partition.close()
         self.listener.close()
 
@@ -554,6 +560,8 @@ class Server:
         self._touched.clear()
         self._outbox.clear()
         self.tracker.reset()
+        if lost and self.bus is not None:
+            self.bus.drop_held()
         for connection in self.connections():
             connection.context.keyspace = self.partition.keyspace
             connection.attachment = None

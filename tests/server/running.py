@@ -21,6 +21,7 @@ from felixresp.clock import SystemClock
 from felixresp.config import Settings, Value
 from felixresp.server.net.event_loop import Loop, bind
 from felixresp.server.server import Server
+from felixresp.shard_map import OwnShard
 from felixresp.storage.base import Store
 from felixresp.storage.local.store import JournalStore
 from tests.memory_store import Deferred, MemoryStore
@@ -68,8 +69,14 @@ class Peer(Wire):
 
 class RunningServer:
     def __init__(
-        self, store: Store, clock: SystemClock | None = None, /, **settings: Value
+        self,
+        store: Store,
+        clock: SystemClock | None = None,
+        shard: OwnShard | None = None,
+        /,
+        **settings: Value,
     ) -> None:
+        self._shard = shard
         self._settings = Settings(port=0, **settings)
         self._clock = clock or SystemClock()
         self._store = store
@@ -164,7 +171,11 @@ class RunningServer:
 
     async def _serve(self) -> None:
         self.server = Server(
-            self._settings, self._store, self._clock, self.deaths.append
+            self._settings,
+            self._store,
+            self._clock,
+            self.deaths.append,
+            shard=self._shard,
         )
         await self.server.listen(await bind(self.server.settings, 0))
         self._ready.set()

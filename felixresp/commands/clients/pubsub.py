@@ -10,8 +10,20 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from felixresp.commands.args import Args
-from felixresp.commands.channels import Kind, Subscriptions, size_bytes
-from felixresp.commands.context import Client, Context
+from felixresp.commands.channels import (
+    Kind,
+    Subscriptions,
+    size_bytes,
+    wants_all_events,
+)
+from felixresp.commands.context import (
+    After,
+    Answer,
+    AskForEvents,
+    Client,
+    Context,
+    Outcome,
+)
 from felixresp.commands.error_texts import (
     TOO_MANY_PATTERNS,
     TOO_MANY_SUBSCRIPTIONS,
@@ -57,15 +69,15 @@ def spublish(ctx: Context, args: Args) -> Reply:
     return ctx.server.channels.publish_shard(args.bytes(), args.bytes(), position)
 
 
-def subscribe(ctx: Context, args: Args) -> Reply:
+def subscribe(ctx: Context, args: Args) -> Answer:
     return _subscribe(ctx, Kind.CHANNEL, args.rest())
 
 
-def psubscribe(ctx: Context, args: Args) -> Reply:
+def psubscribe(ctx: Context, args: Args) -> Answer:
     return _subscribe(ctx, Kind.PATTERN, args.rest())
 
 
-def ssubscribe(ctx: Context, args: Args) -> Reply:
+def ssubscribe(ctx: Context, args: Args) -> Answer:
     return _subscribe(ctx, Kind.SHARD, args.rest())
 
 
@@ -105,7 +117,7 @@ def help_(_ctx: Context, _args: Args) -> Reply:
     return [Simple(line) for line in _HELP]
 
 
-def _subscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Reply:
+def _subscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Answer:
     current = ctx.client.subscriptions or Subscriptions()
     new = [name for name in names if name not in current.names[kind]]
     if current.bytes + sum(map(size_bytes, new)) > _SUBSCRIPTION_BYTES_MAX:
@@ -117,7 +129,12 @@ def _subscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Reply:
             or sum(map(len, patterns)) > _PATTERN_BYTES_MAX
         ):
             raise CommandError(TOO_MANY_PATTERNS)
-    return _each(ctx, kind, b"subscribe", names, ctx.server.channels.subscribe)
+    reply = _each(ctx, kind, b"subscribe", names, ctx.server.channels.subscribe)
+    if ctx.server.channels.has_other_shards and any(
+        wants_all_events(ctx.client, kind, name) for name in new
+    ):
+        return Outcome(reply, (After(AskForEvents()),))
+    return reply
 
 
 def _unsubscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Reply:

@@ -44,7 +44,7 @@ from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply
 
 _NAME = b"xoverview"
-_COUNT, _COUNT_MAX = 20, 10_000
+_COUNT, COUNT_MAX = 20, 10_000
 _ATTENTION, _DEAD = b"look", b"dead"
 
 _KEYS = 100  # Keys per scan step, which costs as much as ten groups.
@@ -75,7 +75,7 @@ _ORDERS: dict[bytes, Callable[[StreamRow], tuple[float, ...]]] = {
 
 
 @dataclass(slots=True)
-class _Options:
+class Options:
     matches: Match | None = None
     key: bytes | None = None  # Set if the pattern matches only this key.
     state: bytes = b""
@@ -101,9 +101,9 @@ class _Options:
         elif option == b"SKIP":
             self.skip = read_skip(args)
         elif option == b"COUNT":
-            self.count = read_count(args, _COUNT_MAX)
+            self.count = read_count(args, COUNT_MAX)
         elif option == b"WORST":
-            self.worst = read_count(args, _COUNT_MAX)
+            self.worst = read_count(args, COUNT_MAX)
         else:
             raise CommandError(SYNTAX)
 
@@ -126,7 +126,7 @@ def _one_of(choices: Container[bytes], args: Args) -> bytes:
 def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
-    options = _Options()
+    options = Options()
     while args:
         options.read(args.token(), args)
     return run_incrementally(_Overview(ctx, options).run())
@@ -166,7 +166,7 @@ class _TopK(Generic[_Item]):
 class _Overview:
     """One XOVERVIEW call across all its steps. Times are as of the first step."""
 
-    def __init__(self, ctx: Context, options: _Options) -> None:
+    def __init__(self, ctx: Context, options: Options) -> None:
         self._options = options
         self._keyspace, self._db = ctx.keyspace, ctx.client.db
         self._now_ms, self._ahead_ms = ctx.now_ms, ctx.wall_ms - ctx.now_ms

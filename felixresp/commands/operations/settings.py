@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
@@ -20,6 +21,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.glob import matches
 from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Row, container
+from felixresp.commands.user_changes import new_version
 from felixresp.config import SETTINGS, InvalidSetting
 from felixresp.protocol.reply import OK, Map, Reply, Simple
 from felixresp.system.file_limit import raise_file_limit
@@ -99,7 +101,8 @@ def set_(ctx: Context, args: Args) -> Reply:
             _check_file_limit(arg, int(text))
         values[name] = text
     activate_certificates = _read_certificates(ctx, values)
-    ctx.server.keep_settings(values)
+    with new_version(ctx) if "requirepass" in values else nullcontext():
+        ctx.server.keep_settings(values)
     before = {name: ctx.settings.get(name) for name in SETTINGS}
     for name, text in values.items():
         ctx.settings.set(name, text)

@@ -44,7 +44,7 @@ _SIZED_BYTES_MAX = 64 * 1024 * 1024  # XREAD with MAXSIZE builds its reply in me
 
 
 def xread(ctx: Context, args: Args) -> Answer:
-    request = parse(ctx, args, for_group=False)
+    request = parse(args, ctx.now_ms, for_group=False)
     _count_reads(ctx, request)
     wanted = _streams_after(ctx, request)
     replies: list[tuple[bytes, Reply]] = []
@@ -98,7 +98,7 @@ def _streams_after(
 
 
 def xreadgroup(ctx: Context, args: Args) -> Answer:
-    request = parse(ctx, args, for_group=True)
+    request = parse(args, ctx.now_ms, for_group=True)
     _count_reads(ctx, request)
     keys, name = request.keys, request.group
     assert name is not None
@@ -261,7 +261,7 @@ class ReadRequest:
         self.bytes_max = NO_LIMIT  # The reply ends with the entry that reaches this.
 
 
-def parse(ctx: Context, args: Args, *, for_group: bool) -> ReadRequest:
+def parse(args: Args, now_ms: int, *, for_group: bool) -> ReadRequest:
     request = ReadRequest()
     while args:
         option = args.token()
@@ -282,7 +282,7 @@ def parse(ctx: Context, args: Args, *, for_group: bool) -> ReadRequest:
         elif option == b"MAXSIZE":
             request.bytes_max = _positive(args, MAXSIZE_NOT_POSITIVE)
         elif option == b"BLOCK":
-            request.block_ms = timeout(args, ctx.now_ms)
+            request.block_ms = timeout(args, now_ms)
         elif not for_group:
             raise only_xreadgroup(option)
         else:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from felixresp.commands.args import Args
-from felixresp.commands.context import Answer, Client, Context, Outcome, disconnect
+from felixresp.commands.context import Answer, Context, Outcome, disconnect
 from felixresp.commands.error_texts import CommandError, bad_subcommand, wrong_arity
 from felixresp.commands.row import Row, container
+from felixresp.commands.user_changes import for_all_shards
 from felixresp.commands.users.acl_texts import (
     BAD_PASSWORD_BITS,
     BAD_USER_NAME,
@@ -86,6 +87,7 @@ def cat(ctx: Context, args: Args) -> Reply:
     return list(names)
 
 
+@for_all_shards
 def deluser(ctx: Context, args: Args) -> Answer:
     names = args.rest()
     if DEFAULT_USER in names:
@@ -152,6 +154,7 @@ def list_(ctx: Context, _args: Args) -> Reply:
     return [bytes(user) for user in ctx.server.users.all()]
 
 
+@for_all_shards
 def load(ctx: Context, _args: Args) -> Answer:
     file = _users_file(ctx)
     try:
@@ -164,7 +167,7 @@ def load(ctx: Context, _args: Args) -> Answer:
     targets = [
         client
         for client in ctx.server.clients()
-        if client.user in removed or _has_forbidden_subscription(ctx, client)
+        if client.user in removed or ctx.server.users.has_forbidden_subscription(client)
     ]
     return Outcome(OK, disconnect(ctx, targets))
 
@@ -189,6 +192,7 @@ def save(ctx: Context, _args: Args) -> Reply:
     return OK
 
 
+@for_all_shards
 def setuser(ctx: Context, args: Args) -> Answer:
     name = args.bytes()
     if not is_user_name(name):
@@ -202,7 +206,8 @@ def setuser(ctx: Context, args: Args) -> Answer:
     targets = [
         client
         for client in ctx.server.clients()
-        if client.user.name == name and _has_forbidden_subscription(ctx, client)
+        if client.user.name == name
+        and ctx.server.users.has_forbidden_subscription(client)
     ]
     return Outcome(OK, disconnect(ctx, targets)) if targets else OK
 
@@ -243,14 +248,6 @@ def _logged(ctx: Context, refusal: LoggedRefusal) -> Reply:
             (b"timestamp-last-updated", refusal.updated_ms),
         )
     )
-
-
-def _has_forbidden_subscription(ctx: Context, client: Client) -> bool:
-    """Whether the client has a subscription that its user is no longer allowed."""
-    if client.subscriptions is None:
-        return False
-    user = ctx.server.users.effective_user(client)
-    return user is None or not user.may_hear(client.subscriptions)
 
 
 def _users_file(ctx: Context) -> bytes:

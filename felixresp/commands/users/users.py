@@ -63,6 +63,7 @@ class Users:
 
     def __init__(self, commands: Mapping[bytes, Command], settings: Settings) -> None:
         self.keep: Callable[[Mapping[bytes, User | None]], None] = lambda _: None
+        self.version = 0  # Of the last change for all shards: see user_changes.py.
         self.catalog = Catalog(commands)
         self.refusals = Refusals(settings)
         self.guest = User(DEFAULT_USER)
@@ -90,6 +91,13 @@ class Users:
         if user is not self.guest:
             return user
         return self.default if self.default.open else None
+
+    def has_forbidden_subscription(self, client: Client) -> bool:
+        """Whether the client has a subscription that its user is no longer allowed."""
+        if client.subscriptions is None:
+            return False
+        user = self.effective_user(client)
+        return user is None or not user.may_hear(client.subscriptions)
 
     def authenticate(self, name: bytes, password: bytes) -> User | None:
         user = self._users.get(name)

@@ -6,6 +6,7 @@ carries a secret known only to servers that share the store.
 
 from __future__ import annotations
 
+from asyncio import StreamReader
 from typing import TYPE_CHECKING, Final
 
 from felixresp.commands.ports import PortKind
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
 _MARK: Final = b"\0felixresp "  # No request begins like this.
 _LINE_BYTES_MAX: Final = 256
+_BUS: Final = b"bus"  # The port kind of another shard's link.
 GREETING: Final = b"+\r\n"  # The primary's reply to the preamble.
 
 
@@ -28,6 +30,10 @@ def make_preamble(
     where it connected to the standby; ``node`` is the standby's ID."""
     fields = address, port_kind.value.encode(), here, node.encode()
     return make_mark(secret) + b" ".join(fields) + b"\r\n"
+
+
+def bus_preamble(secret: str) -> bytes:
+    return _MARK + b"%b - %b - -\r\n" % (secret.encode(), _BUS)
 
 
 def has_preamble(data: bytes) -> bool:
@@ -44,9 +50,13 @@ class RelayedConnection(Connection):
         self._mark = make_mark(secret)
         # Input buffered until the client is identified.
         self._first: bytes | None = b""
+        self._to_bus: StreamReader | None = None
 
     def data_received(self, data: bytes, began_ns: int = 0) -> None:
         if self._first is not None:
+            if self._to_bus is not None:
+                self._to_bus.feed_data(data)
+                return
             data = self._first + data
             if data[: len(self._mark)] == self._mark[: len(data)]:
                 line, end, rest = data.partition(b"\r\n")
@@ -56,6 +66,9 @@ class RelayedConnection(Connection):
                 words = line[len(self._mark) :].split(b" ")
                 if words[1] == ROUTER:  # It sends nothing before it is greeted.
                     self._become_link(words[0], words[2], words[3])
+                    return
+                if words[1] == _BUS and self._server.bus is not None:
+                    self._to_bus = self._server.bus.accept(self)
                     return
                 self._apply_preamble(*words)
                 self.output.put(GREETING)
@@ -100,6 +113,11 @@ class RelayedConnection(Connection):
             self.router_mark, self.output.to_router = self._mark, True
             # It reveals no data, so it need not wait for a commit.
             self.transport.write(routed.report(server, self))
+
+    def connection_lost(self, _exc: Exception | None) -> None:
+        if self._to_bus is not None:
+            self._to_bus.feed_eof()
+        super().connection_lost(_exc)
 
     def enforce_protected_mode(self) -> None:
         """Enforce protected-mode only once the real client address is known."""

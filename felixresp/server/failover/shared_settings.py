@@ -23,6 +23,7 @@ from felixresp.storage.base import Store, StoreError
 from felixresp.storage.shared import SharedSettings, SharedStore
 
 _USER: Final = b"user "  # Key prefix; no setting's name starts with it.
+USERS_VERSION: Final = b"users version"  # Only shards have one.
 _NEWER: Final = "the flags or the ACL file, which changed since"
 _CHANGEABLE: Final = [
     name for name, row in SETTINGS.items() if not (row.fixed or row.local)
@@ -47,7 +48,11 @@ class _Saver:
         by_name = {user.name: user for user in users.all()}
         self._started = {**_setting_values(settings), **_acl_lines(by_name)}
         self._current = self._started.copy()
-        self._restore(store.load_settings())
+        kept = dict(store.load_settings())
+        if version := kept.pop(USERS_VERSION, None):
+            self._current[USERS_VERSION] = version.value
+            users.version = int(version.value)
+        self._restore(kept)
         users.keep = self.keep_users
 
     def keep_settings(self, texts: Mapping[str, str]) -> None:
@@ -67,6 +72,8 @@ class _Saver:
 
     def _save(self, values: Mapping[bytes, bytes]) -> None:
         changed: dict[bytes, SharedSettings | None] = {}
+        if self._users.version:
+            values = {**values, USERS_VERSION: b"%d" % self._users.version}
         for name, value in values.items():
             if value != self._current.get(name, b""):
                 started = self._started.get(name, b"")

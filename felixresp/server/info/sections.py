@@ -144,19 +144,19 @@ def _memory(server: Server) -> Section:
     clients_bytes = sum(memory_bytes(client) for client in server.connections())
     return {
         "used_memory": used,
-        "used_memory_human": _human(used),
+        "used_memory_human": human_bytes(used),
         "used_memory_rss": used,
-        "used_memory_rss_human": _human(used),
+        "used_memory_rss_human": human_bytes(used),
         "used_memory_peak": peak,
-        "used_memory_peak_human": _human(peak),
+        "used_memory_peak_human": human_bytes(peak),
         "used_memory_peak_perc": f"{used * 100 / max(peak, 1):.2f}%",
         **_overhead(server, used, clients_bytes),
         "allocator_resident": own,
         "total_system_memory": system,
-        "total_system_memory_human": _human(system),
+        "total_system_memory_human": human_bytes(system),
         **_scripts(server),
         "maxmemory": server.settings.maxmemory,
-        "maxmemory_human": _human(server.settings.maxmemory),
+        "maxmemory_human": human_bytes(server.settings.maxmemory),
         "maxmemory_policy": "noeviction",
         "rss_overhead_ratio": f"{used / max(own, 1):.2f}",
         "rss_overhead_bytes": file_backed,
@@ -212,17 +212,17 @@ def _scripts(server: Server) -> Section:
     return {
         "used_memory_lua": lua_bytes,
         "used_memory_vm_eval": lua_bytes,
-        "used_memory_lua_human": _human(lua_bytes),
+        "used_memory_lua_human": human_bytes(lua_bytes),
         "used_memory_scripts_eval": stored.script_bytes,
         "number_of_cached_scripts": len(stored.by_sha1),
         "number_of_functions": len(stored.functions),
         "number_of_libraries": len(stored.libraries),
         "used_memory_vm_functions": 0,
         "used_memory_vm_total": lua_bytes,
-        "used_memory_vm_total_human": _human(lua_bytes),
+        "used_memory_vm_total_human": human_bytes(lua_bytes),
         "used_memory_functions": stored.library_bytes,
         "used_memory_scripts": _script_bytes(server),
-        "used_memory_scripts_human": _human(_script_bytes(server)),
+        "used_memory_scripts_human": human_bytes(_script_bytes(server)),
     }
 
 
@@ -495,7 +495,7 @@ def _whole_seconds(time_ms: int) -> int:
     return time_ms // 1000
 
 
-def _human(count: float) -> str:
+def human_bytes(count: float) -> str:
     if count < 1024:
         return f"{count}B"
     for unit in "BKMG":

@@ -236,6 +236,21 @@ class Output:
         self.queued_bytes += len(data)
         self._committer.hold(seq, self)
 
+    def put_later(self) -> Callable[[bytes], None]:
+        """Reserve the place of a reply that is not known yet; later replies wait.
+        Returns the function that supplies it."""
+        self._move_to_queue()
+        held = Held(NEVER, (), ())
+        self._enqueue(held)
+        return lambda data: self._supply(held, data)
+
+    def _supply(self, held: Held, data: bytes) -> None:
+        if self._queue is not None and held in self._queue:  # Unless it was dropped.
+            held.parts.append(data)
+            held.seq = 0
+            self.queued_bytes += len(data)
+            self.flush()
+
     def _time_out(self, held: Held, late: bytes) -> None:
         if held.seq > self._committer.durable:
             self.queued_bytes += len(late) - _bytes_of(held.parts.pop())

@@ -1,0 +1,230 @@
+"""A shard's end of the bus: it passes on what is published here, once that is durable,
+publishes what arrives, and tells who has a change of users."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, cast
+
+from felixresp.commands.error_texts import users_not_confirmed
+from felixresp.protocol.encoder import encode
+from felixresp.protocol.reply import Error, Push, Reply
+from felixresp.server.bus.frames import read_frame
+from felixresp.server.bus.peer_link import (
+    BUFFER_BYTES_MAX,
+    PeerLink,
+    Published,
+    size_bytes,
+)
+from felixresp.server.bus.user_sync import UserSync
+from felixresp.server.failover.relayed_connection import GREETING, bus_preamble
+from felixresp.server.net.hosts import own_address
+from felixresp.server.net.output import Output, Transport
+from felixresp.shard_map import OwnShard, name_shards
+
+if TYPE_CHECKING:
+    from felixresp.server.net.connection import Connection
+    from felixresp.server.server import Server
+
+_START_S: Final = 0.5  # It prolongs a failover if no other shard answers.
+_CONFIRM_S: Final = 4.0  # As long as the router holds a request.
+_DRAIN_S: Final = 0.2
+
+
+class _Held:
+    """Messages wait for their commit as replies do: an Output holds one byte for each,
+    and writes it to this transport when it is durable."""
+
+    def __init__(self, release: Callable[[Published], None]) -> None:
+        self.messages: deque[Published] = deque()
+        self.bytes = 0
+        self._release = release
+
+    def write(self, data: bytes) -> None:
+        for _ in data:
+            message = self.messages.popleft()
+            self.bytes -= size_bytes(message)
+            self._release(message)
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
+    def is_closing(self) -> bool:
+        return False
+
+
+class Bus:
+    def __init__(self, server: Server, shard: OwnShard) -> None:
+        self._server = server
+        self._shard = shard
+        self._users = UserSync(server, shard.id)
+        self._links: dict[int, PeerLink] = {}
+        self._news = asyncio.Event()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._held = _Held(self._release)
+        partition = server.partition
+        self._output = Output(
+            Transport(self._held),
+            partition.committer,
+            partition.read_slice,
+            lambda: None,
+        )
+        server.pushes.to_other_shards = self._send
+
+    async def start(self) -> None:
+        """Connect, and catch up on users before any client is served. A shard answers
+        only after it has done the same, so one answer is enough."""
+        self._shard.on_map.append(self._follow_map)
+        self._follow_map()
+        links = self._links.values()
+        await self._until(
+            lambda: (
+                any(link.users_version is not None for link in links)
+                or all(link.has_failed for link in links)
+            ),
+            _START_S,
+        )
+
+    async def stop(self) -> None:
+        links = self._links.values()
+        await self._until(lambda: all(link.is_drained for link in links), _DRAIN_S)
+        self._shard.on_map.remove(self._follow_map)
+        for link in links:
+            link.close()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await asyncio.sleep(0)  # Their sockets are closed.
+
+    def _follow_map(self) -> None:
+        server, own = self._server, self._shard
+        for shard in own.map.shards:
+            if shard.id == own.id:
+                continue
+            if shard.id not in self._links:
+                self._links[shard.id] = PeerLink(
+                    shard.id,
+                    self._users,
+                    bus_preamble(own.secret),
+                    server.certificates,
+                    self._news.set,
+                )
+            address = None
+            for owner in shard.processes[:1]:
+                address = owner.host or own_address(server.settings.bind), owner.port
+            self._links[shard.id].follow(address)
+        server.channels.has_other_shards = bool(self._links)
+        self._note_wishes()
+
+    def _note_wishes(self) -> None:
+        wanted = any(link.wants_events for link in self._links.values())
+        self._server.channels.other_shards_want_events = wanted
+
+    async def _until(self, holds: Callable[[], bool], timeout_s: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not holds():
+                    self._news.clear()
+                    await self._news.wait()
+
+    def _keep(self, task: asyncio.Task[None]) -> None:
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    # --- sending
+
+    def _send(self, push: Push) -> None:
+        message = cast("Published", push.items)
+        if self._held.bytes + size_bytes(message) > BUFFER_BYTES_MAX:
+            for link in self._links.values():
+                link.log_overflow()
+            return
+        self._held.messages.append(message)
+        self._held.bytes += size_bytes(message)
+        self._output.put(b".")
+        self._server.turn.at_end(self._output.flush)
+
+    def _release(self, message: Published) -> None:
+        for link in self._links.values():
+            link.send(message)
+
+    def drop_held(self) -> None:
+        """The changes that the held messages wait for are lost."""
+        self._output.drop()
+        self._held.messages.clear()
+        self._held.bytes = 0
+
+    def ask_for_events(self, connection: Connection) -> None:
+        """Hold a subscription's reply until the other shards send their events. One
+        that does not answer sends them anyway when it starts."""
+        links, go_on = self._links.values(), connection.output.put_later()
+
+        def all_send() -> bool:
+            return all(
+                link.sends_events or link.users_version is None for link in links
+            )
+
+        async def wait() -> None:
+            for link in links:
+                link.wake()
+            await self._until(all_send, _CONFIRM_S)
+            go_on(b"")
+
+        self._keep(asyncio.create_task(wait()))
+
+    def confirm_users(self, connection: Connection, reply: Reply) -> None:
+        """Send ``reply`` once all shards have this one's users."""
+        send, resp = connection.output.put_later(), connection.resp
+        self._keep(asyncio.create_task(self._confirm(send, reply, resp)))
+
+    async def _confirm(
+        self, send: Callable[[bytes], None], reply: Reply, resp: int
+    ) -> None:
+        version = self._users.version
+
+        def behind() -> list[int]:
+            links = self._links.items()
+            return [id_ for id_, link in links if (link.users_version or 0) < version]
+
+        for link in self._links.values():
+            link.wake()
+        await self._until(lambda: not behind(), _CONFIRM_S)
+        if behind():
+            reply = Error(users_not_confirmed(name_shards(behind())))
+        send(encode(reply, resp))
+
+    # --- receiving
+
+    def accept(self, connection: Connection) -> asyncio.StreamReader:
+        """Take over another shard's connection, which is no client. The caller feeds
+        its input to the returned reader."""
+        reader = asyncio.StreamReader()
+        self._keep(asyncio.create_task(self._receive(reader, connection)))
+        return reader
+
+    async def _receive(
+        self, reader: asyncio.StreamReader, connection: Connection
+    ) -> None:
+        server, transport = self._server, connection.transport
+        server.forget(connection)
+        transport.write(GREETING)
+        try:
+            with suppress(OSError):
+                while True:
+                    frame = await read_frame(reader)
+                    self._users.take(frame)
+                    link = self._links.get(frame.sender)
+                    if link is not None and link.wants_events != frame.wants_events:
+                        link.wants_events = frame.wants_events
+                        self._note_wishes()
+                    words = iter(frame.messages)
+                    for channel, text in zip(words, words, strict=False):
+                        server.channels.receive(channel, text)
+                    server.pushes.deliver()
+                    answer = self._users.frame_for(frame.users_version, [])
+                    transport.write(bytes(answer))
+        finally:
+            transport.abort()

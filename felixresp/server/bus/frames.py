@@ -1,0 +1,48 @@
+"""What shards send each other: frames, each answered by one.
+
+A frame is its length and then its fields as packed words.
+"""
+
+from __future__ import annotations
+
+from asyncio import StreamReader
+from typing import Final, NamedTuple
+
+from felixresp.engine.collections.words import pack_words, unpack_words
+from felixresp.engine.errors import BadPayload
+from felixresp.server.tls.async_stream import TLSStream
+
+_LENGTH_BYTES: Final = 4
+_FRAME_BYTES_MAX: Final = 1 << 28
+_READ_BYTES: Final = 1 << 16
+
+
+class Frame(NamedTuple):
+    sender: int
+    wants_events: bool
+    users_version: int
+    users: bytes  # As in an ACL file; empty unless the receiver's are older.
+    messages: list[bytes]  # A channel and a text for each.
+
+    def __bytes__(self) -> bytes:
+        numbers = b"%d %d %d" % (self.sender, self.wants_events, self.users_version)
+        body = pack_words([numbers, self.users, *self.messages])
+        return len(body).to_bytes(_LENGTH_BYTES) + body
+
+
+async def read_frame(stream: StreamReader | TLSStream) -> Frame:
+    """Read a frame, after which the other side waits. Raises OSError."""
+    data, size = bytearray(), 0
+    while len(data) < _LENGTH_BYTES + size:
+        more = await stream.read(_READ_BYTES)
+        data += more
+        if len(data) >= _LENGTH_BYTES:
+            size = int.from_bytes(data[:_LENGTH_BYTES])
+        if not more or size > _FRAME_BYTES_MAX:
+            raise ConnectionResetError
+    try:
+        numbers, users, *messages = unpack_words(bytes(data[_LENGTH_BYTES:]))
+        sender, wants_events, version = map(int, numbers.split())
+        return Frame(sender, bool(wants_events), version, users, messages)
+    except (BadPayload, ValueError):
+        raise ConnectionResetError from None

@@ -1,0 +1,185 @@
+"""The link on which a shard sends to the owner of one other shard.
+
+A frame is sent when there is something to say, and once a second anyway. Messages
+that were under way when a link broke are not sent again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import AsyncExitStack, suppress
+from typing import Final
+
+from felixresp.commands.channels import is_event_channel
+from felixresp.config import MiB
+from felixresp.log import log_line
+from felixresp.server.bus.frames import read_frame
+from felixresp.server.bus.user_sync import UserSync
+from felixresp.server.failover.relayed_connection import GREETING
+from felixresp.server.tls.async_stream import TLSStream
+from felixresp.server.tls.certificates import Certificates
+
+BUFFER_BYTES_MAX: Final = 32 * MiB
+_MESSAGE_BYTES: Final = 150  # Overhead of a waiting message.
+_FRAME_BYTES: Final = 128 * 1024  # The receiver serves no client during one frame.
+_HEARTBEAT_S: Final = 1.0
+_RETRY_S: Final = 0.05
+_CONNECT_S: Final = 3.0
+_ANSWER_S: Final = 10.0
+_DOWN_S: Final = 5.0  # Longer than a failover.
+_LOG_EVERY_S: Final = 60.0
+
+Published = tuple[bytes, bytes]  # A channel and a text.
+
+
+def size_bytes(message: Published) -> int:
+    return len(message[0]) + len(message[1]) + _MESSAGE_BYTES
+
+
+class PeerLink:
+    """``on_news`` is called after each answer and each failure."""
+
+    def __init__(
+        self,
+        shard_id: int,
+        users: UserSync,
+        preamble: bytes,
+        certificates: Certificates | None,
+        on_news: Callable[[], None],
+    ) -> None:
+        self.users_version: int | None = None  # The other shard's, while connected.
+        self.has_failed = False
+        self.wants_events = True  # Until the other shard says otherwise.
+        self.sends_events = False  # It knows that this shard wants them.
+        self._id = shard_id
+        self._users = users
+        self._preamble = preamble
+        self._certificates = certificates
+        self._on_news = on_news
+        self._loop = asyncio.get_running_loop()
+        self._address: tuple[str, int] | None = None
+        self._waiting: deque[Published] = deque()
+        self._waiting_bytes = 0
+        self._is_sending = False
+        self._wake: asyncio.Future[None] = self._loop.create_future()
+        self._heard_s = self._loop.time()
+        self._is_down = False
+        self._log_overflow_s = 0.0
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def is_drained(self) -> bool:
+        return self.users_version is None or not (self._waiting or self._is_sending)
+
+    def follow(self, address: tuple[str, int] | None) -> None:
+        """Connect to the owner's address, or wait for one."""
+        if self._task is None or address != self._address:
+            self.close()
+            self._address = address
+            self._task = self._loop.create_task(self._run())
+
+    def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    def send(self, message: Published) -> None:
+        if self._is_down or (not self.wants_events and is_event_channel(message[0])):
+            return
+        if self._waiting_bytes + size_bytes(message) <= BUFFER_BYTES_MAX:
+            self._waiting.append(message)
+            self._waiting_bytes += size_bytes(message)
+            self.wake()
+        else:
+            self.log_overflow()
+
+    def log_overflow(self) -> None:
+        if self._loop.time() >= self._log_overflow_s:
+            self._log_overflow_s = self._loop.time() + _LOG_EVERY_S
+            log_line(
+                f"shard {self._id} misses published messages: too many wait for it"
+            )
+
+    def wake(self) -> None:
+        if not self._wake.done():
+            self._wake.set_result(None)
+
+    async def _run(self) -> None:
+        while True:
+            self.users_version = None
+            if self._address is not None:
+                with suppress(OSError):  # That includes TimeoutError.
+                    await self._connect(*self._address)
+            self.users_version, self.has_failed = None, True
+            self._on_news()
+            if not self._is_down and self._loop.time() > self._heard_s + _DOWN_S:
+                self._is_down, self._waiting_bytes = True, 0
+                self._waiting.clear()
+                log_line(
+                    f"shard {self._id} does not answer: published messages and changes"
+                    " of users do not pass between it and this shard"
+                )
+            await asyncio.sleep(_RETRY_S)
+
+    async def _connect(self, host: str, port: int) -> None:
+        reader: asyncio.StreamReader | TLSStream
+        writer: asyncio.StreamWriter | TLSStream
+        async with AsyncExitStack() as stack:
+            async with asyncio.timeout(_CONNECT_S):
+                plain = reader, writer = await asyncio.open_connection(host, port)
+                stack.callback(plain[1].transport.abort)
+                if self._certificates is not None:
+                    reader = writer = await TLSStream.handshake(
+                        self._certificates, *plain, server_side=False
+                    )
+                writer.write(self._preamble)
+                if await reader.read(len(GREETING)) != GREETING:
+                    raise ConnectionResetError
+            while True:
+                await self._exchange(reader, writer.write)
+
+    async def _exchange(
+        self, reader: asyncio.StreamReader | TLSStream, write: Callable[[bytes], None]
+    ) -> None:
+        """Wait for a reason to send, send a frame, and take the answer."""
+        # Reading begins now, so that no message is written to a closed connection.
+        answer = self._loop.create_task(read_frame(reader))
+        try:
+            if self.users_version is not None and not self._waiting:
+                await asyncio.wait(
+                    (answer, self._wake),
+                    timeout=_HEARTBEAT_S,
+                    return_when=asyncio.FIRST_COMPLETED,
+                )
+            self._wake = self._loop.create_future()
+            if answer.done():
+                answer.result()
+                raise ConnectionResetError
+            sent = self._users.frame_for(self.users_version, self._batch())
+            self._is_sending = True
+            self.sends_events &= sent.wants_events
+            write(bytes(sent))
+            async with asyncio.timeout(_ANSWER_S):
+                frame = await answer
+        finally:
+            self._is_sending = False
+            answer.cancel()
+        if self.users_version is None and frame.users_version < self._users.version:
+            self.wake()
+        self.sends_events = sent.wants_events
+        self._users.take(frame)
+        self.users_version, self._heard_s = frame.users_version, self._loop.time()
+        self._on_news()
+        if self._is_down:
+            self._is_down = False
+            log_line(f"shard {self._id} answers again", "info")
+
+    def _batch(self) -> list[bytes]:
+        words: list[bytes] = []
+        left_bytes = self._waiting_bytes - _FRAME_BYTES
+        while self._waiting and self._waiting_bytes > left_bytes:
+            message = self._waiting.popleft()
+            self._waiting_bytes -= size_bytes(message)
+            words += message
+        return words
