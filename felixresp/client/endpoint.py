@@ -63,10 +63,12 @@ class Endpoint(Client):
 
     @cached_property
     def is_shard(self) -> bool:
-        """Whether this is a Redis Cluster node that may hold only some of the keys."""
-        if self._mode != "cluster" or self.is_felixresp:
+        """Whether this is a shard or cluster node that may hold only some of the keys."""
+        if self._mode != "cluster":
             return False
         info = self._info("CLUSTER", "INFO")
+        if self.is_felixresp:
+            return info.get("cluster_size", "1") != "1"
         return (info.get("cluster_size"), info.get("cluster_slots_ok")) != (
             "1",
             "16384",

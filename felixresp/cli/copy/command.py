@@ -98,6 +98,10 @@ def parser() -> argparse.ArgumentParser:
 
 
 def _check(source: Endpoint, target: Endpoint, args: argparse.Namespace) -> None:
+    for endpoint in (target,) if args.node_only else (source, target):
+        if endpoint.is_felixresp and endpoint.is_shard:
+            msg = f"{endpoint.name} is one shard of several: use the node's --port"
+            raise FatalError(msg)
     if source.is_shard and not args.node_only:
         msg = (
             f"{source.name} is one node of a Redis Cluster, and has only some of its"

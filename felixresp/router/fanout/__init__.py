@@ -1,1 +1,0 @@
-"""Requests that involve several shards."""

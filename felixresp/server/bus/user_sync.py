@@ -55,4 +55,5 @@ class UserSync:
             return
         for client in server.connections():
             if client.user in removed or users.has_forbidden_subscription(client):
+                client.dismiss()
                 client.kill()

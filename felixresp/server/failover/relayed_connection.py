@@ -33,7 +33,7 @@ def make_preamble(
 
 
 def bus_preamble(secret: str) -> bytes:
-    return _MARK + b"%b - %b - -\r\n" % (secret.encode(), _BUS)
+    return make_mark(secret) + b"- %b - -\r\n" % _BUS
 
 
 def has_preamble(data: bytes) -> bool:

@@ -1,0 +1,84 @@
+"""Ask several shards at once, and say what went wrong at which of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Mapping, Sequence
+from typing import TypeVar
+
+from felixresp.router.fanout.replies import error, is_error, text
+from felixresp.router.operation import Call, Caller, Operation, all_of
+from felixresp.shard_map import name_shards
+
+_T = TypeVar("_T")
+Steps = Generator[Sequence[Call], None, _T]
+Plan = Callable[[Caller, list[bytes]], Operation]
+Merge = Callable[[Sequence[bytes]], bytes]
+
+
+def ask_each(client: Caller, requests: Mapping[int, list[bytes]]) -> Steps[list[Call]]:
+    calls = [client.ask(shard, request) for shard, request in requests.items()]
+    yield from all_of(calls)
+    return calls
+
+
+def ask_all(client: Caller, request: list[bytes]) -> Steps[list[Call]]:
+    """The calls are in the order of the shards' IDs."""
+    return ask_each(client, dict.fromkeys(client.shards.ids, request))
+
+
+def first_error(client: Caller, calls: Sequence[Call]) -> bytes | None:
+    """The reply if any call went wrong. A link that broke closes the client, as it
+    does under a request for one shard: clients retry that, but not an error."""
+    if any(call.failed and call.sent for call in calls):
+        client.close()
+        return b""
+    return next((call.reply for call in calls if is_error(call.reply)), None)
+
+
+def merged(merge: Merge) -> Plan:
+    """The plan that asks all shards, and needs all of their replies."""
+
+    def plan(client: Caller, request: list[bytes]) -> Operation:
+        calls = yield from ask_all(client, request)
+        refusal = first_error(client, calls)
+        return merge([call.reply for call in calls]) if refusal is None else refusal
+
+    return plan
+
+
+def on_any(client: Caller, request: list[bytes]) -> Operation:
+    """Ask all shards for something that at most a few of them can do."""
+    calls = yield from ask_all(client, request)
+    ranked = sorted(calls, key=lambda call: (is_error(call.reply), _is_idle(call)))
+    return ranked[0].reply
+
+
+def _is_idle(call: Call) -> bool:
+    return call.reply.startswith((b"-NOTBUSY", b"-ERR No such client"))
+
+
+def on_all(client: Caller, request: list[bytes]) -> Operation:
+    """Make a change on all shards."""
+    return outcome((yield from ask_all(client, request)))
+
+
+def on_all_in_turn(client: Caller, request: list[bytes]) -> Operation:
+    """For a change of a file, which the shards of a node share."""
+    calls: list[Call] = []
+    for shard in client.shards.ids:
+        calls += yield from ask_each(client, {shard: request})
+    return outcome(calls)
+
+
+def outcome(calls: Sequence[Call]) -> bytes:
+    """The first shard's reply, or an error that names the shards that missed a change
+    which others made."""
+    missed = [call for call in calls if is_error(call.reply)]
+    if not missed:
+        return calls[0].reply
+    if len(missed) == len(calls) and not any(c.failed and c.sent for c in calls):
+        return missed[0].reply
+    return error(
+        b"ERR not confirmed by %b, but by all others: %b"
+        % (name_shards([call.shard for call in missed]), text(missed[0].reply))
+    )

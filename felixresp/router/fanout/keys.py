@@ -1,0 +1,86 @@
+"""Commands on the keys of several shards: DEL and its kind, MGET, SCAN, RANDOMKEY."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+
+from felixresp.commands.args import integer, scan_cursor
+from felixresp.commands.error_texts import CommandError
+from felixresp.config import SHARDS_MAX
+from felixresp.protocol.encoder import encode
+from felixresp.router.fanout import replies
+from felixresp.router.fanout.asking import Steps, ask_each, first_error
+from felixresp.router.operation import Call, Caller, Operation
+
+_SCAN_COUNT = 10
+_KEYS_PER_TURN = 10_000
+
+
+def _ask_by_key(
+    client: Caller, request: list[bytes]
+) -> Steps[tuple[list[int], list[Call]]]:
+    """Send each shard its keys. Returns the shard of each key, and the calls."""
+    shards = client.shards
+    owners: list[int] = []
+    parts: dict[int, list[bytes]] = {}
+    for key in request[1:]:
+        owners.append(shards.of_key(key))
+        parts.setdefault(owners[-1], request[:1]).append(key)
+        if len(owners) % _KEYS_PER_TURN == 0:
+            yield ()
+    return owners, (yield from ask_each(client, parts))
+
+
+def count_keys(client: Caller, request: list[bytes]) -> Operation:
+    _, calls = yield from _ask_by_key(client, request)
+    refusal = first_error(client, calls)
+    return replies.total([call.reply for call in calls]) if refusal is None else refusal
+
+
+def mget(client: Caller, request: list[bytes]) -> Operation:
+    owners, calls = yield from _ask_by_key(client, request)
+    if (refusal := first_error(client, calls)) is not None:
+        return refusal
+    values = {call.shard: iter(replies.items(call.reply)) for call in calls}
+    return replies.array([next(values[shard]) for shard in owners])
+
+
+def any_key(found: Sequence[bytes]) -> bytes:
+    return random.choice([key for key in found if not replies.is_null(key)] or found)
+
+
+def scan(client: Caller, request: list[bytes]) -> Operation:
+    """The cursor's low bits are the shard. Shards are scanned by rising ID, so a key
+    that a split moves meanwhile is still ahead."""
+    try:
+        cursor, first = divmod(scan_cursor(request[1]), SHARDS_MAX)
+    except CommandError:  # The shard has the right error, also for a lack of rights.
+        calls = yield from ask_each(client, {client.home: request})
+        return calls[0].reply
+    found, count = [replies.array(())], 0
+    for shard in client.shards.ids:
+        if shard < first:
+            continue
+        if count and count >= _scan_count(request):
+            return _page(shard, found)
+        part = [request[0], b"%d" % cursor, *request[2:]]
+        calls = yield from ask_each(client, {shard: part})
+        if (refusal := first_error(client, calls)) is not None:
+            return refusal
+        next_cursor, keys = replies.items(calls[0].reply)
+        found.append(keys)
+        count += replies.length(keys)
+        if cursor := replies.integer(next_cursor):
+            return _page(cursor * SHARDS_MAX + shard, found)
+    return _page(0, found)
+
+
+def _scan_count(request: list[bytes]) -> int:
+    """The COUNT of a request that a shard has accepted."""
+    options = dict(zip(map(bytes.upper, request[2::2]), request[3::2], strict=True))
+    return integer(options[b"COUNT"]) if b"COUNT" in options else _SCAN_COUNT
+
+
+def _page(cursor: int, found: Sequence[bytes]) -> bytes:
+    return replies.array([encode(b"%d" % cursor, 2), replies.joined(found)])

@@ -1,0 +1,198 @@
+"""XOVERVIEW over all shards: totals are added, and pages merged in the order asked for.
+
+Totals are merged by the kind of their values, so that a new one needs no code here.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from heapq import heappop, heappush
+from math import inf
+
+from felixresp.commands.args import Args
+from felixresp.commands.error_texts import CommandError
+from felixresp.commands.groups.xoverview import COUNT_MAX, Options
+from felixresp.commands.groups.xoverview_lists import ListRow, list_order
+from felixresp.engine.groups.stats.overview import STATES, State
+from felixresp.engine.rates import DIGITS
+from felixresp.protocol.encoder import encode
+from felixresp.router.fanout import replies
+from felixresp.router.fanout.asking import Steps, ask_all, ask_each, first_error
+from felixresp.router.operation import Caller, Operation
+
+_HIGHEST = (b"now", b"oldest")
+_RANKS = {name: rank for rank, name in STATES.items()}
+_ROWS_PER_TURN = 100
+
+_Fields = dict[bytes, bytes]
+_Order = Callable[[_Fields], tuple[float, ...]]
+
+
+class _Refused(Exception):
+    def __init__(self, reply: bytes) -> None:
+        self.reply = reply
+
+
+def overview(client: Caller, request: list[bytes]) -> Operation:
+    options, args = Options(), Args(request, 1)
+    try:
+        while args:
+            options.read(args.token(), args)
+    except CommandError:  # The shard has the right error, also for a lack of rights.
+        calls = yield from ask_each(client, {client.home: request})
+        return calls[0].reply
+    try:
+        return (yield from _Overview(client, request, options).run())
+    except _Refused as refused:
+        return refused.reply
+
+
+class _Overview:
+    def __init__(self, client: Caller, request: list[bytes], options: Options) -> None:
+        self._client, self._request, self._options = client, request, options
+        # Any shard may have all rows of the page, and all that come before it.
+        self._end = options.skip + options.count
+        self._page_size = min(self._end, COUNT_MAX)
+
+    def run(self) -> Operation:
+        client, options = self._client, self._options
+        calls = yield from ask_all(client, self._from(0))
+        if (refusal := first_error(client, calls)) is not None:
+            return refusal
+        answers: dict[int, _Fields] = {}
+        for call in calls:
+            answers[call.shard] = replies.fields(call.reply)
+            yield ()
+        merged: _Fields = {}
+        for name in answers[calls[0].shard]:
+            values = [answer[name] for answer in answers.values() if name in answer]
+            if name == b"rows":
+                order = _stream_order(options.sort)
+                merged[name] = yield from self._page(answers, (name,), order)
+            elif name == b"worst":
+                order = _stream_order(b"state")
+                merged[name] = yield from self._page(answers, (name,), order)
+            elif name == b"lists":
+                order = _list_order(options.sort)
+                rows = yield from self._page(answers, (name, b"rows"), order)
+                totals = {
+                    field: rows if field == b"rows" else _add(field, each, client.resp)
+                    for field, each in replies.by_name(values).items()
+                }
+                merged[name] = replies.map_of(totals, client.resp)
+            else:
+                merged[name] = _add(name, values, client.resp)
+        return replies.map_of(merged, client.resp)
+
+    def _from(self, skip: int) -> list[bytes]:
+        """The request for a shard's rows from ``skip`` on: the last option counts."""
+        return [
+            *self._request,
+            b"SKIP",
+            b"%d" % skip,
+            b"COUNT",
+            b"%d" % self._page_size,
+        ]
+
+    def _page(
+        self, answers: dict[int, _Fields], path: Sequence[bytes], order: _Order
+    ) -> Operation:
+        """Merge the shards' sorted rows, and fetch more where a shard's run out."""
+        skip, end = self._options.skip, self._end
+        if path[0] == b"worst":
+            skip, end = 0, self._options.worst
+        waiting = {shard: _rows(answer, path) for shard, answer in answers.items()}
+        fetched = {shard: len(rows) for shard, rows in waiting.items()}
+        heads: list[tuple[tuple[float, ...], bytes, int, bytes]] = []
+        page: list[bytes] = []
+        used = list(answers)
+        for at in range(end):
+            for shard in used:
+                if not waiting[shard] and self._has_more(path, fetched[shard]):
+                    waiting[shard] = yield from self._fetch(shard, fetched[shard], path)
+                    fetched[shard] += len(waiting[shard])
+                if waiting[shard]:
+                    row = waiting[shard].popleft()
+                    values = replies.fields(row)
+                    key = replies.text(values[b"key"])
+                    heappush(heads, (order(values), key, shard, row))
+            if not heads:
+                break
+            *_, shard, row = heappop(heads)
+            used = [shard]
+            if at >= skip:
+                page.append(row)
+            if (at + 1) % _ROWS_PER_TURN == 0:
+                yield ()
+        return replies.array(page)
+
+    def _has_more(self, path: Sequence[bytes], fetched: int) -> bool:
+        is_whole = fetched > 0 and fetched % self._page_size == 0
+        return is_whole and path[0] != b"worst"
+
+    def _fetch(
+        self, shard: int, skip: int, path: Sequence[bytes]
+    ) -> Steps[deque[bytes]]:
+        calls = yield from ask_each(self._client, {shard: self._from(skip)})
+        if (refusal := first_error(self._client, calls)) is not None:
+            raise _Refused(refusal)
+        return _rows(replies.fields(calls[0].reply), path)
+
+
+def _rows(answer: _Fields, path: Sequence[bytes]) -> deque[bytes]:
+    rows = answer[path[0]]
+    for name in path[1:]:
+        rows = replies.fields(rows)[name]
+    return deque(replies.items(rows))
+
+
+def _number(value: bytes) -> float:
+    return float(replies.text(value))
+
+
+def _rank(row: _Fields) -> float:
+    return _RANKS.get(replies.text(row[b"state"]), inf)
+
+
+def _backlog(row: _Fields) -> int:
+    """As StreamRow.backlog: events without a group are no work."""
+    is_work = replies.integer(row[b"group-count"]) or _rank(row) != State.IDLE
+    return replies.integer(row[b"waiting"]) if is_work else 0
+
+
+def _stream_order(sort: bytes) -> _Order:
+    """The shard's order, from what a row shows. A column has its field's name."""
+    orders: dict[bytes, _Order] = {
+        b"key": lambda _: (),
+        b"state": lambda row: (_rank(row), -_backlog(row)),
+        b"waiting": lambda row: (-_backlog(row),),
+    }
+    return orders.get(sort, lambda row: (-_number(row[sort]),))
+
+
+def _list_order(sort: bytes) -> _Order:
+    order = list_order(sort)
+    return lambda row: order(
+        ListRow(
+            replies.integer(row[b"length"]),
+            _number(row[b"added-rate"]),
+            _number(row[b"removed-rate"]),
+            replies.integer(row[b"blocked"]),
+        )
+    )
+
+
+def _add(name: bytes, values: Sequence[bytes], resp: int) -> bytes:
+    """Add counts, rates, the counts of each minute, or maps of these."""
+    if name in _HIGHEST:
+        return replies.highest(values)
+    if values[0].startswith(b":"):
+        return replies.total(values)
+    if values[0].startswith((b"$", b",")):
+        return encode(round(sum(map(_number, values)), DIGITS), resp)
+    lists = [replies.items(value) for value in values]
+    if lists[0] and lists[0][0].startswith(b":"):
+        return replies.array([replies.total(each) for each in zip(*lists, strict=True)])
+    named = replies.by_name(values)
+    return replies.map_of({n: _add(n, each, resp) for n, each in named.items()}, resp)
