@@ -17,11 +17,14 @@ import felixresp
 from felixresp import build_info
 from tests.needs import require
 from tests.postgresql import Postgres, new_database
+from tests.seeds import SEED
 from tests.server_process import SETTINGS
 
 pytest_plugins = ["tests.clients.timeouts", "tests.no_skips"]
 
-settings.register_profile("any machine", settings.default, deadline=None)
+settings.register_profile(
+    "any machine", settings.default, deadline=None, derandomize=not SEED
+)
 settings.load_profile("any machine")
 
 # The tests start hundreds of servers. Each would zero 128 MiB ahead of its journal, and

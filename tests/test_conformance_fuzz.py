@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from random import randrange
 
 import pytest
 
@@ -17,9 +16,9 @@ from conformance.fuzz.search import SCHEDULING_FLAGS, Found, Search, shrink
 from conformance.fuzz.sentences import Move
 from conformance.wire import Reply
 from tests.needs import REFERENCE_REDIS, require
+from tests.seeds import SEED
 
-FIXED_SEEDS = (1, 2, 3)
-FRESH_SEEDS = tuple(randrange(10**9) for _ in range(3))
+SEEDS = range(SEED + 1, SEED + 5)
 
 
 @pytest.fixture(scope="module")
@@ -34,13 +33,10 @@ def search() -> Iterator[Search]:
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-@pytest.mark.parametrize("seeds", [FIXED_SEEDS, FRESH_SEEDS], ids=["fixed", "fresh"])
 def test_random_commands_are_answered_as_by_redis(
-    search: Search, seeds: tuple[int, ...], protocol: int
+    search: Search, protocol: int
 ) -> None:
-    print("seeds", *seeds)
-
-    found = [search.run(seed, protocol) for seed in seeds]
+    found = [search.run(seed, protocol) for seed in SEEDS]
 
     assert [str(one) for one in found if isinstance(one, Found)] == []
 
@@ -52,7 +48,7 @@ def test_scheduling_settings_that_do_not_apply_change_no_reply() -> None:
         servers.redis(servers.authority()) as reference,
         Search(start, reference) as one,
     ):
-        found = [one.run(seed, 2) for seed in FIXED_SEEDS]
+        found = [one.run(seed, 2) for seed in SEEDS]
 
     assert [str(each) for each in found if isinstance(each, Found)] == []
 

@@ -15,6 +15,7 @@ from felixresp.commands import tracking
 from felixresp.config import Settings
 from felixresp.server.server import Server
 from tests.memory_store import Deferred, MemoryStore
+from tests.seeds import SEED
 from tests.server.running import RunningServer
 from tests.server_process import HOST
 from tests.waiting import Deadline
@@ -182,9 +183,7 @@ def change_something(dice: random.Random, writers: list[Client]) -> None:
 def test_a_cache_answers_what_the_server_answers(
     running: RunningServer, option: str
 ) -> None:
-    seed = random.randrange(10**9)
-    print("seed", seed)
-    dice = random.Random(seed)
+    dice = random.Random(SEED)
     plain = Client(running)
     client = (
         RedirectingClient(running)

@@ -22,6 +22,7 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.server.net.connection import Connection
 from felixresp.server.server import Server
 from felixresp.storage.local.store import JournalStore
+from tests.seeds import SEED
 from tests.server.running import RunningServer
 from tests.state import describe
 from tests.storage.house import copy_directory
@@ -107,15 +108,13 @@ def load_all(store: JournalStore, keyspace: Keyspace) -> None:
 def test_clients_that_vanish_leave_nothing_but_what_they_wrote(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    seed = random.randrange(10**9)
-    print("seed", seed)
     store, copy = (
         JournalStore(tmp_path / "data", Settings(**SETTINGS)),
         tmp_path / "copy",
     )
 
     def clients(number: int) -> None:
-        dice = random.Random(seed + number)
+        dice = random.Random(SEED + number)
         for _ in range(LIVES):
             live(running.port, dice)
 
@@ -143,7 +142,7 @@ def test_clients_that_vanish_leave_nothing_but_what_they_wrote(
 
     assert not any(left.values()), left
     assert describe(found, now_ms)["keys"] == kept
-    assert "Traceback" not in capfd.readouterr().err, seed
+    assert "Traceback" not in capfd.readouterr().err
 
 
 def test_what_a_client_held_in_memory_is_free_when_it_is_gone(
