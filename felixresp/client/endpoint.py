@@ -63,7 +63,7 @@ class Endpoint(Client):
 
     @cached_property
     def is_shard(self) -> bool:
-        """Whether this is a shard or cluster node that may hold only some of the keys."""
+        """Whether this is a shard or cluster node with only some of the keys."""
         if self._mode != "cluster":
             return False
         info = self._info("CLUSTER", "INFO")
