@@ -280,6 +280,7 @@ def test_help_has_the_lines_of_redis_in_their_order_among_its_own(
         "HOUR",
         "PAUSE",
         "RESUME",
+        "RETRIES",
         "SEEK",
         "WORKERS",
     }
