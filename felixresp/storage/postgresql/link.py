@@ -57,7 +57,9 @@ class Unconfirmed(ConnectionError):
 class Links:
     """What all connections of one server share."""
 
-    def __init__(self, address: Address, node: str) -> None:
+    def __init__(self, address: Address, node: str = "") -> None:
+        """Without a ``node`` the connections are not a server's, so no heartbeat takes
+        them for orphans."""
         self.address = address
         self.node = node
         self.abandoned: deque[str] = deque(maxlen=100)  # By application_name.
@@ -67,6 +69,8 @@ class Links:
         self._failing: set[Link] = set()
 
     def next_name(self) -> str:
+        if not self.node:
+            return "felixresp-shards"
         return f"{self.address.schema} {self.node} {next(self._numbers)}"
 
     @contextmanager

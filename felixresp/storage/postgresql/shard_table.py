@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -132,7 +131,7 @@ class ShardTable:
         self.place = address.shown
         self.secret = ""
         self._address = address
-        self._links = Links(address, secrets.token_hex(20))
+        self._links = Links(address)
         self._link = Link(self._links, _SILENCE_S)
         self._places = {"": _Place(self._link)}
 
@@ -206,7 +205,7 @@ class ShardTable:
         running: dict[int, list[Running]] = {shard.id: [] for shard in shards}
         for url in {shard.place for shard in shards}:
             if url not in self._places:
-                links = Links(self._address.of_shard(0, url), self._links.node)
+                links = Links(self._address.of_shard(0, url))
                 self._places[url] = _Place(Link(links, _SILENCE_S))
             place, ids = self._places[url], [s.id for s in shards if s.place == url]
             await (place.read_in_background(ids) if url else place.read(ids))

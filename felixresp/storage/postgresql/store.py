@@ -318,7 +318,7 @@ class PostgresStore(SharedStore):
         if owned is None:
             owned = self._own_now()
         if self._map_address is not None and self._address.shard is not None:
-            links = Links(self._map_address, self.node)
+            links = Links(self._map_address)
             claim = claim_slots(links, self._address.shard, owned.epoch)
             self.slots = self._io.call(claim)
         self._records.loading = True
