@@ -27,6 +27,7 @@ class Subcommand(NamedTuple):
 
 
 SUBCOMMANDS = {
+    "worker": Subcommand("worker", "run the tasks of a Python application"),
     "queues": Subcommand("admin.queues", "list queues and show which need attention"),
     "explain": Subcommand("admin.explain", "explain what blocks a queue, group or job"),
     "dead": Subcommand("admin.dead", "list, show, redrive or discard dead letters"),

@@ -28,7 +28,6 @@ _GROUP_SETTINGS: dict[str, str | int] = {
     "max-in-flight": 2**31 - 1,  # Jobs in backoff count as in flight.
     "claims-follow": "connection",  # taskiq has no hook for a heartbeat.
 }
-_CONNECTIONS_MAX = 2**31
 # taskiq runs and acknowledges a job in one asyncio task of its own.
 _failure: ContextVar[Failure | None] = ContextVar("felixresp.failure", default=None)
 
@@ -47,7 +46,7 @@ class FelixrespBroker(AsyncBroker):
     ) -> None:
         super().__init__()
         self.queue_name = queue_name
-        self._client = Client(url, _CONNECTIONS_MAX, is_stopping=lambda: False)
+        self._client = Client(url, is_stopping=lambda: False)
         self._max_attempts = max_attempts
         self._give_up_on = give_up_on
         own = {name.replace("_", "-"): value for name, value in group_settings.items()}

@@ -10,7 +10,7 @@ import asyncio
 import os
 import socket
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,6 +21,7 @@ from felixresp.worker.client import POLL_S, Client, RedisError, ResponseError, S
 from felixresp.worker.failures import ExceptionTypes, warn
 from felixresp.worker.handlers import Handlers
 from felixresp.worker.partitions import partition_for, partition_keys
+from felixresp.worker.polling import Entry, Poller
 from felixresp.worker.signals import independent_children, on_stop_signal
 
 __all__ = ["Job", "Worker", "partition_for", "partition_keys"]
@@ -38,6 +39,8 @@ class Job(dict[str, str]):
 
     A test makes one by hand: ``Job({"to": "ann"}, attempts=3)``.
     """
+
+    stream = ""  # The key that the job came from.
 
     def __init__(
         self,
@@ -64,7 +67,7 @@ Function = TypeVar("Function", bound=Callable[[Job], object])
 
 @dataclass(frozen=True, slots=True)
 class _Registration:
-    stream: str
+    streams: list[str]
     function: Callable[[Job], object]
     at_once: int
     give_up_on: ExceptionTypes
@@ -78,23 +81,31 @@ class Worker:
     ) -> None:
         self._url = url
         self._group = group
-        self._name = f"{socket.gethostname()[:64]}-{os.urandom(4).hex()}"
+        self._name = consumer_name()
         self._registrations: list[_Registration] = []
         self._stopping = False
+        self._errors: list[Exception] = []
 
     def on(
-        self, stream: str, *, at_once: int = 1, give_up_on: ExceptionTypes = ()
+        self,
+        stream: str,
+        *,
+        at_once: int = 1,
+        give_up_on: ExceptionTypes = (),
+        partitions: int = 1,
     ) -> Callable[[Function], Function]:
         """Register the decorated function as the handler for a stream's jobs.
 
         ``at_once`` is the concurrency: plain handlers run in threads, ``async`` ones as
         tasks. A job whose handler raises is retried, unless the exception matches
-        ``give_up_on``: then the job goes straight to the dead-letter queue.
+        ``give_up_on``: then the job goes straight to the dead-letter queue. With
+        ``partitions``, the jobs come from all streams of ``partition_keys``.
         """
+        streams = partition_keys(stream, partitions)
         if at_once < 1:
             msg = f"at_once is {at_once}: pass 1 or more"
             raise ValueError(msg)
-        if any(other.stream == stream for other in self._registrations):
+        if any(set(streams) & set(other.streams) for other in self._registrations):
             msg = f"{stream} has a function: give another one a Worker with its group"
             raise ValueError(msg)
         try:
@@ -105,7 +116,7 @@ class Worker:
 
         def add(function: Function) -> Function:
             self._registrations.append(
-                _Registration(stream, function, at_once, give_up_on)
+                _Registration(streams, function, at_once, give_up_on)
             )
             return function
 
@@ -149,15 +160,14 @@ class Worker:
         if not self._registrations:
             msg = "the worker has no function: put @worker.on('STREAM') before one"
             raise RuntimeError(msg)
-        slots = [entry for entry in self._registrations for _ in range(entry.at_once)]
-        handlers = Handlers(loop, len(slots))
+        handlers = Handlers(loop, sum(one.at_once for one in self._registrations))
         ended: Future[None] = Future()
         ended.set_running_or_notify_cancel()
 
         def serve() -> None:
             try:
                 with independent_children(self):
-                    asyncio.run(self._serve(handlers, slots))
+                    asyncio.run(self._serve(handlers))
             except BaseException as error:
                 ended.set_exception(error)
             else:
@@ -166,55 +176,89 @@ class Worker:
         threading.Thread(target=serve, name="felixresp-claims", daemon=True).start()
         return handlers, ended
 
-    async def _serve(self, handlers: Handlers, slots: list[_Registration]) -> None:
-        # A slot needs one connection for its job, and one to renew the claim.
-        client = Client(self._url, 2 * len(slots), lambda: self._stopping)
-        results = await asyncio.gather(
-            *(self._work(client, handlers, slot) for slot in slots),
-            return_exceptions=True,
+    async def _serve(self, handlers: Handlers) -> None:
+        client = Client(self._url, lambda: self._stopping)
+        await asyncio.gather(
+            *(_Queue(self, client, handlers, one).run() for one in self._registrations)
         )
         handlers.close()
         await client.close()
-        for result in results:
-            if result is not None and not isinstance(result, Stopped):
-                raise result
+        errors, self._errors = self._errors, []
+        if errors:
+            raise errors[0]
 
-    async def _work(
-        self, client: Client, handlers: Handlers, slot: _Registration
-    ) -> None:
-        """Process jobs in one concurrency slot. An error stops the whole worker."""
+    async def _guard(self, work: Awaitable[None]) -> None:
+        """An error stops the whole worker."""
         try:
-            while not self._stopping:
-                job = await self._next(client, slot.stream)
-                if job is None:
-                    continue
-                claim = _Claim(client, slot.stream, self._group, job.id, job.receipt)
-                if self._stopping:
-                    await claim.nack("SILENT")
-                else:
-                    await _handle(handlers, slot, job, claim)
-        finally:
+            await work
+        except Stopped:
+            pass
+        except Exception as error:
+            self._errors.append(error)
             self.stop()
 
-    async def _next(self, client: Client, stream: str) -> Job | None:
-        poll = "XPOLL", stream, self._group, self._name
-        options = "COUNT", 1, "BLOCK", _POLL_MS, "VISIBILITY", CLAIM_MS
+
+class _Queue:
+    """The streams of one handler, and its running jobs."""
+
+    def __init__(
+        self, worker: Worker, client: Client, handlers: Handlers, entry: _Registration
+    ) -> None:
+        self._worker = worker
+        self._client = client
+        self._handlers = handlers
+        self._registration = entry
+        self._poller = Poller(self, entry.streams)
+        self._running: set[asyncio.Task[None]] = set()
+
+    async def run(self) -> None:
+        polls = map(self._poller.follow, self._registration.streams)
+        await asyncio.gather(*map(self._worker._guard, polls))
+        await asyncio.gather(*self._running)
+
+    @property
+    def is_stopping(self) -> bool:
+        return self._worker._stopping
+
+    def free_slots(self) -> int:
+        return self._registration.at_once - len(self._running)
+
+    async def poll(self, stream: str, count: int, *, block: bool) -> list[Entry]:
+        poll = "XPOLL", stream, self._worker._group, self._worker._name, "COUNT", count
+        options = "VISIBILITY", CLAIM_MS, *(("BLOCK", _POLL_MS) if block else ())
         try:
-            reply = await client.call(*poll, *options, grace_s=_POLL_GRACE_S)
+            return await self._client.call(*poll, *options, grace_s=_POLL_GRACE_S) or []
         except ResponseError as error:
             if not str(error).startswith("NOGROUP"):
                 raise
-            await self._create_group(client, stream)
-            return None
-        if not reply:
-            return None
-        ((id_, fields, info),) = reply
-        return Job(id_, fields, dict(zip(info[::2], info[1::2], strict=True)))
+        await self._create_group(stream)
+        return []
 
-    async def _create_group(self, client: Client, stream: str) -> None:
-        create = "XGROUP", "CREATE", stream, self._group, "0", "MKSTREAM"
+    def start(self, stream: str, entry: Entry) -> None:
+        job, claim = self._read(stream, entry)
+        work = _handle(self._handlers, self._registration, job, claim)
+        task = asyncio.create_task(self._worker._guard(work))
+        self._running.add(task)
+        task.add_done_callback(self._finish)
+
+    async def give_back(self, stream: str, entries: list[Entry]) -> None:
+        claims = [self._read(stream, entry)[1] for entry in entries]
+        await asyncio.gather(*(claim.nack("SILENT") for claim in claims))
+
+    def _finish(self, task: asyncio.Task[None]) -> None:
+        self._running.discard(task)
+        self._poller.wake()
+
+    def _read(self, stream: str, entry: Entry) -> tuple[Job, _Claim]:
+        id_, fields, info = entry
+        job = Job(id_, fields, dict(zip(info[::2], info[1::2], strict=True)))
+        job.stream = stream
+        return job, _Claim(self._client, stream, self._worker._group, id_, job.receipt)
+
+    async def _create_group(self, stream: str) -> None:
+        create = "XGROUP", "CREATE", stream, self._worker._group, "0", "MKSTREAM"
         try:
-            await client.call(*create, grace_s=_POLL_GRACE_S)
+            await self._client.call(*create, grace_s=_POLL_GRACE_S)
         except ResponseError as error:
             if not str(error).startswith("BUSYGROUP"):  # Another worker created it.
                 raise
@@ -270,6 +314,10 @@ async def _handle(
             await claim.nack(mode, "REASON", failure.reason)
     finally:
         heartbeat.cancel()
+
+
+def consumer_name() -> str:
+    return f"{socket.gethostname()[:64]}-{os.urandom(4).hex()}"
 
 
 def _is_in_event_loop() -> bool:

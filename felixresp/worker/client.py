@@ -7,7 +7,8 @@ not notice that the worker is stopping.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Sequence
 from types import ModuleType
 from typing import Any
 
@@ -24,18 +25,23 @@ except ModuleNotFoundError as error:
 
 __all__ = ["POLL_S", "Client", "RedisError", "ResponseError", "Stopped"]
 
+Command = tuple[object, ...]
+
 POLL_S = 1
 _TIMEOUT_S = 9.0  # A reply may take this much longer than a poll.
 _OUTAGE_MAX_S = 60.0
 _RETRY_S = 1.0
+_CONNECTIONS_MAX = 2**31  # Each concurrent call has its own.
 _STOP_CHECK_S = 0.25
 _TRANSIENT = (
     OSError,
     exceptions.ConnectionError,
     exceptions.TimeoutError,
     exceptions.ReadOnlyError,
+    exceptions.ClusterDownError,
+    exceptions.TryAgainError,
 )
-_TRANSIENT_REPLIES = ("MISCONF", "UNBLOCKED")
+_TRANSIENT_REPLIES = ("MISCONF", "UNBLOCKED", "TRYAGAIN", "CLUSTERDOWN", "BUSY ")
 # Applications share their URL with the worker; these options would break the worker.
 _IGNORED_OPTIONS = {
     "auto_close_connection_pool",
@@ -58,19 +64,28 @@ class Stopped(Exception):
 
 class Client:
     def __init__(
-        self, url: str, connections: int, is_stopping: Callable[[], bool]
+        self, url: str, is_stopping: Callable[[], bool], *, never_gives_up: bool = False
     ) -> None:
         """Raises ValueError for an invalid URL."""
         options = pool_options(url, connection)
-        self._pool = ConnectionPool(**options, max_connections=connections)
+        self._pool = ConnectionPool(**options, max_connections=_CONNECTIONS_MAX)
         self._redis: Any = Redis(connection_pool=self._pool)
+        self._redis.response_callbacks.clear()
         self._is_stopping = is_stopping
+        self._outage_max_s = math.inf if never_gives_up else _OUTAGE_MAX_S
         self._outage_logged = False
 
     async def call(self, *args: object, grace_s: float) -> Any:
         """Send a command and return its reply. Once the worker is stopping, wait at
         most ``grace_s`` longer, then raise Stopped."""
-        request = asyncio.create_task(self._call_with_retries(args))
+        (reply,) = await self.send([args], grace_s=grace_s)
+        if isinstance(reply, ResponseError):
+            raise reply
+        return reply
+
+    async def send(self, commands: Sequence[Command], *, grace_s: float) -> list[Any]:
+        """Like call(), for a pipeline. Error replies are in the list."""
+        request = asyncio.create_task(self._send_with_retries(commands))
         try:
             while grace_s > 0:
                 await asyncio.wait([request], timeout=_STOP_CHECK_S)
@@ -88,31 +103,40 @@ class Client:
     async def close(self) -> None:
         await self._pool.disconnect()
 
-    async def _call_with_retries(self, args: tuple[object, ...]) -> Any:
+    async def _send_with_retries(self, commands: Sequence[Command]) -> list[Any]:
         now = asyncio.get_running_loop().time
         deadline = None
         while True:
             try:
-                reply = await self._redis.execute_command(*args)
+                replies = await self._send_once(commands)
             except exceptions.AuthenticationError as error:
                 raise ResponseError(*error.args) from None
             except (RedisError, OSError) as error:
                 if not is_transient(error):
-                    if deadline:  # An error reply, such as NOGROUP, ends an outage too.
-                        self._end_outage()
                     raise
-                deadline = deadline or now() + _OUTAGE_MAX_S
+                deadline = deadline or now() + self._outage_max_s
                 if now() >= deadline:
                     raise
                 if not self._outage_logged:
                     self._outage_logged = True
-                    text = "the server is unavailable, retrying for %d s: %s"
-                    warn(text, _OUTAGE_MAX_S, error)
+                    limit_s = self._outage_max_s
+                    how_long = "" if math.isinf(limit_s) else f" for {limit_s:.0f} s"
+                    warn("the server is unavailable, retrying%s: %s", how_long, error)
                 await asyncio.sleep(_RETRY_S)
             else:
                 if deadline:
                     self._end_outage()
-                return reply
+                return replies
+
+    async def _send_once(self, commands: Sequence[Command]) -> list[Any]:
+        pipeline = self._redis.pipeline(transaction=False)
+        for command in commands:
+            pipeline.execute_command(*command)
+        replies: list[Any] = await pipeline.execute(raise_on_error=False)
+        for reply in replies:
+            if isinstance(reply, ResponseError) and is_transient(reply):
+                raise reply
+        return replies
 
     def _end_outage(self) -> None:
         if self._outage_logged:

@@ -19,6 +19,7 @@ _log = logging.getLogger("felixresp.worker")
 class Failure:
     def __init__(self, error: BaseException) -> None:
         self.error = error
+        self.has_trace = bool(error.__traceback__) or "__notes__" in vars(error)
         self._causes = _causes(error)
         text = _describe(error)
         if isinstance(error, BaseExceptionGroup):
@@ -29,7 +30,7 @@ class Failure:
     def reason(self) -> bytes:
         """The exception's class and text, then its traceback."""
         trace = ""
-        if self.error.__traceback__ is not None:
+        if self.has_trace:
             with suppress(BaseException):  # The exception's own code runs here.
                 trace = "".join(format_exception(self.error))
         return reason_of(self.summary, trace)

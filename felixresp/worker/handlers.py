@@ -47,15 +47,17 @@ class Handlers:
         """Run a handler. Await this in the worker's loop, not in the handlers' loop."""
         outcome: Outcome = handler
         while callable(outcome):
-            done: Future[Outcome]
-            if iscoroutinefunction(outcome):
-                done = Future()
-                done.set_running_or_notify_cancel()
-                self._loop.call_soon_threadsafe(self._start_task, outcome, done)
-            else:
-                done = self._threads.submit(self._run, outcome)
-            outcome = await asyncio.wrap_future(done)
+            outcome = await asyncio.wrap_future(self.start(outcome))
         return outcome
+
+    def start(self, step: Step) -> Future[Outcome]:
+        """Start one step, from any thread."""
+        if not iscoroutinefunction(step):
+            return self._threads.submit(self._run, step)
+        done: Future[Outcome] = Future()
+        done.set_running_or_notify_cancel()
+        self._loop.call_soon_threadsafe(self._start_task, step, done)
+        return done
 
     def run_loop_until(self, ended: Future[None]) -> None:
         """Run the handlers' loop until ``ended`` is done, even if a handler stops the
@@ -76,6 +78,9 @@ class Handlers:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def is_forked(self) -> bool:
+        return os.getpid() != self._pid
 
     def close(self) -> None:
         self._threads.shutdown(wait=False)
@@ -115,7 +120,7 @@ class Handlers:
     def _in_parent_only(self, outcome: Outcome) -> Outcome:
         """Return the outcome, but exit if this is a forked child that returned from
         the handler: it must not go on as a worker."""
-        if os.getpid() == self._pid:
+        if not self.is_forked():
             return outcome
         status: object = 0
         if isinstance(outcome, Failure):

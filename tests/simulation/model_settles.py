@@ -98,7 +98,7 @@ def _nack_one(group: Group, id_: int, wish: Nacked, now_ms: int) -> None:
 
 
 def _until(group: Group, id_: int, wish: Nacked, now_ms: int) -> int:
-    if not group.leases or id_ in group.redriven:
+    if not group.leases or (id_ in group.redriven and group.number("max-attempts")):
         return 0
     if wish.delay_ms is not None:
         ms = min(wish.delay_ms, group.visibility_max_ms)

@@ -167,7 +167,9 @@ def test_an_unknown_option_is_ignored_with_a_warning(tmp_path, caplog):
 
 
 def test_a_socket_timeout_begins_after_the_poll():
-    options = connections._options("redis://localhost?socket_timeout=0.5")
+    options = connections.pool_options(
+        "redis://localhost?socket_timeout=0.5", redis.connection
+    )
 
     assert options["socket_timeout"] == connections.POLL_S + 0.5
 

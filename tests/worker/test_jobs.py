@@ -120,23 +120,23 @@ def test_so_many_run_at_once(
     assert left(client) == (0, 0)
 
 
-def test_more_wait_at_once_than_redis_py_has_connections_by_itself(
+def test_more_run_at_once_than_redis_py_has_connections_by_itself(
     server: ServerProcess, client: redis.Redis
 ) -> None:
     worker, count = Worker(server.url), 150
-    worker.on("jobs", at_once=count)(print)
+    all_run = asyncio.Barrier(count)
 
-    async def run() -> int:
-        running, waiting = asyncio.create_task(worker.run_async()), 0
-        deadline = Deadline()
-        while waiting < count and not running.done():
-            deadline.check()
-            waiting = (await asyncio.to_thread(client.info))["blocked_clients"]
+    @worker.on("jobs", at_once=count)
+    async def work(_: Job) -> None:
+        await all_run.wait()
         worker.stop()
-        await running
-        return waiting
 
-    assert asyncio.run(asyncio.wait_for(run(), LIMIT_S)) >= count
+    for number in range(count):
+        client.xadd("jobs", {"n": number})
+
+    asyncio.run(asyncio.wait_for(worker.run_async(), LIMIT_S))
+
+    assert left(client) == (0, 0)
 
 
 def test_a_worker_that_is_stopped_finishes_its_job(

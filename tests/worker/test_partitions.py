@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import queue
+import threading
+
 import pytest
 
+from felixresp import worker as module
 from felixresp.engine.slots import SLOT_COUNT, hash_slot
-from felixresp.worker import partition_for, partition_keys
+from felixresp.worker import Worker, partition_for, partition_keys
+from tests.worker.running import LIMIT_S, running, wait_until
 
 
 def test_the_keys_of_partitions_never_change():
@@ -27,3 +32,38 @@ def test_each_partition_has_its_own_range_of_slots(count):
 def test_partitions_that_cannot_work_are_refused(name, count):
     with pytest.raises(ValueError, match=r"partitions is|brace"):
         partition_keys(name, count)
+
+
+def test_full_partitions_take_turns(server, client):
+    keys, seen = partition_keys("mail", 4), []
+    for key in keys * 20:
+        client.xadd(key, {"n": 1})
+    worker = Worker(server.url)
+    worker.on("mail", partitions=4)(lambda job: seen.append(job.stream))
+
+    with running(worker):
+        wait_until(lambda: len(seen) == 80)
+
+    assert set(seen[:20]) == set(keys)
+    assert [client.xpending(key, "workers")["pending"] for key in keys] == [0] * 4
+
+
+def test_an_idle_worker_waits_at_every_partition_and_keeps_no_surplus(
+    server, client, monkeypatch
+):
+    monkeypatch.setattr(module, "_POLL_MS", 30_000)
+    monkeypatch.setattr(module, "_POLL_GRACE_S", 0.1)
+    keys, began, may_end = partition_keys("mail", 4), queue.Queue(), threading.Event()
+    worker = Worker(f"{server.url}?socket_timeout={LIMIT_S}")
+    worker.on("mail", partitions=4)(lambda job: began.put(job) or may_end.wait(LIMIT_S))
+
+    with running(worker):
+        wait_until(lambda: client.info("clients")["blocked_clients"] == 4)
+        client.xadd(keys[3], {"n": 1})
+        assert began.get(timeout=LIMIT_S).stream == keys[3]
+        client.xadd(keys[1], {"n": 2})
+        poll = "XPOLL", keys[1], "workers", "other", "BLOCK", 100
+        wait_until(lambda: client.execute_command(*poll))
+        may_end.set()
+
+    assert began.empty()

@@ -286,7 +286,10 @@ def _nacked_until(
     group: Group, id_: EntryID, attempts: int, options: Nack, now_ms: int
 ) -> int:
     """When a nacked entry may be redelivered; 0 for at once."""
-    if not group.mode.leases or id_ in group.dead_letters.redriven:
+    if not group.mode.leases:
+        return 0
+    # With unlimited attempts, a redriven entry that fails would be retried nonstop.
+    if id_ in group.dead_letters.redriven and group.settings.group_max_attempts:
         return 0
     if options.delay_ms is not None:
         delay = min(options.delay_ms, group.visibility_max_ms)

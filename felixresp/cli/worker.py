@@ -1,0 +1,123 @@
+"""``felixresp worker``: the command line of the task worker, also for Django."""
+
+from __future__ import annotations
+
+import argparse
+import re
+from collections.abc import Callable, Mapping, Sequence
+from importlib.util import find_spec
+from typing import Any
+
+from felixresp.cli.failures import Parser, fail
+
+_DESCRIPTION = """\
+Run the tasks of a felixresp.tasks App until SIGTERM or Ctrl-C.
+See docs/tasks-worker.md."""
+_EXAMPLES = """\
+examples:
+  felixresp worker tasks:app --reload
+  felixresp worker shop.tasks:app --processes 4 --concurrency 20 --queues mail,sms
+"""
+_APP = re.compile(r"\w+(\.\w+)*(:\w+)?")
+
+
+def run(argv: Sequence[str]) -> int:
+    command = parser()
+    args = command.parse_args(argv)
+    if not _APP.fullmatch(args.app) or args.app.partition(":")[0].endswith(".py"):
+        command.error("name the app as MODULE:NAME, such as shop.tasks:app")
+    return run_worker(args.app, vars(args))
+
+
+def run_worker(app: str, args: Mapping[str, Any]) -> int:
+    """Run with the values of add_options(). Return the exit status."""
+    try:
+        from felixresp.tasks import worker  # noqa: PLC0415  # Optional dependencies.
+    except ImportError as error:
+        return fail(error)
+    if args["reload"] and not find_spec("watchfiles"):
+        return fail("--reload needs watchfiles: pip install 'felixresp[tasks]'")
+    names = [name for word in args["queues"] for name in word.split(",")]
+    options = worker.Options(
+        app,
+        processes=args["processes"],
+        concurrency=args["concurrency"],
+        queues=list(dict.fromkeys(filter(None, names))),
+        drain_s=args["drain_timeout"],
+        reload=args["reload"],
+        log_level=args["log_level"],
+        url=args["url"],
+    )
+    return worker.run(options)
+
+
+def parser() -> argparse.ArgumentParser:
+    command = Parser(
+        prog="felixresp worker",
+        description=_DESCRIPTION,
+        epilog=_EXAMPLES,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    command.add_argument(
+        "app",
+        metavar="MODULE:NAME",
+        help="the App, or a function that returns one (default NAME: app)",
+    )
+    add_options(command)
+    return command
+
+
+def add_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "--processes",
+        type=_between(int, 1, 1024),
+        default=1,
+        metavar="N",
+        help="processes that run tasks (default: 1)",
+    )
+    command.add_argument(
+        "--concurrency",
+        type=_between(int, 1, 10_000),
+        default=8,
+        metavar="N",
+        help="jobs at once in each process (default: 8)",
+    )
+    command.add_argument(
+        "--queues",
+        action="append",
+        default=[],
+        metavar="NAMES",
+        help="queues to serve, separated by commas (default: all of the app)",
+    )
+    command.add_argument(
+        "--drain-timeout",
+        type=_between(float, 0, 86_400),
+        default=25,
+        metavar="SECONDS",
+        help="time for running jobs to finish after SIGTERM (default: 25)",
+    )
+    command.add_argument(
+        "--reload",
+        action="store_true",
+        help="restart when a Python file in the current directory changes",
+    )
+    command.add_argument(
+        "--log-level",
+        type=str.lower,
+        choices=("debug", "info", "warning", "error"),
+        default="info",
+        help="warning omits the lines of jobs that succeed (default: info)",
+    )
+    command.add_argument("--url", help="server URL (default: that of the app)")
+
+
+def _between(
+    kind: Callable[[str], float], lowest: int, highest: int
+) -> Callable[[str], float]:
+    def number(text: str) -> float:
+        if not lowest <= kind(text) <= highest:
+            msg = f"pass a number from {lowest} to {highest}"
+            raise argparse.ArgumentTypeError(msg)
+        return kind(text)
+
+    return number

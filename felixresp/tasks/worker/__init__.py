@@ -1,0 +1,75 @@
+"""``felixresp worker``: a supervisor that talks to the server, and processes for tasks.
+
+The supervisor runs no code of the application, so no task can stall its heartbeats, and
+it can settle the jobs of a process that it had to kill.
+docs/tasks-worker.md is the guide.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import threading
+
+from felixresp.tasks.worker.options import Options, log, set_up_logging
+from felixresp.tasks.worker.supervisor import Supervisor
+
+__all__ = ["Options", "run"]
+
+_RELOAD_DRAIN_S = 1.0
+
+
+def run(options: Options) -> int:
+    """Run jobs until SIGTERM or SIGINT. Return the exit status."""
+    set_up_logging(options.log_level)
+    return asyncio.run(_Command(options).run())
+
+
+class _Command:
+    """One supervisor, or with ``reload`` a new one after each change of the code."""
+
+    def __init__(self, options: Options) -> None:
+        self._options = options
+        self._supervisor = Supervisor(options)
+        self._stopped = asyncio.Event()
+        self._changed = asyncio.Event()
+
+    async def run(self) -> int:
+        if threading.current_thread() is threading.main_thread():
+            for number in (signal.SIGTERM, signal.SIGINT):
+                asyncio.get_running_loop().add_signal_handler(number, self._stop)
+        if not self._options.reload:
+            return await self._supervisor.run()
+        watching = asyncio.create_task(self._watch())
+        while not self._stopped.is_set():
+            self._changed.clear()
+            self._supervisor = Supervisor(self._options)
+            if await self._supervisor.run():
+                log.info("waiting for a change of the code")
+            await self._changed.wait()
+        await watching
+        return 0
+
+    def _stop(self) -> None:
+        """A second signal ends the drain."""
+        self._supervisor.stop(0 if self._stopped.is_set() else self._options.drain_s)
+        self._stopped.set()
+        self._changed.set()
+
+    async def _watch(self) -> None:
+        from watchfiles import PythonFilter, awatch  # noqa: PLC0415  # Slow to load.
+
+        changes = awatch(
+            ".",
+            watch_filter=PythonFilter(),
+            stop_event=self._stopped,
+            ignore_permission_denied=True,
+        )
+        try:
+            async for files in changes:
+                log.info("%s has changed: reloading", min(path for _, path in files))
+                self._supervisor.stop(min(self._options.drain_s, _RELOAD_DRAIN_S))
+                self._changed.set()
+        finally:
+            if not self._stopped.is_set():  # The watch has failed.
+                self._stop()

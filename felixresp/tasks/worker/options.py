@@ -1,0 +1,29 @@
+"""The worker's options, and its log."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+log = logging.getLogger("felixresp.tasks")
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    app: str  # ``module:name`` of an App, or of a function that returns one.
+    processes: int = 1
+    concurrency: int = 8  # Jobs at once in each process.
+    queues: Sequence[str] = ()  # Empty: all queues of the app.
+    drain_s: float = 25
+    reload: bool = False
+    log_level: str = "info"
+    url: str | None = None  # None: the app's own.
+
+
+def set_up_logging(level: str) -> None:
+    """Log to standard error, unless the application has configured logging."""
+    line = "%(asctime)s %(levelname)s [%(process)d] %(message)s"
+    logging.basicConfig(format=line, level=level.upper())
+    logging.getLogger("felixresp").setLevel(level.upper())
+    logging.getLogger("watchfiles").setLevel(logging.WARNING)
