@@ -11,6 +11,7 @@ import gc
 import logging
 import os
 import signal
+import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from socket import socket
@@ -56,6 +57,8 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 # Garbage per closed connection: usually none, but an asyncio transport may have a
 # cycle.
 _CONNECTION_OBJECTS = 2
+# A standby proxies and sends heartbeats while another thread replays frames.
+_STANDBY_SWITCH_S = 0.0002
 
 
 class StartError(Exception):
@@ -187,7 +190,15 @@ async def _stand_by(store: SharedStore, port: int, relay: Relay) -> None:
     assert task is not None
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, _on_stop_signal, task.cancel, number)
-    await store.stand_by(port, relay.follow, rejoin=RESTARTED in os.environ)
+    gc_tuner, interval_s = GCTuner(lambda: store.garbage), sys.getswitchinterval()
+    gc_tuner.start()
+    sys.setswitchinterval(_STANDBY_SWITCH_S)
+    try:
+        await store.stand_by(port, relay.follow, rejoin=RESTARTED in os.environ)
+    finally:
+        sys.setswitchinterval(interval_s)
+        gc_tuner.stop()
+        gc.freeze()  # No full collection may delay the takeover or the exit.
     for (
         number
     ) in _STOP_SIGNALS:  # Loading blocks the loop, and there is nothing to save yet.

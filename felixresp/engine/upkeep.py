@@ -26,6 +26,7 @@ class Upkeep:
         # Collections that FLUSHDB must release one by one.
         self.large: dict[Collection, None] = {}
         self.compacting: dict[DeltaLog, None] = {}
+        self.following = False  # On a standby: another server writes the checkpoints.
         self.flows = Flows()
         self.trash: list[list[Any]] = []
         self._flushed: list[Collection] = []  # To be released; in the trash if any.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from felixresp.engine.changes import Change
 from felixresp.engine.errors import NotResident
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.keys.keyspace import Keyspace
@@ -23,21 +24,29 @@ class Replay:
         self, keyspace: Keyspace, read: Callable[[Value, Iterable[Evictable]], None]
     ) -> None:
         self.changes = 0
+        self.applied: list[Change] | None = None  # Collects the changes, if set.
         self._keyspace = keyspace
         self._read = read
         self._decoder = Decoder(keyspace)
 
     def apply(self, data: bytes) -> None:
         """Apply the changes of one commit. Raises Damaged."""
+        self.redo(self._decoder.changes(data))
+
+    def redo(self, changes: Iterable[Change]) -> None:
+        """Apply changes. Raises Damaged."""
+        apply, applied = self._keyspace.apply, self.applied
         try:
-            for change in self._decoder.changes(data):
+            for change in changes:
                 self.changes += 1
                 while True:
                     try:
-                        self._keyspace.apply(change)
+                        apply(change)
                         break
                     except NotResident as missing:
                         self._read(missing.value, missing.nodes)
+                if applied is not None:
+                    applied.append(change)
         except Undecodable as exc:
             raise Damaged(str(exc)) from exc
         except (LookupError, ValueError, AttributeError, AssertionError) as exc:

@@ -62,13 +62,18 @@ class SharedStore(ABC):
     def lease_until_s(self) -> float:
         """The end of this primary's lease, on clock.boot_seconds."""
 
+    @property
+    @abstractmethod
+    def garbage(self) -> int:
+        """A standby's total of released objects; see ``GCTuner``."""
+
     @abstractmethod
     def show_life(self) -> None:
         """Keep the heartbeats going although the event loop is blocked."""
 
     @abstractmethod
     def loaded_ahead(self) -> Keyspace | None:
-        """Hand over, once, the keyspace that a standby preloaded, to be opened next."""
+        """Hand over, once, the keyspace that a standby has followed, to open next."""
 
     @abstractmethod
     def stand_by(

@@ -1,5 +1,6 @@
 """Commands over a real store, whose cache keeps next to nothing."""
 
+from felixresp.commands.context import Block
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.streams.nodes import Slice
 from felixresp.protocol.encoder import encode_parts, part_data
@@ -31,7 +32,8 @@ class Stored(Driver):
         self.handed = list(self.keyspace.ledger.handed)
         self.house.commit()
         parts = []
-        encode_parts(answer, 2, parts)
+        if not isinstance(answer, Block):
+            encode_parts(answer, 2, parts)
         return parts
 
     def send(self, parts):

@@ -77,8 +77,8 @@ class House:
         self.durable: list[int] = []
         self.failures: list[tuple[list[int], bool]] = []
 
-    def open(self) -> Recovered:
-        self.keyspace = Keyspace(self.settings)
+    def open(self, keyspace: Keyspace | None = None) -> Recovered:
+        self.keyspace = keyspace or Keyspace(self.settings)
         self.store.on_durable = self.durable.append
         self.store.on_failure = lambda failure: self.failures.append(
             (list(failure.partitions), failure.unknown)

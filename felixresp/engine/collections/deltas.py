@@ -67,6 +67,8 @@ class DeltaLog:
         self._upkeep = value.ledger.upkeep
         self.members = members
         self.extent = Extent(0, 0)
+        # Another server may have moved the extent: it is read before the next write.
+        self.inherited = self._upkeep.following
         self.unsaved = Delta()
         self.given_back: list[Delta] = []  # By a failed checkpoint; oldest first.
         self.loading = False
@@ -90,7 +92,7 @@ class DeltaLog:
                 self.copy_page()
 
     def compact_if_due(self) -> None:
-        if self.compacting:
+        if self.compacting or self._upkeep.following:
             return
         members = self.members
         live_bytes = members.size_bytes + _MEMBER_BYTES * members.count
@@ -148,6 +150,19 @@ class DeltaSnapshot(CollectionSnapshot):
         self._log = log
         self._deltas = deltas
         self._written = log.extent
+
+    @property
+    def inherited(self) -> bool:
+        return self._log.inherited
+
+    def continue_from(self, body: bytes, size_bytes: int) -> None:
+        """Take an inherited extent from the stored record's ``body``, if any."""
+        extent = Extent(0, 0)
+        if body and body[0] == LOGGED:
+            _, first, following = BODY.unpack(body)
+            extent = Extent(first, following)
+            extent.size_bytes = size_bytes
+        self._log.extent, self._log.inherited = extent, False
 
     def rows(self) -> Iterator[Row]:
         yield from self._merge()

@@ -170,8 +170,8 @@ class ListValue(Collection):
         )
 
     def load(self, body: bytes) -> None:
-        if body[0] != _CHUNKED:
-            self._packed = body[1:]
+        if not is_chunked(body):
+            self._packed, self._elements = body[1:], None
             return
         self._elements = elements = Elements(self)
         _, elements.length, elements.next_chunk, in_head = _BODY.unpack_from(body)
@@ -258,6 +258,11 @@ class ListSnapshot(CollectionSnapshot):
         for row in self._changed:
             if row[0].live:
                 elements.unsaved[row[0]] = None
+
+
+def is_chunked(body: bytes) -> bool:
+    """Whether the list with this record has had chunks."""
+    return body[0] == _CHUNKED
 
 
 def lose_chunk(keyspace: Keyspace, value: ListValue, chunk: Evictable) -> int:

@@ -104,6 +104,11 @@ class Checkpoint:
         self._dropped = [*dropped]  # (number, has parts)
 
     @property
+    def values(self) -> Sequence[ValueSnapshot]:
+        """What has been read, until it is written."""
+        return self._values
+
+    @property
     def started(self) -> bool:
         return self._thread is not None
 

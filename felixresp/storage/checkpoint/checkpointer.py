@@ -124,6 +124,10 @@ class Checkpointer:
         checkpoint.free_nodes()
         self._garbage_left = checkpoint.garbage_left
 
+    def inherit(self, dropped: Sequence[tuple[int, bool]]) -> None:
+        """Have the next checkpoint delete these values too; see ``Checkpoint``."""
+        self._dropped = dropped
+
     @property
     def running(self) -> bool:
         return self._checkpoint is not None

@@ -66,6 +66,12 @@ class Targets:
                 for consumer in group.consumers.values():
                     self.consumers[group.number, consumer.number] = consumer
 
+    def forget_group(self, number: int) -> Group:
+        group = self.groups.pop(number)
+        for consumer in group.consumers.values():
+            self.consumers.pop((number, consumer.number), None)
+        return group
+
     def string(self, number: int) -> String:
         value = self.values[number]
         if not isinstance(value, String):

@@ -89,7 +89,7 @@ def _read_group_created(targets: Targets, data: bytes, at: int) -> tuple[Change,
 
 def _read_group_destroyed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     _, number = TARGET.unpack_from(data, at)
-    return GroupDestroyed(targets.groups.pop(number)), at + TARGET.size
+    return GroupDestroyed(targets.forget_group(number)), at + TARGET.size
 
 
 # Fields: kind, group, head, entries read and passed.

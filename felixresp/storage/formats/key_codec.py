@@ -76,7 +76,7 @@ def _read_dropped(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     value = targets.values.pop(number)
     if isinstance(value, Stream):
         for group in value.groups.values():
-            targets.groups.pop(group.number)
+            targets.forget_group(group.number)
     return Dropped(value), at + TARGET.size
 
 

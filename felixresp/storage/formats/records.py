@@ -195,6 +195,12 @@ RECORD_FORMATS: dict[type[Value], RecordFormat] = {
 }
 
 
+def value_body(record: bytes) -> bytes:
+    """Return what follows the key in a record of ``values``."""
+    length: int = VALUE_HEAD.unpack_from(record)[-1]
+    return record[VALUE_HEAD.size + length :]
+
+
 def encode_value(value: KeySnapshot) -> bytes:
     cls: type[Value] = String
     if isinstance(value, CollectionSnapshot):

@@ -34,6 +34,8 @@ with owned as (
 written as (insert into frame select id, $5, $6 from owned)
 select place from owned
 """
+# Begins the first frame after a checkpoint's position. No change has this kind.
+CHECKPOINT_MARK: Final = b"\0"
 _LOG = logging.getLogger(__name__)
 _FRAME_BYTES: Final = 16 * MiB  # A frame of this size takes no more batches.
 _FRAME_BYTES_MAX: Final = 900 * MiB  # PostgreSQL takes messages below 1 GiB.
@@ -87,7 +89,7 @@ class Commits:
         self._open_bytes = self._number = 0
         self._task: asyncio.Task[None] | None = None
         self._running = False  # From begin() until a failure or close().
-        self._verify_asked = False
+        self._verify_asked = self._marked = False
         self._in_doubt = False  # The frame that was sent last may be written.
 
     @property
@@ -99,7 +101,7 @@ class Commits:
         cover frames that were never written: their numbers are skipped, because no
         recovery would read them."""
         self.epoch, self._confirmed_seq, _, self._ctid = owned
-        self._running, self._in_doubt = True, False
+        self._running, self._in_doubt, self._marked = True, False, False
         self.seq = max(owned.seq, recovered_seq)
         self.added_bytes, self._open_bytes = added_bytes, 0
         self._full.clear()
@@ -108,6 +110,9 @@ class Commits:
     def add(self, data: bytes, number: int) -> None:
         if self._open_bytes > _FRAME_BYTES:
             self.cut()
+        if self._marked:
+            self._marked = False
+            self._open.append(CHECKPOINT_MARK)
         self._open.append(data)
         self._open_bytes += len(data)
         self.added_bytes += len(data)
@@ -119,6 +124,11 @@ class Commits:
         to notice it: a restore or a promotion may have taken it back in time."""
         self._verify_asked = True
         self._start()
+
+    def mark(self) -> int:
+        """Like cut(), and tell standbys that a checkpoint begins here."""
+        self._marked = True
+        return self.cut()
 
     def cut(self) -> int:
         """Close the open frame; returns the number of the next one."""

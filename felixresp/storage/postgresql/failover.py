@@ -28,7 +28,8 @@ _LOG = logging.getLogger(__name__)
 _TTL_S: Final = 2.0  # An owner without a heartbeat for this long counts as dead.
 _BEAT_S: Final = _TTL_S / 5
 _LEASE_S: Final = 0.75 * _TTL_S
-_LATE_S: Final = 0.4 * _TTL_S  # From then on standbys load the data ahead.
+_LATE_S: Final = 0.4 * _TTL_S  # From then on a failover is likely.
+_YIELD_S: Final = _TTL_S / 4  # A standby that is not ready gives way for this long.
 _POLL_S: Final = _TTL_S / 20
 _GAP_S: Final = _TTL_S / 4  # After a longer gap between polls, the TTL starts again.
 _BEAT_SILENCE_S: Final = 0.6  # Short enough to reconnect within the lease.
@@ -56,6 +57,7 @@ from node order by id
 # An owner that is about to stop says so, and serves on until a standby is ready.
 _RETIRE: Final = "update node set leaving = true where id = $1"
 _GET_READY: Final = "update node set ready = $2 where id = $1"
+_KEEP_FROM: Final = "update node set keep_from = $2 where id = $1"
 _OWNER: Final = "select node, epoch, seq from partition where id = 0"
 # Deleting the owner's row races with its heartbeat: one of the two fails. The lock
 # waits for every commit and checkpoint that has checked the old epoch.
@@ -84,6 +86,13 @@ class Owned(NamedTuple):
     seq: int  # The newest frame under any epoch before.
     clean: bool  # The last owner stopped, and all that it had done was written.
     ctid: object  # Where the partition's row is now.
+
+
+class Progress(NamedTuple):
+    """How far a standby has followed the owner."""
+
+    ready: bool = False  # It could serve at once.
+    keep_from: int = 0  # The oldest frame that it needs.
 
 
 class _Node(NamedTuple):
@@ -150,6 +159,7 @@ class Ownership:
         self._owning = self._warned = False
         self._heartbeat: asyncio.Task[None] | None = None
         self._beat = self._table_oid = 0
+        self._keep_from = 0  # As this server's row has it; -1 if unknown.
 
     def announce(self, host: str, *ports: int) -> None:
         """Others reach this server there; without a host, where PostgreSQL sees it. The
@@ -159,11 +169,11 @@ class Ownership:
     async def wait(
         self,
         follow: Callable[[Owner | None], None],
-        expect: Callable[[bool], bool],
+        expect: Callable[[bool], Progress],
     ) -> Owned:
         """Stand by until this server owns the data. ``follow`` is told the live owner;
-        ``expect`` whether a failover is near, and returns whether this server is ready
-        for it. Raises StoreError for data that this release cannot read."""
+        ``expect`` whether a failover is near, and returns this server's progress.
+        Raises StoreError for data that this release cannot read."""
         self._owning = False
         with self._links.temporary(_SILENCE_S) as link:
             owned = await link.retry(partial(self._watch, link, follow, expect))
@@ -207,7 +217,7 @@ class Ownership:
         self,
         link: Link,
         follow: Callable[[Owner | None], None],
-        expect: Callable[[bool], bool],
+        expect: Callable[[bool], Progress],
     ) -> Owned:
         now_s = asyncio.get_running_loop().time
         owner_id: str | None = None
@@ -231,7 +241,12 @@ class Ownership:
             follow(self._address_of(owner, moved=last not in (None, seen)))
             last, polled_s = seen, now_s()
             silent_s = polled_s - since_s
-            if has_lease and (owner_id in (None, self._node) or silent_s > _TTL_S):
+            progress = expect(not owner or owner.leaving or silent_s > _LATE_S)
+            patience_s = 0.0 if owner_id is None else _TTL_S
+            others = [n for n in self._live_others(nodes) if n.id != owner_id]
+            if not progress.ready and any(other.ready for other in others):
+                patience_s += _YIELD_S
+            if has_lease and (owner_id == self._node or silent_s >= patience_s):
                 await self._links.terminate_orphans(link, _LEASE_S)
                 beat = None if owner_id == self._node else seen[1]
                 if owned := await take(link, self._node, owner_id, beat):
@@ -239,15 +254,22 @@ class Ownership:
                     return owned
                 owner_id = None
             else:
-                ready = expect(bool(owner and owner.leaving) or silent_s > _LATE_S)
-                if ready != nodes[self._node].ready:
-                    await link.execute(_GET_READY, self._node, ready)
+                await self._publish(link, progress, nodes[self._node])
                 link.succeeded()
             await asyncio.sleep(_POLL_S)
+
+    async def _publish(self, link: Link, progress: Progress, row: _Node) -> None:
+        if progress.ready != row.ready:
+            await link.execute(_GET_READY, self._node, progress.ready)
+        if progress.keep_from != self._keep_from:
+            if not await is_outdated(link):  # Older tables lack the column.
+                await link.execute(_KEEP_FROM, self._node, progress.keep_from)
+            self._keep_from = progress.keep_from
 
     async def _join(self, link: Link, nodes: dict[str, _Node]) -> None:
         """Only a standby may: a deposed owner would get a lease again."""
         self._stop_heartbeat()
+        self._keep_from = -1
         self._inherited = {(node.id, node.beat) for node in nodes.values()}
         sent_s = boot_seconds()
         (row,) = await link.fetch(_JOIN, self._node, *self._endpoint)

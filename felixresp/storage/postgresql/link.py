@@ -152,6 +152,11 @@ class Link:
         not go on reading from the old primary."""
         self._generation = self._links.generation = self._links.generation + 1
 
+    def drop_if_outdated(self) -> None:
+        """Disconnect if another connection has called ``renew_others`` since."""
+        if self._generation != self._links.generation:
+            self._disconnect()
+
     async def retry(
         self,
         job: Callable[[], Awaitable[_T]],
@@ -160,8 +165,7 @@ class Link:
     ) -> _T:
         """Run ``job`` until it succeeds. No attempt begins after ``budget_s``, or after
         an error that is ``final``."""
-        if self._generation != self._links.generation:
-            self._disconnect()
+        self.drop_if_outdated()
         try:
             return await self._retry(job, budget_s, final)
         finally:

@@ -12,16 +12,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import islice
 from typing import Any, Final, TypeVar
 
 from felixresp.config import MiB
-from felixresp.engine.evictable import Evictable
+from felixresp.engine.collections.deltas import DeltaSnapshot
 from felixresp.engine.groups.group import Group
-from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.streams.cache import NodeCache
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.checkpoint import image
-from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
+from felixresp.storage.checkpoint.image import Reader, WriteFailed, open_record
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.postgresql.connecting import (
@@ -32,29 +31,21 @@ from felixresp.storage.postgresql.connecting import (
 from felixresp.storage.postgresql.failover import read_owner
 from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.record_reads import GET, STATE, Records, end_of
 from felixresp.storage.postgresql.reserve import Reserve
 
 LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"
-_STATE: Final = b"state"
-_ROWS: Final = 5000  # Per fetch.
 _SWEPT_PREFIXES: Final = 100  # Per statement: thousands of keys may have been dropped.
 _WRITE_BYTES: Final = MiB  # Per statement.
 _WRITE_SILENCE_S: Final = 5.0
 _SLOWEST_BYTES_PER_S: Final = 64 * 1024
+_INHERITED: Final = 1000  # Extents per statement.
 _GARBAGE_MAX: Final = 20_000  # Records of dropped keys deleted per checkpoint.
 # How long reads are retried. All clients wait meanwhile, and most time out after 5 s.
 _READ_S: Final = 3.0
 _LOAD_S: Final = 20.0  # The same during recovery.
 _READ_SILENCE_S: Final = 1.0
 
-_FETCH: Final = """
-select key, value from record
-where partition = 0 and part = $1 and key >= $2 and key < $3 order by key limit $4
-"""
-_GET: Final = """
-select key, value from record
-where partition = 0 and part = $1 and key = any($2::bytea[])
-"""
 _PUT: Final = """
 insert into record
 select 0, * from unnest($1::text[], $2::bytea[], $3::bytea[])
@@ -78,17 +69,25 @@ _OWNED: Final = """
 select from partition where id = 0 and epoch = $1 and node = $2
 for key share
 """
-_FRAMES: Final = """
-select seq, data from frame where partition = 0 and seq >= $1
-order by seq limit $2
-"""
 _IDLE_TIMEOUT: Final = "set local idle_in_transaction_session_timeout = '{}s'"
-_CUT: Final = "delete from frame where partition = 0 and seq < $1"
+# Standbys may keep the frames from $2 on. A short outage does not cost them that.
+_CUT: Final = """
+delete from frame where partition = 0 and seq < least($1, greatest($2, (
+    select coalesce(min(keep_from), $1) from node
+    where id <> $3 and seen > now() - interval '30 s')))
+"""
+_EXTENTS: Final = """
+select key, value, (
+    select coalesce(sum(length(delta.value)), 0) from record as delta
+    where delta.partition = 0 and delta.part = 'deltas'
+        and delta.key > record.key and delta.key < record.key || $2)
+from record where partition = 0 and part = 'values' and key = any($1::bytea[])
+"""
 
 _T = TypeVar("_T")
 
 
-class RecordTable:
+class RecordTable(Records):
     """``epoch`` returns this server's current epoch; ``on_doubt`` is called, on any
     thread, when the database is not as this server left it."""
 
@@ -102,6 +101,7 @@ class RecordTable:
     ) -> None:
         self.place = links.address.shown
         self.loading = True
+        self.oldest_kept = 0  # No earlier frame is kept for a standby.
         self.reads = Link(links, _READ_SILENCE_S)
         self._write_silence_s = _WRITE_SILENCE_S
         self._links = links
@@ -117,8 +117,7 @@ class RecordTable:
     # --- reading
 
     def read_state(self) -> State | None:
-        """None where there is no checkpoint yet."""
-        state = self._state(self._fetch(_GET, "state", [_STATE]))
+        state = super().read_state()
         self._known_seq = _seq(state)
         return state
 
@@ -126,41 +125,20 @@ class RecordTable:
         """Whether the checkpoint that was read or written last is gone, as after a
         restore or the promotion of a lagging standby."""
         known_seq = self._known_seq
-        found = await link.fetch(_GET, "state", [_STATE])
+        found = await link.fetch(GET, "state", [STATE])
         with suppress(StoreError):  # The next checkpoint replaces a damaged state.
             return _seq(self._state(found)) < known_seq
         return False
-
-    def _state(self, found: list[Any]) -> State | None:
-        if not found:
-            return None
-        ((key, data),) = found
-        return records.decode_state(open_record(self.place, key, data))
-
-    def load(self, keyspace: Keyspace) -> None:
-        """Raises Corrupt, or StoreError for an unknown version."""
-        image.load(self._reader(), keyspace)
 
     def read_groups(self, groups: Iterable[Group]) -> None:
         """Load evicted groups. Raises Corrupt, StoreError."""
         image.read_groups(self._reader(), groups)
 
-    def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:
-        """Bring the nodes' payloads and indexes into memory. Raises Unreadable."""
-        wanted = {records.node_key(stream, node.first): node for node in nodes}
-        if wanted:
-            found = dict(self._fetch(_GET, "payloads", list(wanted)))
-            # After a restore a missing node is not damage, and must not be written off.
-            if len(found) < len(wanted) and self._read(self.went_back):
-                self._on_doubt()
-                raise NoAnswer(LOST_CHECKPOINT)
-            for key, node in wanted.items():
-                data = memoryview(found[key]) if key in found else None
-                image.load_node(self.place, key, data, node, cache)
-
-    def read_frames(self, seq: int, count: int) -> list[tuple[int, bytes]]:
-        """Up to ``count`` frames, from ``seq`` on."""
-        return self._fetch(_FRAMES, seq, count)
+    def _explain_missing(self) -> None:
+        """After a restore a missing node is not damage, and must not be written off."""
+        if self._read(self.went_back):
+            self._on_doubt()
+            raise NoAnswer(LOST_CHECKPOINT)
 
     @contextmanager
     def reader(self) -> Iterator[Reader]:
@@ -172,18 +150,6 @@ class RecordTable:
                 f"a server took over {self.place} while it was read: stop it, and retry"
             )
             raise StoreError(msg)
-
-    def _reader(self) -> Reader:
-        return Reader(self._rows, self.place)
-
-    def _rows(self, name: str, prefix: bytes) -> Rows:
-        start, end = prefix, _end(prefix)
-        while True:
-            found = self._fetch(_FETCH, name, start, end, _ROWS)
-            yield from found
-            if len(found) < _ROWS:
-                return
-            start = found[-1][0] + b"\0"  # The next possible key.
 
     def _fetch(self, query: str, *args: object) -> list[Any]:
         return self._read(lambda link: link.fetch(query, *args))
@@ -214,13 +180,27 @@ class RecordTable:
         True when garbage is left for the next one. Raises WriteFailed.
         """
         with self._writer(state.epoch, pause) as writer:
+            self._inherit_extents(writer, values)
             image.write(writer, values, dropped)
             left = writer.sweep()
-            writer.put("state", _STATE, records.encode_state(state))
+            writer.put("state", STATE, records.encode_state(state))
             writer.flush()
-            writer.run(_CUT, state.position.seq)
+            writer.run(_CUT, state.position.seq, self.oldest_kept, self._links.node)
         self._known_seq = state.position.seq
         return left
+
+    def _inherit_extents(
+        self, writer: _Writer, values: Iterable[ValueSnapshot]
+    ) -> None:
+        """Frames do not tell a standby which records hold a collection's deltas."""
+        unknown = (v for v in values if type(v) is DeltaSnapshot and v.inherited)
+        while batch := list(islice(unknown, _INHERITED)):
+            by_key = {records.stream_key(value.number): value for value in batch}
+            for key, data, size in writer.fetch(_EXTENTS, list(by_key), end_of(b"")):
+                body = records.value_body(open_record(self.place, key, data))
+                by_key.pop(key).continue_from(body, size)
+            for value in by_key.values():
+                value.continue_from(b"", 0)
 
     def fill(self, reader: Reader) -> None:
         """Copy another store's records into this empty one. Raises WriteFailed."""
@@ -310,7 +290,7 @@ class _Writer:
         for at in range(0, len(rows), _SWEPT_PREFIXES):
             prefixes = [prefix for (prefix,) in rows[at : at + _SWEPT_PREFIXES]]
             spans = [
-                (name, prefix, _end(prefix))
+                (name, prefix, end_of(prefix))
                 for prefix in prefixes
                 for name in image.names_under(prefix)
             ]
@@ -336,8 +316,3 @@ async def _close(link: Link) -> None:
 
 def _seq(state: State | None) -> int:
     return 0 if state is None else state.position.seq
-
-
-def _end(prefix: bytes) -> bytes:
-    """An upper bound for the keys with this prefix."""
-    return prefix + b"\xff" * 33

@@ -1,41 +1,35 @@
-"""Recovery from PostgreSQL: load the last checkpoint, then replay the frames since.
-
-A standby preloads as soon as the primary's heartbeat is late, and replays the rest
-after the takeover. So most of the work overlaps with waiting for the lease to expire.
-"""
+"""Recovery from PostgreSQL: load the last checkpoint, then replay the frames since."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from threading import Thread
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.value import Value
-from felixresp.storage.base import Corrupt, Recovered, StoreError
+from felixresp.storage.base import Corrupt, Recovered
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import Position
 from felixresp.storage.formats.records import State
-from felixresp.storage.postgresql.commits import frame_key
-from felixresp.storage.postgresql.record_table import RecordTable
+from felixresp.storage.postgresql.commits import CHECKPOINT_MARK, frame_key
+from felixresp.storage.postgresql.record_reads import Records
 from felixresp.storage.replay import Damaged, Replay
-from felixresp.system.gc_tuning import gc_paused
 
-_FRAMES: Final = 20  # Per fetch. A frame can be large.
-_NEW: Final = State(Position(1, 0, 0), 1, 0, clean=True)
+NO_CHECKPOINT: Final = State(Position(1, 0, 0), 1, 0, clean=True)
 
 
 class Recovery:
     """Loads the last checkpoint. Raises StoreError."""
 
-    def __init__(self, table: RecordTable, keyspace: Keyspace) -> None:
+    def __init__(self, table: Records, keyspace: Keyspace) -> None:
         self.keyspace = keyspace
-        self.replayed_bytes = 0
+        self.replayed_bytes = 0  # Since the checkpoint.
+        # Values for the next checkpoint to delete, besides the ledger's.
+        self.dropped: Sequence[tuple[int, bool]] = ()
         self._table = table
         found = table.read_state()
-        self._state = found or _NEW
+        self._state = found or NO_CHECKPOINT
         if found is not None:
             table.load(keyspace)
             keyspace.ledger.know_number(found.next_number - 1)
@@ -47,39 +41,28 @@ class Recovery:
         """The newest frame that is loaded."""
         return self._seq - 1
 
-    def can_continue(self, last: int) -> bool:
-        """Whether replay can continue up to frame ``last``: not after another
-        checkpoint, or if PostgreSQL has lost frames that are loaded."""
-        state = self._table.read_state() or _NEW
-        return state == self._state and self.last_seq <= last
-
-    def replay(self, last: int | None = None) -> None:
-        """Replay the frames up to ``last``, or all. Raises Corrupt."""
-        for data in self._frames(last):
-            try:
-                self._replay.apply(data)
-            except Damaged as damage:
-                raise self._unusable(str(damage)) from damage
-            self.keyspace.ledger.seal()
-            self.replayed_bytes += len(data)
-            self._seq += 1
+    def replay(self, last: int) -> None:
+        """Replay the frames up to ``last``. Raises Corrupt."""
+        while self._seq <= last:
+            for number, data, _ in self._table.read_frames(self._seq) or [(0, b"", "")]:
+                if self._seq <= last:
+                    self._apply(number, data)
 
     def recovered(self, *, clean: bool) -> Recovered:
         return self._replay.recovered(clean=clean)
 
-    def _frames(self, last: int | None) -> Iterator[bytes]:
-        """Each frame's changes, without the checksum."""
-        while last is None or self._seq <= last:
-            found = self._table.read_frames(self._seq, _FRAMES)
-            if last is None and not found:
-                return
-            for number, data in found or [(0, b"")]:
-                if number != self._seq or not records.checksum_ok(
-                    frame_key(number), data
-                ):
-                    why = "is damaged" if number == self._seq else "is missing"
-                    raise self._unusable(why)
-                yield data[: -records.CHECK_BYTES]
+    def _apply(self, number: int, frame: bytes) -> None:
+        if number != self._seq or not records.checksum_ok(frame_key(number), frame):
+            why = "is damaged" if number == self._seq else "is missing"
+            raise self._unusable(why)
+        data = frame[: -records.CHECK_BYTES].removeprefix(CHECKPOINT_MARK)
+        try:
+            self._replay.apply(data)
+        except Damaged as damage:
+            raise self._unusable(str(damage)) from damage
+        self.keyspace.ledger.seal()
+        self.replayed_bytes += len(data)
+        self._seq += 1
 
     def _unusable(self, why: str) -> Corrupt:
         place = self._table.place
@@ -87,31 +70,3 @@ class Recovery:
 
     def _read(self, stream: Value, nodes: Iterable[Evictable]) -> None:
         self._table.read(stream.number, nodes, self.keyspace.ledger.cache)
-
-
-class Preload(Thread):
-    """A standby's recovery in the background, before the takeover."""
-
-    def __init__(self, table: RecordTable, keyspace: Keyspace) -> None:
-        super().__init__(name="loading ahead", daemon=True)
-        self._table = table
-        self._keyspace = keyspace
-        self._done: Recovery | None = None
-        self.start()
-
-    def run(self) -> None:
-        # After an error, recovery runs again at the takeover and reports it.
-        with gc_paused(), suppress(StoreError):
-            recovery = Recovery(self._table, self._keyspace)
-            recovery.replay()
-            self._done = recovery
-
-    @property
-    def is_ready(self) -> bool:
-        return self._done is not None
-
-    def result(self, last: int) -> Recovery | None:
-        """The recovery, if it can continue up to frame ``last``."""
-        self.join()
-        done, self._done = self._done, None
-        return done if done is not None and done.can_continue(last) else None

@@ -28,7 +28,8 @@ create table node (
     id text primary key, host text not null, port int not null,
     redirect_port int not null, sentinel_port int not null,
     beat bigint not null, seen timestamptz not null,
-    leaving bool not null default false, ready bool not null default false);
+    leaving bool not null default false, ready bool not null default false,
+    keep_from bigint not null default 0);
 create table frame (
     partition int, seq bigint, data bytea not null, primary key (partition, seq))
     with (toast_tuple_target = 8160);
@@ -59,7 +60,8 @@ _RAISE_FORMAT = f"update cluster set format = {FORMAT} where format < {FORMAT}"
 # column, and so fails from now on. An autovacuum yields within the timeout.
 _UPGRADE = """
 set local lock_timeout = '1500ms';
-alter table partition rename clean to stopped_cleanly
+alter table partition rename clean to stopped_cleanly;
+alter table node add keep_from bigint not null default 0
 """
 
 

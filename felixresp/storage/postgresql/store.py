@@ -33,7 +33,6 @@ from felixresp.storage.base import (
     Statistics,
     StoreError,
     TakenOver,
-    new_keyspace,
 )
 from felixresp.storage.checkpoint.checkpointer import Checkpointer
 from felixresp.storage.formats.codec import encode_changes
@@ -46,11 +45,12 @@ from felixresp.storage.postgresql.connecting import (
     Address,
     Unsuitable,
 )
-from felixresp.storage.postgresql.failover import Owned, Ownership
+from felixresp.storage.postgresql.failover import Owned, Ownership, Progress
+from felixresp.storage.postgresql.follower import Follower
 from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.record_table import RecordTable
-from felixresp.storage.postgresql.recovery import Preload, Recovery
+from felixresp.storage.postgresql.recovery import Recovery
 from felixresp.storage.postgresql.reserve import Reserve
 from felixresp.storage.postgresql.schema import make_tables, read_secret
 from felixresp.storage.postgresql.setting_table import SettingTable
@@ -129,8 +129,9 @@ class PostgresStore(SharedStore):
         self.behind = False  # Holds checkpoints back.
         self.urgent = False  # Starts a checkpoint at once.
         self._owned: Owned | None = None  # Set from the takeover until open().
-        self._preloading: Preload | None = None
+        self._follower: Follower | None = None
         self._begun: Recovery | None = None
+        self._halfway = 0, 0  # A checkpoint's position, and the bytes written by then.
 
     # --- owning the data
 
@@ -144,10 +145,11 @@ class PostgresStore(SharedStore):
             self._loop.call_soon_threadsafe(follow, owner)
 
         try:
-            self._owned = await self._io.start(self._own(follow_here, self._preload))
+            self._owned = await self._io.start(self._own(follow_here, self._follow))
         except TROUBLE as trouble:
             raise StoreError(self._unusable(trouble)) from trouble
         except (StoreError, asyncio.CancelledError):
+            self._stop_following()
             self._leave(clean=False)
             raise
 
@@ -203,13 +205,13 @@ class PostgresStore(SharedStore):
         return self._ownership.peers
 
     async def _own(
-        self, follow: Callable[[Owner | None], None], preload: Callable[[bool], bool]
+        self, follow: Callable[[Owner | None], None], expect: Callable[[bool], Progress]
     ) -> Owned:
         await self._check()
         settings = self._settings
         ports = self._port, settings.redirect_port, settings.sentinel_port
         self._ownership.announce(settings.announce_ip, *ports)
-        return await self._ownership.wait(follow, preload)
+        return await self._ownership.wait(follow, expect)
 
     async def _check(self) -> None:
         """A first start refuses what it cannot use. Later the server waits instead, and
@@ -248,26 +250,31 @@ class PostgresStore(SharedStore):
                 raise TakenOver(msg)
 
         try:
-            return self._io.call(self._own(refuse, lambda _: False), _OPEN_S)
+            return self._io.call(self._own(refuse, lambda _: Progress()), _OPEN_S)
         except TakenOver:
             self._leave(clean=False)
             raise
 
-    def _preload(self, failover_near: bool) -> bool:
-        """Preload the data while a failover is likely; returns whether that is done."""
-        if self._preloading is None:
-            if failover_near:
-                self._preloading = Preload(self._records, new_keyspace(self._settings))
-        elif not failover_near and not self._preloading.is_alive():
-            self._preloading = None  # The primary is back.
-        return self._preloading is not None and self._preloading.is_ready
+    def _follow(self, failover_near: bool) -> Progress:
+        """Called on the I/O thread at each poll of a standby."""
+        if self._follower is None:
+            self._follower = Follower(self._links, self._io, self._settings)
+        return self._follower.progress(hurry=failover_near)
+
+    def _stop_following(self) -> None:
+        if self._follower is not None:
+            self._follower.stop()
+
+    @property
+    def garbage(self) -> int:
+        return 0 if self._follower is None else self._follower.garbage
 
     async def retire(self) -> None:
         with suppress(*TROUBLE):
             async with asyncio.timeout(_RETIRE_S):
                 while self._checkpointer.running:
                     await asyncio.sleep(_POLL_S)
-                # Another checkpoint would invalidate a standby's preload.
+                # Another checkpoint would only delay the standby.
                 self.behind = True
                 await self._io.start(self._ownership.retire())
 
@@ -288,11 +295,11 @@ class PostgresStore(SharedStore):
     # --- opening
 
     def loaded_ahead(self) -> Keyspace | None:
-        ahead, self._preloading = self._preloading, None
-        if ahead is None or self._owned is None:
+        follower, self._follower = self._follower, None
+        if follower is None or self._owned is None:
             return None
         self._loading = True
-        self._begun = ahead.result(self._owned.seq)
+        self._begun = follower.finish(self._records, self._owned.seq)
         return self._begun.keyspace if self._begun is not None else None
 
     def open(self, keyspace: Keyspace) -> Recovered:
@@ -331,6 +338,8 @@ class PostgresStore(SharedStore):
         self._checkpointer = Checkpointer(
             keyspace, self._records, self, _Limits(self._settings), self.statistics
         )
+        self._checkpointer.inherit(recovery.dropped)
+        self._halfway = 0, 0
         self._acquired = False
         self.behind = False
         self.urgent = (
@@ -464,6 +473,7 @@ class PostgresStore(SharedStore):
     def abandon(self) -> None:
         """Close all connections without saving, as a crash does."""
         self._joined = False
+        self._stop_following()
         self._commits.close()
         self._records.close()
         self._io.call(self._kept.close())
@@ -484,9 +494,19 @@ class PostgresStore(SharedStore):
         return self._reserve.full
 
     def mark(self, *, clean: bool) -> State:
-        position = Position(self._commits.cut(), 0, 0)
+        position = Position(self._commits.mark(), 0, 0)
+        self._limit_kept_frames(position.seq)
         number = self._keyspace.ledger.next_number
         return State(position, number, self._commits.epoch, clean)
+
+    def _limit_kept_frames(self, seq: int) -> None:
+        """Standbys that lag may keep about journal-max-bytes, unless space is short."""
+        halfway_seq, halfway_bytes = self._halfway
+        if self.short:
+            self._records.oldest_kept = seq
+        elif self.written_bytes - halfway_bytes > self._settings.journal_max_bytes // 2:
+            self._records.oldest_kept = halfway_seq
+            self._halfway = seq, self.written_bytes
 
     def forget(self, state: State) -> None:  # noqa: ARG002
         """The checkpoint has deleted its frames itself."""

@@ -68,17 +68,20 @@ class PostgresHouse(House):
         self.loop.close()
 
     def crash(self) -> Recovered:
+        self.replace_store()
+        return self.open()
+
+    def replace_store(self) -> None:
+        """A crash, and a store that is not open yet."""
         checkpoint = self.store._checkpointer._checkpoint
         if checkpoint is not None and checkpoint.running:
             checkpoint.throttle(WAIT_S)  # No real crash leaves its thread running.
         self.store.abandon()
-        return self._start()
+        self.durable.clear()
+        self._make_store()
 
     def stop(self) -> Recovered:
         self.store.close()
-        return self._start()
-
-    def _start(self) -> Recovered:
         self.durable.clear()
         self._make_store()
         return self.open()

@@ -9,7 +9,7 @@ import pytest
 
 from felixresp.clock import boot_seconds
 from felixresp.storage.postgresql.connecting import Address
-from felixresp.storage.postgresql.failover import Ownership
+from felixresp.storage.postgresql.failover import Ownership, Progress
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.schema import make_tables
 from felixresp.storage.shared import Owner
@@ -43,7 +43,7 @@ class Server:
             lambda: None,
         )
         self.ownership.announce("", port, 0, 0)
-        waiting = self.ownership.wait(self.followed.add, lambda _: False)
+        waiting = self.ownership.wait(self.followed.add, lambda _: Progress())
         self.owns = asyncio.create_task(asyncio.wait_for(waiting, WAIT_S))
 
     @property

@@ -1,0 +1,140 @@
+"""A standby's counterpart of the primary's checkpoint: a snapshot that is not written.
+
+Replay arrives at the primary's data, but not always at its records. A list may have
+other chunks, and idempotent IDs other numbers; a few times are stored but not
+journaled. These are read from the stored checkpoint, for the values that it changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol, cast
+
+from felixresp.engine.changes import Change, Edited
+from felixresp.engine.collections.collection import CollectionSnapshot
+from felixresp.engine.collections.list_value import ListValue, is_chunked
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.streams.producers import PRODUCER_CHANGES, Producers
+from felixresp.engine.streams.snapshots import GroupSnapshot, StreamSnapshot
+from felixresp.engine.transit import TransitSnapshot
+from felixresp.engine.value import Value
+from felixresp.storage.checkpoint.checkpoint import Checkpoint, Image
+from felixresp.storage.checkpoint.image import Rows
+from felixresp.storage.formats import records
+from felixresp.storage.formats.records import State
+
+
+class Stored(Protocol):
+    """The verified records of the primary's checkpoint."""
+
+    def get(self, name: str, keys: Sequence[bytes]) -> Rows: ...
+
+    def under(self, name: str, prefixes: Sequence[bytes]) -> Rows: ...
+
+
+class Shadow:
+    """Takes the snapshot at once. ``dropped`` is as for a Checkpoint."""
+
+    def __init__(self, keyspace: Keyspace, dropped: Sequence[tuple[int, bool]]) -> None:
+        self.changes_since: list[Change] = []  # Replay adds them.
+        self.dropped: list[tuple[int, bool]] = []  # For the next one, after adopt().
+        self._keyspace = keyspace
+        # Only writing needs these two, and replies that wait: a standby has neither.
+        image, state = cast(Image, None), cast(State, None)
+        self._checkpoint = Checkpoint(keyspace, image, state, dropped)
+        while not self._checkpoint.read_slice():
+            pass
+
+    def give_back(self) -> Sequence[tuple[int, bool]]:
+        """The primary's checkpoint was not stored; see ``Checkpoint.give_back``."""
+        return self._checkpoint.give_back()
+
+    def adopt(self, stored: Stored) -> list[Change]:
+        """The primary's checkpoint was stored. Return the changes to apply again, to
+        what was read from it."""
+        self._checkpoint.free_nodes()
+        lists: list[ListValue] = []
+        streams: list[StreamSnapshot] = []
+        for value in self._checkpoint.values:
+            if isinstance(value, StreamSnapshot):
+                streams.append(value)
+            elif isinstance(value, TransitSnapshot):
+                self._clear_parcels(stored, value)
+            elif isinstance(value, CollectionSnapshot) and isinstance(
+                value.value, ListValue
+            ):
+                lists.append(value.value)
+        reloaded = self._reload_lists(stored, lists)
+        reloaded |= self._reload_producers(stored, streams)
+        _read_times(stored, [group for stream in streams for group in stream.groups])
+        kinds = Edited, *PRODUCER_CHANGES
+        changes = self.changes_since if reloaded else ()
+        return [c for c in changes if type(c) in kinds and c.target in reloaded]
+
+    def _reload_lists(self, stored: Stored, lists: list[ListValue]) -> set[Value]:
+        by_key = {records.stream_key(value.number): value for value in lists}
+        chunked: dict[bytes, ListValue] = {}
+        reloaded: set[Value] = set()
+        for key, data in stored.get("values", list(by_key)):
+            value, body = by_key[key], records.value_body(data)
+            if not self._keyspace.ledger.holds(value):
+                if is_chunked(body):  # It may have had no chunks here.
+                    self.dropped.append((value.number, True))
+            elif is_chunked(body) or value.has_parts():
+                value.release()
+                value.load(body)
+                reloaded.add(value)
+                if is_chunked(body):
+                    chunked[key] = value
+        for key, data in stored.under("chunks", list(chunked)):
+            chunked[key[:8]].load_row("chunks", key[8:], data[1:])
+        for value in chunked.values():
+            value.loaded()
+        for each in reloaded:
+            self._keyspace.recount(each)
+        return reloaded
+
+    def _reload_producers(
+        self, stored: Stored, snapshots: list[StreamSnapshot]
+    ) -> set[Value]:
+        streams = {
+            records.stream_key(each.number): each.stream
+            for each in snapshots
+            if each.producers and self._keyspace.ledger.holds(each.stream)
+        }
+        found: dict[bytes, Producers] = {}
+        for key, data in stored.get("producers", list(streams)):
+            stream = streams[key]
+            stream.producers = found[key] = records.decode_producers(stream, data)
+        for key, data in stored.under("iids", list(found)):
+            found[key[:8]].load(*records.decode_iid(key[8:], data))
+        return {streams[key] for key in found}
+
+    def _clear_parcels(self, stored: Stored, transit: TransitSnapshot) -> None:
+        """A checkpoint may lack a parcel before a frame clears it."""
+        tickets = {records.stream_key(p.ticket): p.ticket for _, p in transit.parcels}
+        for key, _ in stored.get("transit", list(tickets)):
+            del tickets[key]
+        for ticket in tickets.values():
+            self._keyspace.ledger.transit.clear(ticket)
+
+
+def _read_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
+    """Read since when groups are paused, and when consumers last polled in vain."""
+    paused = {
+        records.group_key(group.stream.number, group.number): group
+        for group in (snapshot.group for snapshot in snapshots)
+        if group.paused
+    }
+    for key, data in stored.get("groups", list(paused)):
+        group = paused[key]
+        group.note_pause(records.decode_group(group.stream, 0, data).paused_ms)
+    consumers = {
+        records.consumer_key(each.group.stream.number, each.number, number): consumer
+        for each in snapshots
+        for number, name, _, _ in each.consumers
+        if (consumer := each.group.consumers.get(name)) is not None
+    }
+    for key, data in stored.get("consumers", list(consumers)):
+        seen_ms = records.decode_consumer(key[16:], data).seen_ms
+        consumers[key].seen_ms = max(consumers[key].seen_ms, seen_ms)

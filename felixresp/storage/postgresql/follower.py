@@ -1,0 +1,143 @@
+"""A standby's thread, which loads the data and keeps it up to date."""
+
+from __future__ import annotations
+
+import gc
+import logging
+from contextlib import suppress
+from math import inf
+from threading import Event, Thread
+from typing import Final
+
+from felixresp.clock import SystemClock, boot_seconds
+from felixresp.config import Settings
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.storage.base import StoreError, new_keyspace
+from felixresp.storage.postgresql.failover import Progress
+from felixresp.storage.postgresql.following import Diverged, Following
+from felixresp.storage.postgresql.io_thread import IOThread
+from felixresp.storage.postgresql.link import Links
+from felixresp.storage.postgresql.record_reads import Records
+from felixresp.storage.postgresql.recovery import Recovery
+from felixresp.storage.postgresql.snapshot import Snapshot
+
+_LOG = logging.getLogger(__name__)
+_POLL_S: Final = 0.1
+_LAG_S: Final = 1.0  # A standby that is further behind is not ready.
+_PAUSE_S: Final = 1.0  # At least, between two loads.
+# Frames that a stored checkpoint covers, and that take longer, will never be written.
+_FRAMES_S: Final = 3.0
+_LAST_ROUNDS: Final = 3  # Each may find that a connection was lost.
+
+
+class Follower:
+    """Starts at once. After any error it loads again; a takeover reports damage."""
+
+    def __init__(self, links: Links, io: IOThread, settings: Settings) -> None:
+        self.garbage = 0
+        self._snapshots = Snapshot(links, io), Snapshot(links, io)
+        self._settings = settings
+        self._clock = SystemClock()
+        self._following: Following | None = None
+        self._current_s = -inf  # Memory has all that was committed by then.
+        self._load_s = 0.0
+        self._hurry = self._taking_over = False
+        self._stopping = Event()
+        self._thread = Thread(target=self._run, name="following", daemon=True)
+        self._thread.start()
+
+    def progress(self, *, hurry: bool) -> Progress:
+        """With ``hurry`` a failover is near, so a load is not put off."""
+        self._hurry, following = hurry, self._following
+        if following is None:
+            return Progress()
+        return Progress(boot_seconds() - self._current_s < _LAG_S, following.keep_from)
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    def finish(self, table: Records, last: int) -> Recovery | None:
+        """After the takeover: the recovery up to frame ``last``, to go on with
+        ``table``; None if the data must be loaded again."""
+        self._taking_over = True
+        self.stop()
+        self._thread.join()
+        following, self._following = self._following, None
+        try:
+            if following is not None:
+                following.restart_count()
+                caught_up = any(following.catch_up() for _ in range(_LAST_ROUNDS))
+                if caught_up and following.take_over(table, last):
+                    return following
+        except StoreError as error:
+            _log_reload(error)
+        finally:
+            self._close()
+        gc.unfreeze()  # A keyspace has cycles.
+        return None
+
+    def _run(self) -> None:
+        logged = ""
+        while not self._stopping.is_set():
+            try:
+                self._follow()
+            except Exception as error:
+                if self._stopping.is_set() and not self._taking_over:
+                    break
+                if self._following is not None or str(error) != logged:
+                    logged = _log_reload(error)
+                self._following, self._current_s = None, -inf
+                self._close()
+            else:
+                break
+            self._pause()
+        if not self._taking_over:
+            with suppress(RuntimeError):  # The I/O thread may have ended.
+                self._close()
+
+    def _follow(self) -> None:
+        began_s = boot_seconds()
+        keyspace = new_keyspace(self._settings)
+        keyspace.now_ms = self._clock.now_ms()
+        following = self._following = Following(*self._snapshots, keyspace)
+        complete_s = boot_seconds()
+        self._load_s = complete_s - began_s
+        while not self._stopping.is_set():
+            began_s, keyspace.now_ms = boot_seconds(), self._clock.now_ms()
+            if following.catch_up():
+                self._current_s = began_s
+            if not following.awaits_frames:
+                complete_s = boot_seconds()
+            elif boot_seconds() - complete_s > _FRAMES_S:
+                msg = f"frame {following.last_seq + 1} is missing"
+                raise Diverged(msg)
+            self._tidy(keyspace)
+            self._stopping.wait(began_s + _POLL_S - boot_seconds())
+
+    def _tidy(self, keyspace: Keyspace) -> None:
+        """What the timers do on a primary."""
+        ledger = keyspace.ledger
+        keyspace.take()
+        while ledger.upkeep.trash and not self._stopping.is_set():
+            ledger.upkeep.free_part()
+        ledger.cache.shrink(self._settings.cache_max_bytes)
+        self.garbage = ledger.garbage
+
+    def _pause(self) -> None:
+        """Free the keyspace, and wait: loading may take half of the time at most."""
+        gc.unfreeze()
+        if not self._stopping.is_set():
+            gc.collect()
+        until_s = boot_seconds() + max(self._load_s, _PAUSE_S)
+        while not self._stopping.wait(_POLL_S):
+            if self._hurry or boot_seconds() > until_s:
+                return
+
+    def _close(self) -> None:
+        for snapshot in self._snapshots:
+            snapshot.close()
+
+
+def _log_reload(error: Exception) -> str:
+    _LOG.warning("this standby loads the data again: %s", str(error) or repr(error))
+    return str(error)

@@ -1,0 +1,112 @@
+"""Read the checkpoint's records and the frames, on any kind of connection."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from felixresp.config import MiB
+from felixresp.engine.evictable import Evictable
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.streams.cache import NodeCache
+from felixresp.storage.checkpoint import image
+from felixresp.storage.checkpoint.image import Reader, Rows, open_record
+from felixresp.storage.formats import records
+from felixresp.storage.formats.records import State
+
+STATE: Final = b"state"
+_ROWS: Final = 5000  # Per fetch.
+_PREFIXES: Final = 100  # Per fetch.
+
+GET: Final = """
+select key, value from record
+where partition = 0 and part = $1 and key = any($2::bytea[])
+"""
+_FETCH: Final = """
+select key, value from record
+where partition = 0 and part = $1 and key >= $2 and key < $3 order by key limit $4
+"""
+_UNDER: Final = """
+select key, value from unnest($2::bytea[]) as prefix, lateral (
+    select key, value from record
+    where partition = 0 and part = $1 and key >= prefix and key < prefix || $3 offset 0
+) as found order by key
+"""
+_FRAMES: Final = f"""
+select seq, data, writer from (
+    select *, sum(length(data)) over (order by seq) - length(data) as before from (
+        select seq, data, xmin::text as writer from frame
+        where partition = 0 and seq >= $1 order by seq limit 500) as next) as summed
+where before < {4 * MiB} order by seq
+"""
+
+
+class Records(ABC):
+    """Its methods raise NoAnswer, Corrupt, or StoreError for an unknown version."""
+
+    place: str
+
+    @abstractmethod
+    def _fetch(self, query: str, *args: object) -> list[Any]: ...
+
+    def _explain_missing(self) -> None:  # noqa: B027 - optional
+        """Raise if payloads are missing for another reason than damage."""
+
+    def read_state(self) -> State | None:
+        """None where there is no checkpoint yet."""
+        return self._state(self._fetch(GET, "state", [STATE]))
+
+    def _state(self, found: list[Any]) -> State | None:
+        if not found:
+            return None
+        ((key, data),) = found
+        return records.decode_state(open_record(self.place, key, data))
+
+    def load(self, keyspace: Keyspace) -> None:
+        image.load(self._reader(), keyspace)
+
+    def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:
+        """Bring the nodes' payloads and indexes into memory. Raises Unreadable."""
+        wanted = {records.node_key(stream, node.first): node for node in nodes}
+        if wanted:
+            found = dict(self._fetch(GET, "payloads", list(wanted)))
+            if len(found) < len(wanted):
+                self._explain_missing()
+            for key, node in wanted.items():
+                data = memoryview(found[key]) if key in found else None
+                image.load_node(self.place, key, data, node, cache)
+
+    def read_frames(self, seq: int) -> list[tuple[int, bytes, str]]:
+        """Some frames from ``seq`` on: number, data, and the writing transaction."""
+        return self._fetch(_FRAMES, seq)
+
+    def get(self, name: str, keys: Sequence[bytes]) -> Rows:
+        """The verified records with these keys."""
+        for at in range(0, len(keys), _ROWS):
+            for key, data in self._fetch(GET, name, keys[at : at + _ROWS]):
+                yield key, open_record(self.place, key, data)
+
+    def under(self, name: str, prefixes: Sequence[bytes]) -> Rows:
+        """The verified records under these prefixes; those of each are in order."""
+        for at in range(0, len(prefixes), _PREFIXES):
+            batch = prefixes[at : at + _PREFIXES]
+            for key, data in self._fetch(_UNDER, name, batch, end_of(b"")):
+                yield key, open_record(self.place, key, data)
+
+    def _reader(self) -> Reader:
+        return Reader(self._rows, self.place)
+
+    def _rows(self, name: str, prefix: bytes) -> Rows:
+        start, end = prefix, end_of(prefix)
+        while True:
+            found = self._fetch(_FETCH, name, start, end, _ROWS)
+            yield from found
+            if len(found) < _ROWS:
+                return
+            start = found[-1][0] + b"\0"  # The next possible key.
+
+
+def end_of(prefix: bytes) -> bytes:
+    """An upper bound for the keys with this prefix."""
+    return prefix + b"\xff" * 33

@@ -1,0 +1,96 @@
+"""A read-only transaction, in which a standby sees the tables as of one moment."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from felixresp.storage.base import NoAnswer
+from felixresp.storage.formats.records import State
+from felixresp.storage.postgresql.connecting import TROUBLE
+from felixresp.storage.postgresql.io_thread import IOThread
+from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.record_reads import STATE, Records
+from felixresp.storage.postgresql.recovery import NO_CHECKPOINT
+
+_SILENCE_S: Final = 1.0
+_SESSION: Final = {
+    # A snapshot is idle while frames are replayed from the next one.
+    "idle_in_transaction_session_timeout": "60s",
+    # A restore may be waiting for the previous snapshot's locks, and commits behind it.
+    "lock_timeout": "100ms",
+}
+_BEGIN: Final = "begin isolation level repeatable read read only"
+_HEAD: Final = """
+select pg_postmaster_start_time() || ' ' || to_regclass('record')::oid,
+    state.xmin::text, state.value,
+    frame.xmin::text, substring(frame.data from length(frame.data) - 3)
+from (select) as one
+left join record as state
+    on state.partition = 0 and state.part = 'state' and state.key = 'state'
+left join frame on frame.partition = 0 and frame.seq = $1
+"""
+
+
+class Head(NamedTuple):
+    """What a snapshot says about the history that it belongs to."""
+
+    source: str  # Changes with PostgreSQL's restart or promotion, and with a restore.
+    state: State
+    state_writer: str | None  # The transaction that wrote the checkpoint.
+    frame: tuple[str, bytes] | None  # Writer and checksum of the frame asked for.
+
+
+class Snapshot(Records):
+    """Once its connection has failed, every read fails until the next ``begin``."""
+
+    def __init__(self, links: Links, io: IOThread) -> None:
+        self.place = links.address.shown
+        self._link = Link(links, _SILENCE_S, **_SESSION)
+        self._io = io
+        self._open = False
+
+    def begin(self, seq: int) -> Head:
+        """End the transaction, if any, and begin one. ``seq`` is the head's frame."""
+
+        async def begin() -> list[Any]:
+            self._link.drop_if_outdated()
+            await self._link.execute(_BEGIN)
+            rows = await self._link.fetch(_HEAD, seq)
+            self._link.succeeded()
+            return rows
+
+        self.end()
+        try:
+            (row,) = self._io.call(begin())
+        except TROUBLE as trouble:
+            raise self._no_answer(trouble) from trouble
+        self._open = True
+        source, state_writer, data, writer, checksum = row
+        state = self._state([(STATE, data)] if data else []) or NO_CHECKPOINT
+        return Head(source, state, state_writer, writer and (writer, checksum))
+
+    def end(self) -> None:
+        if self._open:
+            with suppress(NoAnswer):  # Then the connection is closed.
+                self._fetch("rollback")
+            self._open = False
+
+    def close(self) -> None:
+        async def close() -> None:
+            self._link.close()
+
+        self._open = False
+        self._io.call(close())
+
+    def _fetch(self, query: str, *args: object) -> list[Any]:
+        try:
+            if not self._open:
+                raise ConnectionResetError
+            return self._io.call(self._link.fetch(query, *args))
+        except TROUBLE as trouble:
+            self._open = False
+            raise self._no_answer(trouble) from trouble
+
+    def _no_answer(self, trouble: Exception) -> NoAnswer:
+        return NoAnswer(f"{self.place} does not answer: {trouble!r}")

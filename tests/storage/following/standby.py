@@ -1,0 +1,90 @@
+"""A standby in the test's own thread, which follows only when it is told to."""
+
+from felixresp.engine.collections.list_value import ListValue
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.following import Following
+from felixresp.storage.postgresql.io_thread import IOThread
+from felixresp.storage.postgresql.link import Links
+from felixresp.storage.postgresql.snapshot import Snapshot
+from tests.postgresql import ALONE, execute, query
+from tests.waiting import until
+
+# Its heartbeat never changes, so no primary counts on it for a handover.
+_JOIN = """
+insert into felixresp.node
+values ('standby', 'host', 1, 0, 0, 0, now() + interval '1 day', false, false, 0)
+on conflict (id) do update set keep_from = 0
+"""
+# Records that belong to nothing.
+_LEFT_BEHIND = """
+select part, key from felixresp.record as r
+where partition = 0 and part not in ('state', 'scripts', 'transit', 'values') and (
+    not exists (select from felixresp.record
+        where part = 'values' and key = substring(r.key for 8))
+    or part in ('consumers', 'pending', 'dead', 'masks') and not exists (
+        select from felixresp.record
+        where part = 'groups' and key = substring(r.key for 16))
+    or part = 'payloads' and not exists (select from felixresp.record
+        where part in ('nodes', 'schedule', 'chunks') and key = r.key))
+"""
+
+
+class Standby:
+    def __init__(self, house):
+        self._house = house
+        self._io = IOThread()
+        links = Links(Address(house.url, ALONE), "standby")
+        self._snapshots = Snapshot(links, self._io), Snapshot(links, self._io)
+        self.load()
+
+    def load(self):
+        execute(self._house.url, _JOIN)
+        self.following = Following(*self._snapshots, Keyspace(self._house.settings))
+
+    def catch_up(self):
+        until(self.following.catch_up)
+        self.following.keyspace.ledger.cache.shrink(0)
+
+    def release_frames(self):
+        seq = self.following.keep_from
+        execute(self._house.url, f"update felixresp.node set keep_from = {seq}")
+
+    def take_over(self):
+        """The house's primary crashes. Returns whether the house goes on with what this
+        standby holds; otherwise it has loaded anew."""
+        house, following = self._house, self.following
+        house.replace_store()
+        store = house.store
+        store._join()
+        store._owned = owned = store._own_now()
+        fits = following.catch_up() and following.take_over(store.image, owned.seq)
+        store._begun = following if fits else None
+        house.open(following.keyspace if fits else None)
+        return fits
+
+    def close(self):
+        for snapshot in self._snapshots:
+            snapshot.close()
+        self._io.close()
+
+
+def contents(house):
+    """All that is durable in the house's keyspace."""
+    keyspace = house.keyspace
+    for database in keyspace.databases:
+        for value in database.values():
+            if isinstance(value, ListValue):
+                cold = [c for c in value.elements().chunks if not c.resident]
+                house.store.read(value, cold)
+    parcels = keyspace.ledger.transit.durable.values()
+    found = house.describe() | {
+        "in transit": {p.ticket: (p.db, p.key, p.words) for p in parcels},
+        "scheduled": keyspace.ledger.timetable.scheduled,
+    }
+    keyspace.ledger.cache.shrink(0)
+    return found
+
+
+def left_behind(house):
+    return query(house.url, _LEFT_BEHIND)
