@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from tests.crash import damages, kill, load, owners, primary, verbs, worker_killed
+from tests.crash import damages, gap, kill, load, owners, primary, verbs, worker_killed
 from tests.crash.faults import run as faults
 from tests.crash.frameworks import run as frameworks
 from tests.crash.report import Report
@@ -45,6 +45,7 @@ def main() -> int:
     later.add_argument("--kills", type=int, default=50)
     later.add_argument("--failovers", type=int, default=20)
     later.add_argument("--seed", type=int, default=0)
+    gap.add_options(runs.add_parser("gap", help="time a failover with much data"))
     faults.add_options(
         runs.add_parser("faults", help="inject a fault at every message to PostgreSQL")
     )
@@ -55,6 +56,7 @@ def main() -> int:
     mains = {
         "faults": faults.main,
         "frameworks": frameworks.main,
+        "gap": gap.main,
         "schedule": _schedule,
     }
     if options.run in mains:
