@@ -8,7 +8,6 @@ sent twice: if a link breaks under one, the client is closed.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from felixresp.config import MiB
@@ -38,7 +37,7 @@ class Client(Peer):
         self.local_address = here
         self.session = Session()
         self.signed_in = False
-        self.links: dict[int, Link] = {}  # By shard; feeds have negative keys.
+        self.links: dict[int, Link] = {}  # By shard.
         self.notes: dict[str, object] = {}
         self.active: Link | None = None  # It got the last request.
         self.speaker: Link | None = None  # It is in the middle of a frame.
@@ -195,13 +194,6 @@ class Client(Peer):
             return self.active.shard
         return next(link.shard for link in self.links.values() if link.ready)
 
-    def subscriber_shard(self) -> int:
-        """Where its channels and patterns are, which SELECT does not change."""
-        for link in self.links.values():
-            if link.report.subscribes:
-                return link.shard
-        return self.router.shards.of_db(self.session.db)
-
     def start(self, running: Running, operation: Operation) -> bool:
         if not self._is_drained():
             return False
@@ -219,13 +211,6 @@ class Client(Peer):
         if link is None:
             link = self.links[shard] = Link(self, shard)
             self.router.connect(link)
-        return link
-
-    def open_feed(self, shard: int, on_message: Callable[[bytes], bytes]) -> Link:
-        link = Link(self, shard)
-        link.key, link.on_message, link.used = ~shard, on_message, True
-        self.links[link.key] = link
-        self.router.connect(link)
         return link
 
     def greet(self, link: Link, report: Report | None) -> None:
@@ -266,15 +251,13 @@ class Client(Peer):
         """Close a link, but not the client, unless that is owed the rest of a frame."""
         if self.speaker is link or link.deferred:
             self.end()
-        del self.links[link.key]
+        del self.links[link.shard]
         link.close(refusal)
         if self.active is link:
             self.active = None
 
     def reroute(self, link: Link) -> None:
         """The shard was split before its link was ready."""
-        if link.report_due:  # An operation waits for it.
-            self.end()
         self.drop(link)
         if not self.links:
             self.link_to(link.shard)

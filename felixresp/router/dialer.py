@@ -35,6 +35,16 @@ class _Opened(NamedTuple):
     greeting: bytes
 
 
+def owner_address(shard: Shard) -> tuple[str, int]:
+    """Its port is 0 if the shard has no process. A process's ID would not do: the map
+    may lag behind a restart."""
+    return (
+        (shard.processes[0].host, shard.processes[0].port)
+        if shard.processes
+        else ("", 0)
+    )
+
+
 class Dialer:
     def __init__(self, router: Router, certificates: Certificates | None) -> None:
         self._router = router
@@ -113,7 +123,7 @@ class Dialer:
 
         def check() -> None:
             nonlocal timer
-            if self._shard(link).processes[:1] == (process,):
+            if owner_address(self._shard(link)) == owner_address(shard):
                 timer = loop.call_later(_RETRY_S, check)
             else:
                 timeout.reschedule(0)
@@ -126,13 +136,12 @@ class Dialer:
             return None
         finally:
             timer.cancel()
-        link.process = process.id
+        link.address = owner_address(shard)
         return opened
 
     def _preamble(self, link: Link, shard: Shard) -> bytes:
         client = link.client
-        client_id = client.id if link.on_message is None else 0
-        kind, last = ROUTER, b"%d:%d-%d" % (client_id, *self._slots(link))
+        kind, last = ROUTER, b"%d:%d-%d" % (client.id, *self._slots(link))
         if not shard.processes[0].supervised:
             kind, last = PortKind.PLAIN.value.encode(), ROUTER
         words = client.address, kind, client.local_address, last

@@ -7,7 +7,7 @@ SUBSCRIBE, the router asks for a report, which follows the last of them.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from felixresp.protocol.router_link import (
@@ -42,9 +42,7 @@ class Link(Peer):
         super().__init__(client.router.poller, _READ_BYTES)
         self.client = client
         self.shard = shard
-        self.key = shard  # Among its client's links.
-        self.on_message: Callable[[bytes], bytes] | None = None  # Set for a feed.
-        self.process = ""  # The ID of the shard's server.
+        self.address = ("", 0)  # Of the shard's server.
         self.connecting: Task[None] | None = None
         self.ready = False
         self.transparent = False  # To a server without --shards: bytes are only copied.
@@ -58,7 +56,6 @@ class Link(Peer):
         self.used = False  # It carried more than a session's setup.
         self.confirm_step = 0  # When the last pop's grace ends; 0 if it is confirmed.
         self.deferred = b""  # Output that waits for the end of another link's frame.
-        self._until_report: Call | None = None
         self._out: list[bytes] = []
         self._frames = Frames()
         self._cut = b""
@@ -82,8 +79,7 @@ class Link(Peer):
     def has_state(self) -> bool:
         """Whether the client has something at this shard that a new link would lack."""
         report = self.report
-        follows = report.tracks or report.monitors or self.on_message is not None
-        return self.subscribes or report.watches or follows
+        return self.subscribes or report.watches or report.tracks or report.monitors
 
     @property
     def in_frame(self) -> bool:
@@ -122,14 +118,6 @@ class Link(Peer):
         self.calls.append(call)
         self.used = True
         self.put(list(request))
-        return call
-
-    def send(self, request: Sequence[bytes]) -> Call:
-        """The replies are not the call's: it is done when they have all come."""
-        call = self._until_report = Call(self.shard)
-        self.used = True
-        self.put(list(request))
-        self.ask_for_report()
         return call
 
     def flush(self) -> None:
@@ -181,9 +169,7 @@ class Link(Peer):
 
     def _is_for_router(self) -> bool:
         kind = self._frames.kind
-        if kind == 0 or self.on_message is not None:
-            return True
-        return kind != PUSH and len(self.calls) > 0
+        return kind == 0 or (kind != PUSH and len(self.calls) > 0)
 
     def _take_collected(self) -> None:
         frame = b"".join(self._collected)
@@ -192,13 +178,7 @@ class Link(Peer):
             self.client.end()
         elif self._frames.kind == 0:
             self.report_due = False
-            if self._until_report is not None:
-                self._until_report.done, self._until_report = True, None
-            if self.on_message is None:
-                self.client.take_report(self, decode_report(frame))
-        elif self.on_message is not None:
-            if message := self.on_message(frame):
-                self.client.pass_on(self, message, False)
+            self.client.take_report(self, decode_report(frame))
         else:
             call = self.calls.popleft()
             call.reply, call.done = frame, True

@@ -7,7 +7,7 @@ goes on after the other clients' turns.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Sequence
 from typing import Protocol
 
 from felixresp.engine.slots import hash_slot
@@ -58,14 +58,6 @@ class Shards:
         return self.map.is_local(self.map.by_id[shard])
 
 
-class Feed(Protocol):
-    """An extra link, which carries only messages."""
-
-    def send(self, request: Sequence[bytes]) -> Call:
-        """The call is done when the shard has run the request, and has no reply."""
-        ...
-
-
 class Caller(Protocol):
     """The client of an operation. ``home`` is the shard of its database."""
 
@@ -73,7 +65,6 @@ class Caller(Protocol):
     db: int
     resp: int
     home: int
-    subscriber_shard: int  # For SUBSCRIBE and PSUBSCRIBE.
     shards: Shards
     notes: dict[str, object]  # Kept for the client's later operations, until RESET.
 
@@ -85,14 +76,6 @@ class Caller(Protocol):
 
     def interrupt(self, call: Call) -> None:
         """Make the shard's newest call answer as at its timeout, if it blocks."""
-        ...
-
-    def forward(self, shard: int, request: Sequence[bytes]) -> Call:
-        """Send a request whose replies, however many, go straight to the client."""
-        ...
-
-    def listen(self, shard: int, on_message: Callable[[bytes], bytes]) -> Feed:
-        """Open a feed. The client gets what ``on_message`` returns for each frame."""
         ...
 
     def close(self) -> None:

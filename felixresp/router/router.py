@@ -13,7 +13,7 @@ from felixresp.commands.ports import port_in, speaks_tls
 from felixresp.config import Settings
 from felixresp.protocol.router_link import LIMITS, Report
 from felixresp.router.client import Client
-from felixresp.router.dialer import Dialer
+from felixresp.router.dialer import Dialer, owner_address
 from felixresp.router.link import Link
 from felixresp.router.operation import Shards
 from felixresp.router.poller import Poller
@@ -163,22 +163,24 @@ class Router:
             setattr(self.settings, name, value)
 
     def follow(self, shard_map: ShardMap) -> None:
-        before = self._owners()
+        for shard in shard_map.shards:
+            before, address = self.shards.map.by_id.get(shard.id), owner_address(shard)
+            if (
+                before is not None
+                and shard.processes
+                and address != owner_address(before)
+            ):
+                self.loop.call_later(_TAKEOVER_S, self._move_on, shard.id, address)
         self.shards, self.slot_ids = Shards(shard_map), shard_map.slot_ids
         self.alone = len(shard_map.shards) == 1
-        if replaced := before - self._owners():
-            self.loop.call_later(_TAKEOVER_S, self._leave, replaced)
 
-    def _owners(self) -> set[str]:
-        shards = self.shards.map.shards
-        return {shard.processes[0].id for shard in shards if shard.processes}
-
-    def _leave(self, replaced: set[str]) -> None:
-        """Close the links to former owners: an unreachable machine does not."""
-        replaced -= self._owners()
-        for client in list(self._clients.values()):
-            for link in list(client.links.values()):
-                if link.process in replaced and not link.closed:
+    def _move_on(self, shard: int, address: tuple[str, int]) -> None:
+        """If this is still the shard's address, close the links to its former owners:
+        an unreachable machine does not."""
+        if address == owner_address(self.shards.map.by_id[shard]):
+            for client in list(self._clients.values()):
+                link = client.links.get(shard)
+                if link is not None and link.ready and link.address != address:
                     client.lose(link)
 
     # --- pops

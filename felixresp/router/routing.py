@@ -185,8 +185,10 @@ class Routing:
         if slot == SEVERAL_SLOTS:
             return self._refuse(CROSS_SLOT)
         shard = self._shard_of(slot)
-        if name in SUBSCRIPTIONS:
-            shard = client.subscriber_shard()
+        if name in SUBSCRIPTIONS:  # SELECT does not move subscriptions.
+            for link in client.links.values():
+                if link.report.subscribes:
+                    shard = link.shard
         return self._send(shard, route, request, route.reported)
 
     def _refusal(self, route: Route, request: list[bytes]) -> bytes:
@@ -238,7 +240,7 @@ class Routing:
             return False
         self._end_transaction()
         for link in list(client.links.values()):
-            if link.key != shard:
+            if link.shard != shard:
                 client.drop(link)
         client.notes.clear()
         return True

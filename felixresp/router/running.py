@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from felixresp.protocol.router_link import WAKE
-from felixresp.router.operation import Call, Feed, Operation
+from felixresp.router.operation import Call, Operation
 
 if TYPE_CHECKING:
     from felixresp.router.client import Client
@@ -22,7 +22,6 @@ class Running:
         self.resp = client.session.resp
         self.shards = client.router.shards
         self.home = self.shards.of_db(self.db)
-        self.subscriber_shard = client.subscriber_shard()
         self.notes = client.notes
         self.may_block = False
         self._skip = client.session.replies_to_skip
@@ -39,13 +38,6 @@ class Running:
     def interrupt(self, call: Call) -> None:
         if not call.done:
             self._client.links[call.shard].order(WAKE)
-
-    def forward(self, shard: int, request: Sequence[bytes]) -> Call:
-        link = self._client.active = self._client.link_to(shard)
-        return link.send(request)
-
-    def listen(self, shard: int, on_message: Callable[[bytes], bytes]) -> Feed:
-        return self._client.open_feed(shard, on_message)
 
     def close(self) -> None:
         self._client.close()
@@ -73,7 +65,7 @@ class Running:
             link.flush()
         if self._operation is not None or client.speaker is not None:
             return False
-        if any(link.calls or link.report_due for link in links):
+        if any(link.calls for link in links):
             return False
         if not self._skip:
             client.write(self._reply)

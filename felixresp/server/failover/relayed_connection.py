@@ -96,7 +96,7 @@ class RelayedConnection(Connection):
 
     def _become_link(self, address: bytes, here: bytes, expected: bytes) -> None:
         """Serve a router's client, if this shard has the slots that the router expects.
-        ``expected`` has the client's ID too, or 0 for a feed."""
+        ``expected`` has the client's ID too."""
         server, shard = self._server, self._server.shard
         client_id, _, slots = expected.partition(b":")
         if shard is None or slots != b"%d-%d" % (shard.first_slot, shard.last_slot):
@@ -108,8 +108,7 @@ class RelayedConnection(Connection):
         self.choose_path()
         self.enforce_protected_mode()
         if not self.closing:
-            if int(client_id):
-                server.renumber(self, int(client_id))
+            server.renumber(self, int(client_id))
             self.router_mark, self.output.to_router = self._mark, True
             # It reveals no data, so it need not wait for a commit.
             self.transport.write(routed.report(server, self))
