@@ -168,8 +168,9 @@ async def _choose_store(
     """Return the store. With a shared store, first act as a standby and proxy clients
     until this server becomes the primary."""
     try:
-        store = choose_store(settings, shard.map.by_id[shard.id] if shard else None)
+        store = choose_store(settings, shard.row if shard else None)
         if isinstance(store, SharedStore):
+            store.may_own = shard.is_mapped if shard else None
             # Each proxied client takes two descriptors.
             clients = raise_file_limit(2 * settings.maxclients) // 2
             relay = Relay(store, settings, clients, certificates)

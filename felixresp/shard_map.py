@@ -46,9 +46,17 @@ class Shard(NamedTuple):
 
 class ShardMap:
     """Never changed, but replaced. ``shards`` are in the order of their slots; ``host``
-    and ``port`` are this node's address, at which shard K listens at ``port`` + K."""
+    and ``port`` are this node's address, at which shard K listens at ``port`` + K.
+    ``clones`` are the shards that a split is making, which have no slots yet."""
 
-    def __init__(self, shards: Sequence[Shard], host: str = "", port: int = 0) -> None:
+    def __init__(
+        self,
+        shards: Sequence[Shard],
+        host: str = "",
+        port: int = 0,
+        clones: Sequence[Shard] = (),
+    ) -> None:
+        self.clones: list[Shard] = list(clones)
         self.shards: list[Shard] = sorted(shards, key=lambda shard: shard.first_slot)
         self.host = host
         self.port = port
@@ -61,18 +69,30 @@ class ShardMap:
     def shard_at(self, slot: int) -> Shard:
         return self.by_id[self.slot_ids[slot]]
 
+    def shard_or_clone(self, id_: int) -> Shard | None:
+        clones = [clone for clone in self.clones if clone.id == id_]
+        return clones[0] if clones else self.by_id.get(id_)
+
     def is_local(self, shard: Shard) -> bool:
         """Whether the shard's requests go to a process of this node."""
         here = self.host, self.port + shard.id
         return any((first.host, first.port) == here for first in shard.processes[:1])
 
 
+def parent_of(shard: int) -> int:
+    """Shard K of N gives its upper half to shard K + N."""
+    return shard - (1 << (shard.bit_length() - 1))
+
+
 def even_shards(count: int) -> list[Shard]:
-    """The map of a new store. It equals one that has grown to ``count``: shard K of N
-    gives its upper half to shard K + N."""
-    size, bits = SLOT_COUNT // count, count.bit_length() - 1
-    firsts = [int(f"{id_:0{bits}b}"[::-1], 2) * size for id_ in range(count)]
-    return [Shard(id_, first, first + size - 1) for id_, first in enumerate(firsts)]
+    """By ID, the map of a store that has grown to ``count``, and so of a new one."""
+    shards = [Shard(0, 0, SLOT_COUNT - 1)]
+    for id_ in range(1, count):
+        parent = shards[parent_of(id_)]
+        middle = (parent.first_slot + parent.last_slot) // 2
+        shards[parent.id] = Shard(parent.id, parent.first_slot, middle)
+        shards.append(Shard(id_, middle + 1, parent.last_slot))
+    return shards
 
 
 class OwnShard:
@@ -86,6 +106,7 @@ class OwnShard:
         self.id = id_
         self.secret = secret
         self.map = shard_map
+        self.row = shard_map.shard_or_clone(id_) or Shard(id_, 0, -1)  # At the start.
         self.on_map: list[Callable[[], None]] = []  # Called when ``map`` was replaced.
         self.first_slot = 0
         self.last_slot = -1
@@ -96,6 +117,11 @@ class OwnShard:
     def take_slots(self, first_slot: int, last_slot: int) -> None:
         self.first_slot, self.last_slot = first_slot, last_slot
         self.alone = last_slot - first_slot + 1 == SLOT_COUNT
+
+    def is_mapped(self) -> bool:
+        """False while this is a clone that waits for the end of its split."""
+        row = self.map.by_id.get(self.id)
+        return row is not None and row.place == self.row.place
 
     def has(self, slot: int) -> bool:
         return self.first_slot <= slot <= self.last_slot

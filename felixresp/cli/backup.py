@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import argparse
+import fcntl
 import os
 import signal
 import stat
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -16,12 +18,21 @@ from felixresp.cli.failures import Parser, fail
 from felixresp.cli.gradual_delete import freed_in_steps
 from felixresp.cli.output.progress import Report
 from felixresp.cli.server_argument import add_server_argument
+from felixresp.client.connection import Client, checked
 from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock
-from felixresp.server.config_files.atomic_write import replacing
+from felixresp.server.config_files.atomic_write import replace_file, replacing
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile
+from felixresp.storage.checkpoint.backup_folder import (
+    INDEX,
+    backup_files,
+    encode_index,
+    new_files,
+    read_index,
+)
+from felixresp.storage.local.disk import Disk
 
 _DESCRIPTION = (
     "Write a point-in-time snapshot of a running felixresp server to a file, and verify"
@@ -45,7 +56,7 @@ def parser() -> argparse.ArgumentParser:
     result.add_argument(
         "file",
         help="where to write the backup: a file (replaced if it exists), a pipe, or -"
-        " for standard output",
+        " for standard output; with several shards, a folder",
     )
     return result
 
@@ -76,6 +87,8 @@ def _back_up(server: Endpoint, name: str) -> tuple[int, bool]:
     if not server.is_felixresp:
         msg = f"{server.name} is not a felixresp server: use its own backup tools"
         raise FatalError(msg)
+    if ports := _shard_ports(server):
+        return _replace_folder(server, ports, name), False
     stream = _open_stream(name)
     if stream is None:
         size = _replace(server, Path(name))
@@ -83,6 +96,66 @@ def _back_up(server: Endpoint, name: str) -> tuple[int, bool]:
         with stream:
             size = _send(server, stream)
     return size, stream is not None
+
+
+def _shard_ports(server: Client) -> list[int]:
+    (reply,) = server.ask_all([("BACKUP", "SHARDS")])
+    if isinstance(reply, ReplyError) and str(reply).endswith("syntax error"):
+        return []  # An earlier release.
+    return list(checked([reply])[0])
+
+
+def _replace_folder(server: Client, ports: list[int], name: str) -> int:
+    folder = Path(name)
+    if name == "-" or (folder.exists() and not folder.is_dir()):
+        msg = f"{server.name} has {len(ports)} shards, each with a file: name a folder"
+        raise FatalError(msg)
+    folder.mkdir(exist_ok=True)
+    with _locked(folder):
+        files, kept = new_files(folder, len(ports)), []
+        with suppress(StoreError):
+            kept = read_index(folder)
+        try:
+            size = sum(map(partial(_back_up_shard, server, ports), ports, files))
+            kept = [*kept, *files]  # The index may name either, if replacing it fails.
+            replace_file(folder / INDEX, encode_index(files), 0o666)
+            Disk().sync_directory(folder.absolute().parent)
+            kept = files
+        finally:
+            for path in set(backup_files(folder)).difference(kept):
+                with freed_in_steps(path):
+                    path.unlink()
+    return size
+
+
+@contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            msg = f"another backup is being written to {folder}"
+            raise FatalError(msg) from None
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _back_up_shard(server: Client, ports: list[int], port: int, file: Path) -> int:
+    try:
+        shard = server.at_port(port)
+    except FatalError as error:
+        msg = (
+            f"{error}; each shard is backed up at its own port, which has TLS if the"
+            " node has a tls-port"
+        )
+        raise FatalError(msg) from None
+    with closing(shard):
+        if _shard_ports(shard) != ports:
+            msg = f"{shard.name} is not a shard of {server.name}, or the shards changed"
+            raise FatalError(msg)
+        return _replace(shard, file)
 
 
 def _open_stream(name: str) -> BinaryIO | None:
@@ -101,7 +174,7 @@ def _open_stream(name: str) -> BinaryIO | None:
     return None if is_file else Path(name).open("wb")
 
 
-def _send(server: Endpoint, stream: BinaryIO) -> int:
+def _send(server: Client, stream: BinaryIO) -> int:
     if stream.isatty():
         msg = "a backup is not written to a terminal: name a file, or use a pipe"
         raise FatalError(msg)
@@ -114,7 +187,7 @@ def _send(server: Endpoint, stream: BinaryIO) -> int:
     return size
 
 
-def _replace(server: Endpoint, path: Path) -> int:
+def _replace(server: Client, path: Path) -> int:
     # Start first, so that a concurrent run is refused before it touches our file.
     server.ask("BACKUP", "START")
     stale = Path(os.path.realpath(path) + _UNFINISHED)
@@ -137,7 +210,7 @@ def _replace(server: Endpoint, path: Path) -> int:
         return file.tell()
 
 
-def _chunks(server: Endpoint) -> Iterator[bytes]:
+def _chunks(server: Client) -> Iterator[bytes]:
     clock, report = SystemClock(), Report()
     while (chunk := server.ask("BACKUP", "READ")) != b"":
         if chunk is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import closing
 
 from felixresp.cli.failures import Parser
@@ -14,11 +14,13 @@ from felixresp.cli.offline_store import (
     fill,
     has_data,
     open_store,
+    open_target,
     require_empty,
     run_with_stores,
 )
+from felixresp.cli.shards import transfer
 from felixresp.commands.error_texts import escaped
-from felixresp.storage.base import StoreError
+from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.shared import SharedStore
 
 _DESCRIPTION = (
@@ -36,13 +38,16 @@ def parser() -> ArgumentParser:
 
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
-    return run_with_stores(lambda: _move(args.source, args.target, args.store_allow))
+    return run_with_stores(_move(args.source, args.target, args.store_allow))
 
 
-def _move(source: str, target: str, store_allow: str) -> str:
-    old, old_keys = open_store(source, store_allow, must_exist=True)
+async def _move(source: str, target: str, store_allow: str) -> str:
+    try:
+        old, old_keys = open_store(source, store_allow, must_exist=True)
+    except Sharded:
+        return _summary(*await transfer.move(source, target, store_allow))
     with closing(old):
-        new, new_keys = open_store(target, store_allow)
+        new, new_keys = open_target(target, store_allow)
         with closing(new):
             if not has_data(old_keys):
                 msg = f"{old.place} has no data"
@@ -51,12 +56,14 @@ def _move(source: str, target: str, store_allow: str) -> str:
             checkpoint(old)
             with old.image.reader() as records:
                 fill(new, new_keys, records, old_keys.ledger.next_number)
-            not_moved = (
-                sorted(old.load_settings()) if isinstance(old, SharedStore) else []
-            )
+            not_moved = old.load_settings() if isinstance(old, SharedStore) else {}
     count = sum(len(database) for database in old_keys.databases)
-    summary = f"moved {count} keys from {old.place} to {new.place}"
+    return _summary(count, old.place, new.place, not_moved)
+
+
+def _summary(count: int, old: str, new: str, not_moved: Collection[bytes]) -> str:
+    summary = f"moved {count} keys from {old} to {new}"
     if not_moved:
-        names = ", ".join(escaped(name).decode() for name in not_moved)
+        names = ", ".join(escaped(name).decode() for name in sorted(not_moved))
         summary += f"; what was set at run time is not moved: {names}"
     return summary

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from argparse import ArgumentParser
-from collections.abc import Callable
+from collections.abc import Coroutine
 from pathlib import Path
 
 from felixresp.cli.failures import fail
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.storage.base import StoreError, TakenOver
+from felixresp.shard_map import Shard
+from felixresp.storage.base import Sharded, StoreError, TakenOver
 from felixresp.storage.checkpoint.image import Reader, WriteFailed
 from felixresp.storage.stores import CheckpointedStore, choose_store, is_url
 
@@ -19,6 +20,10 @@ STORE_FORMS = "a data directory, or postgresql://USER@HOST/DATABASE"
 
 def add_target_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("target", help=f"the empty store to fill: {STORE_FORMS}")
+    add_store_allow(parser)
+
+
+def add_store_allow(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--store-allow",
         default="",
@@ -28,28 +33,45 @@ def add_target_arguments(parser: ArgumentParser) -> None:
     )
 
 
-def run_with_stores(job: Callable[[], str]) -> int:
+def run_with_stores(job: Coroutine[None, None, str]) -> int:
     """Run ``job``, print its summary or its StoreError, and return the exit status."""
-
-    async def in_event_loop() -> str:  # The stores need a running loop.
-        return job()
-
     try:
-        print(asyncio.run(in_event_loop()))
+        print(asyncio.run(job))  # The stores need a running loop.
     except StoreError as error:
         return fail(error)
     return 0
 
 
-def open_store(
-    location: str, store_allow: str, *, must_exist: bool = False
-) -> tuple[CheckpointedStore, Keyspace]:
+def settings_for(location: str, store_allow: str) -> Settings:
     setting = "store" if is_url(location) else "dir"
-    if must_exist and setting == "dir" and not Path(location).is_dir():
+    return Settings(**{setting: location, "store_allow": store_allow})
+
+
+def open_target(location: str, store_allow: str) -> tuple[CheckpointedStore, Keyspace]:
+    """Open a store for the data of a single shard."""
+    try:
+        return open_store(location, store_allow)
+    except Sharded:
+        msg = (
+            "the target has several shards, and the data has one: name a new store,"
+            " and split it afterwards with felixresp shards grow"
+        )
+        raise StoreError(msg) from None
+
+
+def open_store(
+    location: str,
+    store_allow: str,
+    shard: Shard | None = None,
+    *,
+    must_exist: bool = False,
+) -> tuple[CheckpointedStore, Keyspace]:
+    """Without a ``shard``, raises Sharded where there are several."""
+    if must_exist and not is_url(location) and not Path(location).is_dir():
         msg = f"there is no directory {location}"
         raise StoreError(msg)
-    settings = Settings(**{setting: location, "store_allow": store_allow})
-    store, keyspace = choose_store(settings), Keyspace(settings)
+    settings = settings_for(location, store_allow)
+    store, keyspace = choose_store(settings, shard), Keyspace(settings)
     try:
         store.open(keyspace)
     except TakenOver as running:

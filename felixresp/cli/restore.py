@@ -11,9 +11,10 @@ from felixresp.cli.failures import Parser
 from felixresp.cli.offline_store import (
     add_target_arguments,
     fill,
-    open_store,
+    open_target,
     run_with_stores,
 )
+from felixresp.cli.shards import transfer
 from felixresp.storage.checkpoint.backup_file import BackupFile
 
 _DESCRIPTION = (
@@ -23,19 +24,23 @@ _DESCRIPTION = (
 
 def parser() -> ArgumentParser:
     result = Parser(prog="felixresp restore", description=_DESCRIPTION)
-    result.add_argument("backup", type=Path, help="a file written by felixresp backup")
+    result.add_argument(
+        "backup", type=Path, help="a file or folder written by felixresp backup"
+    )
     add_target_arguments(result)
     return result
 
 
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
-    return run_with_stores(lambda: _restore(args.backup, args.target, args.store_allow))
+    return run_with_stores(_restore(args.backup, args.target, args.store_allow))
 
 
-def _restore(path: Path, target: str, store_allow: str) -> str:
+async def _restore(path: Path, target: str, store_allow: str) -> str:
+    if path.is_dir():
+        return f"restored {path} to {await transfer.restore(path, target, store_allow)}"
     backup = BackupFile(path)
-    store, keys = open_store(target, store_allow)
+    store, keys = open_target(target, store_allow)
     with closing(store):
         fill(store, keys, backup.reader(), backup.next_number)
     return f"restored {path} to {store.place}"

@@ -12,6 +12,8 @@ import socket
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from copy import copy
+from dataclasses import replace
 from getpass import getpass
 from typing import Any
 
@@ -72,6 +74,17 @@ class Client:
     def receive(self, count: int) -> list[Any]:
         with self._translating_errors():
             return [self._read() for _ in range(count)]
+
+    def at_port(self, port: int) -> Client:
+        """Connect to another port of this server's host, as the same user."""
+        other = copy(self)
+        scheme = "redis" if self.url.scheme == "unix" else self.url.scheme
+        host = "localhost" if self.url.scheme == "unix" else self.url.host
+        other.name = f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
+        other.url = replace(self.url, scheme=scheme, host=host, port=port, database=0)
+        other._connection = None
+        other.ask_all([])
+        return other
 
     def close(self) -> None:
         if self._connection is not None:

@@ -396,7 +396,8 @@ def save_failed(reason: str) -> bytes:
 BACKUP_RUNNING = b"ERR Another client makes a backup: wait until it is done"
 BACKUP_NOT_BEGUN = b"ERR There is no backup to read: begin with BACKUP START"
 BACKUP_ELSEWHERE = (
-    b"ERR The data is in PostgreSQL: back it up there, with pg_dump --schema=felixresp"
+    b"ERR The data is in PostgreSQL: back it up there, with"
+    b" pg_dump --schema='felixresp*'"
 )
 
 

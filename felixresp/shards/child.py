@@ -35,16 +35,17 @@ def encode_launch(settings: Settings, secret: str, listeners: Sequence[int]) -> 
 
 
 def encode_map(shard_map: ShardMap) -> bytes:
-    return json.dumps([shard_map.shards, shard_map.host, shard_map.port]).encode()
+    fields = shard_map.shards, shard_map.host, shard_map.port, shard_map.clones
+    return json.dumps(fields).encode()
 
 
 def decode_map(message: bytes) -> ShardMap:
-    rows, host, port = json.loads(message)
+    rows, host, port, clones = json.loads(message)
     shards = [
         Shard(id_, first, last, place, tuple(Process(*each) for each in processes))
         for id_, first, last, place, processes in rows
     ]
-    return ShardMap(shards, host, port)
+    return ShardMap(shards, host, port, [Shard(*row[:4]) for row in clones])
 
 
 class Child:
@@ -76,11 +77,12 @@ class Child:
         self.tell(ASK_FOR_MAP)
         self.wait_for(lambda shard_map: bool(shard_map.shards))
 
-    def wait_for(self, condition: Callable[[ShardMap], bool]) -> None:
-        """Block until the map meets the condition."""
-        while not condition(self.map):
+    def wait_for(self, condition: Callable[[ShardMap], bool]) -> ShardMap:
+        """Block until a map meets the condition, and return that one."""
+        while not condition(shard_map := self.map):
             self._changed.wait()
             self._changed.clear()
+        return shard_map
 
     def follow(self, callback: Callable[[ShardMap], object]) -> None:
         """Call back with the map now, and on the running loop with each new one."""

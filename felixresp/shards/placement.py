@@ -27,7 +27,7 @@ def nodes_for(shard: int, machines: Mapping[Machine, bool]) -> list[Machine]:
 
 def wanted_here(survey: Survey, here: Machine) -> set[int]:
     """The shards that this node is to run, including those that a split is making."""
-    ids = [shard.id for shard in survey.shards] + list(survey.splits.values())
+    ids = [shard.id for shard in (*survey.shards, *survey.clones)]
     return {id_ for id_ in ids if here in nodes_for(id_, survey.machines)}
 
 
@@ -76,7 +76,7 @@ def map_of(survey: Survey, here: Machine) -> ShardMap:
     shards = [
         shard._replace(processes=_listed(survey, shard)) for shard in survey.shards
     ]
-    return ShardMap(shards, *here)
+    return ShardMap(shards, *here, survey.clones)
 
 
 def _listed(survey: Survey, shard: Shard) -> tuple[Process, ...]:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
+from functools import partial
 from hashlib import sha256
 from typing import Final
 
 from felixresp import app
 from felixresp.clock import seconds
 from felixresp.config import SETTINGS
-from felixresp.log import log_line, stop_was_requested
+from felixresp.log import log_line, restart_process, stop_was_requested
 from felixresp.server.net.event_loop import Loop
 from felixresp.server.server import Server
 from felixresp.shard_map import OwnShard
@@ -24,12 +25,11 @@ _REPORT_S: Final = 2.0
 def main(id_: int) -> int:
     child = Child(f"shard {id_}")
     child.settings.redirect_port += id_
-    child.wait_for(
-        lambda shard_map: id_ in shard_map.by_id
-    )  # A split may be making it.
+    first_map = child.wait_for(lambda found: found.shard_or_clone(id_) is not None)
+    shard = OwnShard(id_, child.secret, first_map)
     try:
         with asyncio.Runner(loop_factory=Loop) as runner:
-            runner.run(_serve(child, id_))
+            runner.run(_serve(child, shard))
     except app.StartError as error:
         log_line(str(error), "error")
         return 1
@@ -38,8 +38,8 @@ def main(id_: int) -> int:
     return 0
 
 
-async def _serve(child: Child, id_: int) -> None:
-    shard = OwnShard(id_, child.secret, child.map)
+async def _serve(child: Child, shard: OwnShard) -> None:
+    shard.on_map.append(partial(_check_place, shard))
     child.follow(shard.follow)
     await app.serve(
         child.settings,
@@ -47,6 +47,12 @@ async def _serve(child: Child, id_: int) -> None:
         shard,
         lambda server: _Reporter(child, server, shard).report(),
     )
+
+
+def _check_place(shard: OwnShard) -> None:
+    row = shard.map.shard_or_clone(shard.id)
+    if row is not None and row.place != shard.row.place:
+        restart_process("the split has begun again in another PostgreSQL")
 
 
 class _Reporter:

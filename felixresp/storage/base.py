@@ -36,6 +36,16 @@ class Sharded(StoreError):
         )
 
 
+class Unfinished(StoreError):
+    """Only some shards of the store were filled."""
+
+    def __init__(self, place: str, remedy: str) -> None:
+        super().__init__(
+            f"a restore or move into {place} has not finished; if it no longer runs,"
+            f" {remedy} and run it again"
+        )
+
+
 class Corrupt(StoreError):
     """Stored data is damaged, other than by a torn write; names file and offset."""
 

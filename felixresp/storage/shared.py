@@ -45,6 +45,7 @@ class Slots(NamedTuple):
 
 class SharedStore(ABC):
     slots: Slots | None = None  # Of a shard, as read when the store was last opened.
+    may_own: Callable[[], bool] | None = None  # While False, it stays a standby.
     node: str  # This server's ID: 40 hex digits.
 
     @property

@@ -37,8 +37,8 @@ class Survey(NamedTuple):
     shards: Sequence[Shard]  # Without their processes.
     running: Mapping[int, Sequence[Running]]  # By shard.
     machines: Mapping[Machine, bool]  # Whether each is alive.
-    splits: Mapping[int, int]  # The new shard, by the one that is being split.
-    cloned: Sequence[int]  # Their owners end the split when they stop.
+    clones: Sequence[Shard]  # Those that a split is making; they have no slots yet.
+    cloned: Sequence[int]  # Their owners are to stop, so that the split can end.
 
 
 class StoredMap(Protocol):
@@ -50,6 +50,11 @@ class StoredMap(Protocol):
     async def create(self, count: int) -> None:
         """Give an empty store ``count`` shards, and one with data a single shard. An
         existing map stays."""
+        ...
+
+    async def mark_unfinished(self, *, unfinished: bool) -> None:
+        """While a tool fills the shards, and for good if it fails, ``create`` raises
+        Unfinished."""
         ...
 
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:

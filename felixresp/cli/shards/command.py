@@ -6,7 +6,7 @@ from argparse import ArgumentParser
 from collections.abc import Sequence
 
 from felixresp.cli.failures import Parser, fail
-from felixresp.cli.shards import listing
+from felixresp.cli.shards import grow, listing
 from felixresp.storage.base import StoreError
 
 
@@ -17,6 +17,7 @@ def parser() -> ArgumentParser:
     )
     commands = command.add_subparsers(required=True, metavar="COMMAND")
     listing.add_parser(commands)
+    grow.add_parser(commands)
     return command
 
 

@@ -200,6 +200,13 @@ def backup(ctx: Context, args: Args) -> Answer:
     arg = args.token()
     if arg == b"READ":
         return ctx.server.backups.read(ctx.client.id, ctx.now_ms)
+    if arg == b"SHARDS":
+        own = ctx.client.shard
+        if own is None or own.alone or ctx.settings.store:
+            return []
+        return [
+            ctx.settings.redirect_port - own.id + id_ for id_ in sorted(own.map.by_id)
+        ]
     if arg != b"START":
         raise CommandError(SYNTAX)
     ctx.server.backups.begin(ctx.client.id, ctx.now_ms)
@@ -311,7 +318,7 @@ def failover(_ctx: Context, args: Args) -> Reply:
 
 
 ROWS: tuple[Row, ...] = (
-    Row("BACKUP <START | READ>",
+    Row("BACKUP <START | READ | SHARDS>",
         backup, 2, "admin noscript no_async_loading", None,
         "server", "0.1.0",
         "O(N) where N is the number of changed keys, and O(1) for each piece",

@@ -44,9 +44,12 @@ def _kill_clients(client: Caller, request: list[bytes]) -> Operation:
     return replies.highest([call.reply for call in calls])
 
 
-def _backup(_client: Caller, _request: list[bytes]) -> Operation:
-    yield from ()
-    return replies.error(_NO_BACKUP)
+def _backup(client: Caller, request: list[bytes]) -> Operation:
+    if request[1].upper() != b"SHARDS":
+        return replies.error(_NO_BACKUP)
+    call = client.ask(client.home, request)
+    yield [call]
+    return call.reply
 
 
 def _each(plan: Plan, names: bytes) -> dict[bytes, Plan]:

@@ -17,7 +17,7 @@ from typing import Final
 
 from felixresp.engine.slots import SLOT_COUNT
 from felixresp.shard_map import Process, Shard, even_shards
-from felixresp.storage.base import Corrupt, StoreError
+from felixresp.storage.base import Corrupt, StoreError, Unfinished
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
 from felixresp.storage.local.lmdb_file import database_path
@@ -25,12 +25,17 @@ from felixresp.storage.survey import Machine, Report, Running, Survey
 
 MAP_FILE: Final = "shards.json"
 _REPORTS_FILE: Final = "shard-reports.json"
+_UNFINISHED: Final = "shards-unfinished"
 _FORMAT: Final = 1
 _BARRIER: Final = b"This directory has several shards: start felixresp with --shards.\n"
 
 
 def shard_directory(directory: Path, shard: int) -> Path:
-    return directory / f"shard-{shard}" if has_map(directory) else directory
+    return shard_folder(directory, shard) if has_map(directory) else directory
+
+
+def shard_folder(directory: Path, shard: int) -> Path:
+    return directory / f"shard-{shard}"
 
 
 def has_map(directory: Path) -> bool:
@@ -59,12 +64,20 @@ def read_shards(directory: Path) -> list[Shard]:
 
 
 def write_shards(directory: Path, shards: Sequence[Shard]) -> None:
-    """Replace the map durably. The directory must have no data of its own. Raises
-    OSError."""
+    """Give a map to a directory that has no data of its own. Raises OSError."""
+    write_barrier(directory)
+    write_map(directory, shards)
+
+
+def write_map(directory: Path, shards: Sequence[Shard]) -> None:
+    """Replace the map durably. Raises OSError."""
     rows = [(shard.id, shard.first_slot, shard.last_slot) for shard in shards]
     text = json.dumps({"format": _FORMAT, "shards": rows})
-    _replace(database_path(directory).parent, _BARRIER)
     _replace(directory / MAP_FILE, text.encode() + b"\n")
+
+
+def write_barrier(directory: Path) -> None:
+    _replace(database_path(directory).parent, _BARRIER)
 
 
 def _replace(path: Path, data: bytes) -> None:
@@ -91,6 +104,8 @@ class ShardFile:
     async def create(self, count: int) -> None:
         directory = self._directory
         self._lock = Lock(directory, Disk())
+        if (directory / _UNFINISHED).exists():
+            raise Unfinished(self.place, "empty the directory")
         if not has_map(directory):
             if any(directory.glob("shard-*/*")) and not self._has_own_data():
                 msg = f"{directory / MAP_FILE} is missing; put the file back"
@@ -110,6 +125,13 @@ class ShardFile:
                 msg = f"{folder} is missing; put it back or restore a backup"
                 raise Corrupt(msg)
 
+    async def mark_unfinished(self, *, unfinished: bool) -> None:
+        if unfinished:
+            (self._directory / _UNFINISHED).touch()
+        else:
+            (self._directory / _UNFINISHED).unlink()
+        Disk().sync_directory(self._directory)
+
     def _has_own_data(self) -> bool:
         directory = self._directory
         return database_path(directory).parent.is_dir() or bool(
@@ -124,14 +146,14 @@ class ShardFile:
         shards = self._shards = self._shards or read_shards(self._directory)
         if self._here is None:
             owners = {shard.id: self._owners(shard.id) for shard in shards}
-            return Survey(shards, owners, {}, {}, ())
+            return Survey(shards, owners, {}, (), ())
         running = {
             id_: [
                 Running(Process(f"{id_:040}", "", self._here.port + id_), True, False)
             ]
             for id_, *_ in shards
         }
-        return Survey(shards, running, {self._here: True}, {}, ())
+        return Survey(shards, running, {self._here: True}, (), ())
 
     def _owners(self, shard: int) -> list[Running]:
         """For a tool: the process that has locked the shard, by its ID."""

@@ -22,6 +22,7 @@ from felixresp.clock import boot_seconds
 from felixresp.storage.postgresql.connecting import MISCONFIGURED
 from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.schema import begin_upgrade, is_outdated, read_secret
+from felixresp.storage.postgresql.split_locks import HAND_OVER, SPLITTER, is_free
 from felixresp.storage.shared import Owner, Peer
 
 _LOG = logging.getLogger(__name__)
@@ -71,9 +72,11 @@ old as (
 update partition p set node = $1, epoch = epoch + 1, stopped_cleanly = false
 from old where id = 0 returning epoch, seq, old.stopped_cleanly, p.ctid
 """
-_GIVE_BACK: Final = """
-with given as
-    (update partition set node = null, stopped_cleanly = $2 where node = $1)
+_GIVE_BACK: Final = f"""
+with given as (
+    update partition set stopped_cleanly = $2,
+        node = case when not {is_free(HAND_OVER)} then '{SPLITTER}' end
+    where node = $1)
 delete from node where id = $1
 """
 _LEAVE: Final = "delete from node where id = $1"
@@ -144,6 +147,7 @@ class Ownership:
         on_doubt: Callable[[], object],
     ) -> None:
         self.secret = ""
+        self.may_own: Callable[[], bool] = lambda: True
         self.lease_until_s = 0.0
         self.peers: Sequence[Peer] = ()
         self._links = links
@@ -246,11 +250,14 @@ class Ownership:
             others = [n for n in self._live_others(nodes) if n.id != owner_id]
             if not progress.ready and any(other.ready for other in others):
                 patience_s += _YIELD_S
-            if has_lease and (owner_id == self._node or silent_s >= patience_s):
+            is_due = owner_id == self._node or silent_s >= patience_s
+            if has_lease and is_due and self.may_own():
                 await self._links.terminate_orphans(link, _LEASE_S)
                 beat = None if owner_id == self._node else seen[1]
                 if owned := await take(link, self._node, owner_id, beat):
                     self.peers = [peer for peer in self.peers if peer.id != owner_id]
+                    if link.address.shard is None:  # A split may have ended just now.
+                        await read_secret(link)
                     return owned
                 owner_id = None
             else:

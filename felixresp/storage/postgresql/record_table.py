@@ -33,6 +33,7 @@ from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.record_reads import GET, STATE, Records, end_of
 from felixresp.storage.postgresql.reserve import Reserve
+from felixresp.storage.postgresql.split_locks import KEEP_FRAMES, is_free
 
 LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"
 _SWEPT_PREFIXES: Final = 100  # Per statement: thousands of keys may have been dropped.
@@ -71,10 +72,11 @@ for key share
 """
 _IDLE_TIMEOUT: Final = "set local idle_in_transaction_session_timeout = '{}s'"
 # Standbys may keep the frames from $2 on. A short outage does not cost them that.
-_CUT: Final = """
+_CUT: Final = f"""
 delete from frame where partition = 0 and seq < least($1, greatest($2, (
     select coalesce(min(keep_from), $1) from node
     where id <> $3 and seen > now() - interval '30 s')))
+    and (select {is_free(KEEP_FRAMES)})
 """
 _EXTENTS: Final = """
 select key, value, (

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from felixresp.shard_map import Process, Shard, even_shards
-from felixresp.storage.base import StoreError
+from felixresp.storage.base import StoreError, Unfinished
 from felixresp.storage.postgresql.connecting import (
     MISCONFIGURED,
     TROUBLE,
@@ -24,6 +24,7 @@ from felixresp.storage.postgresql.schema import (
     read_secret,
     tables_sql,
 )
+from felixresp.storage.postgresql.split_locks import SPLITTING, is_free
 from felixresp.storage.shared import Slots
 from felixresp.storage.survey import Machine, Report, Running, Survey
 
@@ -34,6 +35,9 @@ _START_S: Final = 15.0
 _OTHER_PLACE_S: Final = 0.1  # A survey waits this long for another PostgreSQL.
 
 _HAS_MAP: Final = "select where to_regclass('felixresp.shard') is not null"
+_IS_UNFINISHED: Final = "select where to_regclass('unfinished') is not null"
+# A report may say that a shard has no foreign keys, and new data may have some.
+_BEGIN_FILL: Final = "create table unfinished (); delete from report"
 # Keeps other supervisors out, and a server without one from joining.
 _LOCK: Final = "begin; lock table node in share row exclusive mode"
 _IS_EMPTY: Final = f"""
@@ -46,7 +50,7 @@ where id = 0 and seq = 0 and node is null and format = {FORMAT}
 _TABLES: Final = """
 create table shard (
     id int primary key, first_slot int not null, last_slot int not null, place text,
-    epoch bigint not null default 0, split_to int, cloned bool);
+    epoch bigint not null default 0, split_to int, split_place text, cloned bool);
 create table machine (
     host text, port int, seen timestamptz not null, primary key (host, port));
 create table report (
@@ -56,8 +60,7 @@ create table report (
 _ADD: Final = "insert into shard (id, first_slot, last_slot) values ($1, $2, $3)"
 _NEEDS: Final = """
 select count(*) filter (where place is null),
-    (select count(*) from machine where seen > now() - interval '2 s'),
-    current_setting('max_connections')::int
+    (select count(*) from machine where seen > now() - interval '2 s')
 from shard
 """
 # A node that stops counts as dead at once, and keeps its seat for a minute.
@@ -72,8 +75,13 @@ _MACHINES: Final = """
 select host, port, seen > now() - interval '2 s' from machine
 where seen > now() - interval '1 min'
 """
-_SHARDS: Final = """
-select id, first_slot, last_slot, coalesce(place, ''), split_to, cloned from shard
+# A split counts only while its ``grow`` is alive.
+_SHARDS: Final = f"""
+select id, first_slot, last_slot, coalesce(place, ''),
+    case when split_to is null then null when not {is_free(SPLITTING)}
+        then split_to end,
+    coalesce(split_place, ''), cloned
+from shard
 """
 # An owner's row in ``node`` goes when it does. So ``partition`` is read rarely: under a
 # long transaction its row has a version per commit.
@@ -124,6 +132,19 @@ async def make_shard_tables(link: Link, shard: int, secret: str) -> None:
     )
 
 
+async def check_connections(link: Link, shards: int, nodes: int) -> None:
+    """Raises StoreError if PostgreSQL allows too few for that many."""
+    ((limit,),) = await link.fetch("select current_setting('max_connections')::int")
+    needed = _SHARD_CONNECTIONS * shards + nodes
+    if limit < needed:
+        msg = (
+            f"{link.address.shown} has max_connections = {limit}, and {shards} shards"
+            f" need {needed}: {_SHARD_CONNECTIONS} each, and one for each node; raise"
+            " max_connections"
+        )
+        raise StoreError(msg)
+
+
 class ShardTable:
     """Implements storage.survey.StoredMap."""
 
@@ -144,6 +165,8 @@ class ShardTable:
         await self._address.check(link)
         await make_tables(link)
         self.secret = await read_secret(link)
+        if await link.fetch(_IS_UNFINISHED):
+            raise Unfinished(self.place, "drop the schemas felixresp and felixresp_*")
         if await link.fetch(_HAS_MAP):
             await self._check_connections(link)
             return
@@ -160,15 +183,12 @@ class ShardTable:
         await link.execute("commit")
 
     async def _check_connections(self, link: Link) -> None:
-        ((shards, others, limit),) = await link.fetch(_NEEDS)
-        needed = _SHARD_CONNECTIONS * shards + others + 1
-        if limit < needed:
-            msg = (
-                f"{self.place} has max_connections = {limit}, and {shards} shards need"
-                f" {needed}: {_SHARD_CONNECTIONS} each, and one for each node; raise"
-                " max_connections"
-            )
-            raise StoreError(msg)
+        ((shards, others),) = await link.fetch(_NEEDS)
+        await check_connections(link, shards, others + 1)
+
+    async def mark_unfinished(self, *, unfinished: bool) -> None:
+        with self._errors(), self._links.temporary(_CREATE_S) as link:
+            await link.execute(_BEGIN_FILL if unfinished else "drop table unfinished")
 
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:
         with self._errors():
@@ -195,8 +215,8 @@ class ShardTable:
             shards,
             running,
             {Machine(host, port): alive for host, port, alive in machines},
-            {row[0]: row[4] for row in rows if row[4] is not None},
-            [row[0] for row in rows if row[5]],
+            [Shard(row[4], 0, -1, row[5]) for row in rows if row[4]],
+            [row[0] for row in rows if row[4] and row[6]],
         )
 
     async def _read_running(self, shards: Sequence[Shard]) -> dict[int, list[Running]]:

@@ -210,6 +210,7 @@ class PostgresStore(SharedStore):
         await self._check()
         settings = self._settings
         ports = self._port, settings.redirect_port, settings.sentinel_port
+        self._ownership.may_own = self.may_own or self._ownership.may_own
         self._ownership.announce(settings.announce_ip, *ports)
         return await self._ownership.wait(follow, expect)
 

@@ -1,0 +1,140 @@
+"""Grow a data directory whose node is stopped.
+
+Each new shard gets a folder with the records of its keys. Replacing the map is the
+split: until then the new folders count for nothing, and the next run replaces them. An
+old shard drops the keys that it gave away when it opens.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Collection, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Final
+
+from felixresp.config import Settings
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.shard_map import Shard, ShardMap, even_shards, key_slot
+from felixresp.shards.grow.refusals import check_growth
+from felixresp.storage.base import StoreError
+from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed
+from felixresp.storage.formats.records import stream_key
+from felixresp.storage.local.disk import Disk, Lock
+from felixresp.storage.local.lmdb_file import database_path
+from felixresp.storage.local.shard_file import (
+    ShardFile,
+    has_map,
+    read_shards,
+    shard_directory,
+    shard_folder,
+    write_barrier,
+    write_map,
+)
+from felixresp.storage.local.store import JournalStore
+
+_UNFINISHED: Final = "unfinished"  # A file that marks a folder as not in the map yet.
+_JOURNAL: Final = ("journal-[0-9]*[0-9]", "filling-[0-9]*[0-9]", "reached")
+# These belong to no value. A half drops the popped jobs of the other when it opens.
+_SHARED_PARTS: Final = ("scripts", "transit")
+
+
+async def grow(
+    directory: Path, count: int, say: Callable[[str], None], *, force: bool
+) -> None:
+    """Raises StoreError, OSError."""
+    if not (has_map(directory) or database_path(directory).exists()):
+        msg = f"{directory} has no data; start a server there with --shards {count}"
+        raise StoreError(msg)
+    reports = await ShardFile(directory).read_reports()
+    with ExitStack() as held:
+        if sharded := has_map(directory):  # Otherwise the store locks the directory.
+            held.callback(Lock(directory, Disk()).release)
+        old, shards = read_shards(directory), even_shards(count)
+        check_growth(old, reports, count, force=force)
+        if len(old) < count:
+            new, old_map = shards[len(old) if sharded else 0 :], ShardMap(old)
+            for parent in old:
+                heirs = [s for s in new if old_map.shard_at(s.first_slot) == parent]
+                with ExitStack() as reading:
+                    store, keys = _open(shard_directory(directory, parent.id))
+                    (reading if sharded else held).callback(store.close)
+                    _hand_down(store, keys, directory, heirs, say)
+            write_map(directory, shards)
+    if has_map(directory):
+        _clean_up(directory, shards)
+
+
+def _open(folder: Path) -> tuple[JournalStore, Keyspace]:
+    settings = Settings(dir=str(folder))
+    store, keys = JournalStore(folder, settings), Keyspace(settings)
+    store.open(keys)  # Ends with a checkpoint, so the records have everything.
+    return store, keys
+
+
+def _hand_down(
+    source: JournalStore,
+    keys: Keyspace,
+    directory: Path,
+    heirs: Sequence[Shard],
+    say: Callable[[str], None],
+) -> None:
+    values = [value for database in keys.databases for value in database.values()]
+    slots = [(key_slot(v.db, v.key), stream_key(v.number)) for v in values]
+    for heir in heirs:
+        own = {at for slot, at in slots if heir.first_slot <= slot <= heir.last_slot}
+        store, empty = _open(_new_folder(directory, heir.id))
+        with closing(store), source.image.reader() as records:
+            empty.ledger.know_number(keys.ledger.next_number - 1)
+            try:
+                store.image.fill(_only(records, own))
+            except WriteFailed as failure:
+                raise StoreError(str(failure)) from None
+            if not store.checkpoint(wait=True):
+                raise StoreError(store.trouble())
+        say(
+            f"copied {len(own)} keys of the slots {heir.first_slot}-{heir.last_slot} to"
+            f" shard {heir.id}"
+        )
+
+
+def _only(records: Reader, values: Collection[bytes]) -> Reader:
+    """The records under these values' numbers, and those that all shards need."""
+
+    def fetch(part: str, prefix: bytes) -> Rows:
+        rows = records.fetch(part, prefix)
+        return (row for row in rows if part in _SHARED_PARTS or row[0][:8] in values)
+
+    return Reader(fetch, records.place)
+
+
+def _new_folder(directory: Path, shard: int) -> Path:
+    folder = shard_folder(directory, shard)
+    marker = folder / _UNFINISHED
+    folder.mkdir(exist_ok=True)
+    if not marker.exists() and any(folder.iterdir()):
+        msg = f"{folder} has data that is not in the map; move it away"
+        raise StoreError(msg)
+    marker.touch()
+    for path in (folder, directory):
+        Disk().sync_directory(path)
+    _remove_data(folder)
+    return folder
+
+
+def _clean_up(directory: Path, shards: Sequence[Shard]) -> None:
+    """Finish what follows a new map, also after a run that was killed."""
+    markers = [shard_folder(directory, shard.id) / _UNFINISHED for shard in shards]
+    if markers[0].exists():  # Shard 0 is new: the directory had the data itself.
+        _remove_data(directory)
+        write_barrier(directory)
+    for marker in markers:
+        marker.unlink(missing_ok=True)
+
+
+def _remove_data(folder: Path) -> None:
+    if (database := database_path(folder).parent).is_dir():
+        shutil.rmtree(database)
+    for pattern in _JOURNAL:
+        for path in folder.glob(pattern):
+            path.unlink()

@@ -1,0 +1,220 @@
+"""Split one shard in PostgreSQL while its nodes serve.
+
+The shard is cloned, and the new shard's processes follow the clone as standbys. Then
+the owner stops and leaves the data to this process, which copies the last frames and
+changes the map. That commit is the split: whatever dies before it, nothing has
+happened. Afterwards each half drops the keys of the other when it opens.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from felixresp.clock import seconds
+from felixresp.shard_map import Shard
+from felixresp.shards.grow.clone import Clone, Outdated
+from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql import split_locks
+from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.failover import read_owner
+from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.schema import SHARDED_FORMAT, read_secret
+from felixresp.storage.postgresql.split_locks import SPLITTER
+
+_SILENCE_S: Final = 15.0
+_POLL_S: Final = 0.04
+_LOCK_S: Final = 10.0  # The session of a killed grow may still be in a statement.
+_READY_S: Final = 60.0  # For processes to start, besides the time to load the data.
+
+# These end the sessions, and so the locks, of a grow that froze or was cut off.
+_PATIENT: Final = {
+    "idle_session_timeout": "5min",
+    "idle_in_transaction_session_timeout": "5min",
+}
+_IMPATIENT: Final = "set idle_session_timeout = '20s'"
+_BEGIN: Final = "begin; set local idle_in_transaction_session_timeout = '5s'"
+
+_SLOTS: Final = "select first_slot, last_slot from shard where id = $1"
+_FORGET: Final = "update shard set split_to = null, split_place = null, cloned = null"
+_ANNOUNCE: Final = """
+update shard set split_to = $2, split_place = nullif($3, '') where id = $1
+"""
+_ASK: Final = "update shard set cloned = $2 where id = $1"
+_MACHINES: Final = "select count(*) from machine where seen > now() - interval '2 s'"
+_PROCESSES: Final = """
+select id, ready and not leaving from node where seen > now() - interval '1.5 s'
+"""
+# A takeover waits for this lock.
+_TAKE: Final = f"""
+select epoch, seq, stopped_cleanly from partition
+where id = 0 and coalesce(node, '{SPLITTER}') = '{SPLITTER}' for update
+"""
+_RELEASE: Final = "update partition set node = null where id = 0; commit"
+# The lock may be gone with its connection. But then a later owner has either left its
+# epoch in the map, or will read the new slots.
+_SPLIT: Final = f"""
+with halved as (
+    update shard set last_slot = $4 - 1, split_to = null, split_place = null,
+        cloned = null
+    where id = $1 and epoch <= $2 and last_slot = $5 returning id),
+raised as (
+    update cluster set format = {SHARDED_FORMAT}
+    where format < {SHARDED_FORMAT} and exists(select from halved))
+insert into shard (id, first_slot, last_slot, place)
+select $3, $4, $5, nullif($6, '') from halved returning id
+"""
+
+
+class _ToolLinks(Links):
+    def next_name(self) -> str:
+        """No server's name: servers end the transactions of those that are dead."""
+        return "felixresp-grow"
+
+
+def connect(address: Address) -> Link:
+    return Link(_ToolLinks(address, ""), _SILENCE_S, **_PATIENT)
+
+
+class Split:
+    """``parent`` gives the slots of ``new`` away. The steps raise Outdated, StoreError
+    or one of TROUBLE; none may follow one that has failed."""
+
+    def __init__(self, address: Address, parent: Shard, new: Shard) -> None:
+        self._parent, self._new = parent, new
+        self._map = connect(address.of_shard(0))
+        self._source = connect(address.of_shard(parent.id, parent.place))
+        self._target = connect(address.of_shard(new.id, new.place))
+        self.clone = Clone(self._source, self._target)
+        self._patience_s = _READY_S
+
+    async def run(self) -> None:
+        await self.prepare()
+        await self.copy()
+        await self.announce()
+        epoch = await self.take_over()
+        await self.commit(epoch)
+        await self.release()
+        await self.settle()
+
+    def close(self) -> None:
+        for link in (self._target, self._source, self._map):
+            link.close()
+
+    async def prepare(self) -> None:
+        await _lock(self._map, split_locks.GROWING)
+        ((_, last_slot),) = await self._map.fetch(_SLOTS, self._parent.id)
+        if last_slot != self._new.last_slot:
+            msg = "the map has changed"
+            raise Outdated(msg)
+        await self._map.execute(_FORGET)
+        await self._target.address.check(self._target)
+        await _lock(self._target, split_locks.cloning(self._new.id))
+        await self.clone.make_tables(self._new.id, await read_secret(self._map))
+
+    async def copy(self) -> None:
+        began_s = seconds()
+        # Waits for a checkpoint that has deleted frames, but not committed yet.
+        await _lock(self._source, split_locks.KEEP_FRAMES)
+        await self.clone.begin_snapshot()
+        while await self.clone.copy_records():
+            await self._wanted()  # Keeps that session alive.
+        while await self.clone.copy_frames():
+            await self._wanted()
+        self._patience_s = _READY_S + 10 * (seconds() - began_s)
+
+    async def announce(self) -> None:
+        """Have the supervisors start the new shard's processes."""
+        for link in (self._map, self._source):
+            await link.execute(_IMPATIENT)
+        await _lock(self._map, split_locks.SPLITTING)
+        await self._map.execute(
+            _ANNOUNCE, self._parent.id, self._new.id, self._new.place
+        )
+
+    async def take_over(self) -> int:
+        """Have the owner stopped, and complete the clone. Returns the owner's epoch.
+        Nobody takes the shard over until ``release``."""
+        deadline_s, asked = seconds() + self._patience_s, None
+        while True:
+            behind = await self.clone.copy_frames()
+            owner, _, _ = await read_owner(self._source)
+            wanted = await self._wanted()
+            if owner == SPLITTER or (owner is None and not wanted):
+                if (epoch := await self._finish_clone()) is not None:
+                    return epoch
+            elif asked is not None and owner != asked:  # Now it may lack a standby.
+                asked = None
+                await self._map.execute(_ASK, self._parent.id, False)
+            elif not (asked or behind) and owner and not await self._lagging(wanted):
+                asked = owner
+                await _lock(self._source, split_locks.HAND_OVER)
+                await self._map.execute(_ASK, self._parent.id, True)
+            if seconds() > deadline_s:
+                raise await self._not_ready(wanted)
+            if not behind:
+                await asyncio.sleep(_POLL_S)
+
+    async def _finish_clone(self) -> int | None:
+        """None if a server has taken the shard meanwhile."""
+        await self._source.execute(_BEGIN)
+        for epoch, seq, clean in await self._source.fetch(_TAKE):
+            await self.clone.finish(seq, clean=clean)
+            return int(epoch)
+        await self._source.execute("rollback")
+        return None
+
+    async def commit(self, epoch: int) -> None:
+        if not await self._map.fetch(_SPLIT, self._parent.id, epoch, *self._new[:4]):
+            msg = "a server took the shard over"
+            raise Outdated(msg)
+
+    async def release(self) -> None:
+        await self._source.execute(_RELEASE)
+        await self._source.execute("select pg_advisory_unlock_all()")
+
+    async def settle(self) -> None:
+        """Wait until both halves have their owner and their standby."""
+        deadline_s = seconds() + self._patience_s
+        while wanted := await self._wanted():
+            owners = [await read_owner(link) for link in (self._source, self._target)]
+            if all(owner for owner, _, _ in owners) and not await self._lagging(wanted):
+                return
+            if seconds() > deadline_s:
+                raise await self._not_ready(wanted)
+            await asyncio.sleep(_POLL_S)
+
+    async def _wanted(self) -> int:
+        """How many processes a shard should have."""
+        ((machines,),) = await self._map.fetch(_MACHINES)
+        return min(int(machines), 2)
+
+    async def _lagging(self, wanted: int) -> list[int]:
+        """The halves that lack a process, or one of whose standbys is still loading."""
+        found = []
+        for id_, link in (
+            (self._parent.id, self._source),
+            (self._new.id, self._target),
+        ):
+            owner, _, _ = await read_owner(link)
+            rows = await link.fetch(_PROCESSES)
+            if sum(ready or node == owner for node, ready in rows) < max(wanted, 1):
+                found.append(id_)
+        return found
+
+    async def _not_ready(self, wanted: int) -> StoreError:
+        id_ = (await self._lagging(wanted) or [self._parent.id])[0]
+        return StoreError(
+            f"the processes of shard {id_} were not ready within"
+            f" {self._patience_s:.0f} s; see the nodes' logs, and run this again"
+        )
+
+
+async def _lock(link: Link, lock: str) -> None:
+    """Hold the lock for the rest of the session."""
+    deadline_s = seconds() + _LOCK_S
+    while not await link.fetch(f"select where pg_try_advisory_lock({lock})"):
+        if seconds() > deadline_s:
+            msg = f"another felixresp shards grow is at work in {link.address.shown}"
+            raise StoreError(msg)
+        await asyncio.sleep(_POLL_S)
