@@ -9,8 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from felixresp.commands.error_texts import CROSS_SLOT
+from felixresp.protocol.probe import PROBE_TEXT
 from felixresp.protocol.router_link import DISCARD, REFUSE, RESUME
-from felixresp.router.fanout.plans import plan, refusal_in_multi
+from felixresp.router.fanout.plans import plan, probe, refusal_in_multi
 from felixresp.router.link import Link
 from felixresp.router.routes import (
     NO_SLOT,
@@ -89,7 +90,15 @@ class Routing:
             if slot >= 0 and not route.anywhere:
                 shard = self._client.router.slot_ids[slot]
                 return self._send(shard, route, request, False)
+        if route is not None and route.name == b"ping" and self._is_probe(request):
+            running = Running(self._client)
+            return self._client.start(running, probe(running, request))
         return self._dispatch_other(route, request)
+
+    def _is_probe(self, request: list[bytes]) -> bool:
+        if request[-1] != PROBE_TEXT or self._client.router.alone:
+            return False
+        return not self._in_multi and self._streaming_link() is None
 
     def _slot_of(self, route: Route, request: list[bytes]) -> int:
         if self._client.router.alone:

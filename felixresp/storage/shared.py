@@ -11,6 +11,9 @@ from typing import NamedTuple
 
 from felixresp.engine.keys.keyspace import Keyspace
 
+# Kept among the settings, by shards only: see server/bus/user_sync.py.
+USERS_VERSION = b"users version"
+
 
 class Owner(NamedTuple):
     """The address of the primary."""

@@ -21,6 +21,7 @@ from redis.exceptions import (
     NoPermissionError,
     RedisError,
     ResponseError,
+    TryAgainError,
 )
 
 from felixresp.client.connection import Arg
@@ -112,6 +113,8 @@ class Backend:
             raise SignedOut(str(error)) from None
         except NoPermissionError as error:
             raise NotAllowed(str(error)) from None
+        except TryAgainError as error:  # A shard has no owner, or the store is away.
+            raise Unreachable(str(error)) from None
         except ResponseError as error:
             raise ReplyError(str(error)) from None
         except (RedisError, OSError) as error:  # TimeoutError is an OSError.

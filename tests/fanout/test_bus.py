@@ -8,15 +8,18 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 import pytest
+from redis import Redis
 
 from felixresp.config import MiB, Settings
 from felixresp.server.bus import bus, peer_link
 from felixresp.shard_map import OwnShard, Process, ShardMap, even_shards
+from tests.certificates import Authority
 from tests.memory_store import Deferred, MemoryStore
+from tests.needs import needs
 from tests.server.running import RunningServer
 from tests.server_process import HOST
 from tests.shards.nodes import key_in
-from tests.waiting import until
+from tests.waiting import WAIT_S, until
 from tests.wire import Lost, Refused
 
 SHARDS = 4
@@ -29,9 +32,10 @@ class Mesh(ExitStack):
         super().__init__()
         self.running = {}
 
-    def start(self, id_, store=None):
+    def start(self, id_, store=None, **settings):
         shard = OwnShard(id_, "secret", self._map())
-        server = RunningServer(store or MemoryStore(Settings()), None, shard)
+        store = store or MemoryStore(Settings())
+        server = RunningServer(store, None, shard, **settings)
         self.running[id_] = self.enter_context(server)
         for each in self.running.values():
             each.look(lambda server: server.shard.follow(self._map()))
@@ -65,6 +69,7 @@ class Mesh(ExitStack):
 @pytest.fixture
 def mesh(monkeypatch):
     monkeypatch.setattr(bus, "_START_S", 30)  # An overloaded machine answers late.
+    monkeypatch.setattr(peer_link, "_CONNECT_S", 30)
     with Mesh() as mesh:
         yield mesh
 
@@ -93,6 +98,28 @@ def test_every_shard_gets_each_message_once_and_in_order(shards):
     for listener in listeners:
         assert [listener.read()[2] for _ in texts] == texts
         assert listener.call("PING") == [b"pong", b""]
+
+
+@needs("openssl")
+def test_the_bus_uses_tls_where_that_is_on(mesh, tmp_path):
+    authority = Authority(tmp_path)
+    certificate, key = map(str, authority.issue("node"))
+    files = {"tls_cert_file": certificate, "tls_key_file": key}
+    files["tls_ca_cert_file"] = str(authority.file)
+    ports = [mesh.start(id_, tls_port=1, **files).port for id_ in (0, 1)]
+    mesh.until_linked()
+    tls = {"ssl_certfile": certificate, "ssl_keyfile": key, "ssl": True}
+    first, second = (
+        mesh.enter_context(Redis(HOST, port, ssl_ca_certs=authority.file, **tls))
+        for port in ports
+    )
+    listener = mesh.enter_context(first.pubsub())
+    listener.subscribe("news")
+    listener.get_message(timeout=WAIT_S)
+
+    second.publish("news", b"x" * MiB)
+
+    assert listener.get_message(timeout=WAIT_S)["data"] == b"x" * MiB
 
 
 def test_links_of_the_bus_are_no_clients(shards):

@@ -21,6 +21,7 @@ from felixresp.clock import SystemClock
 from felixresp.config import Settings, Value
 from felixresp.server.net.event_loop import Loop, bind
 from felixresp.server.server import Server
+from felixresp.server.tls.certificates import Certificates
 from felixresp.shard_map import OwnShard
 from felixresp.storage.base import Store
 from felixresp.storage.local.store import JournalStore
@@ -170,11 +171,13 @@ class RunningServer:
             runner.run(self._serve())
 
     async def _serve(self) -> None:
+        settings = self._settings
         self.server = Server(
-            self._settings,
+            settings,
             self._store,
             self._clock,
             self.deaths.append,
+            Certificates(settings) if settings.tls_port else None,
             shard=self._shard,
         )
         await self.server.listen(await bind(self.server.settings, 0))

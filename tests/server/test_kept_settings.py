@@ -244,6 +244,16 @@ def house(database: str) -> Iterator[PostgresHouse]:
     house.close()
 
 
+def test_the_version_of_a_shards_users_is_kept_with_them(house: PostgresHouse) -> None:
+    _, users = begin(house)
+    users.version = 7
+    users.change(b"ann", [b"on"])
+
+    _, users = begin(house)
+
+    assert (users.version, users.names()) == (7, [b"ann", b"default"])
+
+
 def state(server: ServerProcess) -> list[Any]:
     names = "timeout", "tcp-keepalive", "group-max-attempts"
     values = [setting(server, name, "old") for name in names]

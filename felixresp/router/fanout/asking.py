@@ -21,6 +21,11 @@ def ask_each(client: Caller, requests: Mapping[int, list[bytes]]) -> Steps[list[
     return calls
 
 
+def ask_one(client: Caller, shard: int, request: list[bytes]) -> Operation:
+    (call,) = yield from ask_each(client, {shard: request})
+    return call.reply
+
+
 def ask_all(client: Caller, request: list[bytes]) -> Steps[list[Call]]:
     """The calls are in the order of the shards' IDs."""
     return ask_each(client, dict.fromkeys(client.shards.ids, request))

@@ -10,7 +10,7 @@ from felixresp.commands.error_texts import CommandError
 from felixresp.config import SHARDS_MAX
 from felixresp.protocol.encoder import encode
 from felixresp.router.fanout import replies
-from felixresp.router.fanout.asking import Steps, ask_each, first_error
+from felixresp.router.fanout.asking import Steps, ask_each, ask_one, first_error
 from felixresp.router.operation import Call, Caller, Operation
 
 _SCAN_COUNT = 10
@@ -56,8 +56,7 @@ def scan(client: Caller, request: list[bytes]) -> Operation:
     try:
         cursor, first = divmod(scan_cursor(request[1]), SHARDS_MAX)
     except CommandError:  # The shard has the right error, also for a lack of rights.
-        calls = yield from ask_each(client, {client.home: request})
-        return calls[0].reply
+        return (yield from ask_one(client, client.home, request))
     found, count = [replies.array(())], 0
     for shard in client.shards.ids:
         if shard < first:

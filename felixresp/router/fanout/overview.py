@@ -18,7 +18,13 @@ from felixresp.engine.groups.stats.overview import STATES, State
 from felixresp.engine.rates import DIGITS
 from felixresp.protocol.encoder import encode
 from felixresp.router.fanout import replies
-from felixresp.router.fanout.asking import Steps, ask_all, ask_each, first_error
+from felixresp.router.fanout.asking import (
+    Steps,
+    ask_all,
+    ask_each,
+    ask_one,
+    first_error,
+)
 from felixresp.router.operation import Caller, Operation
 
 _HIGHEST = (b"now", b"oldest")
@@ -40,8 +46,7 @@ def overview(client: Caller, request: list[bytes]) -> Operation:
         while args:
             options.read(args.token(), args)
     except CommandError:  # The shard has the right error, also for a lack of rights.
-        calls = yield from ask_each(client, {client.home: request})
-        return calls[0].reply
+        return (yield from ask_one(client, client.home, request))
     try:
         return (yield from _Overview(client, request, options).run())
     except _Refused as refused:

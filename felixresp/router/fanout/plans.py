@@ -10,7 +10,7 @@ from felixresp.router.fanout import keys, replies, reports
 from felixresp.router.fanout.asking import (
     Plan,
     ask_all,
-    ask_each,
+    ask_one,
     merged,
     on_all,
     on_all_in_turn,
@@ -30,8 +30,7 @@ _NOT_IN_MULTI = b"ERR %b involves all shards, and is not allowed in a transactio
 
 def _change_users(client: Caller, request: list[bytes]) -> Operation:
     """Shard 0 passes the change on, and answers for all: see server/bus/."""
-    (call,) = yield from ask_each(client, {0: request})
-    return call.reply
+    return ask_one(client, 0, request)
 
 
 def _kill_clients(client: Caller, request: list[bytes]) -> Operation:
@@ -44,12 +43,16 @@ def _kill_clients(client: Caller, request: list[bytes]) -> Operation:
     return replies.highest([call.reply for call in calls])
 
 
+def probe(client: Caller, request: list[bytes]) -> Operation:
+    """The node is ready when every shard answers, if only with NOAUTH."""
+    calls = yield from ask_all(client, request)
+    return max(calls, key=lambda call: call.failed).reply
+
+
 def _backup(client: Caller, request: list[bytes]) -> Operation:
-    if request[1].upper() != b"SHARDS":
+    if request[1].upper() in (b"START", b"READ"):
         return replies.error(_NO_BACKUP)
-    call = client.ask(client.home, request)
-    yield [call]
-    return call.reply
+    return (yield from ask_one(client, client.home, request))
 
 
 def _each(plan: Plan, names: bytes) -> dict[bytes, Plan]:

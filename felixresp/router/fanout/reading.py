@@ -70,6 +70,8 @@ def read_streams(client: Caller, request: list[bytes]) -> Operation:
     except CommandError as error:
         return replies.error(error.text)
     order = _order(client, list(read.streams))
+    # A request for a shard without an owner is held for seconds.
+    order.sort(key=lambda id_: not client.shards.map.by_id[id_].processes)
     if len(order) == 1:
         calls = yield from _ask(client, read, {order[0]: request})
         return _reply(client, read, calls)

@@ -20,10 +20,9 @@ from felixresp.commands.users.users import BadUsersFile, Users
 from felixresp.config import SETTINGS, InvalidSetting, Settings
 from felixresp.log import log_line
 from felixresp.storage.base import Store, StoreError
-from felixresp.storage.shared import SharedSettings, SharedStore
+from felixresp.storage.shared import USERS_VERSION, SharedSettings, SharedStore
 
 _USER: Final = b"user "  # Key prefix; no setting's name starts with it.
-USERS_VERSION: Final = b"users version"  # Only shards have one.
 _NEWER: Final = "the flags or the ACL file, which changed since"
 _CHANGEABLE: Final = [
     name for name, row in SETTINGS.items() if not (row.fixed or row.local)
