@@ -15,10 +15,10 @@ from tests.server_process import environment
 class Program:
     """Its standard output can be waited for line by line."""
 
-    def __init__(self, file: str, log: str, directory: Path) -> None:
+    def __init__(self, arguments: list[str], log: str, directory: Path) -> None:
         self._log = (directory / log).open("w")
         self._process = subprocess.Popen(
-            [sys.executable, file],
+            [sys.executable, *arguments],
             cwd=directory,
             stdout=subprocess.PIPE,
             stderr=self._log,

@@ -9,7 +9,7 @@ that follow it. Its lines are
     alice> quit                              closes it
     $ redis-cli -3 XACK jobs workers 1-0     the same on a connection of its own
     $ python -c '...'                        runs Python; pytest works too
-    $ python worker.py 2> worker.log &       starts one as a worker
+    $ felixresp worker m:app 2> log &        starts a task worker
     $ felixresp queues                       any other command of felixresp
     $ echo hello > a.txt                     whatever else a shell can do
 
@@ -121,6 +121,11 @@ class Stage:
 
     def _shell(self, command: str) -> list[str]:
         match shlex.split(command):
+            case ["felixresp", "worker", app, "2>", log, "&"]:
+                self._write_files()
+                words = ["-m", "felixresp", "worker", app]
+                program = Program(words, log, self._directory)
+                self._program = self._stack.enter_context(closing(program))
             case ["felixresp", *flags, "&"]:
                 server = ServerProcess.start(self._directory / "data", *flags)
                 self._server = self._stack.enter_context(server)
@@ -134,10 +139,6 @@ class Stage:
                 assert self._server
                 self._server.kill()
                 self._close_terminals()
-            case ["python", file, "2>", log, "&"]:
-                self._write_files()
-                program = Program(file, log, self._directory)
-                self._program = self._stack.enter_context(closing(program))
             case ["python", *args]:
                 client = f"Redis(port={self._port})"
                 return self._python([arg.replace("Redis()", client) for arg in args])
@@ -190,9 +191,8 @@ class Stage:
     def _is_idle(self) -> bool:
         """Whether every job is acknowledged or a dead letter."""
         with redis.Redis(HOST, self._port) as client:
-            groups = [
-                one for key in client.scan_iter() for one in client.xinfo_groups(key)
-            ]
+            streams = client.scan_iter(_type="stream")
+            groups = [one for key in streams for one in client.xinfo_groups(key)]
         return not any(group["pending"] or group["lag"] for group in groups)
 
     def _close_terminals(self) -> None:

@@ -4,35 +4,31 @@ from __future__ import annotations
 
 import re
 import runpy
-import shlex
-import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from tests.server_process import ServerProcess
-from tests.worker.running import LIMIT_S, program
+from tests.docs.sessions import Stage, Step
 
 ROOT = Path(__file__).parents[2]
 
 
-def test_the_worker_runs_the_job_that_the_next_line_enqueues(tmp_path):
+def test_one_job_of_the_example_succeeds_and_one_is_a_dead_letter(tmp_path):
     text = (ROOT / "README.md").read_text()
-    (worker,) = re.findall(r"(?ms)^```python\n(.*?)^```", text)
-    (enqueue,) = re.findall(r"(?m)^python (-c .*)", text)
+    (module,) = re.findall(r"(?ms)^```python\n(.*?)^```", text)
+    (worker,) = re.findall(r"(?m)^(felixresp worker .*) &", text)
+    first, second = re.findall(r"(?m)^python -c .*", text)
 
-    with ServerProcess.start(tmp_path) as server:
-        enqueue = enqueue.replace("Redis()", f"Redis(port={server.port})")
-        subprocess.run(
-            [sys.executable, *shlex.split(enqueue)], check=True, timeout=LIMIT_S
-        )
-        worker = worker.replace("print(", "worker.stop(); print(")  # After one job.
-        with program(worker.replace("redis://localhost:6379", server.url)) as process:
-            printed, _ = process.communicate(timeout=LIMIT_S)
+    with Stage(tmp_path, {"shop.py": module}) as stage:
+        stage.run(Step("$", f"{worker} 2> log &"))
+        printed = [stage.run(Step("$", command)) for command in (first, second)]
+        listed = stage.run(Step("$", "felixresp dead list bills"))
 
-    assert printed == "sending to ann@example.com\n"
+    assert printed == [["3.30"], []]
+    assert listed[0] == "1 dead letter of bills workers"
+    assert "DivisionByZero" in "".join(listed)
 
 
 def test_the_description_of_the_package_has_no_link_that_leads_nowhere(

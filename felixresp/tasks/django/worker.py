@@ -1,0 +1,19 @@
+"""What each process of ``manage.py felixresp_worker`` imports to find its App."""
+
+from __future__ import annotations
+
+import os
+
+import django
+
+from felixresp.tasks import App
+
+BACKEND_VARIABLE = "FELIXRESP_DJANGO_BACKEND"
+
+
+def app() -> App:
+    django.setup()
+    from felixresp.tasks.django.framework import tasks  # noqa: PLC0415  # Needs setup.
+
+    found: App = tasks.task_backends[os.getenv(BACKEND_VARIABLE, "default")].app
+    return found

@@ -1,0 +1,60 @@
+"""The example applications, each with its web server and its worker."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from urllib.request import ProxyHandler, Request, build_opener
+
+import pytest
+
+from tests.server_process import HOST, environment, free_port
+from tests.waiting import WAIT_S, until
+
+EXAMPLES = Path(__file__).parents[3] / "examples"
+COMMANDS = {
+    "django_shop": (
+        "manage.py felixresp_worker --concurrency 2",
+        "manage.py runserver {host}:{port} --noreload",
+    ),
+    "fastapi_shop": (
+        "-m felixresp worker shop:tasks",
+        "-m uvicorn shop:api --host {host} --port {port}",
+    ),
+}
+
+
+def ask(url, body=None):
+    """Return the JSON reply, or None while nothing listens."""
+    data = body and json.dumps(body).encode()
+    request = Request(url, data, {"Content-Type": "application/json"})
+    with (
+        suppress(OSError),
+        build_opener(ProxyHandler({})).open(request, None, WAIT_S) as reply,
+    ):
+        return json.load(reply)
+
+
+@pytest.mark.usefixtures("client")
+@pytest.mark.parametrize("example", COMMANDS)
+def test_a_request_enqueues_a_job_and_another_reads_its_result(server, example):
+    port = free_port()
+    url = f"http://{HOST}:{port}/invoices"
+    variables = environment() | {"REDIS_URL": server.url}
+
+    with ExitStack() as stack:
+        processes = []
+        for command in COMMANDS[example]:
+            words = [sys.executable, *command.format(host=HOST, port=port).split()]
+            process = subprocess.Popen(words, cwd=EXAMPLES / example, env=variables)
+            processes.append(stack.enter_context(process))
+            stack.callback(process.kill)
+        job = until(lambda: ask(url, {"customer": "ann", "prices": ["19.99", "0.01"]}))
+        until(lambda: ask(f"{url}/{job['id']}")["status"] == "SUCCESSFUL")
+
+        assert ask(f"{url}/{job['id']}")["invoice"] == "ann owes 20.00"
+        processes[0].terminate()
+        assert processes[0].wait(WAIT_S) == 0
