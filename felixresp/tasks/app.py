@@ -177,6 +177,8 @@ class App:
             result_ttl=seconds("result_ttl", options.get("result_ttl", RESULT_TTL_S)),
             priority=options.get("priority", 0),
         )
+        home = task.queue
+        home.longest_timeout_s = max(home.longest_timeout_s, task.timeout or 0)
         return task
 
     # --- the server

@@ -23,6 +23,7 @@ _GROUP_SETTINGS: dict[str, str | int] = {
     "max-in-flight": 2**31 - 1,  # Jobs in backoff count as in flight.
     "max-visibility-ms": YEAR_S * 1000,  # It also limits the delay of a retry.
 }
+_OVERDUE_S = 600  # The server's default.
 _HASH_TAG = re.compile(r"[^{]*\{[^}]+\}")
 
 
@@ -44,6 +45,7 @@ class Queue:
     max_backlog: int | None = None
     group_settings: dict[str, str | int] = field(default_factory=dict)
     crons: list[Cron] = field(default_factory=list)
+    longest_timeout_s: float = 0
 
     def __post_init__(self) -> None:
         if not self.name or ("}" in self.name and not _HASH_TAG.match(self.name)):
@@ -65,6 +67,8 @@ class Queue:
     def setup(self, stream: str) -> list[Command]:
         """One transaction that may be sent at any time. It replies BUSYGROUP within."""
         settings = _GROUP_SETTINGS | self.group_settings
+        if self.longest_timeout_s >= _OVERDUE_S:  # No job within it is overdue.
+            settings.setdefault("overdue-ms", int(self.longest_timeout_s + 60) * 1000)
         words = [word for pair in settings.items() for word in pair]
         limit = () if self.max_backlog is None else ("MAX-BACKLOG", self.max_backlog)
         crons = self.crons if stream == self.streams[0] else []

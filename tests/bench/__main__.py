@@ -32,6 +32,7 @@ from tests.bench.streams import (
     scheduling,
     wake,
 )
+from tests.bench.tasks import compare
 from tests.needs import REFERENCE_REDIS, missing
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
@@ -44,6 +45,7 @@ _NEEDS = {
     **dict.fromkeys(("goals", "drain", "memory", "types"), ("gcc", _PEERS)),
     **dict.fromkeys(("wake", "large", "gaps"), (_PEERS,)),
     "frameworks": ("npm", _PEERS),
+    "tasks": (_PEERS,),
     "instructions": ("valgrind", _PEERS),
     "pages": ("chromium", "chromedriver"),
 }
@@ -130,6 +132,14 @@ def _add_features(runs: Subparsers) -> None:
     worked.add_argument("--jobs", type=int, default=2000, help="in a round")
     venvs = os.environ.get("VENVS", ".tox/frameworks")
     worked.add_argument("--venvs", type=Path, default=venvs, help="to install them in")
+    tasks = runs.add_parser("tasks", help="the task API beside Celery and others")
+    others = list(compare.PACKAGES)
+    tasks.add_argument("--only", choices=others, nargs="*", default=others)
+    tasks.add_argument("--processes", type=int, default=2)
+    tasks.add_argument("--rounds", type=int, default=3)
+    tasks.add_argument("--jobs", type=int, default=3000, help="in the backlog")
+    tasks.add_argument("--singles", type=int, default=30, help="for the idle worker")
+    tasks.add_argument("--venvs", type=Path, default=venvs, help="to install them in")
 
 
 def _add_growing(runs: Subparsers) -> None:
@@ -191,6 +201,9 @@ _RUNS: Mapping[str, Run] = {
     "scheduling": lambda o: _parts(_SCHEDULING, o),
     "types": lambda o: _parts(_TYPES, o),
     "frameworks": lambda o: jobs.measure(o.only, o.venvs, o.rounds, o.jobs),
+    "tasks": lambda o: compare.measure(
+        o.only, o.venvs, compare.Size(o.processes, o.rounds, o.jobs, o.singles)
+    ),
     "scaling": lambda o: scaling.measure(o.rows, o.rounds, o.scale),
     "crowd": lambda o: crowd.measure(o.workers, o.beside, o.rounds, redis=o.redis),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),

@@ -10,6 +10,7 @@ from tests.crash.faults import run as faults
 from tests.crash.frameworks import run as frameworks
 from tests.crash.report import Report
 from tests.crash.scheduling import run as scheduling
+from tests.crash.tasks import run as tasks
 from tests.postgresql import Pair
 
 
@@ -52,12 +53,14 @@ def main() -> int:
     frameworks.add_options(
         runs.add_parser("frameworks", help="fail over under Celery, RQ and others")
     )
+    tasks.add_options(runs.add_parser("tasks", help="kill task workers and the server"))
     options = parser.parse_args()
     mains = {
         "faults": faults.main,
         "frameworks": frameworks.main,
         "gap": gap.main,
         "schedule": _schedule,
+        "tasks": tasks.main,
     }
     if options.run in mains:
         return mains[options.run](options)

@@ -39,22 +39,29 @@ def measure(names: Iterable[str], venvs: Path, rounds: int, jobs: int) -> Iterat
         yield f"| {name} | {beside_faster_peer(*_rates(command, rounds, jobs))} |"
 
 
-def _installed(name: str, place: Path) -> list[str]:
-    """The command that runs the framework's program. Installs what is missing."""
+def python_with(place: Path, packages: Sequence[str]) -> str:
+    """The Python of a virtual environment. Installs what is missing."""
     python = str(place / "bin/python")
-    command = [python, str(_HERE / f"{name}_jobs.py")]
-    steps = [[sys.executable, "-m", "venv", place]]
-    steps += [[python, "-m", "pip", "install", "-q", *FRAMEWORKS[name]]]
-    if name == "bullmq":
-        modules = f"NODE_PATH={place / 'node_modules'}"
-        command = ["env", modules, "node", str(_HERE / "bullmq_jobs.cjs")]
-        npm = ["npm", "install", "--silent", "--no-save", "--ignore-scripts"]
-        steps = [[*npm, "--prefix", place, *FRAMEWORKS[name]]]
+    pip = [python, "-m", "pip", "install", "-q", *packages]
+    _install(place, [sys.executable, "-m", "venv", str(place)], pip)
+    return python
+
+
+def _installed(name: str, place: Path) -> list[str]:
+    """The command that runs the framework's program."""
+    if name != "bullmq":
+        return [python_with(place, FRAMEWORKS[name]), str(_HERE / f"{name}_jobs.py")]
+    npm = ["npm", "install", "--silent", "--no-save", "--ignore-scripts"]
+    _install(place, [*npm, "--prefix", str(place), *FRAMEWORKS[name]])
+    modules = f"NODE_PATH={place / 'node_modules'}"
+    return ["env", modules, "node", str(_HERE / "bullmq_jobs.cjs")]
+
+
+def _install(place: Path, *steps: Sequence[str]) -> None:
     if not (place / ".ok").exists():
         for step in steps:
             subprocess.run(step, check=True)
         (place / ".ok").touch()
-    return command
 
 
 def _rates(command: Sequence[str], rounds: int, jobs: int) -> list[Sequence[float]]:

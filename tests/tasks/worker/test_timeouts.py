@@ -50,3 +50,13 @@ def test_a_dead_process_is_replaced_and_its_job_retried(start, client):
     assert letter["attempts"] == 2
     assert letter["reason"] == "WorkerLost: the job's process exited with status 7"
     assert sample.add.enqueue(1, 2).result(WAIT_S) == 3
+
+
+def test_a_job_within_its_timeout_is_not_overdue(app):
+    app.task(name="long", timeout=3600)(lambda: None)
+    app.task(name="short", timeout=1)(lambda: None)
+
+    app.set_up("default")
+
+    get = "XGROUP", "CONFIG", "GET", "default", "workers", "overdue-ms"
+    assert app.server.call(*get) == ["overdue-ms", "3660000"]
