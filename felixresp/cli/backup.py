@@ -17,11 +17,12 @@ from typing import BinaryIO
 from felixresp.cli.failures import Parser, fail
 from felixresp.cli.gradual_delete import freed_in_steps
 from felixresp.cli.output.progress import Report
-from felixresp.cli.server_argument import add_server_argument
+from felixresp.cli.server_argument import add_server_argument, is_server_url, server_url
 from felixresp.client.connection import Client, checked
 from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock
+from felixresp.redaction import may_hold_password
 from felixresp.server.config_files.atomic_write import replace_file, replacing
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile
@@ -63,9 +64,10 @@ def parser() -> argparse.ArgumentParser:
 
 def run(argv: Sequence[str]) -> int:
     args = parser().parse_args(argv)
-    url = args.url or args.server
-    if url is None:
+    is_url = is_server_url(args.file) or may_hold_password(args.file)
+    if not (args.url or args.server) and is_url:
         parser().error("name both the server and the file to write")
+    url = server_url(args, os.environ)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

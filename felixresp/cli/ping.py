@@ -12,9 +12,9 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from felixresp.cli.failures import Parser
-from felixresp.cli.server_argument import add_server_argument
+from felixresp.cli.server_argument import add_server_argument, server_url
 from felixresp.client.connection import connect
-from felixresp.client.url import BadUrl, ServerUrl, own_url
+from felixresp.client.url import BadUrl, ServerUrl
 from felixresp.protocol.probe import PROBE
 
 _READY_PREFIXES = (b"$", b"+", b"-NOAUTH", b"-NOPERM")
@@ -32,7 +32,7 @@ class NotReady(Exception):
 
 def parser() -> argparse.ArgumentParser:
     result = Parser(prog="felixresp ping", description=_DESCRIPTION)
-    add_server_argument(result, "the server to check (default: the local server)")
+    add_server_argument(result, "the server to check")
     result.add_argument(
         "--timeout",
         type=float,
@@ -58,7 +58,7 @@ def check_ready(argv: Sequence[str], environment: Mapping[str, str]) -> None:
     args = parser().parse_args(argv)
     timeout_s = min(max(0.001, args.timeout), _TIMEOUT_MAX_S)
     try:
-        url = ServerUrl.parse(args.url or args.server or own_url(environment))
+        url = ServerUrl.parse(server_url(args, environment))
         with connect(url, timeout_s) as connection:
             connection.sendall(PROBE)
             reply = connection.recv(_REPLY_BYTES)

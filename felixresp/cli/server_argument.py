@@ -1,16 +1,52 @@
-"""The server's URL on a command line: positional, or as ``--url``."""
+"""How every subcommand takes its server: a URL as an argument or as ``--url``, else
+FELIXRESP_URL, else the local server."""
 
 from __future__ import annotations
 
-from argparse import ArgumentParser
+import re
+from argparse import ArgumentParser, Namespace
+from collections.abc import Mapping, Sequence
 
-from felixresp.client.url import FORMS
+from felixresp.client.url import FORMS, own_url
+
+URL_VARIABLE = "FELIXRESP_URL"
+DEFAULT = f"default: {URL_VARIABLE}, or else the local server"
+_SERVER_URL = re.compile(r"\s*(rediss?|unix)://", re.IGNORECASE)
 
 
 def add_server_argument(parser: ArgumentParser, description: str) -> None:
-    """Add both forms; read the value as ``args.url or args.server``."""
+    """Add both forms; read the value with server_url()."""
     either = parser.add_mutually_exclusive_group()
-    either.add_argument("--url", help=f"{description}. URL is {FORMS}")
+    either.add_argument("--url", help=f"{description} ({DEFAULT}). URL is {FORMS}")
     either.add_argument(
         "server", nargs="?", help="the server's URL, as an alternative to --url"
     )
+
+
+def is_server_url(text: str) -> bool:
+    return _SERVER_URL.match(text) is not None
+
+
+def server_url(args: Namespace, environment: Mapping[str, str]) -> str:
+    given: str | None = args.url or getattr(args, "server", None)
+    return given or environment.get(URL_VARIABLE) or own_url(environment)
+
+
+def parse_with_server(parser: ArgumentParser, argv: Sequence[str]) -> Namespace:
+    """Parse for a command with ``--url`` whose own arguments are optional, so that
+    only its scheme tells a URL from a name. With ``--url`` or after ``--``, it is a
+    name."""
+    args = list(argv)
+    if not any(arg.partition("=")[0] == "--url" for arg in args):
+        for at, arg in enumerate(args[: args.index("--")] if "--" in args else args):
+            if is_server_url(arg) and not (at and _takes_value(parser, args[at - 1])):
+                args[at] = f"--url={arg}"
+                break
+    parsed: Namespace = parser.parse_intermixed_args(args)
+    return parsed
+
+
+def _takes_value(parser: ArgumentParser, arg: str) -> bool:
+    """Whether ``arg`` is a flag, and no switch."""
+    is_flag = arg.startswith("--") and "=" not in arg
+    return is_flag and parser.get_default(arg[2:].replace("-", "_")) is not False

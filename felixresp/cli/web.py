@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from collections.abc import Sequence
 
 from felixresp.cli.failures import Parser, fail
+from felixresp.cli.server_argument import DEFAULT, URL_VARIABLE, is_server_url
 from felixresp.client.url import own_url
 from felixresp.redaction import may_hold_password
 
@@ -32,7 +34,14 @@ def run(argv: Sequence[str]) -> int:
         return fail(_NO_LIBRARY)
     if may_hold_password(args.listen):
         return fail("--listen takes an address, such as 127.0.0.1")
-    server = args.server or own_url(os.environ)
+    for url in args.url:
+        if not is_server_url(url):
+            args.public_url = url
+        elif args.server:
+            parser().error("name the server only once")
+        else:
+            args.server = url
+    server = args.server or _default_server()
     try:
         serving.run(server, args.listen, args.port, args.public_url, args.metrics_match)
     except ValueError as error:
@@ -42,6 +51,13 @@ def run(argv: Sequence[str]) -> int:
         reason = str(error.strerror).rpartition(": ")[2]  # Drop the repeated address.
         return fail(f"cannot listen on {address}: {reason}")
     return 0
+
+
+def _default_server() -> str:
+    """The variable may hold a password for the other tools; here people sign in."""
+    url = os.environ.get(URL_VARIABLE) or own_url(os.environ)
+    url = re.sub(r"(?<=://)([^:/@]*):[^/?#]*@", r"\1@", url, count=1)
+    return re.sub(r"(?<=[?&])password=[^&]*&?", "", url)
 
 
 def parser() -> argparse.ArgumentParser:
@@ -55,7 +71,13 @@ def parser() -> argparse.ArgumentParser:
         "server",
         nargs="?",
         help="server URL: redis://HOST:PORT/DATABASE, rediss://... or unix://PATH"
-        " (default: the local server)",
+        f" ({DEFAULT})",
+    )
+    command.add_argument(
+        "--url",
+        action="append",
+        default=[],
+        help="the server's URL; one that begins with http is the same as --public-url",
     )
     command.add_argument(
         "--listen",
@@ -68,7 +90,6 @@ def parser() -> argparse.ArgumentParser:
     )
     command.add_argument(
         "--public-url",
-        "--url",
         metavar="URL",
         default="",
         help="the URL that browsers use for the dashboard; needed behind a reverse"

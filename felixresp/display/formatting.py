@@ -24,9 +24,9 @@ def counted(count: int, singular: str, plural: str = "") -> str:
 
 
 def rate(per_second: float) -> str:
-    """Round to a whole number; ``<1`` for a rate between 0 and 1."""
-    if 0 < per_second < 1:
-        return "<1"
+    """Round to two digits below 10, as ``0.98``, and else to a whole number."""
+    if 0 < per_second < 10:
+        return f"{round(per_second, 2):.2g}" if per_second >= 0.01 else "<0.01"
     return number(round(per_second))
 
 

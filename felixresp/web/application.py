@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from secrets import compare_digest
 from urllib.parse import urlsplit
 
@@ -17,7 +18,10 @@ from felixresp.web.backend import Backend, SignedOut, Unreachable
 from felixresp.web.metrics_endpoint import MetricsEndpoint
 from felixresp.web.pages.change import change
 from felixresp.web.pages.confirm import question
+from felixresp.web.pages.enqueue import enqueue, enqueue_form
 from felixresp.web.pages.entry import entry
+from felixresp.web.pages.job_change import change_job, job_question
+from felixresp.web.pages.jobs import jobs
 from felixresp.web.pages.letters import letters
 from felixresp.web.pages.overview import overview
 from felixresp.web.pages.queue import queue
@@ -50,6 +54,14 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "dead": letters,
     "entry": entry,
     "ask": question,
+    "jobs": jobs,
+    "job": job_question,
+    "enqueue": enqueue_form,
+}
+_CHANGES: Mapping[str, _PageBuilder] = {
+    "do": change,
+    "job": change_job,
+    "enqueue": enqueue,
 }
 
 
@@ -74,7 +86,8 @@ class Application:
         root = self._address.root
         for route, page in _PAGES.items():
             app.router.add_get(f"{root}/{route}", self._page_handler(page))
-        app.router.add_post(f"{root}/do", self._change)
+        for route, apply in _CHANGES.items():
+            app.router.add_post(f"{root}/{route}", partial(self._change, apply))
         app.router.add_get(f"{root}/metrics", self._metrics.metrics)
         app.router.add_get(f"{root}/sign-in", self._login.show_form)
         app.router.add_post(f"{root}/sign-in", self._login.sign_in)
@@ -117,7 +130,9 @@ class Application:
 
         return handle
 
-    async def _change(self, request: web.Request) -> web.StreamResponse:
+    async def _change(
+        self, apply: _PageBuilder, request: web.Request
+    ) -> web.StreamResponse:
         session = self._login.session(request)
         session.server.expire_connections()
         try:
@@ -125,7 +140,7 @@ class Application:
             if not compare_digest(visit.text("token").encode(), session.token.encode()):
                 text = "Your session has changed. Go back and reload the page."
                 return self._message(request, 403, _UNCHANGED, text)
-            return self._responses.respond(request, session, await change(visit))
+            return self._responses.respond(request, session, await apply(visit))
         except SignedOut:
             return await self._login.require_sign_in(request)
         except (Unreachable, ReplyError, ValueError) as error:

@@ -8,10 +8,17 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from felixresp.display import diagnosis, escaping, explanations, formatting, scheduling
+from felixresp.display import (
+    diagnosis,
+    escaping,
+    explanations,
+    formatting,
+    jobs,
+    scheduling,
+)
 from felixresp.display.task_calls import task_call
 from felixresp.web.links import in_url, link, name_in_url
-from felixresp.web.widgets.charts import chart
+from felixresp.web.widgets.charts import chart, shares
 from felixresp.web.widgets.field_values import read_value
 
 HERE = Path(__file__).parent
@@ -31,6 +38,7 @@ class Rendering:
             "age": formatting.age,
             "brief": escaping.printable_value,
             "clock": _clock,
+            "content": jobs.content,
             "due": formatting.due,
             "id_time": explanations.entry_time,
             "in_url": in_url,
@@ -38,9 +46,9 @@ class Rendering:
             "minute": lambda ms: _clock(ms)[:5],
             "timestamp": formatting.timestamp,
             "number": formatting.number,
-            "preview": scheduling.preview,
             "pattern": explanations.pattern_line,
             "reason": escaping.reason_line,
+            "progress": jobs.progress,
             "rate": formatting.rate,
             "text": escaping.printable,
             "url_name": name_in_url,
@@ -54,6 +62,7 @@ class Rendering:
             "badge": diagnosis.badge,
             "limit_notes": scheduling.limit_notes,
             "stream_badge": diagnosis.stream_badge,
+            "shares": shares,
             "stream_notes": scheduling.stream_notes,
             "sentence": diagnosis.sentence,
             "task_call": task_call,

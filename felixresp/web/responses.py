@@ -51,7 +51,7 @@ class Responses:
         if isinstance(result, Redirect):
             return self._redirect(session, result)
         response = self.show(request, session, result)
-        if len(response.text or "") <= _CACHED_MAX:
+        if request.method != "POST" and len(response.text or "") <= _CACHED_MAX:
             session.cache.keep(request.raw_path, _Cached(result, _PAGE_S))
         else:
             session.cache.pop(request.raw_path, None)

@@ -37,7 +37,7 @@ def script() -> str:
         ([""], sorted(SUBCOMMANDS)),
         (["--group-max-att"], ["--group-max-attempts"]),
         (["dead", ""], ["list", "show", "redrive", "discard"]),
-        (["dead", "redrive", "--re"], ["--reason", "--reason-is"]),
+        (["dead", "redrive", "--re"], ["--reason", "--reason-contains", "--reason-is"]),
         (["queues", "--sort", "i"], ["in", "in-progress"]),
         (["completion", ""], ["bash", "zsh", "fish"]),
     ],

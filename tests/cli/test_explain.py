@@ -59,9 +59,9 @@ def test_the_advice_can_be_typed(client: Redis, call: Calls) -> None:
 
     *_, advice = call.lines("explain", "new mail", "senders")
 
-    found = re.fullmatch("Resume delivery: redis-cli (.+)", advice)
+    found = re.fullmatch("Resume delivery: felixresp (.+)", advice)
     assert found, advice
-    assert client.execute_command(*shlex.split(found[1])) == b"OK"
+    call.lines(*shlex.split(found[1]), "--yes")
     assert call.lines("explain", "new mail")[0].startswith("● Active")
 
 

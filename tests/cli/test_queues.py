@@ -58,7 +58,7 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
     assert lines[3].startswith("  3 jobs are waiting, the oldest for ")
     assert lines[4] == "Details: felixresp explain mail senders"
     ageless = [re.sub(r"\d+ s\b", "0 s", line) for line in lines[7:]]
-    assert cells(ageless) == [
+    assert cells([re.sub(r"0\.\d+", "RATE", line) for line in ageless]) == [
         [
             "‖",
             "mail",
@@ -70,13 +70,13 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
             "0",
             "0",
             "s",
-            "<1",
+            "RATE",
             "0",
             "0",
         ],
-        ["log", "-", "No", "group", "1", "-", "-", "-", "-", "<1", "-", "-"],
+        ["log", "-", "No", "group", "1", "-", "-", "-", "-", "RATE", "-", "-"],
         ["push", "phones", "Idle", "0", "0", "0", "0", "-", "0", "0", "0"],
-        ["all", "3", "queues", "3", "0", "0", "0", "s", "<1", "0"],
+        ["all", "3", "queues", "3", "0", "0", "0", "s", "RATE", "0"],
     ]
     client.execute_command("XGROUP", "RESUME", "mail", "senders")
     assert call("queues").returncode == 0

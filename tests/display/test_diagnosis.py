@@ -29,7 +29,10 @@ MINUTE = 60_000
         (counted(1, "entry", "entries"), "1 entry"),
         (counted(2, "queue"), "2 queues"),
         (rate(0), "0"),
-        (rate(0.02), "<1"),
+        (rate(0.002), "<0.01"),
+        (rate(59 / 60), "0.98"),
+        (rate(2.54), "2.5"),
+        (rate(9.99), "10"),
         (rate(41.7), "42"),
         (age(0), "0 s"),
         (age(-5), "0 s"),
@@ -122,7 +125,7 @@ def test_a_pause_needs_a_look_if_entries_wait() -> None:
         (42.0, 0.0, "42 enqueued and 0 acknowledged per second"),
         (0.5, 0.1, "30 enqueued and 6 acknowledged per minute"),
         (1 / 60, 0.0, "1 enqueued and 0 acknowledged per minute"),
-        (1 / 7200, 0.0, "<1 enqueued and 0 acknowledged per hour"),
+        (1 / 7200, 0.0, "0.5 enqueued and 0 acknowledged per hour"),
     ],
 )
 def test_slow_queues_are_told_by_the_minute(

@@ -54,12 +54,14 @@ _VARIES = re.compile(
     r"|(?<=-\d:)(?P<nonce>[0-9a-f]{16})"
     r"|(?P<clock>\b\d\d:\d\d:\d\d\b)|(?P<age>\b\d+ (?:s|min)\b)"
     r"|(?<=next due at )(?P<due>[^.]+)"
+    r"|(?P<rate>  +0\.\d\d?(?=  ))"
     r"|(?P<worker>\S+-[0-9a-f]{8}\b)"
 )
 _ANY = {
     "clock": r"\d\d:\d\d:\d\d",
     "age": r"\d+ (?:s|min)",
     "due": r"[^.]+",
+    "rate": r"  +0\.\d\d?",
     "worker": r"\S+",
 }
 _NONCE = re.compile(r"(?<=-\d:)[0-9a-f]{16}")

@@ -133,7 +133,7 @@ def test_the_tools_show_length_rates_and_blocked_workers(tools):
     page = tools.page("/")
     for text in (tools.call("queues"), tools.call("queues --all"), page.text):
         assert "2 lists, with 180 jobs" in text
-        assert re.search("jobs 180 [1-5] (<1|1|2) 0 <i> 0 0 0 2", text)
+        assert re.search("jobs 180 [0-5][.0-9]* [0-2][.0-9]* 0 <i> 0 0 0 2", text)
     assert "i" not in page.tags
     assert json.loads(tools.call("queues --json"))["lists"]["rows"][1]["blocked"] == 2
     assert tools.call("explain '<i>'").endswith("<i> 0 0 0 2")

@@ -87,9 +87,8 @@ def test_an_entry_has_its_history(reader: Reader, ids: list[str]) -> None:
     done = reader.send(question.forms["do"])
     assert "Dead" in done.text
     assert "given up by default" in done.text
-    assert (
-        "1 queued for retry." in reader.send(done.forms["do"], ("do", "redrive")).text
-    )
+    question = reader.get(done.links["Retry this job…"])
+    assert "1 queued for retry." in reader.send(question.forms["do"]).text
 
 
 @pytest.mark.parametrize(

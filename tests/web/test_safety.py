@@ -130,7 +130,7 @@ def test_names_of_any_bytes_lead_where_they_should(
 
     letters = reader.get(reader.get("/").links["Dead letters"])
     entry = reader.get(letters.links[id_.decode()])
-    found = reader.send(entry.forms["do"], ("do", "redrive"))
+    found = reader.send(reader.get(entry.links["Retry this job…"]).forms["do"])
 
     assert "1 queued for retry." in found.text
     assert redis.execute_command("XDLQ", "LEN", RAW, RAW) == 0

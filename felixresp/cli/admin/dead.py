@@ -6,7 +6,7 @@ from argparse import ArgumentParser
 from collections.abc import Mapping, Sequence
 
 from felixresp.cli.admin import dead_change, dead_list, entry
-from felixresp.cli.admin.invocation import perform
+from felixresp.cli.admin.invocation import run_nested
 from felixresp.cli.failures import Parser
 
 
@@ -29,10 +29,4 @@ def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
 
 
 def run(argv: Sequence[str]) -> int:
-    top_level, commands = _parsers()
-    if argv and argv[0] in commands:
-        # The top-level parser would not accept an ID after a flag.
-        args = commands[argv[0]].parse_intermixed_args(argv[1:])
-    else:
-        args = top_level.parse_args(argv)  # Exits with the help or an error.
-    return perform(args.act, args)
+    return run_nested(*_parsers(), argv)

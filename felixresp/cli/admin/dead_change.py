@@ -4,12 +4,12 @@ the previewed dead letters."""
 from __future__ import annotations
 
 import os
-import sys
 from argparse import Namespace
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
+from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.dead_search import (
     ALL,
     Search,
@@ -109,9 +109,7 @@ def add_parsers(commands: Subparsers) -> None:
             action="store_true",
             help="preview the selection and change nothing",
         )
-        command.add_argument(
-            "--yes", action="store_true", help="do not ask for confirmation"
-        )
+        add_yes(command)
         command.set_defaults(act=_run, change=change)
 
 
@@ -134,7 +132,7 @@ def _run(server: Client, args: Namespace) -> int:
         for line in _preview(terminal, plan, server_time(server)):
             print(line)
     applies = plan.count and not args.dry_run
-    if applies and not args.yes and not _confirmed(change, plan.count, args):
+    if applies and not confirmed(f"\n{change.question} {number(plan.count)}?", args):
         print(f"Nothing was {change.done}.")
         return 1
     done = sum(server.ask(*request) for request in plan.requests) if applies else 0
@@ -194,18 +192,6 @@ def _preview(terminal: Terminal, plan: _Plan, now: int) -> Iterator[str]:
     deleted = sum(one.count for one in plan.reasons) - plan.count
     if deleted > 0:
         yield f"{number(deleted)} more can only be discarded: deleted from the stream."
-
-
-def _confirmed(change: _Change, count: int, args: Namespace) -> bool:
-    if args.json or not sys.stdin.isatty():
-        msg = "cannot ask for confirmation: pass --yes or --dry-run"
-        raise FatalError(msg)
-    try:
-        answer = input(f"\n{change.question} {number(count)}? [y/N] ")
-    except EOFError:
-        print()
-        return False
-    return answer.strip().lower() in ("y", "yes")
 
 
 def _result(change: _Change, count: int, done: int) -> str:

@@ -21,6 +21,7 @@ from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
+from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.connection import Client, checked
 from felixresp.client.details import Description, Position, Reason, Worker
 from felixresp.client.errors import FatalError
@@ -79,7 +80,7 @@ _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
         ),
     ),
     "dying": (("See why jobs failed", "felixresp dead list {0} --since 1h"),),
-    "paused": (("Resume delivery", "redis-cli XGROUP RESUME {0}"),),
+    "paused": (("Resume delivery", "felixresp resume {0}"),),
 }
 
 
@@ -108,8 +109,7 @@ def parser() -> ArgumentParser:
 
 
 def run(argv: Sequence[str]) -> int:
-    args = parser().parse_intermixed_args(argv)
-    return perform(_run, args)
+    return perform(_run, parse_with_server(parser(), argv))
 
 
 def _run(server: Client, args: Namespace) -> int:

@@ -5,23 +5,25 @@ from __future__ import annotations
 import os
 import signal
 from argparse import ArgumentParser, Namespace, RawDescriptionHelpFormatter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from textwrap import fill
 from typing import Any
 
 from felixresp.cli.failures import fail
+from felixresp.cli.server_argument import URL_VARIABLE, parse_with_server
 from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.url import own_url
 from felixresp.display.escaping import printable
 
 Subparsers = Any  # The type that add_subparsers returns is private.
-_URL, _PASSWORD = "FELIXRESP_URL", "FELIXRESP_PASSWORD"
+_PASSWORD = "FELIXRESP_PASSWORD"
 _OWN_PASSWORD = "FELIX_REQUIREPASS"  # Set when run in the server's container.
 _SERVER = f"""
-The server is the one in --url or {_URL}, or else the local one. Its
-password can be given in {_PASSWORD}; otherwise you are prompted."""
+Name the server by a URL among the arguments, with --url or in {URL_VARIABLE};
+the default is the local one. Its password can be given in {_PASSWORD};
+otherwise you are prompted."""
 _UNKNOWN = "unknown command", "unknown subcommand", "syntax error"
 
 
@@ -42,10 +44,24 @@ def describe(parser: ArgumentParser, description: str, epilog: str) -> ArgumentP
 
 
 def _connect(args: Namespace) -> Client:
-    if url := args.url or os.environ.get(_URL):
+    if url := args.url or os.environ.get(URL_VARIABLE):
         return Client(url, _PASSWORD)
     is_own = _OWN_PASSWORD in os.environ and _PASSWORD not in os.environ
     return Client(own_url(os.environ), _OWN_PASSWORD if is_own else _PASSWORD)
+
+
+def run_nested(
+    top_level: ArgumentParser,
+    commands: Mapping[str, ArgumentParser],
+    argv: Sequence[str],
+) -> int:
+    """Run a command that has subcommands, each of which sets ``act``."""
+    if argv and argv[0] in commands:
+        # The top-level parser would not accept an ID after a flag.
+        args = parse_with_server(commands[argv[0]], argv[1:])
+    else:
+        args = top_level.parse_args(argv)  # Exits with the help or an error.
+    return perform(args.act, args)
 
 
 def perform(act: Callable[[Client, Namespace], int], args: Namespace) -> int:

@@ -12,9 +12,10 @@ from felixresp.client.overview import Stream
 from felixresp.client.timetable import Timetable, read_timetable, timetable_requests
 from felixresp.display.escaping import printable, wrapped
 from felixresp.display.formatting import due, number
-from felixresp.display.scheduling import held_by, preview, stream_notes
+from felixresp.display.jobs import content
+from felixresp.display.scheduling import held_by, stream_notes
 
-_FIELDS = Column("Fields", is_name=True, drop_order=2)
+_FIELDS = Column("Job", is_name=True, drop_order=2)
 _SCHEDULED = Column("Ticket"), Column("Due", is_name=True), _FIELDS
 _CRON = (
     Column("Cron schedule", is_name=True),
@@ -48,7 +49,7 @@ def stream_lines(
         yield ""
         yield from wrapped(text, terminal.columns)
     jobs = [
-        (printable(job.id), due(job.due, now), preview(job.fields))
+        (printable(job.id), due(job.due, now), content(job.fields))
         for job in timetable.scheduled
     ]
     yield from _table(terminal, _SCHEDULED, jobs, stream.scheduled)
@@ -56,7 +57,7 @@ def stream_lines(
         (
             *map(printable, (one.name, one.line, one.tz)),
             due(one.next, now) if one.next else "stopped",
-            preview(one.fields),
+            content(one.fields),
         )
         for one in timetable.cron
     ]

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
+from felixresp.display.escaping import printable
 from felixresp.display.formatting import number
+from felixresp.log import log_line
 from felixresp.web.backend import NotAllowed, Unreachable
 from felixresp.web.plan import Plan
 from felixresp.web.visit import Flash, Redirect, Visit
 
 _TIMEOUT_S = 600  # A million dead letters take minutes.
+NO_REPLY = Flash(
+    "The server did not reply.",
+    "The outcome is unknown: check before you try again.",
+    is_bad=True,
+)
 
 
 async def change(visit: Visit) -> Redirect:
@@ -23,10 +30,14 @@ async def change(visit: Visit) -> Redirect:
                 return Redirect("ask", plan.values(), _count_grew(plan, count))
         reply = await visit.session.server.ask(*arguments, timeout_s=_TIMEOUT_S)
     except ReplyError as error:
-        return Redirect(*back, _refusal(plan, visit.session.user, error))
+        title = f"Nothing was {plan.action.done}."
+        return Redirect(*back, refusal(title, visit.session.user, error))
     except Unreachable:
-        text = "The outcome is unknown: check before you try again."
-        return Redirect(*back, Flash("The server did not reply.", text, is_bad=True))
+        return Redirect(*back, NO_REPLY)
+    if plan.do == "give-up" and reply:  # The server takes it for a worker's XNACK.
+        user, job = visit.session.user or "default", printable(plan.ids[0])
+        group = f"group {repr(plan.group)[1:]} of stream {repr(plan.key)[1:]}"
+        log_line(f"user {user!r} dead-lettered job {job} in {group}", "info")
     return Redirect(*back, _result(plan, reply, limit))
 
 
@@ -50,10 +61,10 @@ def _result(plan: Plan, reply: object, limit: int) -> Flash:
     return Flash(f"{number(reply)} {plan.action.done}.", f"{text}." if text else "")
 
 
-def _refusal(plan: Plan, user: str, error: ReplyError) -> Flash:
+def refusal(title: str, user: str, error: ReplyError) -> Flash:
     code, text = str(error), ""
     if isinstance(error, NotAllowed):
         text = f"User {user or 'default'} lacks the permission for this."
     elif code.startswith("MISCONF"):
         text = "The server's disk is full. Writes are refused until space is freed."
-    return Flash(f"Nothing was {plan.action.done}.", text, code, is_bad=True)
+    return Flash(title, text, code, is_bad=True)

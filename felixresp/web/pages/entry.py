@@ -101,11 +101,16 @@ async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, obje
 
 
 def _buttons(story: EntryStory, allowed: Sequence[str]) -> Sequence[str]:
-    """Return the actions offered for this job, as keys of ACTIONS."""
-    if story.state == "dead":
-        redrive = ["redrive"] if story.present else []
-        return [do for do in (*redrive, "discard") if do in allowed]
-    return ["give-up"] if story.state in _PENDING and "nack" in allowed else []
+    """Return the changes that apply to this job and that the user may make."""
+    state = story.state
+    applies = {
+        "redrive": state == "dead" and story.present,
+        "discard": state == "dead",
+        "run": state in ("scheduled", "delayed"),
+        "cancel": state in ("scheduled", "new", "delayed", "owed"),
+    }
+    give_up = ["give-up"] if state in _PENDING and "nack" in allowed else []
+    return [do for do in allowed if applies.get(do)] + give_up
 
 
 def _rows(story: EntryStory) -> Sequence[Row]:

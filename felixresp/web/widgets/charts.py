@@ -1,11 +1,12 @@
-"""SVG paths for the throughput charts."""
+"""The geometry of the throughput charts and the progress bar."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-_MARGIN = 0.15  # Fraction of the height left free above the highest point.
+_STEPS = 2, 4, 6, 8, 10  # A scale ends at one of these times a power of ten.
+_SHARE_MIN = 0.5  # Percent, so that one job among millions can be seen.
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,6 +16,7 @@ class Chart:
     added: str
     finished: str
     area: str  # The area under ``finished``.
+    top: int  # The value at the upper edge.
 
 
 def chart(
@@ -24,9 +26,11 @@ def chart(
     highest = max((*added, *finished), default=0)
     if not highest:
         return None
-    scale = height * (1 - _MARGIN) / highest
+    power = 10 ** (len(str(highest)) - 1)
+    top = next(step * power for step in _STEPS if step * power >= highest)
+    scale = (height - 2) / top
     enqueued, done = (_line(each, width, height, scale) for each in (added, finished))
-    return Chart(enqueued, done, f"{done}V{height}H0z" if done else "")
+    return Chart(enqueued, done, f"{done}V{height}H0z" if done else "", top)
 
 
 def _line(values: Sequence[int], width: int, height: int, scale: float) -> str:
@@ -37,3 +41,13 @@ def _line(values: Sequence[int], width: int, height: int, scale: float) -> str:
         for i, value in enumerate(values)
     )
     return f"M{' '.join(points)}" if values else ""
+
+
+def shares(counts: Mapping[str, int]) -> Iterator[tuple[str, float, float]]:
+    """Yield the name, position and width in percent of each part that is not empty."""
+    parts = {name: count for name, count in counts.items() if count}
+    spare, total, left = 100 - _SHARE_MIN * len(parts), sum(parts.values()), 0.0
+    for name, count in parts.items():
+        width = _SHARE_MIN + spare * count / total
+        yield name, left, width
+        left += width

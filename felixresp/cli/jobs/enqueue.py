@@ -1,0 +1,70 @@
+"""``felixresp jobs enqueue``: add a task job, or an entry with any fields."""
+
+from __future__ import annotations
+
+import os
+from argparse import Namespace
+from itertools import chain
+
+from felixresp.cli.admin.confirmation import add_yes, confirmed
+from felixresp.cli.admin.invocation import Subparsers, describe
+from felixresp.cli.jobs.lookup import find_stream
+from felixresp.cli.output.json_text import json_line
+from felixresp.client.connection import Client
+from felixresp.client.errors import FatalError
+from felixresp.client.jobs import new_fields
+from felixresp.display.escaping import printable
+from felixresp.display.jobs import content
+
+_DESCRIPTION = (
+    "Enqueue a call of a task, or a job with any fields. The queue must exist."
+)
+_EPILOG = """
+examples:
+  felixresp jobs enqueue mail shop.send --args '["ann"]' --kwargs '{"order": 17}'
+  felixresp jobs enqueue mail shop.digest --field run_after=+60000 --yes
+  felixresp jobs enqueue events --field kind=ping
+"""
+
+
+def add_parser(commands: Subparsers) -> None:
+    command = commands.add_parser("enqueue", help="enqueue a job")
+    describe(command, _DESCRIPTION, _EPILOG)
+    command.add_argument("key", help="name of the queue (the stream's key)")
+    command.add_argument("task", nargs="?", default="", help="name of the task")
+    command.add_argument(
+        "--args", default="", metavar="JSON", help="the task's arguments, as an array"
+    )
+    command.add_argument(
+        "--kwargs", default="", metavar="JSON", help="its keyword arguments, an object"
+    )
+    command.add_argument(
+        "--field",
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="a field of the job, such as priority=5; may be repeated",
+    )
+    add_yes(command)
+    command.set_defaults(act=_run)
+
+
+def _run(server: Client, args: Namespace) -> int:
+    stream, now = find_stream(server, os.fsencode(args.key))
+    task, positional, named, *pairs = map(
+        os.fsencode, (args.task, args.args, args.kwargs, *args.field)
+    )
+    try:
+        fields = new_fields(task, positional, named, pairs, now)
+    except ValueError as error:
+        raise FatalError(str(error)) from None
+    if not confirmed(f"Enqueue {content(fields)} in {printable(stream.key)}?", args):
+        print("Nothing was enqueued.")
+        return 1
+    id_ = server.ask("XJOB", "ADD", stream.key, *chain.from_iterable(fields))
+    if id_ is None:
+        msg = f"nothing was enqueued: {printable(stream.key)} no longer exists"
+        raise FatalError(msg)
+    own = {"job_id": dict(fields).get(b"id")} if task else {}
+    print(json_line({"id": id_}, **own) if args.json else f"Enqueued {printable(id_)}.")
+    return 0

@@ -1,0 +1,124 @@
+"""``felixresp jobs list`` and ``show``."""
+
+from __future__ import annotations
+
+import os
+from argparse import Namespace
+from collections.abc import Iterator, Sequence
+
+from felixresp.cli.admin.entry import show_entry
+from felixresp.cli.admin.invocation import Subparsers, describe
+from felixresp.cli.jobs.lookup import add_job, add_queue, find_job, find_queue
+from felixresp.cli.output.json_text import json_line
+from felixresp.cli.output.table import Column
+from felixresp.cli.output.terminal import BOLD, Terminal
+from felixresp.client.connection import Client
+from felixresp.client.errors import FatalError
+from felixresp.client.jobs import EVERYWHERE, STATES, Job, JobScan
+from felixresp.display.escaping import printable, reason_line, value_lines
+from felixresp.display.jobs import content, progress
+
+_LIST = (
+    "List the first running, retrying, waiting and scheduled jobs of a queue, or search"
+    " them. Scheduled jobs come soonest first, unless they are searched."
+)
+_LIST_EPILOG = """
+examples:
+  felixresp jobs list mail
+  felixresp jobs list mail --state scheduled --count 100
+  felixresp jobs list mail --text ann@example.com
+
+With --json, each job is one line, with the start of long values.
+"""
+_SHOW_EPILOG = """
+examples:
+  felixresp jobs show mail 1797906491730-0
+  felixresp jobs show mail 01a29bd4c552e0a1b6f3d98c47e25a10 --json
+"""
+_COUNT_MAX = 100_000
+
+
+def add_parsers(commands: Subparsers) -> None:
+    command = commands.add_parser("list", help="list or search jobs")
+    describe(command, _LIST, _LIST_EPILOG)
+    add_queue(command)
+    command.add_argument("--state", choices=STATES, help="only jobs in this state")
+    command.add_argument(
+        "--text",
+        default="",
+        help="only jobs with this text in a field, such as a task's name, an argument"
+        " or the job's own ID; with --state retrying also in the last failure",
+    )
+    command.add_argument(
+        "--count",
+        type=int,
+        default=20,
+        metavar="N",
+        help="number of jobs to list, of each state without --text (default: 20)",
+    )
+    command.set_defaults(act=_list)
+    command = commands.add_parser("show", help="show one job")
+    describe(command, "Show one job: state, attempts and fields.", _SHOW_EPILOG)
+    add_job(command)
+    command.set_defaults(act=_show)
+
+
+def _list(server: Client, args: Namespace) -> int:
+    if not 0 < args.count <= _COUNT_MAX:
+        msg = f"--count must be between 1 and {_COUNT_MAX}"
+        raise FatalError(msg)
+    queue, text = find_queue(server, args), os.fsencode(args.text)
+    parts: Sequence[Sequence[str]] = [(state,) for state in STATES]
+    if args.state or text:
+        parts = [(args.state,) if args.state else EVERYWHERE]
+    jobs, has_more = list[Job](), False
+    for states in parts:
+        scan = JobScan(queue.target, states, text, args.count + 1)
+        while not scan.is_done:
+            scan.take(server.ask(*scan.request()))
+        jobs += scan.jobs[: args.count]
+        has_more |= len(scan.jobs) > args.count
+    if args.json:
+        for job in jobs:
+            print(json_line(job))
+    elif not jobs:
+        print(f"No jobs of {queue.name} match.")
+    else:
+        print(*job_table(Terminal(), jobs, queue.now), sep="\n")
+        if has_more:
+            print("There are more: raise --count, or search with --text.")
+    return 0
+
+
+def job_table(terminal: Terminal, jobs: Sequence[Job], now: int) -> Iterator[str]:
+    columns = [
+        Column("Entry"),
+        Column("State", is_name=True),
+        Column("When (UTC)", is_name=True, drop_order=1),
+        Column("Job", is_name=True),
+    ]
+    rows = [
+        [printable(job.id), job.state, progress(job, now), content(job.fields)]
+        for job in jobs
+    ]
+    if any(job.reason for job in jobs):
+        columns.append(Column("Last failure", is_name=True))
+        for row, job in zip(rows, jobs, strict=True):
+            row.append(reason_line(job.reason))
+    return terminal.table(columns, rows)
+
+
+def _show(server: Client, args: Namespace) -> int:
+    queue = find_queue(server, args)
+    job = find_job(server, queue, os.fsencode(args.id))
+    if args.json:
+        print(json_line(job))
+    elif queue.stream.group_count:
+        args.group, args.id = queue.group, job.id
+        return show_entry(server, args)
+    else:  # Without a group there is no history.
+        state = Terminal().paint(job.state.capitalize(), BOLD)
+        print(f"{state}  {printable(job.id)}, {progress(job, queue.now)}\n")
+        for name, value in job.fields:
+            print(f"{printable(name)}  " + "\n  ".join(value_lines(value)))
+    return 0

@@ -1,0 +1,132 @@
+"""The requests and replies by which both tools find, cancel and enqueue jobs.
+
+The formats of task jobs and their results are those of docs/tasks-protocol.md.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from secrets import token_hex
+from typing import Any
+
+from felixresp.client.connection import Request
+from felixresp.client.reply_maps import read_map
+
+STATES = "running", "retrying", "waiting", "scheduled"
+# In this order, a job that comes due during a search is not missed.
+EVERYWHERE = "scheduled", "all"
+# The states in which each change applies.
+APPLIES = {
+    "run": ("scheduled", "retrying"),
+    "cancel": ("scheduled", "waiting", "retrying"),
+}
+Fields = Sequence[tuple[bytes, bytes]]
+
+_COUNT_MAX = 1000
+_HASH_TAG = re.compile(rb"[^{]*\{[^}]+\}")
+_CANCELLED = '{"status":"CANCELLED","error":null}'
+_RESULT_MS = 3_600_000  # The tools do not know the task's own result_ttl.
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A row of XJOB SCAN or GET."""
+
+    id: bytes = b""
+    state: str = ""
+    attempts: int = 0
+    consumer: bytes = b""
+    since: int = 0
+    until: int = 0
+    reason: bytes = b""
+    fields: Fields = ()
+    cut: int = 0
+
+    def field(self, name: bytes) -> bytes:
+        return next((value for each, value in self.fields if each == name), b"")
+
+
+class JobScan:
+    """Up to ``count`` jobs of these states, one state after the other. Send
+    ``request()`` and pass its reply to ``take()``, until ``is_done``."""
+
+    def __init__(
+        self,
+        target: tuple[bytes, bytes],
+        states: Sequence[str],
+        text: bytes,
+        count: int,
+        cursor: str = "",
+    ) -> None:
+        """``target`` is the key and the group. Raises ValueError for a bad cursor."""
+        self.jobs: list[Job] = []
+        self._target, self._text, self._count = target, text, count
+        state, _, self._cursor = (cursor or f"{states[0]}-0").partition("-")
+        self._states = states[states.index(state) :]
+
+    @property
+    def cursor(self) -> str:
+        """Where another scan can continue; empty at the end."""
+        return f"{self._states[0]}-{self._cursor}" if self._states else ""
+
+    @property
+    def is_done(self) -> bool:
+        return not self._states or len(self.jobs) >= self._count
+
+    def request(self) -> Request:
+        count = min(self._count - len(self.jobs), _COUNT_MAX)
+        options = "COUNT", count, "TEXT", self._text
+        return "XJOB", "SCAN", *self._target, self._states[0], self._cursor, *options
+
+    def take(self, reply: Any) -> None:
+        self._cursor = reply[0].decode()
+        self.jobs += [read_map(Job, row) for row in reply[1]]
+        if self._cursor == "0":
+            self._states = self._states[1:]
+
+
+def cancelled_result(key: bytes, job: Job) -> Request | None:
+    """The command that ends the wait for a cancelled task job's result."""
+    if not job.field(b"task"):
+        return None
+    prefix = key if _HASH_TAG.match(key) else b"{%b}" % key
+    result_key = b"%b:result:%b" % (prefix, job.field(b"id") or job.id)
+    return "SET", result_key, _CANCELLED, "PX", _RESULT_MS, "NX"
+
+
+def new_fields(
+    task: bytes, args: bytes, kwargs: bytes, pairs: Sequence[bytes], now_ms: int
+) -> Fields:
+    """The fields of a job that a person typed; ``pairs`` are ``name=value``. Raises
+    ValueError with the mistake."""
+    fields = []
+    for pair in pairs:
+        name, equals, value = pair.partition(b"=")
+        if not (name and equals):
+            msg = "write each field as name=value"
+            raise ValueError(msg)
+        fields.append((name, value))
+    if not task:
+        if args or kwargs or not fields:
+            msg = "name a task, or give fields without arguments"
+            raise ValueError(msg)
+        return fields
+    own = {
+        b"task": task,
+        b"id": b"%012x%b" % (now_ms, token_hex(10).encode()),
+        b"args": _checked(args, list, "args must be a JSON array"),
+        b"kwargs": _checked(kwargs, dict, "kwargs must be a JSON object"),
+    }
+    return [(name, value) for name, value in (own | dict(fields)).items() if value]
+
+
+def _checked(text: bytes, kind: type, mistake: str) -> bytes:
+    try:
+        if not text or isinstance(json.loads(text.decode()), kind):
+            return text
+    except (ValueError, RecursionError) as error:
+        mistake = f"{mistake}: {error}"
+    raise ValueError(mistake)

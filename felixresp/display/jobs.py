@@ -1,0 +1,59 @@
+"""Wording for lists of jobs, and for the changes to one job."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from felixresp.client.jobs import Fields, Job
+from felixresp.display.escaping import printable
+from felixresp.display.explanations import entry_time
+from felixresp.display.formatting import age, due
+from felixresp.display.scheduling import preview
+from felixresp.display.task_calls import task_call
+
+NO_RESULT = "Its result could not be stored, so a caller that waits for it times out"
+
+
+class Wording(NamedTuple):
+    verb: str
+    done: str
+    refusal: str  # Why the change does not apply.
+
+
+CHANGES = {
+    "run": Wording(
+        "Run",
+        "is waiting for a worker",
+        "Only a scheduled or retrying job can be run now.",
+    ),
+    "cancel": Wording(
+        "Cancel",
+        "was cancelled",
+        "Only a scheduled, waiting or retrying job can be cancelled.",
+    ),
+}
+
+
+def content(fields: Fields) -> str:
+    """The call of a task job, or else the start of the fields."""
+    return task_call(fields) or preview(fields)
+
+
+def progress(job: Job, now: int) -> str:
+    """What a job waits for, or since when, as ``due 14:30:00, in 2 h``."""
+    if job.state == "scheduled":
+        return f"due {due(job.until, now)}"
+    if job.state == "retrying":
+        return f"attempt {job.attempts + 1} at {due(job.until, now)}"
+    if job.state == "running":
+        return f"for {age(now - job.since)} on {printable(job.consumer)}"
+    time = entry_time(job.id, now)
+    return f"enqueued {time}" if time != printable(job.id) else "time unknown"
+
+
+def effect(change: str, job: Job) -> str:
+    if change == "cancel":
+        return "The job is deleted from the stream, for all groups, and does not run."
+    if job.state == "scheduled":
+        return "The job joins the waiting jobs now, and does not run again when due."
+    return "The backoff ends, and the job is redelivered before new ones."

@@ -1,0 +1,81 @@
+"""Run one job now or cancel it: the confirmation, and the change."""
+
+from __future__ import annotations
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.jobs import APPLIES, Job, cancelled_result
+from felixresp.client.reply_maps import read_map
+from felixresp.display.escaping import printable
+from felixresp.display.jobs import CHANGES, NO_RESULT, content, effect, progress
+from felixresp.web.backend import Unreachable
+from felixresp.web.pages.change import NO_REPLY, refusal
+from felixresp.web.pages.jobs import Queue, find_queue
+from felixresp.web.visit import Flash, Message, Page, Redirect, Visit
+
+_UNCHANGED = "Nothing was changed."
+
+
+async def job_question(visit: Visit) -> Page | Redirect | Message:
+    queue, do = await find_queue(visit), visit.text("do")
+    job = await _changeable(visit, queue)
+    if isinstance(job, Redirect):
+        return job
+    if do not in queue.allowed:
+        text = f"User {visit.session.user or 'default'} needs the permission @manage."
+        return Message(403, "Read-only access", text)
+    now = " now" if do == "run" else ""
+    context = {
+        "queue": queue,
+        "title": f"{CHANGES[do].verb} this job{now}?",
+        "rows": [
+            ("Job", content(job.fields)),
+            ("Entry", printable(job.id)),
+            ("State", f"{job.state.capitalize()}, {progress(job, queue.now)}"),
+            ("Effect", effect(do, job)),
+        ],
+        "action": "job",
+        "hidden": [("do", do), ("id", job.id)],
+        "button": f"{CHANGES[do].verb} the job{now}",
+        "is_destructive": do == "cancel",
+        "state": job.state,
+    }
+    return Page("job_question.html", context, queue.now)
+
+
+async def change_job(visit: Visit) -> Redirect:
+    queue, do = await find_queue(visit), visit.text("do")
+    job = await _changeable(visit, queue)
+    if isinstance(job, Redirect):
+        return job
+    back = {**queue.values, "state": job.state}
+    try:
+        reply = await visit.ask("XJOB", do, *queue.target, job.id)
+    except ReplyError as error:
+        return Redirect("jobs", back, refusal(_UNCHANGED, visit.session.user, error))
+    except Unreachable:
+        return Redirect("jobs", back, NO_REPLY)
+    if not reply:
+        text = f"The job is no longer {job.state}."
+        return Redirect("jobs", back, Flash(_UNCHANGED, text))
+    title = f"The job {CHANGES[do].done}."
+    if do == "cancel" and (request := cancelled_result(queue.stream.key, job)):
+        try:
+            await visit.ask(*request)
+        except (ReplyError, Unreachable) as error:
+            return Redirect("jobs", back, Flash(title, f"{NO_RESULT}.", str(error)))
+    return Redirect("jobs", back, Flash(title, content(job.fields)))
+
+
+async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect:
+    """Fetch the job, if the change applies to it. Raises ValueError."""
+    do = visit.text("do")
+    if do not in CHANGES:
+        raise ValueError(do)
+    row = await visit.ask("XJOB", "GET", *queue.target, visit.name("id"))
+    job = read_map(Job, row) if row else None
+    if job is not None and job.state in APPLIES[do]:
+        return job
+    text = "The job has come due, is finished or was cancelled."
+    if job is not None:
+        text = f"The job is {job.state}. {CHANGES[do].refusal}"
+    return Redirect("jobs", queue.values, Flash(_UNCHANGED, text))

@@ -1,0 +1,208 @@
+"""``felixresp jobs``, ``pause`` and ``resume``, and how commands take their server."""
+
+import io
+import json
+from datetime import timedelta
+
+import pytest
+
+from felixresp.cli import web
+from felixresp.cli.admin import dead
+from felixresp.cli.server_argument import parse_with_server
+from felixresp.cli.subcommands import SUBCOMMANDS
+from felixresp.tasks import App, JobCancelled
+from felixresp.web import serving
+
+
+class Keyboard(io.StringIO):
+    def isatty(self):
+        return True
+
+
+@pytest.fixture
+def call(server, monkeypatch, capsys):
+    """Run a command line; return its output, after checking its exit status."""
+    monkeypatch.setenv("FELIXRESP_URL", server.url)
+
+    def run(line, *more, status=0, typed=None):
+        name, *args = line.split()
+        stdin = io.StringIO() if typed is None else Keyboard(typed)
+        monkeypatch.setattr("sys.stdin", stdin)
+        assert SUBCOMMANDS[name].load().run([*args, *more]) == status
+        return "".join(capsys.readouterr())
+
+    return run
+
+
+def states(call, options=""):
+    lines = call(f"jobs list mail --json {options}").splitlines()
+    return {dict(job["fields"])["id"]: job["state"] for job in map(json.loads, lines)}
+
+
+def test_jobs_are_listed_as_calls(call, mail):
+    _, *rows = call("jobs list mail").splitlines()
+
+    for row, state in zip(
+        rows, ("running", "retrying", "waiting", "scheduled"), strict=True
+    ):
+        assert row.split()[:2] == [mail[state], state]
+        assert f'send("<b>{state}")' in row
+    assert rows[1].endswith("  OSError: down")
+
+
+@pytest.mark.usefixtures("mail")
+def test_a_search_covers_all_states_unless_one_is_named(call):
+    assert states(call, "--text own-r") == {
+        "own-retrying": "retrying",
+        "own-running": "running",
+    }
+    assert list(states(call, "--text own --state scheduled")) == ["own-scheduled"]
+    assert "There are more" in call("jobs list mail --text own --count 3")
+    assert "There are more" not in call("jobs list mail --text own --count 4")
+
+
+def test_a_job_is_found_by_its_whole_own_id(call, mail):
+    for state, id_ in mail.items():
+        assert json.loads(call(f"jobs show mail own-{state} --json"))["id"] == id_
+    assert "OSError: down" in call("jobs show mail workers own-retrying")
+    assert "has no job own" in call("jobs show mail own", status=1)
+
+
+def test_a_stream_without_groups_shows_its_fields(call, redis):
+    redis.xadd("events", {"kind": "\x1b[2J"}, id="1-0")
+    assert "kind=\\x1b[2J" in call("jobs list events")
+    assert "kind  \\x1b[2J" in call("jobs show events 1-0")
+    assert "no group to pause" in call("pause events --yes", status=1)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "jobs run mail own-scheduled",
+        "jobs cancel mail own-waiting",
+        "jobs enqueue mail send",
+        "pause mail",
+    ],
+)
+@pytest.mark.usefixtures("mail")
+def test_a_change_asks_first(call, redis, line):
+    def changeable():
+        return states(call), redis.execute_command("XEXPLAIN", "mail", "workers")[8:10]
+
+    before = changeable()
+    assert "pass --yes" in call(line, status=1)
+    assert "[y/N] Nothing was" in call(line, status=1, typed="n\n")
+    assert changeable() == before
+    call(line, typed="y\n")
+    assert changeable() != before
+
+
+def test_run_and_cancel_apply_to_their_states(call, mail):
+    assert "is running. Only" in call("jobs cancel mail own-running --yes", status=1)
+    assert "is waiting. Only" in call("jobs run mail own-waiting --yes", status=1)
+    call(f"jobs run mail {mail['retrying']} --yes")
+    call("jobs run mail own-scheduled --yes")
+    call("jobs cancel mail own-waiting --yes")
+
+    assert list(states(call, "--state waiting")) == ["own-retrying", "own-scheduled"]
+
+
+def test_resume_undoes_pause(call, redis, mail):
+    poll = "XPOLL", "mail", "workers", "w2"
+    assert call("pause mail --yes") == "mail workers is paused.\n"
+    assert not redis.execute_command(*poll)
+    assert json.loads(call("resume mail workers --yes --json"))["paused"] is False
+    assert redis.execute_command(*poll)[0][0] == mail["waiting"]
+
+
+@pytest.mark.parametrize("queue", ["mail", "shop:{7}"])
+@pytest.mark.usefixtures("redis")
+def test_the_task_api_sees_a_cancellation(call, server, queue):
+    @App(server.url).task(queue=queue)
+    def send() -> None: ...
+
+    job = send.using(run_after=timedelta(hours=1)).enqueue()
+    call(f"jobs cancel {queue} {job.id} --yes")
+
+    with pytest.raises(JobCancelled):
+        job.result(timeout=30)
+
+
+@pytest.mark.usefixtures("mail")
+def test_enqueue_stores_what_was_typed(call, redis):
+    line = "jobs enqueue mail send --yes --json --field key=a=b --args [1.50]"
+    added = json.loads(call(line))
+
+    fields = {"task": "send", "id": added["job_id"], "args": "[1.50]", "key": "a=b"}
+    assert redis.xrevrange("mail", count=1) == [(added["id"], fields)]
+
+
+@pytest.mark.parametrize(
+    ("args", "error"),
+    [
+        ("mail send --args {}", "must be a JSON array"),
+        ("mail send --kwargs {", "must be a JSON object: Expecting"),
+        ("mail --field oops", "name=value"),
+        ("mail", "name a task"),
+        ("mial send", "there is no stream mial"),
+    ],
+)
+@pytest.mark.usefixtures("mail")
+def test_a_mistake_enqueues_nothing(call, redis, args, error):
+    assert error in call(f"jobs enqueue {args} --yes", status=1)
+    assert (redis.keys(), redis.xlen("mail")) == (["mail"], 3)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "queues",
+        "explain mail",
+        "dead list",
+        "jobs list mail",
+        "resume --yes mail",
+        "ping",
+    ],
+)
+@pytest.mark.usefixtures("mail")
+def test_every_command_takes_its_server_in_three_ways(call, server, monkeypatch, line):
+    call(line)
+    monkeypatch.setenv("FELIXRESP_URL", "mistyped")
+    call(line, status=1)
+    call(line, server.url)
+    call(line, "--url", server.url)
+
+
+def test_backup_takes_its_server_from_the_variable(call, tmp_path):
+    assert "wrote a backup" in call("backup", str(tmp_path / "all"))
+
+
+@pytest.mark.parametrize(
+    ("line", "url", "key", "text"),
+    [
+        ("redis://a mail", "redis://a", "mail", None),
+        ("--json redis://a mail", "redis://a", "mail", None),
+        ("mail --text redis://a", None, "mail", "redis://a"),
+        ("redis://a --url unix:///b", "unix:///b", "redis://a", None),
+    ],
+)
+def test_a_url_may_also_be_a_name_or_a_text(line, url, key, text):
+    args = parse_with_server(dead._parsers()[1]["list"], line.split())
+    assert (args.url, args.key, args.text) == (url, key, text)
+
+
+@pytest.mark.parametrize(
+    ("line", "url", "public"),
+    [
+        ("", "redis://ann@v:1?db=2&", ""),
+        ("--url redis://a", "redis://a", ""),
+        ("redis://a --url https://b/q", "redis://a", "https://b/q"),
+        ("--url http://b --url unix:///a", "unix:///a", "http://b"),
+    ],
+)
+def test_web_tells_its_two_urls_apart(monkeypatch, line, url, public):
+    started = []
+    monkeypatch.setenv("FELIXRESP_URL", "redis://ann:secret@v:1?db=2&password=secret")
+    monkeypatch.setattr(serving, "run", lambda *args: started.append(args))
+    web.run(line.split())
+    assert [(args[0], args[3]) for args in started] == [(url, public)]

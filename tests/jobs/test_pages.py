@@ -1,0 +1,132 @@
+"""The dashboard lists and searches jobs, and changes one after a confirmation."""
+
+import re
+
+import pytest
+
+from felixresp.web.pages import jobs
+from felixresp.web.widgets.charts import chart, shares
+from tests.web.reader import Reader
+
+pytestmark = pytest.mark.usefixtures("mail")
+
+
+@pytest.fixture
+def reader(server):
+    with Reader(server.url) as one:
+        yield one
+
+
+def shown(page):
+    return re.findall(r'send\("<b>(\w+)"\)', page.text)
+
+
+def tab(reader, state):
+    return reader.get(f"/jobs?key=mail&state={state}")
+
+
+def test_each_state_has_its_list(reader, mail):
+    first = reader.get(reader.get("/queue?key=mail").links["Jobs"])
+    for state, id_ in mail.items():
+        page = reader.get(first.links[f"{state.capitalize()} 1"])
+        assert shown(page) == [state]
+        assert "<b>" + state not in page.html
+        entry = reader.get(page.links[f'send("<b>{state}")'])
+        assert id_ in entry.text
+        assert entry.links.get("Run now…") == page.links.get("Run now…")
+        assert entry.links.get("Cancel this job…") == page.links.get("Cancel…")
+        assert ("OSError: down" in page.text) == (state == "retrying")
+        assert ("Run now…" in page.links) == (state in ("retrying", "scheduled"))
+        assert ("Cancel…" in page.links) == (state != "running")
+
+
+def test_a_search_pages_through_all_states(reader, monkeypatch):
+    monkeypatch.setattr(jobs, "ROWS", 3)
+    monkeypatch.setattr(jobs, "SEARCH_S", 0)  # One call for each page.
+    first = reader.get("/jobs?key=mail&q=own-")
+    second = reader.get(first.links["Search on"])
+
+    assert (shown(first), shown(second)) == (
+        ["scheduled"],
+        ["retrying", "running", "waiting"],
+    )
+    assert reader.get("/jobs?key=mail&cursor=nonsense").status == 400
+    assert reader.get("/jobs?key=none").status == 404
+
+
+def test_a_job_runs_once_however_often_that_is_confirmed(reader, redis):
+    question = reader.get(tab(reader, "scheduled").links["Run now…"])
+    assert (shown(question), redis.xlen("mail")) == (["scheduled"], 3)
+
+    assert "is waiting for a worker" in reader.send(question.forms["job"]).text
+    assert "Nothing was changed" in reader.send(question.forms["job"]).text
+    assert shown(tab(reader, "waiting")) == ["waiting", "scheduled"]
+
+
+def test_cancelling_stores_a_result_and_spares_a_job_that_has_begun(reader, redis):
+    waiting, retrying = (
+        reader.get(tab(reader, state).links["Cancel…"]).forms["job"]
+        for state in ("waiting", "retrying")
+    )
+    redis.execute_command("XPOLL", "mail", "workers", "w2")
+
+    assert "The job is running" in reader.send(waiting).text
+    assert "was cancelled" in reader.send(retrying).text
+    assert redis.keys("{mail}:*") == ["{mail}:result:own-retrying"]
+    assert redis.xlen("mail") == 2
+
+
+def test_enqueue_checks_asks_and_adds_once(reader, redis):
+    form = reader.get(tab(reader, "waiting").links["Enqueue…"]).forms["enqueue"]
+    args = '["' + "é" * 2000 + '"]'
+    wrong = reader.send(form, ("task", "send"), ("args", "</textarea>"))
+    assert (wrong.status, wrong.html.count("</textarea>")) == (400, 3)
+
+    typed = ("task", "send"), ("args", args), ("fields", "key=a\r\nempty=")
+    question = reader.send(form, *typed)
+    assert (question.heading, redis.xlen("mail")) == ("Enqueue this job?", 3)
+    assert "Enqueued" in reader.send(question.forms["enqueue"]).text
+    assert "already sent" in reader.send(question.forms["enqueue"]).text
+
+    *old, (_, fields) = redis.xrange("mail")
+    assert (len(old), fields["args"], fields["key"]) == (3, args, "a")
+
+
+@pytest.mark.parametrize("route", ["job", "enqueue"])
+def test_a_change_needs_the_token_and_the_permission(reader, redis, mail, route):
+    redis.execute_command("ACL SETUSER", "ann", "on", ">pw", "~*", "+@consume")
+    reader.sign_in("ann", "pw")
+    page = tab(reader, "scheduled")
+    change = {"key": "mail", "do": "run", "id": mail["scheduled"], "once": "1"}
+    fields = [*change.items(), ("word", "f"), ("word", "v")]
+
+    assert shown(page) == ["scheduled"]
+    assert not {"Run now…", "Cancel…", "Enqueue…"} & set(page.links)
+    assert reader.post(f"/{route}", fields).status == 403
+    refused = reader.post(f"/{route}", [*fields, *page.forms["sign-out"].fields])
+    assert "User ann lacks the permission" in refused.text
+    assert redis.xlen("mail") == 3
+
+
+def test_the_dashboard_logs_a_job_that_it_dead_letters(reader, mail, capfd):
+    id_ = mail["running"]
+    question = reader.get(f"/ask?do=give-up&key=mail&group=workers&id={id_}")
+    reader.send(question.forms["do"])
+    assert f"user 'default' dead-lettered job {id_} in" in capfd.readouterr().err
+
+
+def test_the_progress_bar_shows_the_counts(reader, redis, mail):
+    def parts():
+        html = reader.get("/queue?key=mail").html
+        found = re.findall(r'<rect class="(\w+)" x="[^"]+" width="([\d.]+)%"', html)
+        return {name: float(width) for name, width in found}
+
+    assert parts() == pytest.approx({"held": 67, "new": 33}, abs=1)
+    redis.xack("mail", "workers", mail["running"])
+    assert parts() == dict.fromkeys(("done", "held", "new"), 33.33)
+    assert list(shares({"done": 0})) == []
+
+
+def test_a_chart_has_a_round_scale():
+    tops = [chart([0, most], [0, 0], 100, 50).top for most in (1, 7, 10, 60, 61, 950)]
+    assert tops == [2, 8, 20, 60, 80, 1000]
