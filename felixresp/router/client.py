@@ -11,6 +11,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from felixresp.config import MiB
+from felixresp.log import log_line
 from felixresp.protocol.parser import Parser
 from felixresp.protocol.router_link import Report, Session
 from felixresp.router.link import Link
@@ -39,6 +40,7 @@ class Client(Peer):
         self.signed_in = False
         self.links: dict[int, Link] = {}  # By shard.
         self.notes: dict[str, object] = {}
+        self._collected_bytes = 0  # Of the shards' replies to the running operation.
         self.active: Link | None = None  # It got the last request.
         self.speaker: Link | None = None  # It is in the middle of a frame.
         self.popping: Link | None = None  # The reply of its blocking pop has not left.
@@ -197,12 +199,23 @@ class Client(Peer):
     def start(self, running: Running, operation: Operation) -> bool:
         if not self._is_drained():
             return False
+        self._collected_bytes = 0
         running.begin(operation)
         if running.step():
             self._routing.refresh()
         else:
             self._running = running
         return True
+
+    def count_collected(self, size_bytes: int) -> None:
+        """Replies that are merged cannot be streamed, so their size has a limit."""
+        self._collected_bytes += size_bytes
+        if self._collected_bytes > self.router.settings.client_query_buffer_limit:
+            log_line(
+                f"client {self.id} is closed: the shards' replies to one of its"
+                " requests exceed client-query-buffer-limit"
+            )
+            self.close()
 
     # --- links
 

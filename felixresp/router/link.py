@@ -156,7 +156,9 @@ class Link(Peer):
                     client.pass_on(self, data[passed:start], False)
                 passed = at
                 self._collected.append(data[start:at])
-                if not frames.missing:
+                if frames.kind:
+                    client.count_collected(at - start)
+                if not (frames.missing or self.closed):
                     self._take_collected()
             elif not frames.missing and self.replies_due and frames.kind != PUSH:
                 self.replies_due -= 1

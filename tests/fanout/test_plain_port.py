@@ -64,6 +64,19 @@ def test_keys_are_split_by_shard(node, client, protocol):
         assert (redis.flushdb(), redis.randomkey()) == (True, None)
 
 
+def test_the_replies_that_a_router_merges_have_a_limit(node, client):
+    keys = keys_of_all("k")
+    client.call_many([("SET", key, b"x" * 100_000) for key in keys])
+    client.call("CONFIG", "SET", "client-query-buffer-limit", "1mb")
+    try:
+        with Wire(node.port) as other:
+            assert [len(other.call("MGET", *keys * 2)) for _ in range(2)] == [8, 8]
+            with pytest.raises(Lost):
+                other.call("MGET", *keys * 3)
+    finally:
+        client.call("CONFIG", "SET", "client-query-buffer-limit", "1gb")
+
+
 def test_flushall_in_any_database_reaches_all_shards(node, client):
     client.call_many([("SET", key, 1) for key in keys_of_all("k")])
 
