@@ -27,6 +27,7 @@ _CHUNK_BYTES: Final = 16 * 1024  # Of small requests, for one turn.
 _LARGE_CHUNK_BYTES: Final = 256 * 1024
 _BACKLOG_BYTES_MAX: Final = MiB
 _UNSENT_BYTES_MAX: Final = 64 * 1024
+_LINGER_S: Final = 30.0
 
 
 class Client(Peer):
@@ -166,7 +167,8 @@ class Client(Peer):
         ):
             return False
         return (
-            self.popping is None
+            not self._ending
+            and self.popping is None
             and self._running is None
             and (not self.unsent_bytes or self.unsent_bytes <= self._unsent_bytes_max())
         )
@@ -182,8 +184,10 @@ class Client(Peer):
         """The link for the next request; None if the request has to wait."""
         link = self.active
         if link is None or link.shard != shard or not link.ready:
+            if not self._is_drained():
+                return None
             link = self.link_to(shard)
-            if not (self._is_drained() and link.ready):
+            if not link.ready:
                 return None
             self.active = link
         if link.may_block and not link.busy:
@@ -366,12 +370,28 @@ class Client(Peer):
         self._discard_input()
         self.advance()
 
+    def dismiss(self) -> None:
+        """A shard has killed the client. If that was its own doing, it gets a reply."""
+        if self._running is None:
+            self.end()
+        else:
+            self._discard_input()
+
     def end(self, error: bytes = b"") -> None:
         """Close once the output so far, and then this error, is sent."""
         if not self._ending:
             self._ending = True
             if error:
                 self.write(error)
+            if self.unsent_bytes:
+                self._linger(self.unsent_bytes + 1)
+
+    def _linger(self, earlier_bytes: int) -> None:
+        """No shard knows the client any more, so none can close it if it never reads."""
+        if self.unsent_bytes < earlier_bytes and not self.closed:
+            self.router.loop.call_later(_LINGER_S, self._linger, self.unsent_bytes)
+        else:
+            self.close()
 
     def close(self) -> None:
         if self.closed:

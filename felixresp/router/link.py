@@ -177,7 +177,7 @@ class Link(Peer):
         frame = b"".join(self._collected)
         self._collected = []
         if frame == DISMISSED:
-            self.client.end()
+            self.client.dismiss()
         elif self._frames.kind == 0:
             self.report_due = False
             self.client.take_report(self, decode_report(frame))

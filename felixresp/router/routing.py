@@ -32,6 +32,7 @@ _ONE_SHARD_ONLY: Final = (
     b"ERR %b is not allowed in database 0, which is spread over shards"
 )
 _SELECT_IN_MULTI: Final = b"ERR SELECT is not allowed in a transaction with shards"
+_WHILE_MONITORING: Final = b"ERR a command for all shards is not allowed after MONITOR"
 _SELECT_WHILE_FOLLOWING: Final = (
     b"ERR SELECT is not allowed after MONITOR or CLIENT TRACKING ON with shards"
 )
@@ -117,9 +118,9 @@ class Routing:
         link = client.turn_to(shard)
         if link is None:
             return False
-        reported = reported or not self._regular
         link.put(request)
-        if reported:
+        pops = route is not None and route.pops
+        if reported or not self._regular or (pops and not self._counts):
             link.ask_for_report()
         elif self._counts:
             link.replies_due += 1
@@ -130,8 +131,8 @@ class Routing:
                 link.used = True
             if (route.pops or route.has_block) and not self._in_multi:
                 link.may_block = link.may_block or route.may_block(request)
-            if route.pops:
-                client.popping = link
+        if pops:
+            client.popping = link
         return True
 
     def _refuse(self, text: bytes) -> bool:
@@ -189,6 +190,8 @@ class Routing:
         if (route.planned or slot == SEVERAL_SLOTS) and not client.router.alone:
             running = Running(client)
             operation = plan(running, route.command, request)
+            if operation is not None and self._streaming_link() is not None:
+                return self._refuse(_WHILE_MONITORING)
             if operation is not None:
                 return client.start(running, operation)
         if slot == SEVERAL_SLOTS:

@@ -18,7 +18,7 @@ from tests.bench.collections import rates, sizes
 from tests.bench.frameworks import jobs
 from tests.bench.harness.peers import VALKEY_MISSING, circumstances, valkey
 from tests.bench.instructions import counts
-from tests.bench.operations import backup, gaps, pages, recovery, shared
+from tests.bench.operations import backup, gaps, pages, recovery, shards, shared
 from tests.bench.streams import (
     crowd,
     drain,
@@ -46,6 +46,7 @@ _NEEDS = {
     **dict.fromkeys(("wake", "large", "gaps"), (_PEERS,)),
     "frameworks": ("npm", _PEERS),
     "tasks": (_PEERS,),
+    "shards": ("gcc", "haproxy", "initdb"),
     "instructions": ("valgrind", _PEERS),
     "pages": ("chromium", "chromedriver"),
 }
@@ -181,6 +182,10 @@ def _add_growing(runs: Subparsers) -> None:
     saved.add_argument("--rounds", type=int, default=16)
     apart = runs.add_parser("shared", help="data in PostgreSQL, beside the own journal")
     apart.add_argument("--rounds", type=int, default=5)
+    spread = runs.add_parser("shards", help="what shards and the router cost and gain")
+    spread.add_argument("--only", choices=shards.PARTS, nargs="+", default=shards.PARTS)
+    spread.add_argument("--rounds", type=int, default=5)
+    spread.add_argument("--messages", type=int, default=20_000, help="in a round")
     crashed = runs.add_parser("recovery", help="a start after kill -9")
     crashed.add_argument("--mib", type=int, nargs="+", default=[64, 900])
 
@@ -211,6 +216,7 @@ _RUNS: Mapping[str, Run] = {
     "footprint": lambda o: footprint.measure(o.bytes, o.total_mib * MiB),
     "large": lambda o: large.compare([n * MiB for n in o.mib], o.total_mib * MiB),
     "shared": lambda o: shared.measure(o.rounds),
+    "shards": lambda o: shards.measure(o.only, o.rounds, o.messages),
     "gaps": lambda o: gaps.measure(o.words, o.scale),
     "pages": lambda o: pages.measure(o.streams, o.letters),
     "backup": lambda o: backup.measure(o.entries, o.rounds),

@@ -258,6 +258,13 @@ def test_a_kill_at_one_shard_closes_the_client_and_its_other_links(rig):
     until(lambda: not rig.link(client_id, 0))
 
 
+def test_a_client_that_kills_itself_gets_the_reply(rig):
+    client = rig.plain()
+
+    assert client.one(f"CLIENT KILL ID {id_of(client)} SKIPME no") == b":1\r\n"
+    assert client.is_closed()
+
+
 def test_replies_can_be_turned_off_for_all_shards(rig):
     a, b = new_keys()
     client = rig.plain()
@@ -267,6 +274,8 @@ def test_replies_can_be_turned_off_for_all_shards(rig):
     client.post("CLIENT REPLY ON", f"INCR {b}")
 
     assert [client.read().raw for _ in range(3)] == [b":1\r\n", OK, b":3\r\n"]
+    client.post("CLIENT REPLY OFF", f"BLPOP {b}list 0.001")
+    assert client.one("CLIENT REPLY ON") == OK
 
 
 def test_a_subscriber_of_two_shards_is_one_subscriber(rig):
