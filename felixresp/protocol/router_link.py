@@ -8,6 +8,7 @@ null byte, as no reply does.
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 ROUTER: Final = b"router"  # The port kind in a link's preamble.
@@ -54,7 +55,7 @@ class Report(NamedTuple):
     subscribes_by_slot: bool = False
     tracks: bool = False
     monitors: bool = False
-    limits: tuple[int, ...] = ()  # The values of LIMITS.
+    limits: Sequence[int] = ()  # The values of LIMITS.
 
     def encode(self) -> bytes:
         return b"\0%b\r\n" % json.dumps(self).encode()

@@ -387,7 +387,7 @@ class Client(Peer):
                 self._linger(self.unsent_bytes + 1)
 
     def _linger(self, earlier_bytes: int) -> None:
-        """No shard knows the client any more, so none can close it if it never reads."""
+        """Close a client that has stopped reading: no shard can do that any more."""
         if self.unsent_bytes < earlier_bytes and not self.closed:
             self.router.loop.call_later(_LINGER_S, self._linger, self.unsent_bytes)
         else:

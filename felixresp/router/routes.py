@@ -31,8 +31,8 @@ _REPORTED: Final = (
         b" client|tracking".split()
     )
 )
-_WAIT_WITH_BLOCK: Final = (b"xread", b"xreadgroup", b"xpoll")
-_NO_POPS: Final = (*_WAIT_WITH_BLOCK, b"wait", b"waitaof")
+_WAIT_WITH_BLOCK: Final[tuple[bytes, ...]] = (b"xread", b"xreadgroup", b"xpoll")
+_NO_POPS: Final[tuple[bytes, ...]] = (*_WAIT_WITH_BLOCK, b"wait", b"waitaof")
 
 
 class Route:
