@@ -12,6 +12,7 @@ from tests.crash.report import Report
 from tests.crash.scheduling import run as scheduling
 from tests.crash.tasks import run as tasks
 from tests.postgresql import Pair
+from tests.shards.grow import run as grow
 
 
 def main() -> int:
@@ -54,11 +55,13 @@ def main() -> int:
         runs.add_parser("frameworks", help="fail over under Celery, RQ and others")
     )
     tasks.add_options(runs.add_parser("tasks", help="kill task workers and the server"))
+    grow.add_options(runs.add_parser("grow", help="split into 8 shards under load"))
     options = parser.parse_args()
     mains = {
         "faults": faults.main,
         "frameworks": frameworks.main,
         "gap": gap.main,
+        "grow": grow.main,
         "schedule": _schedule,
         "tasks": tasks.main,
     }

@@ -25,7 +25,7 @@ from felixresp.storage.postgresql.split_locks import SPLITTER
 _SILENCE_S: Final = 15.0
 _POLL_S: Final = 0.04
 _LOCK_S: Final = 10.0  # The session of a killed grow may still be in a statement.
-_READY_S: Final = 60.0  # For processes to start, besides the time to load the data.
+_READY_S: Final = 120.0  # For processes to start, besides the time to load the data.
 
 # These end the sessions, and so the locks, of a grow that froze or was cut off.
 _PATIENT: Final = {
