@@ -234,12 +234,13 @@ class _Queue:
         await self._create_group(stream)
         return []
 
-    def start(self, stream: str, entry: Entry) -> None:
-        job, claim = self._read(stream, entry)
-        work = _handle(self._handlers, self._registration, job, claim)
-        task = asyncio.create_task(self._worker._guard(work))
-        self._running.add(task)
-        task.add_done_callback(self._finish)
+    def start(self, stream: str, entries: list[Entry]) -> None:
+        for entry in entries:
+            job, claim = self._read(stream, entry)
+            work = _handle(self._handlers, self._registration, job, claim)
+            task = asyncio.create_task(self._worker._guard(work))
+            self._running.add(task)
+            task.add_done_callback(self._finish)
 
     async def give_back(self, stream: str, entries: list[Entry]) -> None:
         claims = [self._read(stream, entry)[1] for entry in entries]

@@ -19,7 +19,7 @@ class Consumer(Protocol):
 
     async def poll(self, stream: str, count: int, *, block: bool) -> list[Entry]: ...
 
-    def start(self, stream: str, entry: Entry) -> None: ...
+    def start(self, stream: str, entries: list[Entry]) -> None: ...
 
     async def give_back(self, stream: str, entries: list[Entry]) -> None: ...
 
@@ -69,9 +69,9 @@ class Poller:
         if consumer.is_stopping or count <= 0:
             return False
         entries = await consumer.poll(stream, count, block=block)
-        for at, entry in enumerate(entries):
-            if consumer.is_stopping or consumer.free_slots() <= 0:
-                await consumer.give_back(stream, entries[at:])
-                return False
-            consumer.start(stream, entry)
+        room = 0 if consumer.is_stopping else max(consumer.free_slots(), 0)
+        consumer.start(stream, entries[:room])
+        if len(entries) > room:
+            await consumer.give_back(stream, entries[room:])
+            return False
         return len(entries) < count

@@ -172,7 +172,7 @@ class _Child:
 
 
 def _announce(run: Run) -> float:
-    log.info("%s started, attempt %d", _label(run), run.delivery.attempt)
+    log.debug("%s started", _label(run))
     return time.monotonic()
 
 
@@ -194,7 +194,8 @@ def _report(run: Run, settlement: Settlement, began: float | None) -> None:
 
 
 def _label(run: Run) -> str:
-    return _printable(f"{run.message.task[:200]} {run.message.id[:100]}")
+    job = _printable(f"{run.message.task[:200]} {run.message.id[:100]}")
+    return f"{job} attempt {run.delivery.attempt}"
 
 
 def _printable(text: str) -> str:

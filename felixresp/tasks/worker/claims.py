@@ -70,8 +70,8 @@ class Claims:
         self._has_polled, self._last_error = True, ""
         return entries
 
-    def hold(self, job: Assignment) -> None:
-        self._held.add(job.receipt)
+    def hold(self, jobs: list[Assignment]) -> None:
+        self._held.update(job.receipt for job in jobs)
 
     def settle(self, job: Assignment, commands: list[Command]) -> None:
         self._unsent.append((job.receipt, commands))

@@ -86,9 +86,13 @@ class Process:
     def assign(self, job: link.Assignment) -> None:
         slot = self._free.pop()
         self.jobs[slot], self._activity.began[slot] = job, 0
-        if not self._unsent:
-            asyncio.get_running_loop().call_soon(self._send)
         self._unsent.append((slot, job))
+
+    def flush(self) -> None:
+        """Send the assigned jobs in one message."""
+        if self._unsent:
+            self._writer.write(link.frame(self._unsent))
+            self._unsent.clear()
 
     def end(self) -> None:
         """Let an idle process exit, and kill any other."""
@@ -145,11 +149,6 @@ class Process:
     def _kill_group(self) -> None:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
-
-    def _send(self) -> None:
-        batch, self._unsent = self._unsent, []
-        if self._process.returncode is None and not self.is_ending:
-            self._writer.write(link.frame(batch))
 
     async def _read(self) -> None:
         read = self._reader.readexactly

@@ -77,10 +77,11 @@ class Supervisor:
             self._fail(f"the server refuses to serve {stream}: {error}")
             return []
 
-    def start(self, stream: str, entry: Entry) -> None:
-        job = Assignment(self._claims[stream].queue.name, stream, entry)
-        self._claims[stream].hold(job)
-        max(self._processes, key=lambda process: process.free_slots).assign(job)
+    def start(self, stream: str, entries: list[Entry]) -> None:
+        claims = self._claims[stream]
+        jobs = [Assignment(claims.queue.name, stream, entry) for entry in entries]
+        self._assign(jobs)
+        claims.hold(jobs)
 
     async def give_back(self, stream: str, entries: list[Entry]) -> None:
         for entry in entries:
@@ -187,10 +188,16 @@ class Supervisor:
         self._on_free_slot()
 
     def _on_free_slot(self) -> None:
-        for process in self._processes if self._failed else ():
-            while self._failed and process.free_slots:
-                process.assign(self._failed.popleft())
+        if self._failed:
+            count = min(len(self._failed), self.free_slots())
+            self._assign([self._failed.popleft() for _ in range(count)])
         self._poller.wake()
+
+    def _assign(self, jobs: list[Assignment]) -> None:
+        for job in jobs:
+            max(self._processes, key=lambda process: process.free_slots).assign(job)
+        for process in self._processes:
+            process.flush()
 
     async def _check_processes(self) -> None:
         while True:

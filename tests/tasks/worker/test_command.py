@@ -35,9 +35,8 @@ def test_jobs_run_and_are_logged(start, client):
 
     for line in (
         "has started: queues default, processes 2, concurrency 8",
-        f"sample.add {jobs[0].id} started, attempt 1",
-        f"sample.add {jobs[0].id} done after",
-        f"sample.fail {failing.id} failed after",
+        f"sample.add {jobs[0].id} attempt 1 done after",
+        f"sample.fail {failing.id} attempt 2 failed after",
         "now a dead letter: 'ValueError: no\\nluck'",
         "has stopped",
         "of the server: []",
