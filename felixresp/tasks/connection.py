@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from contextvars import copy_context
 from functools import cache, partial
 from typing import Any, ParamSpec, TypeVar
@@ -22,7 +24,6 @@ T = TypeVar("T")
 
 # Outlasts a failover, and stays within the 100 s in which the server knows a resend.
 OUTAGE_MAX_S = 10.0
-_CONNECTIONS_MAX = 2**31  # One for each thread; redis-py's default would refuse some.
 _THREADS = 32
 
 
@@ -33,9 +34,9 @@ class Server:
         """Raises ValueError for an invalid URL."""
         self.url = url
         options = pool_options(url, redis.connection)
-        self._pool = redis.ConnectionPool(**options, max_connections=_CONNECTIONS_MAX)
-        self._redis: Any = redis.Redis(connection_pool=self._pool)
-        self._redis.response_callbacks.clear()
+        self._connect = partial(options.pop("connection_class"), **options)
+        # By process. redis-py's pool and pipeline take much more CPU.
+        self._idle: defaultdict[int, list[Any]] = defaultdict(list)
 
     def call(self, *command: str | bytes | int) -> Any:
         """Send one command that is safe to resend. Raises its error."""
@@ -59,13 +60,33 @@ class Server:
             pause_s = min(2 * pause_s, 0.5)
 
     def close(self) -> None:
-        self._pool.disconnect()
+        for link in self._take_idle():
+            link.disconnect()
+
+    def _take_idle(self) -> Iterator[Any]:
+        with suppress(IndexError):
+            while True:
+                yield self._idle[os.getpid()].pop()
 
     def _send_once(self, commands: Sequence[Command]) -> list[Any]:
-        pipeline = self._redis.pipeline(transaction=False)
-        for command in commands:
-            pipeline.execute_command(*command)
-        replies: list[Any] = pipeline.execute(raise_on_error=False)
+        for link in self._take_idle():
+            with suppress(redis.ConnectionError):  # It was closed while idle.
+                return self._exchange(link, commands)
+        return self._exchange(self._connect(), commands)
+
+    def _exchange(self, link: Any, commands: Sequence[Command]) -> list[Any]:
+        replies: list[Any] = []
+        try:
+            link.send_packed_command(link.pack_commands(commands))
+            for _ in commands:
+                try:
+                    replies.append(link.read_response())
+                except ResponseError as error:
+                    replies.append(error)
+        except BaseException:
+            link.disconnect()
+            raise
+        self._idle[os.getpid()].append(link)
         for reply in replies:
             if isinstance(reply, ResponseError) and is_transient(reply):
                 raise reply

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from types import ModuleType
 from typing import Any
 
@@ -17,7 +19,7 @@ from felixresp.worker.failures import warn
 
 try:
     from redis import exceptions
-    from redis.asyncio import ConnectionPool, Redis, connection
+    from redis.asyncio import connection
     from redis.exceptions import RedisError, ResponseError
 except ModuleNotFoundError as error:
     _MSG = "felixresp.worker needs redis-py: pip install 'felixresp[tools]'"
@@ -31,7 +33,6 @@ POLL_S = 1
 _TIMEOUT_S = 9.0  # A reply may take this much longer than a poll.
 _OUTAGE_MAX_S = 60.0
 _RETRY_S = 1.0
-_CONNECTIONS_MAX = 2**31  # Each concurrent call has its own.
 _STOP_CHECK_S = 0.25
 _TRANSIENT = (
     OSError,
@@ -68,9 +69,8 @@ class Client:
     ) -> None:
         """Raises ValueError for an invalid URL."""
         options = pool_options(url, connection)
-        self._pool = ConnectionPool(**options, max_connections=_CONNECTIONS_MAX)
-        self._redis: Any = Redis(connection_pool=self._pool)
-        self._redis.response_callbacks.clear()
+        self._connect = partial(options.pop("connection_class"), **options)
+        self._idle: list[Any] = []  # redis-py's pool and pipeline take much more CPU.
         self._is_stopping = is_stopping
         self._outage_max_s = math.inf if never_gives_up else _OUTAGE_MAX_S
         self._outage_logged = False
@@ -101,7 +101,9 @@ class Client:
         raise Stopped(msg)
 
     async def close(self) -> None:
-        await self._pool.disconnect()
+        while self._idle:
+            with suppress(RedisError, OSError):
+                await self._idle.pop().disconnect()
 
     async def _send_with_retries(self, commands: Sequence[Command]) -> list[Any]:
         now = asyncio.get_running_loop().time
@@ -129,10 +131,24 @@ class Client:
                 return replies
 
     async def _send_once(self, commands: Sequence[Command]) -> list[Any]:
-        pipeline = self._redis.pipeline(transaction=False)
-        for command in commands:
-            pipeline.execute_command(*command)
-        replies: list[Any] = await pipeline.execute(raise_on_error=False)
+        while self._idle:
+            with suppress(exceptions.ConnectionError):  # It was closed while idle.
+                return await self._exchange(self._idle.pop(), commands)
+        return await self._exchange(self._connect(), commands)
+
+    async def _exchange(self, link: Any, commands: Sequence[Command]) -> list[Any]:
+        replies: list[Any] = []
+        try:
+            await link.send_packed_command(link.pack_commands(commands))
+            for _ in commands:
+                try:
+                    replies.append(await link.read_response())
+                except ResponseError as error:
+                    replies.append(error)
+        except BaseException:
+            await link.disconnect(nowait=True)
+            raise
+        self._idle.append(link)
         for reply in replies:
             if isinstance(reply, ResponseError) and is_transient(reply):
                 raise reply

@@ -44,7 +44,7 @@ def main() -> None:
     channel = _Channel(socket_fd)
     messages = channel.receive()
     options, sys.path[:] = next(messages)
-    app = _load(options)
+    app = load_app(options)
     set_up_logging(options.log_level)
     activity = link.Activity(activity_fd, options.concurrency)
     os.close(activity_fd)
@@ -55,7 +55,7 @@ def main() -> None:
         child.serve(messages)
 
 
-def _load(options: Options) -> App:
+def load_app(options: Options) -> App:
     """Exits with a message, or with the traceback of the application's error."""
     module, _, name = options.app.partition(":")
     try:

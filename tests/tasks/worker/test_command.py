@@ -9,9 +9,11 @@ import redis
 
 from felixresp.cli import worker as cli
 from felixresp.tasks import App
+from felixresp.tasks.worker import Options
+from felixresp.tasks.worker.child import load_app
 from tests.server_process import ServerProcess, free_port
 from tests.tasks.worker import sample
-from tests.tasks.worker.conftest import dead_letters, has_ended
+from tests.tasks.worker.conftest import SAMPLE, dead_letters, has_ended
 from tests.waiting import WAIT_S, until
 
 _SERVER_MODULES = """
@@ -136,11 +138,18 @@ def test_a_reload_survives_broken_code(start, server, tmp_path):
     app.close()
 
 
-def test_an_unknown_queue_ends_the_worker(start):
-    worker = start("--queues=mial")
-
-    assert worker.process.wait(WAIT_S) == 1
-    assert "the app has no queue mial; it has default, wide" in worker.log
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        (Options(SAMPLE, queues=["mial"]), "has no queue mial; it has default, wide"),
+        (Options("tests.missing.tasks"), "there is no module tests.missing.tasks"),
+        (Options(f"{sample.__name__}:os"), "has no App named os"),
+        (Options("felixresp.tasks:App"), "the app has no task"),
+    ],
+)
+def test_an_app_that_cannot_be_served_is_explained(options, text):
+    with pytest.raises(SystemExit, match=text):
+        load_app(options)
 
 
 def test_a_wrong_password_ends_the_worker(start, server):
