@@ -10,13 +10,15 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any, ParamSpec, Protocol, TypedDict, TypeVar, Unpack, overload
 
+from redis.exceptions import ResponseError
+
 from felixresp.tasks import producer
 from felixresp.tasks.codec import Codec
 from felixresp.tasks.connection import Server, in_thread
 from felixresp.tasks.errors import seconds
 from felixresp.tasks.job import Job
 from felixresp.tasks.message import Message
-from felixresp.tasks.queues import CRON_PREFIX, Command, Cron, Queue
+from felixresp.tasks.queues import CRON_PREFIX, FIXED_SETTINGS, Command, Cron, Queue
 from felixresp.tasks.retries import MAX_ATTEMPTS, Backoff
 from felixresp.tasks.task import Call, Task
 from felixresp.worker.failures import ExceptionTypes
@@ -95,6 +97,9 @@ class App:
     ) -> _Decorator:
         """Make the decorated function a task that the server enqueues at the times of
         a crontab line. It may be a task already."""
+        if not isinstance(line, str):
+            msg = 'cron takes a crontab line: @app.cron("0 3 * * *")'
+            raise TypeError(msg)
 
         def add(function: Any) -> Any:
             is_task = isinstance(function, Task)
@@ -102,8 +107,12 @@ class App:
                 msg = f"{function.name} is a task: give its options to @app.task"
                 raise TypeError(msg)
             task = function if is_task else self._add_task(function, options)
-            inspect.signature(task.func).bind()  # A cron job has no arguments.
-            cron = Cron(task.name, line, tz)
+            try:
+                inspect.signature(task.func).bind()
+            except TypeError:
+                msg = f"a cron job has no arguments: give those of {task.name} defaults"
+                raise TypeError(msg) from None
+            cron = Cron(task.name, line, tz, task.priority)
             if cron not in task.queue.crons:
                 task.queue.crons.append(cron)
             return task
@@ -118,7 +127,14 @@ class App:
         max_backlog: int | None = None,
         **group_settings: str | int,
     ) -> None:
-        """Set a queue's limits, such as ``rate="100 1000"``."""
+        """Declare a queue, and set its limits, such as ``rate="100 1000"``."""
+        for setting in group_settings:
+            if setting in TaskOptions.__annotations__:
+                msg = f"{setting} is an option of each task: give it to @app.task"
+                raise TypeError(msg)
+            if setting.replace("_", "-") in FIXED_SETTINGS:
+                msg = f"tasks rely on the group's {setting}: leave it out"
+                raise TypeError(msg)
         queue = self.queue(name)
         if partitions is not None:
             partition_keys(name, partitions)  # Raises ValueError.
@@ -154,10 +170,16 @@ class App:
     def _add_task(self, function: Any, options: TaskOptions) -> Task[..., Any]:
         _check(function, options)
         name = options.get("name") or _default_name(function)
-        known = self.tasks.get(name)
-        if known and _default_name(known.func) != _default_name(function):
-            msg = f"two functions have the task name {name}: give one another name="
-            raise ValueError(msg)
+        if (known := self.tasks.get(name)) and known.func != function:
+            # A module may be imported again, but closures and methods share a name.
+            is_nested = not function.__qualname__.isidentifier()
+            is_other = _default_name(known.func) != _default_name(function)
+            if is_other or (is_nested and "name" not in options):
+                msg = (
+                    f"two functions have the task name {name}: give one another name=,"
+                    " or use functools.wraps in their decorator"
+                )
+                raise ValueError(msg)
         queue, timeout = options.get("queue", "default"), options.get("timeout")
         self.configure_queue(queue, partitions=options.get("partitions"))
         backoff = options.get("backoff", Backoff())
@@ -190,6 +212,9 @@ class App:
         job IDs.
         """
         listed = list(calls)
+        if not all(isinstance(call, Call) for call in listed):
+            msg = "enqueue_many takes calls: make each with task.prepare(...)"
+            raise TypeError(msg)
         size = producer.BATCH_MAX
         batches = (listed[at : at + size] for at in range(0, len(listed), size))
         return [job for batch in batches for job in self._enqueue_batch(batch)]
@@ -204,6 +229,15 @@ class App:
         for stream in queue.streams:
             producer.set_up(self.server, queue, stream)
         first, wanted = queue.streams[0], {cron.name for cron in queue.crons}
+        for own in queue.crons:
+            try:
+                self.server.call(*own.command(first))
+            except ResponseError as error:
+                if not str(error).startswith(("Invalid", "Unknown", "A cron")):
+                    raise
+                msg = f"correct @app.cron({own.line!r}, tz={own.tz!r}) of {own.task}"
+                msg += f" ({error})"
+                raise ResponseError(msg) from None
         for stream in dict.fromkeys([first, queue.name]):
             for cron in self.server.call("XCRON", "LIST", stream):
                 name = producer.fields_of(cron)["name"]
@@ -236,11 +270,21 @@ def _check(function: Any, options: TaskOptions) -> None:
     if not callable(function):
         msg = f"{function!r} is no function: pass options by name, as queue='mail'"
         raise TypeError(msg)
+    if inspect.isclass(function) or not hasattr(function, "__qualname__"):
+        msg = f"a {type(function).__name__} cannot be a task: call it from a function"
+        raise TypeError(msg)
+    if next(iter(inspect.signature(function).parameters), "") in ("self", "cls"):
+        msg = (
+            f"{function.__qualname__} takes self or cls, which a job cannot carry:"
+            " make it a plain function, and use current_job() for its job"
+        )
+        raise TypeError(msg)
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         msg = f"{function.__name__} yields, so calling it runs nothing: make it return"
         raise TypeError(msg)
-    if options.get("max_attempts", 1) < 0:
-        msg = "max_attempts is negative: pass 1 or more, or 0 for no limit"
+    attempts = options.get("max_attempts", 1)
+    if not (isinstance(attempts, int) and attempts >= 0):
+        msg = f"max_attempts is {attempts!r}: pass 1 or more, or 0 for no limit"
         raise ValueError(msg)
     try:
         issubclass(object, options.get("give_up_on", ()))

@@ -5,7 +5,9 @@ from __future__ import annotations
 import inspect
 import json
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, get_type_hints
+from dataclasses import fields, is_dataclass
+from datetime import datetime
+from typing import Any, Never, NoReturn, get_type_hints
 
 from pydantic import ConfigDict, PydanticUserError, TypeAdapter, ValidationError
 
@@ -13,6 +15,7 @@ from felixresp.tasks.errors import SerializationError
 
 _CONFIG = ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")
 _RESULT = "return"
+_ADVICE = "use a plain value, an ID or a dataclass"
 
 
 class Codec:
@@ -35,6 +38,10 @@ class Codec:
     def decode_call(self, args: str, kwargs: str) -> tuple[list[Any], dict[str, Any]]:
         listed, named = _parse("args", args, list), _parse("kwargs", kwargs, dict)
         return self._convert(self._decode, listed, named)
+
+    def check_result(self) -> None:
+        """Refuse a return annotation that no result could meet."""
+        self._adapter(_RESULT)
 
     def encode_result(self, value: object) -> str:
         return self._encode(_RESULT, value)
@@ -72,17 +79,19 @@ class Codec:
     def _encode(self, name: str, value: object) -> str:
         adapter = self._adapter(name)
         try:
-            text = adapter.dump_json((value,), warnings=False, by_alias=True)
-            (decoded,) = adapter.validate_json(text)
-        except ValueError as error:
-            raise self._refusal(name, _summary(error)) from None
-        if not _is_same(value, decoded):
-            problem = (
-                f"this {type(value).__name__} would arrive changed, as"
-                f" {type(decoded).__name__}; its annotation must name its exact types"
+            text = adapter.dump_json(
+                (value,), warnings=False, by_alias=True, round_trip=True
             )
-            raise self._refusal(name, problem)
-        return text[1:-1].decode()
+            (decoded,) = adapter.validate_json(text)
+            is_same = _is_same(value, decoded)
+        except (ValueError, PydanticUserError) as error:
+            raise self._refusal(name, _summary(error)) from None
+        if is_same:
+            return text[1:-1].decode()
+        sent, received = type(value).__name__, type(decoded).__name__
+        how = "with other contents" if sent == received else f"as {received}"
+        problem = f"this {sent} would arrive {how}; make value and annotation agree"
+        raise self._refusal(name, problem)
 
     def _decode(self, name: str, parsed: object) -> Any:
         try:
@@ -92,19 +101,25 @@ class Codec:
 
     def _adapter(self, name: str) -> TypeAdapter[tuple[Any]]:
         """Built on first use, when the annotation's forward references resolve."""
-        if name not in self._adapters:
-            try:
-                hints = get_type_hints(self._function, include_extras=True)
-                # In a tuple, since a model or dataclass takes no config from outside.
-                wrapped: Any = tuple.__class_getitem__(hints.get(name, Any))
-                self._adapters[name] = TypeAdapter(wrapped, config=_CONFIG)
-            except NameError as error:
-                problem = f"{error}; import an annotation's types at run time"
-                raise self._refusal(name, problem) from None
-            except PydanticUserError:
-                problem = f"{hints[name]!r} has no JSON form; pass an ID or a dataclass"
-                raise self._refusal(name, problem) from None
-        return self._adapters[name]
+        if name in self._adapters:
+            return self._adapters[name]
+        try:
+            hint = get_type_hints(self._function, include_extras=True).get(name, Any)
+        except Exception as error:
+            msg = f"{self._name}: {error}; import an annotation's types at run time"
+            raise SerializationError(msg) from None
+        # In a tuple, since a model or dataclass takes no config from outside.
+        wrapped: Any = tuple.__class_getitem__(
+            Any if hint in (Never, NoReturn) else hint
+        )
+        try:
+            adapter = self._adapters[name] = TypeAdapter(wrapped, config=_CONFIG)
+        except (PydanticUserError, NameError) as error:
+            problem = _summary(error)
+            if getattr(error, "code", "") == "schema-for-unknown-type":
+                problem = f"{hint!r} has no JSON form; {_ADVICE}"
+            raise self._refusal(name, problem) from None
+        return adapter
 
     def _refusal(self, name: str, problem: str) -> SerializationError:
         what = "the result" if name == _RESULT else f"the argument {name!r}"
@@ -126,7 +141,8 @@ def _parse(field: str, text: str, expected: type[Any]) -> Any:
 
 def _summary(error: Exception) -> str:
     if not isinstance(error, ValidationError):
-        return str(error)
+        text = str(error).partition("\n")[0]
+        return f"{text}; {_ADVICE}" if "unknown type" in text else text
     first = error.errors()[0]
     path = ".".join(map(str, first["loc"][1:]))
     return f"{path}: {first['msg']}" if path else first["msg"]
@@ -143,6 +159,16 @@ def _is_same(sent: object, received: object) -> bool:
         return sent.keys() == received.keys() and all(
             _is_same(value, received[key]) for key, value in sent.items()
         )
-    if type(sent) is type(received) and hasattr(sent, "__dict__"):
-        return _is_same(vars(sent), vars(received))
+    if isinstance(sent, datetime) and isinstance(received, datetime):
+        # In the hour that the end of summer time repeats, == is false across zones.
+        return sent.isoformat() == received.isoformat()
+    is_object = is_dataclass(sent) or hasattr(sent, "__dict__")
+    if is_object and type(sent) is type(received):
+        return _is_same(_attributes(sent), _attributes(received))
     return False
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    if is_dataclass(value):  # It may have slots.
+        return {field.name: getattr(value, field.name) for field in fields(value)}
+    return dict(vars(value))

@@ -32,6 +32,9 @@ class Server:
 
     def __init__(self, url: str) -> None:
         """Raises ValueError for an invalid URL."""
+        if not isinstance(url, str):
+            msg = f"the URL is {url!r}: pass one like redis://localhost:6379"
+            raise ValueError(msg)
         self.url = url
         options = pool_options(url, redis.connection)
         self._connect = partial(options.pop("connection_class"), **options)

@@ -16,6 +16,14 @@ from felixresp.tasks.queues import Command, Queue, name_fields
 
 # The server recognizes a resend among a producer's last 100 jobs.
 BATCH_MAX = 100
+_NEWEST = 1000
+_ADVICE = {
+    ("WRONGTYPE",): "the key {} is no stream: give the queue another name",
+    ("unknown command", "unknown subcommand", "Invalid stream ID"): (
+        "tasks need a felixresp server: check the URL, or upgrade the server"
+    ),
+    ("Unknown group setting", "Group setting"): "correct configure_queue({!r})",
+}
 _idle_producers: list[str] = []
 
 
@@ -26,7 +34,7 @@ def add_jobs(
 
     Where a waiting twin absorbs a unique job, the message gets the twin's ID.
     """
-    with _producer_id() as producer:
+    with producer_id() as producer, _explained(queue):
         adds: list[Command] = [
             ("XADD", stream, "NOMKSTREAM", "IDMP", producer, one.id, "*", *one.fields())
             for one in messages
@@ -34,19 +42,14 @@ def add_jobs(
         needs_fields = any(one.run_after or one.unique for one in messages)
         while None in (replies := _send(server, stream, adds, needs_fields)):
             set_up(server, queue, stream)
-    try:
         raise_first_error(replies)
-    except ResponseError as error:
-        if not str(error).startswith("FULL"):
-            raise
-        msg = f"the queue {queue.name} has reached its max_backlog: enqueue later"
-        raise QueueFull(msg) from None
     _adopt_ids_of_twins(server, stream, messages, replies)
     return replies
 
 
 def set_up(server: Server, queue: Queue, stream: str) -> None:
-    raise_first_error(server.send(queue.setup(stream)), ignored=("BUSYGROUP",))
+    with _explained(queue):
+        raise_first_error(server.send(queue.setup(stream)), ignored=("BUSYGROUP",))
 
 
 def fields_of(words: Sequence[str]) -> dict[str, Any]:
@@ -78,17 +81,38 @@ def _adopt_ids_of_twins(
         lookups.append(("XRANGE", stream, entry_id, entry_id))
     replies = iter(server.send(lookups) if lookups else [])
     for message, entry_id in unique:
-        scheduled, waiting = next(replies), next(replies)
+        scheduled, entries = next(replies), next(replies)
         if isinstance(scheduled, list) and scheduled:
-            message.id = fields_of(fields_of(scheduled[0])["fields"]).get(
-                "id", entry_id
-            )
-        elif isinstance(waiting, list) and waiting:
-            message.id = fields_of(waiting[0][1]).get("id", entry_id)
+            entries = [(entry_id, fields_of(scheduled[0])["fields"])]
+        elif entries == []:  # It has come due meanwhile, and has a new entry ID.
+            newest = "XREVRANGE", stream, "+", entry_id, "COUNT", _NEWEST
+            entries = server.call(*newest)
+        if isinstance(entries, list):
+            found = [Message.read("", at, fields_of(words)) for at, words in entries]
+            ids = [one.id for one in found if one.unique == message.unique]
+            if ids and message.id not in ids:
+                message.id = ids[-1]
 
 
 @contextmanager
-def _producer_id() -> Iterator[str]:
+def _explained(queue: Queue) -> Iterator[None]:
+    """Add the cause and the next step to the server's error."""
+    try:
+        yield
+    except ResponseError as error:
+        text = str(error)
+        if text.startswith("FULL"):
+            msg = f"the queue {queue.name} has reached its max_backlog: enqueue later"
+            raise QueueFull(msg) from None
+        for starts, advice in _ADVICE.items():
+            if text.startswith(starts):
+                msg = f"{advice.format(queue.name)} ({text})"
+                raise ResponseError(msg) from None
+        raise
+
+
+@contextmanager
+def producer_id() -> Iterator[str]:
     """An ID that no other thread or process uses meanwhile. It is reused, because the
     server remembers each one."""
     try:

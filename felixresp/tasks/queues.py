@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import re
 from dataclasses import dataclass, field
+from itertools import chain
 
 from felixresp.tasks.errors import YEAR_S
 from felixresp.tasks.message import Message
@@ -15,14 +16,14 @@ Command = tuple[str | bytes | int, ...]
 GROUP = "workers"
 CRON_PREFIX = "task:"
 _FIELDS = "DUE-FIELD", "run_after", "UNIQUE-FIELD", "unique"
-_GROUP_SETTINGS: dict[str, str | int] = {
+FIXED_SETTINGS: dict[str, str | int] = {
     "mode": "lease",
     "key-field": "key",
     "priority-field": "priority",
     "max-attempts": 0,  # Workers apply each task's own limit.
-    "max-in-flight": 2**31 - 1,  # Jobs in backoff count as in flight.
     "max-visibility-ms": YEAR_S * 1000,  # It also limits the delay of a retry.
 }
+_IN_FLIGHT_MAX = 2**31 - 1  # Jobs in backoff count as in flight.
 _OVERDUE_S = 600  # The server's default.
 _HASH_TAG = re.compile(r"[^{]*\{[^}]+\}")
 
@@ -32,10 +33,16 @@ class Cron:
     task: str
     line: str
     tz: str
+    priority: int
 
     @property
     def name(self) -> str:
         return f"{CRON_PREFIX}{self.task} {self.line} {self.tz}"
+
+    def command(self, stream: str) -> Command:
+        priority = ("priority", self.priority) if self.priority else ()
+        fields = "FIELDS", "task", self.task, *priority
+        return "XCRON", "SET", stream, self.name, self.line, "TZ", self.tz, *fields
 
 
 @dataclass(slots=True)
@@ -48,8 +55,9 @@ class Queue:
     longest_timeout_s: float = 0
 
     def __post_init__(self) -> None:
-        if not self.name or ("}" in self.name and not _HASH_TAG.match(self.name)):
-            msg = f"the queue {self.name!r} needs a name without a stray brace"
+        name = self.name
+        if not name or ("}" in name and not _HASH_TAG.match(name)):
+            msg = f"queue is {name!r}: pass a name, without a stray brace"
             raise ValueError(msg)
 
     @property
@@ -66,18 +74,18 @@ class Queue:
 
     def setup(self, stream: str) -> list[Command]:
         """One transaction that may be sent at any time. It replies BUSYGROUP within."""
-        settings = _GROUP_SETTINGS | self.group_settings
+        base = FIXED_SETTINGS | {"max-in-flight": _IN_FLIGHT_MAX}
         if self.longest_timeout_s >= _OVERDUE_S:  # No job within it is overdue.
-            settings.setdefault("overdue-ms", int(self.longest_timeout_s + 60) * 1000)
-        words = [word for pair in settings.items() for word in pair]
+            base["overdue-ms"] = int(self.longest_timeout_s + 60) * 1000
         limit = () if self.max_backlog is None else ("MAX-BACKLOG", self.max_backlog)
-        crons = self.crons if stream == self.streams[0] else []
+        config = "XGROUP", "CONFIG", "SET", stream, GROUP
+        # Apart, so that a mistake in the application's settings spares the others.
+        parts = filter(None, (base, self.group_settings))
         return [
             ("MULTI",),
             ("XGROUP", "CREATE", stream, GROUP, 0, "MKSTREAM"),
             (*name_fields(stream), "RETENTION", "QUEUE", *limit),
-            ("XGROUP", "CONFIG", "SET", stream, GROUP, *words),
-            *(_set_cron(stream, cron) for cron in crons),
+            *((*config, *chain(*settings.items())) for settings in parts),
             ("EXEC",),
         ]
 
@@ -91,8 +99,3 @@ def result_key(stream: str, job_id: str) -> str:
     """A key in the stream's cluster slot."""
     tagged = stream if _HASH_TAG.match(stream) else f"{{{stream}}}"
     return f"{tagged}:result:{job_id}"
-
-
-def _set_cron(stream: str, cron: Cron) -> Command:
-    fields = "FIELDS", "task", cron.task
-    return "XCRON", "SET", stream, cron.name, cron.line, "TZ", cron.tz, *fields

@@ -85,6 +85,12 @@ class Task(Generic[P, R_co]):
         queue: str | None = None,
     ) -> Task[P, R_co]:
         """Return a copy with other options for its jobs."""
+        if queue is not None and queue not in self.app.queues:
+            msg = (
+                f"the app has no queue {queue!r}, so no worker would run the job:"
+                f" declare it with app.configure_queue({queue!r})"
+            )
+            raise ValueError(msg)
         changes: dict[str, Any] = {
             "run_after": run_after,
             "priority": priority,
@@ -98,6 +104,8 @@ class Task(Generic[P, R_co]):
         """Encode a call for ``app.enqueue_many``. Raises SerializationError."""
         message = Message(self.name, self.queue_name, key=self.key, unique=self.unique)
         message.args, message.kwargs = self.codec.encode_call(args, kwargs)
+        if self.result_ttl:
+            self.codec.check_result()
         message.run_after = _due_field(self.run_after)
         message.priority = f"{self.priority:d}" if self.priority else ""
         return Call(self, message)

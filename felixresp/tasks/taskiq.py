@@ -16,9 +16,15 @@ except ModuleNotFoundError as error:
     raise ImportError(_MSG) from error
 
 from felixresp.tasks.errors import SerializationError, UnknownTask
-from felixresp.tasks.producer import fields_of
+from felixresp.tasks.producer import fields_of, producer_id
 from felixresp.tasks.retries import MAX_ATTEMPTS
-from felixresp.worker.client import POLL_S, Client, ResponseError
+from felixresp.worker.client import (
+    POLL_S,
+    Client,
+    RedisError,
+    ResponseError,
+    is_transient,
+)
 from felixresp.worker.failures import ExceptionTypes, Failure, warn
 
 _GROUP = "taskiq"  # As in taskiq's RedisStreamBroker, whose jobs this one also runs.
@@ -60,26 +66,27 @@ class FelixrespBroker(AsyncBroker):
 
     async def kick(self, message: BrokerMessage) -> None:
         queue = message.labels.get("queue_name") or self.queue_name
-        once = "IDMP", os.urandom(8).hex(), 1  # A resend adds no second job.
         fields = "name", message.task_name, "data", message.message
-        while not await self._call("XADD", queue, "NOMKSTREAM", *once, "*", *fields):
-            await self._set_up(queue)
+        with producer_id() as producer:
+            once = "IDMP", producer, os.urandom(8).hex()  # A resend adds no second job.
+            add = "XADD", queue, "NOMKSTREAM", *once, "*", *fields
+            while not await self._call(*add):
+                await self._set_up(queue)
 
     async def listen(self) -> AsyncGenerator[AckableMessage, None]:
         await self._set_up(self.queue_name)
-        poll = "XPOLL", self.queue_name, _GROUP, f"taskiq-{os.urandom(8).hex()}"
+        consumer = f"taskiq-{os.urandom(8).hex()}"
+        await self._call("XGROUP", "CREATECONSUMER", self.queue_name, _GROUP, consumer)
         while True:
             try:
-                jobs = await self._call(*poll, "COUNT", 1, "BLOCK", POLL_S * 1000)
-            except ResponseError as error:
-                if not str(error).startswith("NOGROUP"):
-                    raise
-                await self._set_up(self.queue_name)
-                continue
-            for entry_id, fields, info in jobs or ():
-                data = (
-                    fields_of(fields).get("data", "").encode(errors="surrogateescape")
-                )
+                jobs = await self._poll(consumer)
+            except (RedisError, OSError) as error:
+                if is_transient(error) or str(error).startswith("NOGROUP"):
+                    continue  # A worker outlasts any outage.
+                raise
+            for entry_id, fields, info in jobs:
+                text = fields_of(fields).get("data", "")
+                data = text.encode(errors="surrogateescape")
                 claim = fields_of(info)
                 if task_id := await self._admit(data, claim):
                     settle = partial(self._settle, task_id, entry_id, claim["receipt"])
@@ -91,6 +98,25 @@ class FelixrespBroker(AsyncBroker):
 
     def _is_final(self, failure: Failure) -> bool:
         return any(map(failure.is_one_of, (TaskRejectedError, self._give_up_on)))
+
+    async def _poll(self, consumer: str) -> list[Any]:
+        """A new or missing consumer means a first poll, or a stream that was deleted.
+        Then the group may lack its settings, since XPOLL creates one without."""
+        member = self.queue_name, _GROUP, consumer
+        join = "XGROUP", "CREATECONSUMER", *member
+        poll = "XPOLL", *member, "COUNT", 1, "BLOCK", POLL_S * 1000
+        is_new, jobs = await self._client.send([join, poll], grace_s=POLL_S)
+        if isinstance(jobs, ResponseError) and not str(jobs).startswith("NOGROUP"):
+            raise jobs
+        jobs = jobs if isinstance(jobs, list) else []
+        if is_new == 0:
+            return jobs
+        await self._set_up(self.queue_name)
+        await self._call(*join)
+        for _, _, info in jobs:  # Their claims would not follow the connection.
+            claim = "IDS", 1, fields_of(info)["receipt"]
+            await self._call("XNACK", self.queue_name, _GROUP, "SILENT", *claim)
+        return []
 
     async def _admit(self, data: bytes, claim: dict[str, Any]) -> str | None:
         """Return the task ID, or nack a job that taskiq would drop."""
@@ -117,12 +143,8 @@ class FelixrespBroker(AsyncBroker):
             await self._call("XACK", self.queue_name, _GROUP, entry_id)
 
     async def _nack(self, receipt: str, mode: str, failure: Failure) -> None:
-        warn(
-            "%s %s failed: %s",
-            self.queue_name,
-            receipt.split(":", maxsplit=1)[0],
-            failure.summary,
-        )
+        entry_id = receipt.partition(":")[0]
+        warn("%s %s failed: %s", self.queue_name, entry_id, failure.summary)
         claim = self.queue_name, _GROUP, mode, "IDS", 1, receipt
         await self._call("XNACK", *claim, "REASON", failure.reason)
 

@@ -6,11 +6,12 @@ import asyncio
 import heapq
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING
 
+from felixresp.tasks import producer
 from felixresp.tasks.connection import raise_first_error
 from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.job import scheduled_jobs
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 _CONSUMER = "test"
 _CLAIM_MS = 86_400_000  # Outlasts a debugging session.
+_PACING = "rate", "key-rate", "breaker"  # These would leave jobs behind.
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +38,7 @@ class Attempt:
 
 class InlineWorker:
     """Jobs run one at a time, in the order in which real time would bring them.
-    Timeouts and cron schedules do not apply."""
+    Timeouts, rates, the breaker and cron schedules do not apply."""
 
     def __init__(self, app: App) -> None:
         self._app = app
@@ -69,6 +71,11 @@ class InlineWorker:
         return attempts
 
     def _runs(self, attempts: list[Attempt], limit: int) -> Iterator[Run]:
+        for name, stream in self._streams():
+            queue = self._app.queue(name)
+            settings = queue.group_settings | dict.fromkeys(_PACING, "none")
+            unpaced = replace(queue, group_settings=settings)
+            producer.set_up(self._app.server, unpaced, stream)
         while (delivery := self._poll()) or self._skip_to_next():
             if delivery and len(attempts) >= limit:
                 msg = f"jobs are left after {limit} attempts: does a task loop?"
@@ -82,19 +89,8 @@ class InlineWorker:
 
     def _poll(self) -> Delivery | None:
         for queue, stream in self._streams():
-            poll = (
-                "XPOLL",
-                stream,
-                GROUP,
-                _CONSUMER,
-                "COUNT",
-                1,
-                "VISIBILITY",
-                _CLAIM_MS,
-            )
-            (reply,) = self._app.server.send([poll])
-            raise_first_error([reply], ignored=("NOGROUP",))
-            if isinstance(reply, list) and reply:
+            poll = "XPOLL", stream, GROUP, _CONSUMER, "COUNT", 1
+            if reply := self._app.server.call(*poll, "VISIBILITY", _CLAIM_MS):
                 return Delivery.read(queue, stream, reply[0])
         return None
 

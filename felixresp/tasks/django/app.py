@@ -13,7 +13,7 @@ from typing import Any
 from django.db import connections
 from django.utils import timezone
 from django.utils.module_loading import import_string
-from redis.exceptions import RedisError
+from redis.exceptions import RedisError, ResponseError
 
 from felixresp.tasks import App, Message, Task, current_job, errors
 from felixresp.tasks.django import records
@@ -26,6 +26,10 @@ TASK_OPTIONS = "max_attempts", "backoff", "give_up_on", "timeout", "result_ttl"
 _UNFINISHED_TTL_S = 30 * 86_400
 _ERRORS_MAX = 20
 _Status = base.TaskResultStatus
+
+
+class InvalidResult(errors.SerializationError):
+    """Not retried, since the task has had its effects."""
 
 
 class DjangoApp(App):
@@ -54,10 +58,14 @@ class DjangoApp(App):
             run_after=run_after,
         )
         result = records.new_result(django_task, "", args, kwargs)
-        call = task.prepare(*result.args, **result.kwargs)
+        call = task.prepare(*_as_json(result.args), **_as_json(result.kwargs))
         records.update(result, id=call.message.id)
         self._save(result)  # First, since a worker may start the job at once.
-        self.enqueue_many([call])
+        try:
+            self.enqueue_many([call])
+        except (errors.QueueFull, ResponseError):
+            self.server.call("DEL", records.record_key(task.queue_name, result.id))
+            raise
         signals.task_enqueued.send(self._sender, task_result=result)
         return result
 
@@ -85,6 +93,7 @@ class DjangoApp(App):
 
         own = {name: getattr(django_task, name, None) for name in TASK_OPTIONS}
         options = self._defaults | {k: v for k, v in own.items() if v is not None}
+        options["give_up_on"] = options.get("give_up_on", ()), InvalidResult
         name, queue = django_task.module_path, django_task.queue_name
         task: Task[..., Any] = self.task(name=name, queue=queue, **options)(run)
         return task
@@ -95,7 +104,7 @@ class DjangoApp(App):
         result = self._start(django_task, args, kwargs)
         context = [base.TaskContext(task_result=result)] * django_task.takes_context
         try:
-            value = django_task.call(*context, *args, **kwargs)
+            value = _checked_result(django_task.call(*context, *args, **kwargs))
         except BaseException as error:
             failure = Failure(error)
             path = f"{type(error).__module__}.{type(error).__qualname__}"
@@ -107,7 +116,6 @@ class DjangoApp(App):
                 records.update(result, status=_Status.READY)
                 self._save(result)
             raise
-        value = base.normalize_json(value)
         records.update(result, _return_value=value)
         self._finish(result, _Status.SUCCESSFUL)
         return value
@@ -155,6 +163,19 @@ class DjangoApp(App):
         key = records.record_key(result.task.queue_name, result.id)
         ttl_s = _UNFINISHED_TTL_S + max(int(delay_s), 0)
         self.server.call("SET", key, records.dump(result), "EX", ttl_s)
+
+
+def _as_json(value: Any) -> Any:
+    """Django's rule: a value is what JSON makes of it, such as a key of a number."""
+    return json.loads(json.dumps(base.normalize_json(value), allow_nan=False))
+
+
+def _checked_result(value: Any) -> Any:
+    try:
+        return _as_json(value)
+    except (TypeError, ValueError) as error:
+        msg = f"{error}; a task must return plain JSON"
+        raise InvalidResult(msg) from None
 
 
 def _import_task(path: str) -> Any:

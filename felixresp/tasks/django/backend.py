@@ -44,6 +44,9 @@ class FelixrespBackend(BaseTaskBackend):  # type: ignore[misc]
         if not self.queues:
             msg = f"TASKS[{alias!r}] must list its QUEUES, so that workers find them"
             raise ImproperlyConfigured(msg)
+        if unknown := self.options.get("QUEUE_SETTINGS", {}).keys() - self.queues:
+            msg = f"TASKS[{alias!r}] has settings for {min(unknown)}: add it to QUEUES"
+            raise ImproperlyConfigured(msg)
         key = alias, repr(params)
         with _apps_lock:
             self.app = _apps.get(key) or _apps.setdefault(key, self._make_app())

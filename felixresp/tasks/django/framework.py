@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from importlib import import_module
+from importlib.util import find_spec
 from typing import Any
 
 import django
@@ -12,6 +13,9 @@ _IS_BACKPORT = django.VERSION < (6, 0) or any(
     name.partition(".")[0] == "django_tasks" for name in settings.INSTALLED_APPS
 )
 _PACKAGE = "django_tasks" if _IS_BACKPORT else "django.tasks"
+if not find_spec(_PACKAGE):
+    _MSG = "before Django 6, tasks need the backport: pip install django-tasks"
+    raise ImportError(_MSG)
 
 tasks: Any = import_module(_PACKAGE)
 base: Any = import_module(f"{_PACKAGE}.base")

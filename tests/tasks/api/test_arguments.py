@@ -13,7 +13,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
-from pydantic import BaseModel, Field, SecretStr
+from pydantic import BaseModel, Field, SecretStr, computed_field
 
 from felixresp.tasks import JobFailed, SerializationError
 
@@ -41,8 +41,31 @@ class Order(BaseModel):
     lines: list[Line]
 
 
+class Total(BaseModel, extra="forbid"):
+    net: int
+
+    @computed_field
+    def gross(self) -> int:
+        return 2 * self.net
+
+
+@dataclass(slots=True)
+class Meeting:
+    at: datetime
+
+
+@dataclass
+class Share:
+    part: Fraction
+
+
 class Socket:
     pass
+
+
+class Vector(list):  # noqa: PLW1641
+    def __eq__(self, other):
+        raise ValueError  # As the truth value of numpy's answer does.
 
 
 LINE = Line(Decimal("0.10"), date(2027, 1, 2))
@@ -68,6 +91,7 @@ SENT = [
     (Colour, Colour.RED),
     (Line, LINE),
     (Order, Order(orderId=UUID(int=7), lines=[LINE])),
+    (Total, Total(net=1)),
     (Any, {"a": [1, None, 1.5]}),
 ]
 REFUSED = [
@@ -82,6 +106,8 @@ REFUSED = [
     (Any, {1}),
     (Any, Socket()),
     (Socket, Socket()),
+    (Any, Vector([1])),
+    (Share, Share(1)),
     (dict, {"at": date(2027, 1, 2)}),
     (Line, Refund(Decimal(1), date(2027, 1, 2), "late")),
     (SecretStr, SecretStr("hunter2")),
@@ -116,6 +142,15 @@ def test_what_would_not_arrive_is_refused_at_enqueue(app, client, annotation, va
         echo.enqueue(value)
 
     assert client.dbsize() == 0
+
+
+@pytest.mark.parametrize("fold", [0, 1])
+def test_a_time_in_the_repeated_hour_of_autumn_arrives(app, worker, fold):
+    at = datetime(2027, 10, 31, 2, 30, fold=fold, tzinfo=ZoneInfo("Europe/Berlin"))
+    job = echo_task(app, Meeting).enqueue(Meeting(at))
+    worker.run_until_empty()
+
+    assert job.result(timeout=0).at.timestamp() == at.timestamp()
 
 
 def test_every_kind_of_parameter_is_converted(app, worker):

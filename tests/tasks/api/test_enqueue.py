@@ -184,6 +184,25 @@ def test_a_unique_job_is_its_waiting_twin(echo, worker, run_after):
     assert results(jobs) == [1, 1, 3]
 
 
+def test_a_unique_job_finds_a_twin_that_has_just_come_due(
+    app, echo, client, monkeypatch
+):
+    unique = echo.using(unique="order-17", run_after=HOUR)
+    twin, send = unique.enqueue(1), app.server.send
+
+    def come_due_after_the_add(commands):
+        replies = send(commands)
+        if commands[0] == ("MULTI",):
+            client.xdel("mail", replies[-1][-1])
+            client.xadd("mail", {"task": "echo", "id": twin.id, "unique": "order-17"})
+            client.xadd("mail", {"task": "echo", "id": "other"})
+        return replies
+
+    monkeypatch.setattr(app.server, "send", come_due_after_the_add)
+
+    assert unique.enqueue(2).id == twin.id
+
+
 def test_higher_priorities_run_first(echo, worker):
     jobs = [echo.using(priority=priority).enqueue(0) for priority in (-1, 0, 5)]
 
@@ -209,9 +228,18 @@ def test_a_queues_limits_reach_its_group(app, echo):
     }
 
 
+def test_a_tests_worker_ignores_rates_and_cron(app, echo, worker):
+    app.configure_queue("mail", rate="1 3600000", key_rate="1 3600000")
+    app.cron("* * * * * *", queue="mail")(lambda: None)
+    jobs = [echo.using(key="a").enqueue(n) for n in range(3)]
+
+    assert ids(worker.run_until_empty()) == [job.id for job in jobs]
+    assert app.server.call("XCRON", "LIST", "mail") == []
+
+
 @pytest.mark.parametrize("queue", ["mail", "{shop}:mail", "a{b"])
-def test_all_keys_of_a_queue_share_a_slot(echo, client, worker, queue):
-    echo.using(queue=queue).enqueue(1)
+def test_all_keys_of_a_queue_share_a_slot(app, client, worker, queue):
+    app.task(queue=queue)(lambda: None).enqueue()
     worker.run_until_empty()
 
     first, second = (key_slot(key.encode()) for key in client.scan_iter())
@@ -258,10 +286,10 @@ def test_cron_schedules_follow_the_code(app, client, server):
     assert crons() == [own, ("0 3 * * *", "Europe/Berlin", ["task", "report"])]
 
     newer = App(server.url)
-    newer.cron("0 4 * * *")(newer.task(name="report")(lambda: None))
+    newer.cron("0 4 * * *")(newer.task(name="report", priority=5)(lambda: None))
     newer.set_up("default")
     newer.close()
-    assert crons() == [own, ("0 4 * * *", "UTC", ["task", "report"])]
+    assert crons() == [own, ("0 4 * * *", "UTC", ["task", "report", "priority", "5"])]
 
 
 def test_a_cron_job_runs(app, client, worker):

@@ -53,5 +53,10 @@ def flaky(context, failures):
     return context.attempt
 
 
+@tasks.task
+def count(counts, as_set=False):
+    return set(counts) if as_set else {len(counts): counts}
+
+
 def no_task():
     statuses.append("called")

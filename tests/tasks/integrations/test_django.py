@@ -8,11 +8,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 
-from felixresp.tasks import TaskTimeout
+from felixresp.tasks import QueueFull, TaskTimeout
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 
-from .django_project import add, flaky, greet, no_task, statuses, tasks
+from .django_project import add, count, flaky, greet, no_task, statuses, tasks
 
 
 @pytest.fixture
@@ -107,6 +107,33 @@ def test_the_last_failure_is_a_dead_letter_that_can_be_redriven(app, worker, sen
     assert (result.return_value, statuses) == (4, ["RUNNING"] * 4)
 
 
+def test_values_become_what_json_makes_of_them(worker):
+    result = count.enqueue({7: (1, 2)})
+    worker.run_until_empty()
+    result.refresh()
+
+    assert result.return_value == {"1": {"7": [1, 2]}}
+
+
+def test_a_result_that_is_no_json_fails_without_a_second_run(worker):
+    result = count.enqueue([1], as_set=True)
+
+    assert [attempt.outcome for attempt in worker.run_until_empty()] == ["dead"]
+    result.refresh()
+    assert result.status == "FAILED"
+    assert "must return plain JSON" in result.errors[0].traceback
+
+
+@pytest.mark.usefixtures("app")
+def test_a_refused_job_leaves_no_record(client):
+    add.enqueue(1)
+    client.execute_command("XCFGSET default MAX-BACKLOG 1")
+
+    with pytest.raises(QueueFull):
+        add.enqueue(2)
+    assert len(client.keys("*:django")) == 1
+
+
 def test_a_job_that_was_killed_at_its_timeout_has_failed(app):
     result = add.enqueue(1)
     for _ in range(3):
@@ -156,7 +183,11 @@ def test_an_unknown_id_is_djangos_error():
 
 @pytest.mark.parametrize(
     ("params", "named"),
-    [({"OPTIONS": {"HOST": "a"}}, "HOST"), ({"QUEUES": []}, "QUEUES")],
+    [
+        ({"OPTIONS": {"HOST": "a"}}, "HOST"),
+        ({"QUEUES": []}, "QUEUES"),
+        ({"OPTIONS": {"QUEUE_SETTINGS": {"mial": {}}}}, "mial"),
+    ],
 )
 def test_a_wrong_setting_is_named(params, named):
     with pytest.raises(ImproperlyConfigured, match=named):

@@ -96,6 +96,23 @@ def test_jobs_that_taskiq_would_drop_are_dead_letters(broker, client):
     assert found == [(3, "UnknownTask"), (1, "SerializationError")]
 
 
+def test_a_stream_that_another_producer_has_recreated_is_set_up_again(broker, client):
+    async def main():
+        flaky, jobs = failing_task(broker), broker.listen()
+        await flaky.kiq("first", 0)
+        data = (await anext(jobs)).data
+        client.flushall()  # While the worker is busy, and so does not poll.
+        client.xadd("taskiq", {"data": data})
+        await asyncio.wait_for(anext(jobs), WAIT_S)
+        await broker.shutdown()
+
+    asyncio.run(main())
+
+    reply = client.execute_command("XGROUP CONFIG GET taskiq taskiq")
+    settings = reply if isinstance(reply, dict) else fields_of(reply)
+    assert (settings["max-attempts"], settings["backoff"]) == ("3", "none")
+
+
 def test_a_job_that_taskiqs_middleware_retries_is_not_retried_twice(broker, client):
     broker.add_middlewares(SimpleRetryMiddleware())
     flaky = failing_task(broker, retry_on_error=True)
