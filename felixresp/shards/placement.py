@@ -63,11 +63,12 @@ def lacking_standby(survey: Survey) -> list[int]:
 
 
 def _alive(survey: Survey, shard: int) -> dict[Machine, bool]:
-    """The nodes on which the shard has a live process, and whether that owns it."""
+    """The nodes on which the shard has a live process with its data loaded, and
+    whether that owns it."""
     return {
         Machine(each.process.host, each.process.port - shard): each.owns
         for each in sorted(survey.running.get(shard, ()), key=lambda each: each.owns)
-        if each.process.supervised and not each.silent
+        if each.process.supervised and each.ready and not each.silent
     }
 
 

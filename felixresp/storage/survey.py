@@ -21,6 +21,7 @@ class Running(NamedTuple):
     process: Process
     owns: bool
     silent: bool  # Its heartbeat is late.
+    ready: bool = True  # False for a standby that is still loading the data.
 
 
 class Report(NamedTuple):

@@ -11,6 +11,7 @@ from tests.crash.frameworks import run as frameworks
 from tests.crash.report import Report
 from tests.crash.scheduling import run as scheduling
 from tests.crash.tasks import run as tasks
+from tests.crash.shards import run as shards
 from tests.postgresql import Pair
 from tests.shards.grow import run as grow
 
@@ -56,6 +57,7 @@ def main() -> int:
     )
     tasks.add_options(runs.add_parser("tasks", help="kill task workers and the server"))
     grow.add_options(runs.add_parser("grow", help="split into 8 shards under load"))
+    shards.add_options(runs.add_parser("shards", help="kill whole nodes with shards"))
     options = parser.parse_args()
     mains = {
         "faults": faults.main,
@@ -64,6 +66,7 @@ def main() -> int:
         "grow": grow.main,
         "schedule": _schedule,
         "tasks": tasks.main,
+        "shards": shards.main,
     }
     if options.run in mains:
         return mains[options.run](options)

@@ -70,7 +70,7 @@ class Client:
 class Load:
     """Runs from the start of the ``with`` block until ``finish``."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913
         self,
         ports: Sequence[int],
         producers: int = 4,
@@ -79,7 +79,10 @@ class Load:
         retries: int = RETRIES,
         *,
         only_streams: bool = False,
+        stream: str = STREAM,
+        connect: Callable[[int, int], Client] = Client,
     ) -> None:
+        self._stream, self._connect = stream, connect
         self._ports = ports
         self._queues = () if only_streams else QUEUES
         self._retries = retries
@@ -108,8 +111,8 @@ class Load:
             ]
 
     def __enter__(self) -> Self:
-        with Client(self._ports[0]).redis as client:
-            client.xgroup_create(STREAM, GROUP, "0", mkstream=True)
+        with self._connect(self._ports[0], RETRIES).redis as client:
+            client.xgroup_create(self._stream, GROUP, "0", mkstream=True)
             if self._queues:
                 load_scripts(client)
         self._producing.set()
@@ -156,15 +159,18 @@ class Load:
             msg = f"{goal - self._answers} answers are missing"
             raise Broken(msg)
 
+    def stop_producing(self) -> None:
+        self._producing.clear()
+
     def finish(self) -> History:
         """Nothing more is added, and the workers do what is left. Raises Broken."""
         self._producing.clear()
         for thread in self._producers:
             thread.join()
-        with Client(self._ports[0]).redis as client:
+        with self._connect(self._ports[0], RETRIES).redis as client:
             while True:
                 answers = self._answers
-                group = _group(client)
+                group = _group(client, self._stream)
                 if group["pending"] == 0 and group["lag"] == 0:
                     break
                 self._wait_for(answers + 1)
@@ -190,7 +196,7 @@ class Load:
         self._histories.append(history)
 
         def run() -> None:
-            client = Client(port, self._retries)
+            client = self._connect(port, self._retries)
             turn = role(client, history, name)
             with client.redis:
                 while going.is_set() and len(history.errors) < _ERRORS_MAX:
@@ -221,7 +227,9 @@ class Load:
             history.sent.add(payload)
             connections = client.connections
             try:
-                entry_id = client.call("XADD", STREAM, *way, "*", "payload", payload)
+                entry_id = client.call(
+                    "XADD", self._stream, *way, "*", "payload", payload
+                )
             finally:
                 if client.connections > max(connections, 1) and not way:
                     history.sent_again.add(payload)
@@ -255,7 +263,7 @@ class Load:
 
         def turn() -> None:
             began_ns = time.monotonic_ns()
-            ids = entry_ids(client.call(*poll, "STREAMS", STREAM, ">"))
+            ids = entry_ids(client.call(*poll, "STREAMS", self._stream, ">"))
             history.polls.append(Poll(began_ns, time.monotonic_ns(), tuple(ids)))
             dice.shuffle(ids)
             for entry_id in ids:
@@ -265,7 +273,7 @@ class Load:
         def ack(entry_id: bytes) -> None:
             answer = None
             try:
-                answer = client.call("XACK", STREAM, GROUP, entry_id)
+                answer = client.call("XACK", self._stream, GROUP, entry_id)
             finally:
                 history.acks.append(Ack(entry_id, time.monotonic_ns(), answer))
             self._answered()
@@ -273,21 +281,27 @@ class Load:
         return turn
 
 
-def read_final(port: int, *, only_streams: bool = False) -> Final:
+def read_final(
+    port: int,
+    *,
+    only_streams: bool = False,
+    key: str = STREAM,
+    connect: Callable[[int, int], Client] = Client,
+) -> Final:
     """What the server has when all is done. Raises Broken."""
-    with Client(port).redis as client:
+    with connect(port, RETRIES).redis as client:
         jobs, half_done = [], []
         if not only_streams:
             jobs = [job for queue in QUEUES for job in queue.left(client)]
             half_done = list(half_done_scripts(client))
         entries: dict[bytes, bytes] = {}
         start = "-"
-        while page := client.xrange(STREAM, start, "+", 1000):
+        while page := client.xrange(key, start, "+", 1000):
             entries |= {entry_id: fields[b"payload"] for entry_id, fields in page}
             start = f"({page[-1][0].decode()}"
-        group = _group(client)
-        stream = client.xinfo_stream(STREAM)
-        returned = client.xreadgroup(GROUP, "last", {STREAM: ">"}, 100)
+        group = _group(client, key)
+        stream = client.xinfo_stream(key)
+        returned = client.xreadgroup(GROUP, "last", {key: ">"}, 100)
     return Final(
         entries=entries,
         last_id=stream["last-generated-id"],
@@ -300,9 +314,9 @@ def read_final(port: int, *, only_streams: bool = False) -> Final:
     )
 
 
-def _group(client: Any) -> dict[str, Any]:
+def _group(client: Any, key: str) -> dict[str, Any]:
     try:
-        (group,) = client.xinfo_groups(STREAM)
+        (group,) = client.xinfo_groups(key)
     except (redis.ResponseError, ValueError):
         msg = "the stream or its group is gone"
         raise Broken(msg) from None

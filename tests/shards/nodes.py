@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import io
+import json
 import os
 import random
 import re
 import signal
 import socket
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, redirect_stdout, suppress
 from itertools import count
 from pathlib import Path
 
+from felixresp.cli.shards import command
 from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import ShardMap, even_shards
 from tests.postgresql import store_flags
@@ -40,6 +43,24 @@ def key_in(shard, shards, prefix="key"):
     ids = ShardMap(even_shards(shards)).slot_ids
     keys = (f"{prefix}{number}" for number in count())
     return next(key for key in keys if ids[hash_slot(key.encode())] == shard)
+
+
+def is_open(port):
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0
+
+
+def shards_list(store):
+    """What ``felixresp shards list --json`` prints."""
+    with redirect_stdout(io.StringIO()) as output:
+        assert command.run(["list", str(store), "--json"]) == 0
+    return json.loads(output.getvalue())
+
+
+def owners(url):
+    """The port of each shard's owner; 0 for none."""
+    rows = shards_list(url)["shards"]
+    return [int((row["owner"] or ":0").rpartition(":")[2]) for row in rows]
 
 
 class Node:

@@ -87,7 +87,7 @@ from shard
 # long transaction its row has a version per commit.
 _RUNNING: Final = """
 select {id}, id, host, port, port = redirect_port, id is not distinct from owner,
-    seen < now() - interval '0.8 s'
+    seen < now() - interval '0.8 s', ready or id is not distinct from owner
 from {schema}.node, coalesce(
     (select id from {schema}.node where id = any($1::text[]) limit 1),
     (select node from {schema}.partition where id = 0)) as owner
@@ -229,8 +229,8 @@ class ShardTable:
                 self._places[url] = _Place(Link(links, _SILENCE_S))
             place, ids = self._places[url], [s.id for s in shards if s.place == url]
             await (place.read_in_background(ids) if url else place.read(ids))
-            for id_, *process, owns, silent in place.rows:
-                running[id_].append(Running(Process(*process), owns, silent))
+            for id_, *process, owns, silent, ready in place.rows:
+                running[id_].append(Running(Process(*process), owns, silent, ready))
         return running
 
     async def save_reports(self, reports: Mapping[int, Report]) -> None:

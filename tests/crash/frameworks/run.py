@@ -152,10 +152,10 @@ def main(options: argparse.Namespace) -> int:
             for db, (name, command) in enumerate(commands.items())
         ]
         for _ in range(options.kills):
-            _let_flow(frameworks)
+            let_flow(frameworks)
             servers.kill()
-        _let_flow(frameworks)
-        _drain(frameworks)
+        let_flow(frameworks)
+        drain(frameworks)
         print(*(framework.line() for framework in frameworks), sep="\n")
         # What a framework drops after it has received it, no server can keep.
         if any(each.missing() - each.noted("dropped").keys() for each in frameworks):
@@ -164,7 +164,7 @@ def main(options: argparse.Namespace) -> int:
     return 0
 
 
-def _let_flow(frameworks: Sequence[Framework]) -> None:
+def let_flow(frameworks: Sequence[Framework]) -> None:
     before = {each: max(each.enqueued, default=0) for each in frameworks}
 
     def flows(framework: Framework) -> bool:
@@ -175,7 +175,7 @@ def _let_flow(frameworks: Sequence[Framework]) -> None:
         raise SystemExit(msg)
 
 
-def _drain(frameworks: Sequence[Framework]) -> None:
+def drain(frameworks: Sequence[Framework]) -> None:
     for framework in frameworks:
         framework.stop_producing()
     for framework in _wait(frameworks, lambda each: not each.missing(), STUCK_S):
