@@ -10,8 +10,8 @@ from tests.crash.faults import run as faults
 from tests.crash.frameworks import run as frameworks
 from tests.crash.report import Report
 from tests.crash.scheduling import run as scheduling
-from tests.crash.tasks import run as tasks
 from tests.crash.shards import run as shards
+from tests.crash.tasks import run as tasks
 from tests.postgresql import Pair
 from tests.shards.grow import run as grow
 

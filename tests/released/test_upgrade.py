@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
+from felixresp.config import Settings
 from felixresp.storage.postgresql.schema import FORMAT
+from felixresp.storage.stores import open_map
 from tests.crash.history import Event
 from tests.crash.load import Client, Load, read_final
 from tests.crash.owners import FLAGS, VISIBILITY_MS
 from tests.crash.report import Report
 from tests.needs import require
-from tests.postgresql import execute, query, store_flags
+from tests.postgresql import ALONE, execute, query, store_flags
 from tests.server_process import DidNotStart, ServerProcess, free_port
 from tests.waiting import until
 
@@ -179,3 +182,17 @@ def test_a_role_that_could_not_upgrade_the_tables_is_told_as_a_standby(
 
         with pytest.raises(DidNotStart, match="only their owner may"):
             ServerProcess.start(tmp_path, *flags)
+
+
+def test_the_last_release_refuses_several_shards(old, database, tmp_path):
+    for settings in (
+        Settings(dir=str(tmp_path)),
+        Settings(store=database, store_allow=ALONE[0]),
+    ):
+        with closing(open_map(settings)) as stored:
+            asyncio.run(stored.create(2))
+
+    with pytest.raises(DidNotStart, match=r"cannot open .*lmdb"):
+        ServerProcess.start(tmp_path, wrapper=old)
+    with pytest.raises(DidNotStart, match="format version 3 is unknown"):
+        ServerProcess.start(tmp_path, *store_flags(database), wrapper=old)

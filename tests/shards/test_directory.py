@@ -6,13 +6,16 @@ import asyncio
 import os
 import shutil
 import signal
-from contextlib import closing
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 from redis.cluster import RedisCluster
 
 from felixresp.config import InvalidSetting, Settings
+from felixresp.server.config_files.atomic_write import replace_file
 from felixresp.shard_map import even_shards
 from felixresp.shards.start_checks import check_ports
 from felixresp.storage.base import StoreError
@@ -30,6 +33,13 @@ def create(directory, count):
     with closing(ShardFile(directory)) as stored:
         asyncio.run(stored.create(count))
     return len(read_shards(directory))
+
+
+def _targets(links):
+    """Files may be closed meanwhile."""
+    with suppress(FileNotFoundError):
+        return [link.readlink() for link in links.iterdir()]
+    return []
 
 
 def test_a_node_serves_restarts_a_child_and_dies_as_a_whole(tmp_path):
@@ -85,6 +95,34 @@ def test_old_data_becomes_one_shard_and_each_half_keeps_its_own_keys(tmp_path):
         assert node.log.count("stopped in") == 2
     assert all(kept)
     assert sorted(kept[0] + kept[1]) == sorted(keys)
+
+
+def test_the_supervisor_speaks_to_systemd_and_passes_sighup_on(tmp_path, monkeypatch):
+    name, log = f"felixresp-test-{os.getpid()}", tmp_path / "log"
+    monkeypatch.setenv("NOTIFY_SOCKET", f"@{name}")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(f"\0{name}")
+        with Node(tmp_path, shards=1, routers=0, flags=["--logfile=log"]) as node:
+            log.unlink()
+            os.kill(node.server.pid, signal.SIGHUP)
+            files = Path(f"/proc/{node.children()['shard 0']}/fd")
+            until(lambda: log.resolve() in _targets(files))
+            assert node.stop() == 0
+
+        told = [systemd.recv(4096, socket.MSG_DONTWAIT).split()[0] for _ in range(2)]
+        assert told == [b"READY=1", b"STOPPING=1"]
+        with pytest.raises(BlockingIOError):
+            systemd.recv(4096, socket.MSG_DONTWAIT)
+    assert "shard 0: stopped in" in log.read_text()
+
+
+def test_shards_that_save_one_file_at_once_take_turns(tmp_path):
+    path, texts = tmp_path / "users.acl", [b"%d" % n * 1000 for n in range(8)]
+
+    with ThreadPoolExecutor(len(texts)) as pool:
+        list(pool.map(lambda text: replace_file(path, text, 0o600), texts))
+
+    assert path.read_bytes() in texts
 
 
 def test_a_shard_that_cannot_start_stops_the_node(tmp_path):

@@ -9,11 +9,12 @@ file is copied over the old one's content instead.
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import shutil
 import stat
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -26,8 +27,19 @@ _NOT_COPIED = "security.ima", "security.evm"
 def replace_file(path: Path, data: bytes, mode: int) -> None:
     """Replace the content durably, under all of the file's hard links. A new file gets
     ``mode``. Raises OSError."""
-    with replacing(path, ".new", mode, follow_hard_links=True) as file:
+    with _in_turn(path), replacing(path, ".new", mode, follow_hard_links=True) as file:
         file.write(data)
+
+
+@contextmanager
+def _in_turn(path: Path) -> Iterator[None]:
+    """A node's shards save the same file at once, through the same temporary file."""
+    with ExitStack() as stack:
+        with suppress(OSError):  # The folder may be unreadable, or have no locks.
+            folder = os.open(Path(os.path.realpath(path)).parent, os.O_RDONLY)
+            stack.callback(os.close, folder)
+            fcntl.flock(folder, fcntl.LOCK_EX)
+        yield
 
 
 @contextmanager
