@@ -16,7 +16,7 @@ from tests.postgresql import Pair
 from tests.shards.grow import run as grow
 
 
-def main() -> int:
+def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m tests.crash", description=__doc__)
     runs = parser.add_subparsers(dest="run", required=True)
     killed = runs.add_parser("kill", help="kill the server under load")
@@ -58,7 +58,11 @@ def main() -> int:
     tasks.add_options(runs.add_parser("tasks", help="kill task workers and the server"))
     grow.add_options(runs.add_parser("grow", help="split into 8 shards under load"))
     shards.add_options(runs.add_parser("shards", help="kill whole nodes with shards"))
-    options = parser.parse_args()
+    return parser
+
+
+def main() -> int:
+    options = _parser().parse_args()
     mains = {
         "faults": faults.main,
         "frameworks": frameworks.main,
