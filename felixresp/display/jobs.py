@@ -34,9 +34,9 @@ CHANGES = {
 }
 
 
-def content(fields: Fields) -> str:
+def content(fields: Fields, columns: int = 400) -> str:
     """The call of a task job, or else the start of the fields."""
-    return task_call(fields) or preview(fields)
+    return task_call(fields, columns) or preview(fields, columns)
 
 
 def progress(job: Job, now: int) -> str:

@@ -24,7 +24,7 @@ _HELD_AS = {
     "pending": "has not finished entry {}",
     "dead": "has entry {} as a dead letter",
 }
-_PREVIEW_FIELDS, _PREVIEW_COLUMNS, _PREVIEW_BYTES = 8, 60, 1024
+_PREVIEW_FIELDS, PREVIEW_COLUMNS, _PREVIEW_BYTES = 8, 60, 1024
 
 
 def pace(setting: str) -> str:
@@ -122,11 +122,13 @@ def _breaker(failures: int, pause_ms: int) -> str:
     return f"after {counted(failures, 'failure')}, one job every {period(pause_ms)}"
 
 
-def preview(fields: Sequence[tuple[bytes, bytes]]) -> str:
+def preview(
+    fields: Sequence[tuple[bytes, bytes]], columns: int = PREVIEW_COLUMNS
+) -> str:
     """Return the start of a job's fields, as one escaped line."""
     pairs = ["=".join(map(_start, pair)) for pair in fields[:_PREVIEW_FIELDS]]
     more = " …" if len(fields) > _PREVIEW_FIELDS else ""
-    return truncate(" ".join(pairs) + more, _PREVIEW_COLUMNS)
+    return truncate(" ".join(pairs) + more, columns)
 
 
 def _start(value: bytes) -> str:

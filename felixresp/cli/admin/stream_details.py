@@ -13,7 +13,7 @@ from felixresp.client.timetable import Timetable, read_timetable, timetable_requ
 from felixresp.display.escaping import printable, wrapped
 from felixresp.display.formatting import due, number
 from felixresp.display.jobs import content
-from felixresp.display.scheduling import held_by, stream_notes
+from felixresp.display.scheduling import PREVIEW_COLUMNS, held_by, stream_notes
 
 _FIELDS = Column("Job", is_name=True, drop_order=2)
 _SCHEDULED = Column("Ticket"), Column("Due", is_name=True), _FIELDS
@@ -49,7 +49,7 @@ def stream_lines(
         yield ""
         yield from wrapped(text, terminal.columns)
     jobs = [
-        (printable(job.id), due(job.due, now), content(job.fields))
+        (printable(job.id), due(job.due, now), content(job.fields, PREVIEW_COLUMNS))
         for job in timetable.scheduled
     ]
     yield from _table(terminal, _SCHEDULED, jobs, stream.scheduled)
@@ -57,7 +57,7 @@ def stream_lines(
         (
             *map(printable, (one.name, one.line, one.tz)),
             due(one.next, now) if one.next else "stopped",
-            content(one.fields),
+            content(one.fields, PREVIEW_COLUMNS),
         )
         for one in timetable.cron
     ]
