@@ -1,6 +1,6 @@
 """The gap in writes at a failover and at a handover, with much data.
 
-Each end comes while writes arrive in pipelines, some time after a checkpoint.
+The first end comes right after the data was written. Writes go on meanwhile.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ import argparse
 import tempfile
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from itertools import count, islice
+from math import inf
 from pathlib import Path
-from threading import Event
+from signal import SIGKILL, SIGTERM
 
 from tests.postgresql import Pair, query
 from tests.server_process import ServerProcess
@@ -21,6 +21,8 @@ from tests.waiting import until
 from tests.wire import Lost, Wire
 
 GAP_MAX_S = 3.0
+_GIVE_UP_S = 60.0
+_AFTERWARDS = 20  # Pipelines that are written after the primary's end.
 _BATCH = 1000
 _TEXT = b"x" * 100
 _READY = """
@@ -56,31 +58,24 @@ def _data(options: argparse.Namespace) -> Iterator[tuple[bytes | int, ...]]:
         yield *read, b"STREAMS", streams[number % len(streams)], b">"
 
 
-def _longest_gap_s(port: int, writing: Event, ended: Event) -> float:
-    """Write through this server, until it has answered for a while after ``ended``."""
-    longest_s, answered_s, left, numbers = 0.0, time.monotonic(), 20, count()
-    while left:
-        with suppress(*Lost), Wire(port) as wire:
-            while left:
-                wire.call_many(
-                    [(b"SET", b"n:%d" % next(numbers), 1) for _ in range(100)]
-                )
-                longest_s = max(longest_s, time.monotonic() - answered_s)
-                answered_s, left = time.monotonic(), left - ended.is_set()
-                writing.set()
-                time.sleep(0.01)
-    return longest_s
-
-
 def _measure(primary: ServerProcess, standby: ServerProcess, *, kill: bool) -> float:
-    writing, ended = Event(), Event()
-    with ThreadPoolExecutor(1) as pool:
-        gap = pool.submit(_longest_gap_s, standby.port, writing, ended)
-        writing.wait()
-        time.sleep(1)
-        primary.kill() if kill else primary.terminate()
-        ended.set()
-        return gap.result()
+    """Write through the standby while the primary ends; the longest wait."""
+    longest_s, answered_s, numbers = 0.0, time.monotonic(), count()
+    ends_s, left = answered_s + 1, _AFTERWARDS
+    while left and time.monotonic() - answered_s < _GIVE_UP_S:
+        with suppress(*Lost), Wire(standby.port) as wire:
+            while left:
+                keys = [b"n:%d" % number for number in islice(numbers, 100)]
+                wire.call_many([(b"SET", key, 1) for key in keys])
+                longest_s = max(longest_s, time.monotonic() - answered_s)
+                answered_s = time.monotonic()
+                if answered_s > ends_s:
+                    primary.process.send_signal(SIGKILL if kill else SIGTERM)
+                    ends_s = inf
+                left -= primary.process.poll() is not None
+                time.sleep(0.01)
+        time.sleep(0.01)
+    return inf if left else longest_s
 
 
 def main(options: argparse.Namespace) -> int:
