@@ -7,6 +7,7 @@ that is missing, the test is skipped with the command that installs it. With
 
 from __future__ import annotations
 
+import os
 import platform
 import shutil
 import subprocess
@@ -51,6 +52,17 @@ def _succeeds(*command: str) -> bool:
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
+def _can_make_network_namespace() -> bool:
+    name = f"felixresp-probe-{os.getpid()}"
+    if not _succeeds("ip", "netns", "add", name):
+        return False
+    try:
+        add = "ip", "-n", name, "link", "add", "type"
+        return _succeeds(*add, "veth") and _succeeds(*add, "bridge")
+    finally:
+        _succeeds("ip", "netns", "delete", name)
+
+
 # Needs that are not simply a program: how to check each, and the remedy.
 _OTHERS: dict[str, tuple[Callable[[], object], str]] = {
     REFERENCE_REDIS: (servers.authority, servers.INSTALL),
@@ -65,6 +77,10 @@ _OTHERS: dict[str, tuple[Callable[[], object], str]] = {
     "user namespaces": (
         lambda: _succeeds(*PID_NAMESPACE, "true"),
         "apt-get install util-linux, and in Docker pass --privileged",
+    ),
+    "network namespaces": (
+        _can_make_network_namespace,
+        "apt-get install iproute2, run as root, and in Docker pass --privileged",
     ),
     "glibc": (lambda: platform.libc_ver()[0], "use a system such as Debian"),
 }

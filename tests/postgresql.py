@@ -46,13 +46,17 @@ DISCONNECT_OTHERS = (
 class Postgres:
     """``url`` is an administrator's. Ends with the ``with`` block, and is gone then."""
 
-    def __init__(self, *settings: str, port: int = 0) -> None:
+    def __init__(self, *settings: str, port: int = 0, trusts: str = "") -> None:
+        """``trusts`` is a subnet whose clients are let in, besides this machine's."""
         require("initdb")
         self._make_directory(port or free_port())
         self._run("initdb", "-A", "trust", "-U", _ADMIN, "--no-sync", "-D", self._data)
         self._configure(_SETTINGS, *settings)
         hba = self._data / "pg_hba.conf"
-        hba.write_text("host replication,all all 127.0.0.1/32 trust\n")
+        subnets = filter(None, ("127.0.0.1/32", trusts))
+        hba.write_text(
+            "".join(f"host replication,all all {s} trust\n" for s in subnets)
+        )
         self.start()
 
     def standby(self, name: str, port: int = 0) -> Self:
