@@ -134,12 +134,8 @@ class Partition:
         return self.committer.durable >= self._pruning_seq
 
     def _loaded_ahead(self) -> Keyspace | None:
-        if not isinstance(self.store, SharedStore):
-            return None
-        keyspace = self.store.loaded_ahead()
-        if keyspace is not None:  # The last primary's settings were applied since.
-            keyspace.follow_settings(self._clock.now_ms())
-        return keyspace
+        store = self.store
+        return store.loaded_ahead() if isinstance(store, SharedStore) else None
 
     def _reopen(self) -> None:
         """Replace the keyspace in memory with the store's state."""

@@ -31,6 +31,12 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
     claims_survive = group.durable_claims or not crashed
     if crashed and not claims_survive:
         group.accept_lost_deliveries()
+    if group.pending:  # Most groups of many have none, and clients wait meanwhile.
+        _resume_pending(group, now_ms, claims_survive=claims_survive)
+    begin_sweeps(group, now_ms)
+
+
+def _resume_pending(group: Group, now_ms: int, *, claims_survive: bool) -> None:
     held: dict[HandOut, list[EntryID]] = {}
     for id_, handout in group.pending.items():
         if group.is_claimed(id_):
@@ -49,7 +55,6 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
     latest_ms = now_ms + group.visibility_max_ms
     for id_, until_ms in list(group.delayed.items()):
         group.delay(id_, min(until_ms, latest_ms))
-    begin_sweeps(group, now_ms)
 
 
 def _survives(group: Group, handout: HandOut, now_ms: int) -> bool:

@@ -10,7 +10,7 @@ from threading import Event, Thread
 from typing import Final
 
 from felixresp.clock import SystemClock, boot_seconds
-from felixresp.config import Settings
+from felixresp.config import SETTINGS, Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import StoreError, new_keyspace
 from felixresp.storage.postgresql.failover import Progress
@@ -36,7 +36,7 @@ class Follower:
     def __init__(self, links: Links, io: IOThread, settings: Settings) -> None:
         self.garbage = 0
         self._snapshots = Snapshot(links, io), Snapshot(links, io)
-        self._settings = settings
+        self._settings, self._started = settings, _values(settings)
         self._clock = SystemClock()
         self._following: Following | None = None
         self._current_s = -inf  # Memory has all that was committed by then.
@@ -68,6 +68,9 @@ class Follower:
                 following.restart_count()
                 caught_up = any(following.catch_up() for _ in range(_LAST_ROUNDS))
                 if caught_up and following.take_over(table, last):
+                    # The last primary's settings have been applied by now.
+                    if _values(self._settings) != self._started:
+                        following.keyspace.follow_settings(self._clock.now_ms())
                     return following
         except StoreError as error:
             _log_reload(error)
@@ -136,6 +139,10 @@ class Follower:
     def _close(self) -> None:
         for snapshot in self._snapshots:
             snapshot.close()
+
+
+def _values(settings: Settings) -> list[str]:
+    return [settings.get(name) for name in SETTINGS]
 
 
 def _log_reload(error: Exception) -> str:
