@@ -2,6 +2,7 @@
 
 import pytest
 
+from felixresp.engine.streams import producers
 from felixresp.storage.base import Corrupt
 from felixresp.storage.postgresql.following import Diverged
 from tests.lists.stored import Stored
@@ -116,6 +117,41 @@ def test_a_compaction_without_frames_is_not_missed(house, standby):
     house.finish()
 
     assert_takes_over(standby, house)
+
+
+@pytest.mark.parametrize("is_ahead", [False, True])
+def test_a_list_gets_the_primarys_chunks(house, standby, is_ahead):
+    """A pop opens a chunk, which the checkpoint deletes. Replay only masks it."""
+    driver = Stored(house)
+    driver.call("RPUSH", "list", *range(1000))
+    save(house)
+    standby.catch_up()
+    driver.call("LPOP", "list")
+    house.store.checkpoint(wait=False)
+    driver.call("RPOP", "list")
+    house.finish()
+    if is_ahead:
+        standby.catch_up()
+    house.store._checkpointer.finish()
+
+    assert_takes_over(standby, house)
+
+
+def test_idempotent_ids_get_the_primarys_numbers(house, standby):
+    """A load numbers on from the stored IDs, and the primary from the expired ones."""
+    producers.configure(house.stream(), 1, 1)
+    house.produce(b"shop", b"expires")
+    house.lapse()
+    save(house)
+    standby.load()
+    house.produce(b"shop", b"stored")
+    save(house)
+    assert standby.take_over()
+
+    producers.configure(house.stream(), 1, 2)  # Deletes the record of each ID.
+    save(house)
+
+    assert query(house.url, "select from felixresp.record where part = 'iids'") == []
 
 
 def test_chunks_that_only_the_primary_had_are_deleted_with_their_list(house, standby):

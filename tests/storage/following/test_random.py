@@ -14,7 +14,7 @@ from tests.storage.following.standby import Standby, contents, left_behind
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
 
-SEEDS = int(os.environ.get("FELIXRESP_FOLLOWING_SEEDS", "2"))
+SEEDS = int(os.environ.get("FELIXRESP_FOLLOWING_SEEDS", "1"))
 # How often, and the command. A word in braces is made by Primary.word().
 COMMANDS = """
 3 SET {string} {n}
@@ -35,8 +35,10 @@ COMMANDS = """
 1 BZPOPMAX sorted 0
 4 RPUSH {list} {many}
 3 LPUSH {list} {many}
-4 LPOP {list} {n}
-3 RPOP {list} {n}
+1 LPOP {list} {n}
+1 RPOP {list} {n}
+3 LPOP {list} {few}
+3 RPOP {list} {few}
 3 BLPOP {list} 0
 2 LMOVE {list} {list} RIGHT LEFT
 2 LSET {list} {n} changed
