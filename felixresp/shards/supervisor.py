@@ -12,7 +12,6 @@ import os
 import signal
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from importlib.util import find_spec
 from socket import socket
 from typing import Final
 
@@ -67,8 +66,6 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
     if not AVAILABLE:
         msg = "shards need Linux; leave out --shards"
         raise InvalidSetting(msg)
-    if find_spec("felixresp.router.__main__") is None:
-        settings.routers = 0
     stored = open_map(settings)
     sockets = await bind_addresses(settings) if settings.routers else []
     try:

@@ -41,7 +41,7 @@ _ANNOUNCE: Final = """
 update shard set split_to = $2, split_place = nullif($3, '') where id = $1
 """
 _ASK: Final = "update shard set cloned = $2 where id = $1"
-_MACHINES: Final = "select count(*) from machine where seen > now() - interval '2 s'"
+_MACHINES: Final = "select count(*) from machine where seen > now() - interval '3 s'"
 _PROCESSES: Final = """
 select id, ready and not leaving from node where seen > now() - interval '1.5 s'
 """

@@ -60,19 +60,21 @@ create table report (
 _ADD: Final = "insert into shard (id, first_slot, last_slot) values ($1, $2, $3)"
 _NEEDS: Final = """
 select count(*) filter (where place is null),
-    (select count(*) from machine where seen > now() - interval '2 s')
+    (select count(*) from machine where seen > now() - interval '3 s')
 from shard
 """
-# A node that stops counts as dead at once, and keeps its seat for a minute.
+# A silent node counts as dead only after its shards have failed over, so that starting
+# new standbys does not slow the takeover. One that stops counts as dead at once. Either
+# keeps its seat for a minute.
 _RENEW: Final = """
 with swept as (delete from machine where seen < now() - interval '1 day')
 insert into machine values (
     coalesce($1, host(inet_client_addr()), '127.0.0.1'), $2,
-    case when $3 then now() else now() - interval '2 s' end)
+    case when $3 then now() else now() - interval '3 s' end)
 on conflict (host, port) do update set seen = excluded.seen returning host, port
 """
 _MACHINES: Final = """
-select host, port, seen > now() - interval '2 s' from machine
+select host, port, seen > now() - interval '3 s' from machine
 where seen > now() - interval '1 min'
 """
 # A split counts only while its ``grow`` is alive.
