@@ -255,8 +255,7 @@ class App:
                 stream = call.task.queue.stream_for(call.message)
                 by_stream.setdefault(stream, []).append(call)
             for stream, group in by_stream.items():
-                queue, messages = group[0].task.queue, [call.message for call in group]
-                entry_ids = producer.add_jobs(self.server, queue, stream, messages)
+                entry_ids = producer.add_jobs(self.server, stream, group)
                 for call, entry_id in zip(group, entry_ids, strict=True):
                     places[id(call)] = stream, entry_id
         return [Job(call.task, call.message.id, places[id(call)]) for call in calls]

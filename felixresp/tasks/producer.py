@@ -5,18 +5,22 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from redis.exceptions import ResponseError
 
 from felixresp.tasks.connection import Server, raise_first_error
 from felixresp.tasks.errors import QueueFull
-from felixresp.tasks.message import Message
-from felixresp.tasks.queues import Command, Queue, name_fields
+from felixresp.tasks.message import Message, new_job_id
+from felixresp.tasks.queues import Command, Queue, name_fields, result_key
+
+if TYPE_CHECKING:
+    from felixresp.tasks.task import Call
 
 # The server recognizes a resend among a producer's last 100 jobs.
 BATCH_MAX = 100
 _NEWEST = 1000
+_LOOKUP_MAX_S = 60
 _ADVICE = {
     ("WRONGTYPE",): "the key {} is no stream: give the queue another name",
     ("unknown command", "unknown subcommand", "Invalid stream ID"): (
@@ -27,13 +31,12 @@ _ADVICE = {
 _idle_producers: list[str] = []
 
 
-def add_jobs(
-    server: Server, queue: Queue, stream: str, messages: Sequence[Message]
-) -> list[str]:
+def add_jobs(server: Server, stream: str, calls: Sequence[Call[Any]]) -> list[str]:
     """Add at most BATCH_MAX jobs to one stream. Return their entry IDs or tickets.
 
     Where a waiting twin absorbs a unique job, the message gets the twin's ID.
     """
+    queue, messages = calls[0].task.queue, [call.message for call in calls]
     with producer_id() as producer, _explained(queue):
         adds: list[Command] = [
             ("XADD", stream, "NOMKSTREAM", "IDMP", producer, one.id, "*", *one.fields())
@@ -43,7 +46,10 @@ def add_jobs(
         while None in (replies := _send(server, stream, adds, needs_fields)):
             set_up(server, queue, stream)
         raise_first_error(replies)
-    _adopt_ids_of_twins(server, stream, messages, replies)
+    for at in _adopt_ids_of_twins(server, stream, messages, replies):
+        if calls[at].task.result_ttl >= _LOOKUP_MAX_S:  # Or its own result may be gone.
+            messages[at].id = new_job_id()
+            (replies[at],) = add_jobs(server, stream, [calls[at]])
     return replies
 
 
@@ -72,26 +78,33 @@ def _send(
 
 def _adopt_ids_of_twins(
     server: Server, stream: str, messages: Sequence[Message], entry_ids: list[str]
-) -> None:
-    """XADD replies with the twin's entry, which is read for its ID."""
-    unique = [pair for pair in zip(messages, entry_ids, strict=True) if pair[0].unique]
+) -> list[int]:
+    """XADD replies with the twin's entry, which is read for its ID. Return the indexes
+    of the jobs whose twin has finished meanwhile: they would never get a result."""
+    unique = [(at, entry_ids[at]) for at, one in enumerate(messages) if one.unique]
     lookups: list[Command] = []
     for _, entry_id in unique:
         lookups.append(("XSCHEDULE", "LIST", stream, entry_id, entry_id))
         lookups.append(("XRANGE", stream, entry_id, entry_id))
-    replies = iter(server.send(lookups) if lookups else [])
-    for message, entry_id in unique:
-        scheduled, entries = next(replies), next(replies)
+    replies, lost = iter(server.send(lookups) if lookups else []), []
+    for at, entry_id in unique:
+        message, scheduled, entries = messages[at], next(replies), next(replies)
+        has_result = False
         if isinstance(scheduled, list) and scheduled:
             entries = [(entry_id, fields_of(scheduled[0])["fields"])]
-        elif entries == []:  # It has come due meanwhile, and has a new entry ID.
+        elif entries == []:  # It has finished, or come due and got a new entry ID.
             newest = "XREVRANGE", stream, "+", entry_id, "COUNT", _NEWEST
-            entries = server.call(*newest)
-        if isinstance(entries, list):
-            found = [Message.read("", at, fields_of(words)) for at, words in entries]
-            ids = [one.id for one in found if one.unique == message.unique]
-            if ids and message.id not in ids:
-                message.id = ids[-1]
+            own_result = "EXISTS", result_key(stream, message.id)
+            entries, has_result = server.send([newest, own_result])
+        if has_result or not isinstance(entries, list):  # Or the user may not read.
+            continue
+        found = [Message.read("", id_, fields_of(words)) for id_, words in entries]
+        ids = [one.id for one in found if one.unique == message.unique]
+        if not ids:
+            lost.append(at)
+        elif message.id not in ids:
+            message.id = ids[-1]
+    return lost
 
 
 @contextmanager

@@ -203,6 +203,28 @@ def test_a_unique_job_finds_a_twin_that_has_just_come_due(
     assert unique.enqueue(2).id == twin.id
 
 
+@pytest.mark.parametrize("has_twin", [False, True])
+def test_a_unique_job_has_a_result_if_its_entry_is_gone_at_once(
+    app, echo, worker, monkeypatch, has_twin
+):
+    unique, send, ran = echo.using(unique="order-17"), app.server.send, []
+    if has_twin:
+        unique.enqueue(1)
+
+    def finish_before_the_lookup(commands):
+        if commands[0][0] == "XSCHEDULE":
+            monkeypatch.undo()
+            ran.extend(worker.run_until_empty())
+            until(lambda: app.server.call("XLEN", "mail") == 0)
+        return send(commands)
+
+    monkeypatch.setattr(app.server, "send", finish_before_the_lookup)
+    job = unique.enqueue(2)
+
+    assert len(ran + worker.run_until_empty()) == 1 + has_twin
+    assert job.result(timeout=0) == 2
+
+
 def test_higher_priorities_run_first(echo, worker):
     jobs = [echo.using(priority=priority).enqueue(0) for priority in (-1, 0, 5)]
 
