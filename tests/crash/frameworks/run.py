@@ -1,7 +1,8 @@
 """Kill the primary while frameworks pass jobs: each acknowledged job must run.
 
 The clients connect to a server that begins as a standby. A worker that exits is started
-again, as a supervisor would do.
+again, as a supervisor would do. With --shards they connect to a router, and whole nodes
+are killed: theirs first, then each of the others.
 """
 
 from __future__ import annotations
@@ -17,11 +18,13 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
+from itertools import cycle
 from pathlib import Path
 from typing import Self
 
 from tests.crash.frameworks.installing import PACKAGES, install
 from tests.crash.owners import Servers
+from tests.crash.shards.cluster import Cluster
 from tests.postgresql import Pair
 from tests.server_process import HOST
 
@@ -132,6 +135,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--kills", type=int, default=5)
     parser.add_argument("--only", choices=PACKAGES, action="append")
     parser.add_argument("--installed", type=Path, help="keep the frameworks there")
+    parser.add_argument(
+        "--shards", action="store_true", help="three nodes, with routers"
+    )
 
 
 def main(options: argparse.Namespace) -> int:
@@ -141,19 +147,20 @@ def main(options: argparse.Namespace) -> int:
         name: install(name, installed / name) for name in options.only or PACKAGES
     }
     print(f"logs, which stay after a failure: {directory}", flush=True)
-    with Pair() as pair, Servers(directory, pair.url) as servers, ExitStack() as stack:
-        standby = next(port for port in servers.ports if port != servers.owner())
+    with Pair() as pair, ExitStack() as stack:
+        start = _start_nodes if options.shards else _start_servers
+        port, kill = start(stack, directory, pair.url)
         frameworks = [
             stack.enter_context(
                 Framework(
-                    name, command, f"redis://{HOST}:{standby}/{db}", directory / name
+                    name, command, f"redis://{HOST}:{port}/{db}", directory / name
                 )
             )
-            for db, (name, command) in enumerate(commands.items())
+            for db, (name, command) in enumerate(commands.items(), 1)
         ]
         for _ in range(options.kills):
             let_flow(frameworks)
-            servers.kill()
+            kill()
         let_flow(frameworks)
         drain(frameworks)
         print(*(framework.line() for framework in frameworks), sep="\n")
@@ -162,6 +169,29 @@ def main(options: argparse.Namespace) -> int:
             return 1
     shutil.rmtree(directory)
     return 0
+
+
+def _start_servers(
+    stack: ExitStack, directory: Path, url: str
+) -> tuple[int, Callable[[], None]]:
+    """The clients' port, and what causes a failover."""
+    servers = stack.enter_context(Servers(directory, url))
+    return next(port for port in servers.ports if port != servers.owner()), servers.kill
+
+
+def _start_nodes(
+    stack: ExitStack, directory: Path, url: str
+) -> tuple[int, Callable[[], None]]:
+    cluster = Cluster(stack, directory, url, routers=1)
+    # The second node owns database 1.
+    victims = cycle([*cluster.nodes[1:], cluster.nodes[0]])
+
+    def kill() -> None:
+        node = next(victims)
+        cluster.kill(node)
+        cluster.bring_back(node)
+
+    return cluster.ports[1], kill
 
 
 def let_flow(frameworks: Sequence[Framework]) -> None:
