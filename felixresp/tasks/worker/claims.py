@@ -130,6 +130,10 @@ class Claims:
         self._is_set_up = is_new == 0
         if isinstance(entries, ResponseError):
             raise entries
+        if entries and not self._is_set_up:  # Their group knew no keys or priorities.
+            jobs = [Assignment(self.queue.name, self._stream, one) for one in entries]
+            await self._client.send(list(map(self.nack, jobs)), grace_s=_POLL_GRACE_S)
+            return []
         return entries or []
 
     def _set_up(self) -> None:
