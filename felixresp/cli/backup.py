@@ -23,7 +23,7 @@ from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.clock import SystemClock
 from felixresp.redaction import may_hold_password
-from felixresp.server.config_files.atomic_write import replace_file, replacing
+from felixresp.server.config_files.atomic_write import replacing
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile
 from felixresp.storage.checkpoint.backup_folder import (
@@ -120,7 +120,10 @@ def _replace_folder(server: Client, ports: list[int], name: str) -> int:
         try:
             size = sum(map(partial(_back_up_shard, server, ports), ports, files))
             kept = [*kept, *files]  # The index may name either, if replacing it fails.
-            replace_file(folder / INDEX, encode_index(files), 0o666)
+            with replacing(
+                folder / INDEX, _UNFINISHED, 0o666, follow_hard_links=False
+            ) as index:
+                index.write(encode_index(files))
             Disk().sync_directory(folder.absolute().parent)
             kept = files
         finally:

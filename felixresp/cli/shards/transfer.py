@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
 from felixresp.cli.offline_store import (
@@ -14,11 +14,11 @@ from felixresp.cli.offline_store import (
     settings_for,
 )
 from felixresp.shard_map import Shard, key_slot
-from felixresp.storage.base import StoreError
+from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile
 from felixresp.storage.checkpoint.backup_folder import read_index
 from felixresp.storage.shared import SharedStore
-from felixresp.storage.stores import open_map
+from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import StoredMap
 
 
@@ -82,6 +82,9 @@ async def _filling(
 ) -> AsyncIterator[tuple[str, Sequence[Shard]]]:
     """Yield the place and the empty shards of the target. No node starts there unless
     the block succeeds: it would serve a part of the data."""
+    if is_url(target):  # Unsharded data must not get a map.
+        with suppress(Sharded):
+            _require_empty(target, store_allow, None)
     with closing(open_map(settings_for(target, store_allow))) as stored:
         await stored.create(count)
         shards = await _stopped_shards(stored)
@@ -92,12 +95,16 @@ async def _filling(
             )
             raise StoreError(msg)
         for shard in shards:
-            store, keys = open_store(target, store_allow, shard)
-            with closing(store):
-                require_empty(store, keys)
+            _require_empty(target, store_allow, shard)
         await stored.mark_unfinished(unfinished=True)
         yield stored.place, shards
         await stored.mark_unfinished(unfinished=False)
+
+
+def _require_empty(target: str, store_allow: str, shard: Shard | None) -> None:
+    store, keys = open_store(target, store_allow, shard)
+    with closing(store):
+        require_empty(store, keys)
 
 
 async def _stopped_shards(stored: StoredMap) -> list[Shard]:

@@ -97,6 +97,7 @@ class Clone:
             self._last_record = rows[-1][0], rows[-1][1]
         else:
             await self._source.execute("commit")
+            await self._target.execute("analyze record")  # For the new shard's loads.
         return bool(rows)
 
     async def copy_frames(self) -> bool:

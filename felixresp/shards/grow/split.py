@@ -27,8 +27,12 @@ _POLL_S: Final = 0.04
 _LOCK_S: Final = 10.0  # The session of a killed grow may still be in a statement.
 _READY_S: Final = 120.0  # For processes to start, besides the time to load the data.
 
-# These end the sessions, and so the locks, of a grow that froze or was cut off.
-_PATIENT: Final = {
+_SESSION: Final = {
+    # Without statistics the planner would sort the rest of a table for each batch.
+    "enable_bitmapscan": "off",
+    "enable_seqscan": "off",
+    "jit": "off",
+    # These end the sessions, and so the locks, of a grow that froze or was cut off.
     "idle_session_timeout": "5min",
     "idle_in_transaction_session_timeout": "5min",
 }
@@ -73,7 +77,7 @@ class _ToolLinks(Links):
 
 
 def connect(address: Address) -> Link:
-    return Link(_ToolLinks(address, ""), _SILENCE_S, **_PATIENT)
+    return Link(_ToolLinks(address, ""), _SILENCE_S, **_SESSION)
 
 
 class Split:

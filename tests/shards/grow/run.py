@@ -98,8 +98,12 @@ class Growth:
             while (new := self._count()) < self._shards and kills > self.kills.total():
                 left = kills - self.kills.total()
                 for later in reversed(range(-(-left // (self._shards - new)))):
-                    stage = dice.choice(_STAGES[:2] if later else _STAGES)
-                    self._kill_at(new, stage, dice.choice(["grow", "owner", "both"]))
+                    # The last split must last for all kills that are left.
+                    early = _STAGES[: 2 if new == self._shards - 1 else 4]
+                    stage = dice.choice(early if later else _STAGES)
+                    victim = dice.choice(["grow", "owner", "both"])
+                    if self._kill_at(new, stage, victim) == _STAGES[-1]:
+                        break
                 _wait(lambda new=new: self._stage(new) == len(_STAGES) - 1, "a split")
             self._start()
             if self._process.wait(self._shards * _WAIT_S):
@@ -109,12 +113,19 @@ class Growth:
             self._end()
 
     def _kill_at(self, new, stage, victim):
-        _wait(lambda: self._stage(new) >= _STAGES.index(stage), f"the stage {stage}")
+        """Returns the stage that the split had reached: this one, or a later one."""
+
+        def reached():
+            index = self._stage(new)
+            return index >= _STAGES.index(stage) and _STAGES[index]
+
+        stage = _wait(reached, f"the stage {stage}")
         if victim != "owner":
             self._end()
         if victim != "grow":
             _wait(lambda: self._kill_owner(parent_of(new)), "an owner")
         self.kills[f"{victim} when {stage}"] += 1
+        return stage
 
     def _kill_owner(self, shard):
         for port in self.owner_port(shard):
@@ -198,10 +209,11 @@ def _wait(condition, what):
 def main(options):
     directory = Path(tempfile.mkdtemp(prefix="grow-"))
     with ExitStack() as stack:
-        urls = [
-            stack.enter_context(Postgres("max_connections = 200")).url
+        servers = [
+            stack.enter_context(Postgres("max_connections = 200"))
             for _ in range(1 + options.second)
         ]
+        urls = [server.url for server in servers]
         with ServerProcess.start(directory, *store_flags(urls[0])) as server:
             _fill(server.port, options)
             before = data.read(server.port)
@@ -213,6 +225,8 @@ def main(options):
         )
         try:
             violations = _run(growth, nodes, before, options)
+            if options.second:
+                _serve_without(servers[1], nodes[0].port)
         except Broken as broken:
             violations = [str(broken)]
         for number, node in enumerate(nodes):
@@ -224,6 +238,20 @@ def main(options):
         return 1
     shutil.rmtree(directory)
     return 0
+
+
+def _serve_without(second, port):
+    """Raises Broken unless shard 0 takes writes for longer than a lease lasts."""
+
+    def write():
+        with suppress(RedisError), Wire(port) as wire:
+            return wire.call("INCR", f"writes{{{data.TAGS[0]}}}")
+        return 0
+
+    second.stop("immediate")
+    end_s = time.monotonic() + 6
+    _wait(lambda: write() and time.monotonic() > end_s, "the first PostgreSQL's shards")
+    print("shard 0 goes on while the second PostgreSQL is down")
 
 
 def _fill(port, options):

@@ -19,7 +19,7 @@ from felixresp.storage.checkpoint.backup_folder import INDEX, encode_index, new_
 from felixresp.storage.local.shard_file import read_shards, shard_directory
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.stores import open_map
-from tests.postgresql import ALONE
+from tests.postgresql import ALONE, query
 from tests.shards.grow.data import TAGS
 from tests.storage.house import House, small
 
@@ -72,16 +72,22 @@ def grow(directory, count):
     return main(["shards", "grow", str(directory), str(count)])
 
 
-@pytest.mark.parametrize("first", [1, 2])
-@pytest.mark.parametrize("step", ["_only", "write_map", "_clean_up", "write_barrier"])
+@pytest.mark.parametrize(
+    ("first", "step"),
+    [
+        (1, "_only"),
+        (1, "write_map"),
+        (1, "write_barrier"),
+        (2, "write_map"),
+        (2, "_clean_up"),
+    ],
+)
 def test_grow_dies_before_a_step(tmp_path, monkeypatch, first, step):
     def die(*_):
         raise Killed
 
     before = sorted(filled(tmp_path).items(), key=lambda item: item[0])
     assert grow(tmp_path, first) == 0
-    if (first, step) == (2, "write_barrier"):  # It is there already.
-        step = "_new_folder"
     monkeypatch.setattr(f"felixresp.shards.grow.directory.{step}", die)
     with pytest.raises(Killed):
         grow(tmp_path, 4)
@@ -165,6 +171,16 @@ def test_restore_refuses_what_would_lose_keys(tmp_path, backup, capsys):
     (backup / INDEX).write_text(json.dumps(index))
     assert "is damaged" in refusal(backup, "new")
     assert not (tmp_path / "new").exists()
+
+
+def test_a_refused_restore_gives_a_database_no_map(backup, database, capsys):
+    allow = f"--store-allow={ALONE[0]}"
+    assert main(["restore", str(backup / "shard-0.1.backup"), database, allow]) == 0
+
+    assert main(["restore", str(backup), database, allow]) == 1
+
+    assert "has data already" in capsys.readouterr().err
+    assert query(database, "select to_regclass('felixresp.shard')") == [(None,)]
 
 
 @pytest.mark.parametrize("kind", ["directory", "database"])

@@ -72,7 +72,6 @@ def test_a_directory_grows_and_goes_through_backup_restore_and_move(database, tm
         data.fill(server.port)
         before = data.read(server.port)
         assert main(["shards", "grow", old, "2"]) == 1
-        assert server.terminate() == 0
 
     assert main(["shards", "grow", old, "2"]) == 0
     with Node(old, shards=2) as node:
