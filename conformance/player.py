@@ -52,9 +52,11 @@ class Player:
         self._answered_early: set[str] = set()
 
     def _connect(self, protocol: int) -> Connection:
-        connection = Connection(*self._address, protocol)
-        if self._db:
+        connection = Connection(*self._address)
+        if self._db:  # First, so that the database's shard sees all else.
             connection.call(b"SELECT", b"%d" % self._db)
+        if protocol == 3:
+            connection.call(b"HELLO", b"3")
         return connection
 
     def close(self) -> None:

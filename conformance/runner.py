@@ -220,7 +220,7 @@ def run(  # noqa: PLR0913
     cases = [case for case in script.load() if only in case.name]
     if through_router:
         playable = list(filter(routed.is_playable, cases))
-        print_(f"left out: {len(cases) - len(playable)} cases that shards refuse")
+        print_(f"left out: {len(cases) - len(playable)} cases not meant for shards")
         cases = playable
     with ExitStack() as stack:
         if urls:

@@ -288,8 +288,11 @@ class Client(Peer):
         held = not link.ready and not link.calls  # A request waited for it.
         needed = link.busy or link.has_state or link is self._routing.transaction
         self.drop(link, refusal)
-        if held or needed or not any(other.ready for other in self.links.values()):
+        is_alone = not any(other.ready for other in self.links.values())
+        if held or needed or (is_alone and self._running is None):
             self.end(refusal if self._is_drained() and self.speaker is None else b"")
+        elif is_alone:
+            self.dismiss()
         self.advance()
 
     # --- replies
@@ -371,7 +374,7 @@ class Client(Peer):
         self.advance()
 
     def dismiss(self) -> None:
-        """A shard has killed the client. If that was its own doing, it gets a reply."""
+        """Close after the running operation, which may be what killed the client."""
         if self._running is None:
             self.end()
         else:

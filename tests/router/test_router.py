@@ -258,8 +258,10 @@ def test_a_kill_at_one_shard_closes_the_client_and_its_other_links(rig):
     until(lambda: not rig.link(client_id, 0))
 
 
-def test_a_client_that_kills_itself_gets_the_reply(rig):
+@pytest.mark.parametrize("db", [0, 1])
+def test_a_client_that_kills_itself_gets_the_reply(rig, db):
     client = rig.plain()
+    client.one(f"SELECT {db}")
 
     assert client.one(f"CLIENT KILL ID {id_of(client)} SKIPME no") == b":1\r\n"
     assert client.is_closed()

@@ -298,7 +298,11 @@ def _change_command(
     if command.subcommands:
         raise RuleError(shown, RULE_UNKNOWN)
     _refuse_space(shown)
-    selector.first_args.setdefault(container, {}).setdefault(first)
+    first_args = selector.first_args.setdefault(container, {})
+    if name in selector.rules and first not in first_args:
+        # A later rule has undone it, and would again when the rules are read back.
+        selector.rules[name] = selector.rules.pop(name)
+    first_args.setdefault(first)
     if name not in selector.rules:
         selector.rules[name] = rule
         selector.narrow_rules.setdefault(container, []).append(name)
