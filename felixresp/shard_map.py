@@ -113,6 +113,7 @@ class OwnShard:
         self.alone = False  # It has all slots, and only counts what breaks their rules.
         self.cross_slot_requests = 0
         self.logged: set[bytes] = set()  # The commands among them that were logged.
+        self.common_settings: dict[str, str] = {}  # From CONFIG SET for all shards.
 
     def take_slots(self, first_slot: int, last_slot: int) -> None:
         self.first_slot, self.last_slot = first_slot, last_slot

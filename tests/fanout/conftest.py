@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from importlib import import_module
+
 import pytest
 
 from tests.shards.nodes import Node, key_in
@@ -27,3 +29,16 @@ def client(node):
     with Wire(node.port) as client:
         client.call("FLUSHALL")
         yield client
+
+
+@pytest.fixture
+def tool(capsys, monkeypatch, node):
+    monkeypatch.setenv("FELIXRESP_URL", node.url)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+
+    def run(module, *words):
+        status = import_module(f"felixresp.cli.{module}").run(list(map(str, words)))
+        out, errors = capsys.readouterr()
+        return status, out + errors
+
+    return run

@@ -68,7 +68,7 @@ class Mesh(ExitStack):
 
 @pytest.fixture
 def mesh(monkeypatch):
-    monkeypatch.setattr(bus, "_START_S", 30)  # An overloaded machine answers late.
+    monkeypatch.setattr(bus, "_RESTART_S", 30)  # An overloaded machine answers late.
     monkeypatch.setattr(peer_link, "_CONNECT_S", 30)
     with Mesh() as mesh:
         yield mesh

@@ -132,3 +132,16 @@ def test_a_bad_request_claims_nothing(client, request_, error):
         client.call(*request_)
 
     assert pending(client) == set()
+
+
+def test_a_read_that_a_pause_holds_ends_with_its_reader(node, client):
+    add_to_all(client)
+    client.call("CLIENT", "PAUSE", 600_000, "WRITE")
+    with Wire(node.port) as reader:
+        reader.send(*READ, *NEW)
+        until_waits(client, 1)
+    until_waits(client, 0)
+
+    client.call("CLIENT", "UNPAUSE")
+
+    assert pending(client) == set()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
 import pytest
 from redis import Redis
 
@@ -236,3 +238,26 @@ def test_messages_reach_all_ports_and_events_only_the_plain_one(node, client):
         heard = [sorted(plain.read()[-1] for _ in range(2 * SHARDS))]
         heard.append(sorted(cluster.read()[-1] for _ in range(SHARDS + 1)))
     assert heard == [sorted([b"1"] * SHARDS + keys), [b"1"] * SHARDS + [keys[1]]]
+
+
+def test_clients_of_different_shards_are_all_counted(node, client):
+    client.call("ACL", "SETUSER", "many", "on", "nopass", "+@all")
+    with ExitStack() as stack:
+        for db in range(SHARDS):
+            wire = stack.enter_context(Wire(node.port))
+            wire.call_many([("AUTH", "many", "-"), ("SELECT", db), ("DBSIZE",)])
+
+        assert client.call("CLIENT", "KILL", "USER", "many") == SHARDS
+    client.call("ACL", "DELUSER", "many")
+
+
+@pytest.mark.parametrize("db", [0, 1])
+def test_a_client_that_deletes_its_own_user_gets_the_reply(node, client, db):
+    client.call("ACL", "SETUSER", "own", "on", "nopass", "+@all")
+    with Wire(node.port) as own:
+        own.call_many([("AUTH", "own", "-"), ("SELECT", db), ("DBSIZE",)])
+
+        assert own.call("ACL", "DELUSER", "own") == 1
+
+        with pytest.raises(Lost):
+            own.call("PING")

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import json
-from importlib import import_module
-
-import pytest
 
 from felixresp.config import Settings
 from tests.fanout.conftest import SHARDS, keys_of_all
@@ -31,19 +28,6 @@ def fill(client):
                 ("XADD", key, "2-1", "f", "v"),
             ]
         )
-
-
-@pytest.fixture
-def tool(capsys, monkeypatch, node):
-    monkeypatch.setenv("FELIXRESP_URL", node.url)
-    monkeypatch.setattr("signal.signal", lambda *_: None)
-
-    def run(module, *words):
-        status = import_module(f"felixresp.cli.{module}").run(list(map(str, words)))
-        out, errors = capsys.readouterr()
-        return status, out + errors
-
-    return run
 
 
 def test_the_commands_see_the_queues_of_all_shards(node, client, tool):

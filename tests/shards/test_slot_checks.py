@@ -241,3 +241,14 @@ def test_a_shard_drops_the_keys_and_databases_of_others():
         sorted(keys),
     ]
     assert not drop_foreign_keys(driver.keyspace, own)
+
+
+def test_a_scan_begins_again_when_its_shard_has_restarted():
+    driver = shard_of(2)
+    driver.server.run_id = "a1"
+    last(driver, "SET {b}1 v; SET {b}2 v; SET {b}3 v")
+    cursor, first = driver.run([b"SCAN", b"0", b"COUNT", b"2"])
+
+    assert driver.run([b"SCAN", cursor]) == [b"0", [b"{b}1"]]
+    driver.server.run_id = "a2"
+    assert driver.run([b"SCAN", cursor]) == [b"0", [*first, b"{b}1"]]

@@ -48,6 +48,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.lookup import database, refuse_in_cluster
 from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Row, container
+from felixresp.commands.user_changes import is_for_all_shards
 from felixresp.commands.users.permission import log_refusal
 from felixresp.commands.users.user import DEFAULT_USER
 from felixresp.protocol.reply import OK, PONG, Map, Reply, Simple, Verbatim
@@ -217,6 +218,8 @@ def kill(ctx: Context, args: Args) -> Answer:
         if all(matches(client) for matches in filters.values())
         and not (skip_me and client.id == ctx.client.id)
     ]
+    if is_for_all_shards(ctx):  # The router counts each client once.
+        return Outcome([client.id for client in targets], disconnect(ctx, targets))
     return Outcome(len(targets), disconnect(ctx, targets))
 
 

@@ -29,6 +29,7 @@ from felixresp.commands.glob import matcher
 from felixresp.commands.lookup import database, refuse_in_cluster
 from felixresp.commands.row import Row, key_range, one_key
 from felixresp.commands.slot_checks import refuse_other_database
+from felixresp.config import SHARDS_MAX
 from felixresp.engine.errors import BadPayload, TooLarge
 from felixresp.engine.keys import payload
 from felixresp.engine.keys.databases import swap
@@ -38,6 +39,7 @@ from felixresp.protocol.reply import OK, Reply, Simple
 
 _EXPIRE_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT"))
 _FREQ_MAX = 255
+_RUNS = 1 << 14  # A cursor is to fit into the 53 bits of JavaScript's numbers.
 
 
 def exists(ctx: Context, args: Args) -> Reply:
@@ -96,7 +98,16 @@ def scan(ctx: Context, args: Args) -> Reply:
                 raise CommandError(SYNTAX)
 
     keyspace, db = ctx.keyspace, ctx.client.db
-    cursor, names = keyspace.scan(db, cursor, count)
+    shard = ctx.client.shard
+    if shard is None:
+        cursor, names = keyspace.scan(db, cursor, count)
+    else:
+        # Positions change at a split or a handover, so a cursor of another run starts
+        # the shard again. Its low bits tell a router the shard.
+        run = int(ctx.server.run_id, 16) % _RUNS
+        cursor, its_run = divmod(cursor // SHARDS_MAX, _RUNS)
+        cursor, names = keyspace.scan(db, cursor if its_run == run else 0, count)
+        cursor = cursor and (cursor * _RUNS + run) * SHARDS_MAX + shard.id
     if pattern != b"*":
         match = matcher(pattern)
         names = [name for name in names if match(name)]

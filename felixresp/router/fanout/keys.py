@@ -54,12 +54,12 @@ def scan(client: Caller, request: list[bytes]) -> Operation:
     """The cursor's low bits are the shard. Shards are scanned by rising ID, so a key
     that a split moves meanwhile is still ahead."""
     try:
-        cursor, first = divmod(scan_cursor(request[1]), SHARDS_MAX)
+        cursor = scan_cursor(request[1])
     except CommandError:  # The shard has the right error, also for a lack of rights.
         return (yield from ask_one(client, client.home, request))
     found, count = [replies.array(())], 0
-    for shard in client.shards.ids:
-        if shard < first:
+    for shard in range(cursor % SHARDS_MAX, SHARDS_MAX):
+        if shard not in client.shards.ids:
             continue
         if count and count >= _scan_count(request):
             return _page(shard, found)
@@ -71,7 +71,7 @@ def scan(client: Caller, request: list[bytes]) -> Operation:
         found.append(keys)
         count += replies.length(keys)
         if cursor := replies.integer(next_cursor):
-            return _page(cursor * SHARDS_MAX + shard, found)
+            return _page(cursor, found)
     return _page(0, found)
 
 

@@ -10,6 +10,7 @@ from felixresp.router.fanout import keys, replies, reports
 from felixresp.router.fanout.asking import (
     Plan,
     ask_all,
+    ask_each,
     ask_one,
     merged,
     on_all,
@@ -33,14 +34,26 @@ def _change_users(client: Caller, request: list[bytes]) -> Operation:
     return ask_one(client, 0, request)
 
 
+def _change_settings(client: Caller, request: list[bytes]) -> Operation:
+    """A password is a change of users. If shard 0 missed it, the next such change
+    would bring the old one back everywhere."""
+    if b"requirepass" not in map(bytes.lower, request[2::2]):
+        return (yield from on_all(client, request))
+    (first,) = yield from ask_each(client, {0: request})
+    if replies.is_error(first.reply):
+        return first.reply
+    others = yield from ask_each(client, dict.fromkeys(client.shards.ids[1:], request))
+    return outcome([first, *others])
+
+
 def _kill_clients(client: Caller, request: list[bytes]) -> Operation:
-    """A client has links to several shards, and counts once."""
+    """A client has links to several shards, and counts once: they reply with IDs."""
     if len(request) == 3:
         return (yield from on_any(client, request))
     calls = yield from ask_all(client, request)
     if any(replies.is_error(call.reply) for call in calls):
         return outcome(calls)
-    return replies.highest([call.reply for call in calls])
+    return b":%d\r\n" % len({id_ for c in calls for id_ in replies.items(c.reply)})
 
 
 def probe(client: Caller, request: list[bytes]) -> Operation:
@@ -97,7 +110,8 @@ _CHANGES: dict[bytes, Plan] = {
     **_each(_change_users, b"acl|setuser acl|deluser acl|load"),
     **_each(on_all_in_turn, b"acl|save config|rewrite"),
     **_each(on_all, b"function|load function|delete function|flush function|restore"),
-    **_each(on_all, b"config|set flushall"),
+    b"config|set": _change_settings,
+    b"flushall": on_all,
     b"backup": _backup,
 }
 _IN_ANY_DATABASE: dict[bytes, Plan] = {

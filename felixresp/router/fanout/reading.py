@@ -90,8 +90,8 @@ def read_streams(client: Caller, request: list[bytes]) -> Operation:
 def _ask(
     client: Caller, read: _Read, parts: dict[int, list[bytes]]
 ) -> Steps[list[Call]]:
-    """A reader that would wait is dropped as soon as it closes its side."""
-    blocks = read.block_ms is not None
+    """A reader that would wait or claim is dropped as soon as it closes its side."""
+    blocks = read.block_ms is not None or read.for_group
     calls = [client.ask(id_, part, interruptible=blocks) for id_, part in parts.items()]
     yield from all_of(calls)
     return calls

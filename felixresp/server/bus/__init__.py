@@ -1,1 +1,1 @@
-"""The links between the owners of shards, for pub/sub and for users."""
+"""The links between the owners of shards, for pub/sub, users and settings."""

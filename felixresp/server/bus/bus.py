@@ -12,24 +12,27 @@ from typing import TYPE_CHECKING, Final, cast
 from felixresp.commands.error_texts import users_not_confirmed
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Error, Push, Reply
-from felixresp.server.bus.frames import read_frame
+from felixresp.server.bus.frames import Frame, read_frame
 from felixresp.server.bus.peer_link import (
     BUFFER_BYTES_MAX,
     PeerLink,
     Published,
     size_bytes,
 )
+from felixresp.server.bus.settings_sync import dump_settings, take_settings
 from felixresp.server.bus.user_sync import UserSync
 from felixresp.server.failover.relayed_connection import GREETING, bus_preamble
 from felixresp.server.net.hosts import own_address
 from felixresp.server.net.output import Output, Transport
 from felixresp.shard_map import OwnShard, name_shards
+from felixresp.storage.shared import SharedStore
 
 if TYPE_CHECKING:
     from felixresp.server.net.connection import Connection
     from felixresp.server.server import Server
 
 _START_S: Final = 0.5  # It prolongs a failover if no other shard answers.
+_RESTART_S: Final = 10.0  # A directory has stored neither users nor settings.
 _CONFIRM_S: Final = 4.0  # As long as the router holds a request.
 _DRAIN_S: Final = 0.2
 
@@ -66,6 +69,7 @@ class Bus:
         self._tasks: set[asyncio.Task[None]] = set()
         self._held = _Held(self._release)
         partition = server.partition
+        self._forgets = not isinstance(partition.store, SharedStore)
         self._output = Output(
             Transport(self._held),
             partition.committer,
@@ -75,17 +79,17 @@ class Bus:
         server.pushes.to_other_shards = self._send
 
     async def start(self) -> None:
-        """Connect, and catch up on users before any client is served. A shard answers
-        only after it has done the same, so one answer is enough."""
+        """Connect, and catch up on users and settings before any client is served. A
+        shard answers only after it has done the same, so one answer is enough."""
         self._shard.on_map.append(self._follow_map)
         self._follow_map()
-        links = self._links.values()
+        links, forgets = self._links.values(), self._forgets
         await self._until(
             lambda: (
                 any(link.users_version is not None for link in links)
-                or all(link.has_failed for link in links)
+                or all(link.is_absent if forgets else link.has_failed for link in links)
             ),
-            _START_S,
+            _RESTART_S if forgets else _START_S,
         )
 
     async def stop(self) -> None:
@@ -110,7 +114,7 @@ class Bus:
                     self._users,
                     bus_preamble(own.secret),
                     server.certificates,
-                    self._news.set,
+                    self._on_news,
                 )
             address = None
             for owner in shard.processes[:1]:
@@ -118,6 +122,11 @@ class Bus:
             self._links[shard.id].follow(address)
         server.channels.has_other_shards = bool(self._links)
         self._note_wishes()
+
+    def _on_news(self, answer: Frame | None) -> None:
+        if answer is not None and answer.settings:
+            take_settings(self._server, self._shard, answer.settings)
+        self._news.set()
 
     def _note_wishes(self) -> None:
         wanted = any(link.wants_events for link in self._links.values())
@@ -211,6 +220,7 @@ class Bus:
         server, transport = self._server, connection.transport
         server.forget(connection)
         transport.write(GREETING)
+        settings = dump_settings(self._shard) if self._forgets else b""
         try:
             with suppress(OSError):
                 while True:
@@ -225,6 +235,7 @@ class Bus:
                         server.channels.receive(channel, text)
                     server.pushes.deliver()
                     answer = self._users.frame_for(frame.users_version, [])
-                    transport.write(bytes(answer))
+                    transport.write(bytes(answer._replace(settings=settings)))
+                    settings = b""
         finally:
             transport.abort()

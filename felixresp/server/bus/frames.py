@@ -23,10 +23,11 @@ class Frame(NamedTuple):
     users_version: int
     users: bytes  # As in an ACL file; empty unless the receiver's are older.
     messages: list[bytes]  # A channel and a text for each.
+    settings: bytes = b""  # See settings_sync.py.
 
     def __bytes__(self) -> bytes:
         numbers = b"%d %d %d" % (self.sender, self.wants_events, self.users_version)
-        body = pack_words([numbers, self.users, *self.messages])
+        body = pack_words([numbers, self.users, self.settings, *self.messages])
         return len(body).to_bytes(_LENGTH_BYTES) + body
 
 
@@ -41,8 +42,8 @@ async def read_frame(stream: StreamReader | TLSStream) -> Frame:
         if not more or size > _FRAME_BYTES_MAX:
             raise ConnectionResetError
     try:
-        numbers, users, *messages = unpack_words(bytes(data[_LENGTH_BYTES:]))
+        numbers, users, settings, *messages = unpack_words(bytes(data[_LENGTH_BYTES:]))
         sender, wants_events, version = map(int, numbers.split())
-        return Frame(sender, bool(wants_events), version, users, messages)
+        return Frame(sender, bool(wants_events), version, users, messages, settings)
     except (BadPayload, ValueError):
         raise ConnectionResetError from None

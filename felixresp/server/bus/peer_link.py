@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from typing import Final
 
 from felixresp.commands.channels import is_event_channel
 from felixresp.config import MiB
 from felixresp.log import log_line
-from felixresp.server.bus.frames import read_frame
+from felixresp.server.bus.frames import Frame, read_frame
 from felixresp.server.bus.user_sync import UserSync
 from felixresp.server.failover.relayed_connection import GREETING
 from felixresp.server.tls.async_stream import TLSStream
@@ -39,7 +39,7 @@ def size_bytes(message: Published) -> int:
 
 
 class PeerLink:
-    """``on_news`` is called after each answer and each failure."""
+    """``on_news`` is called with each answer, and with None after each failure."""
 
     def __init__(
         self,
@@ -47,10 +47,11 @@ class PeerLink:
         users: UserSync,
         preamble: bytes,
         certificates: Certificates | None,
-        on_news: Callable[[], None],
+        on_news: Callable[[Frame | None], None],
     ) -> None:
         self.users_version: int | None = None  # The other shard's, while connected.
         self.has_failed = False
+        self.is_absent = False  # Nothing listened at the last try.
         self.wants_events = True  # Until the other shard says otherwise.
         self.sends_events = False  # It knows that this shard wants them.
         self._id = shard_id
@@ -108,11 +109,15 @@ class PeerLink:
     async def _run(self) -> None:
         while True:
             self.users_version = None
-            if self._address is not None:
-                with suppress(OSError):  # That includes TimeoutError.
+            try:
+                if self._address is None:
+                    self.is_absent = True
+                else:
                     await self._connect(*self._address)
+            except OSError as error:  # That includes TimeoutError.
+                self.is_absent = isinstance(error, ConnectionRefusedError)
             self.users_version, self.has_failed = None, True
-            self._on_news()
+            self._on_news(None)
             if not self._is_down and self._loop.time() > self._heard_s + _DOWN_S:
                 self._is_down, self._waiting_bytes = True, 0
                 self._waiting.clear()
@@ -128,6 +133,7 @@ class PeerLink:
         async with AsyncExitStack() as stack:
             async with asyncio.timeout(_CONNECT_S):
                 plain = reader, writer = await asyncio.open_connection(host, port)
+                self.is_absent = False
                 stack.callback(plain[1].transport.abort)
                 if self._certificates is not None:
                     reader = writer = await TLSStream.handshake(
@@ -170,7 +176,7 @@ class PeerLink:
         self.sends_events = sent.wants_events
         self._users.take(frame)
         self.users_version, self._heard_s = frame.users_version, self._loop.time()
-        self._on_news()
+        self._on_news(frame)
         if self._is_down:
             self._is_down = False
             log_line(f"shard {self._id} answers again", "info")

@@ -520,7 +520,11 @@ class Connection(Client):
     def dismiss(self) -> None:
         """Before a close that is meant for the client: make its router, if it has one,
         close the client's other links too."""
-        if self.router_mark is not None and not self.closing:
+        if self.router_mark is None or self.closing:
+            return
+        if self.output.empty:  # A kill would drop what waits for a commit.
+            self.transport.write(DISMISSED)
+        else:
             self.output.put(DISMISSED)
             self.output.flush()
 
