@@ -53,6 +53,8 @@ def _check_place(shard: OwnShard) -> None:
     row = shard.map.shard_or_clone(shard.id)
     if row is not None and row.place != shard.row.place:
         restart_process("the split has begun again in another PostgreSQL")
+    if shard.last_slot >= 0 and not shard.is_mapped():  # Another shard has its slots.
+        restart_process("the map no longer has this shard")
 
 
 class _Reporter:

@@ -12,7 +12,12 @@ from felixresp.redaction import has_misplaced_password
 from felixresp.shard_map import Shard
 from felixresp.storage.base import Sharded, Store, StoreError
 from felixresp.storage.checkpoint.checkpoint import Image
-from felixresp.storage.local.shard_file import ShardFile, has_map, shard_directory
+from felixresp.storage.local.shard_file import (
+    ShardFile,
+    has_map,
+    read_shards,
+    shard_directory,
+)
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.survey import StoredMap
 
@@ -47,6 +52,9 @@ def choose_store(settings: Settings, shard: Shard | None = None) -> Checkpointed
     if not settings.store:
         directory = _directory(settings)
         if shard is not None:
+            if shard[:3] not in [row[:3] for row in read_shards(directory)]:
+                msg = f"{directory} has grown since this node started; restart the node"
+                raise StoreError(msg)
             return JournalStore(shard_directory(directory, shard.id), settings)
         if has_map(directory):
             raise Sharded(settings.dir)

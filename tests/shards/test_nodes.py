@@ -140,9 +140,21 @@ def test_a_shard_reads_its_slots_from_the_store_after_its_epoch(database):
     assert query(database, f"{epochs} where s.id = 1") == [(1, 1)]
 
 
+def test_a_shard_that_a_restore_took_out_of_the_map_stops(tmp_path, database):
+    with Node(tmp_path, 2, database, routers=0) as node:
+        until(lambda: all(owners(database)))
+        execute(
+            database,
+            "delete from felixresp.shard where id = 1;"
+            " update felixresp.shard set last_slot = 16383",
+        )
+
+        until(lambda: list(node.children()) == ["shard 0"])
+
+
 def test_too_few_connections_are_refused_before_a_map_is_made(database):
     with pytest.raises(
-        StoreError, match=r"64 shards need 513: .* raise max_connections"
+        StoreError, match=r"64 shards need 644: .* raise max_connections"
     ):
         create(database, 64)
 

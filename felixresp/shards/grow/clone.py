@@ -86,6 +86,8 @@ class Clone:
         await target.execute("commit")
 
     async def begin_snapshot(self) -> None:
+        # A standby from an earlier attempt must not load a part of the records.
+        await self._target.execute("begin")
         await self._source.execute("begin isolation level repeatable read read only")
         self._next_seq = await self._checkpoint_seq()
 
@@ -97,6 +99,7 @@ class Clone:
             self._last_record = rows[-1][0], rows[-1][1]
         else:
             await self._source.execute("commit")
+            await self._target.execute("commit")
             await self._target.execute("analyze record")  # For the new shard's loads.
         return bool(rows)
 

@@ -50,6 +50,9 @@ def place_of(url: str, store_url: str) -> str:
         )
         raise StoreError(msg)
     parts = urlsplit(url)
+    if "sslpassword" in dict(parse_qsl(parts.query)):
+        msg = "the map keeps no password: put sslpassword into a service file"
+        raise StoreError(msg)
     credentials, _, hosts = parts.netloc.rpartition("@")
     user = credentials.partition(":")[0]
     options = [o for o in parts.query.split("&") if not o.startswith("password=")]

@@ -56,12 +56,14 @@ where id = 0 and coalesce(node, '{SPLITTER}') = '{SPLITTER}' for update
 """
 _RELEASE: Final = "update partition set node = null where id = 0; commit"
 # The lock may be gone with its connection. But then a later owner has either left its
-# epoch in the map, or will read the new slots.
+# epoch in the map, or will read the new slots. A server without --shards leaves none.
 _SPLIT: Final = f"""
 with halved as (
     update shard set last_slot = $4 - 1, split_to = null, split_place = null,
         cloned = null
-    where id = $1 and epoch <= $2 and last_slot = $5 returning id),
+    where id = $1 and epoch <= $2 and last_slot = $5
+        and (id <> 0 or (select epoch from partition) <= $2)
+    returning id),
 raised as (
     update cluster set format = {SHARDED_FORMAT}
     where format < {SHARDED_FORMAT} and exists(select from halved))

@@ -12,7 +12,7 @@ from typing import Final
 from felixresp.clock import SystemClock, boot_seconds
 from felixresp.config import SETTINGS, Settings
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.storage.base import StoreError, new_keyspace
+from felixresp.storage.base import new_keyspace
 from felixresp.storage.postgresql.failover import Progress
 from felixresp.storage.postgresql.following import Diverged, Following
 from felixresp.storage.postgresql.io_thread import IOThread
@@ -72,7 +72,7 @@ class Follower:
                     if _values(self._settings) != self._started:
                         following.keyspace.follow_settings(self._clock.now_ms())
                     return following
-        except StoreError as error:
+        except Exception as error:  # A fresh load tells whether the data is damaged.
             _log_reload(error)
         finally:
             self._close()

@@ -94,6 +94,9 @@ class Following(Recovery):
         if head.frame != self._last_frame and self._last_frame is not None:
             msg = f"frame {self.last_seq} is gone"
             raise Diverged(msg)
+        if head.filler != before.filler:
+            msg = "felixresp restore or move has filled the store"
+            raise Diverged(msg)
         if head[1:3] == before[1:3]:
             return
         seq, seq_before = head.state.position.seq, before.state.position.seq

@@ -78,6 +78,11 @@ delete from frame where partition = 0 and seq < least($1, greatest($2, (
     where id <> $3 and seen > now() - interval '30 s')))
     and (select {is_free(KEEP_FRAMES)})
 """
+# No frame tells standbys of a fill, so the writer of this row does.
+_FILLED: Final = """
+insert into record values (-2, 'filled', '', '')
+on conflict (partition, part, key) do update set value = excluded.value
+"""
 _EXTENTS: Final = """
 select key, value, (
     select coalesce(sum(length(delta.value)), 0) from record as delta
@@ -209,6 +214,7 @@ class RecordTable(Records):
         with self._writer(self._epoch(), lambda: None) as writer:
             writer.run(_IDLE_TIMEOUT.format(0))  # The source may be slow.
             image.copy(reader, writer)
+            writer.run(_FILLED)
 
     @contextmanager
     def _writer(self, epoch: int, pause: Callable[[], None]) -> Iterator[_Writer]:

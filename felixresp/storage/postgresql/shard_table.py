@@ -28,12 +28,16 @@ from felixresp.storage.postgresql.split_locks import SPLITTING, is_free
 from felixresp.storage.shared import Slots
 from felixresp.storage.survey import Machine, Report, Running, Survey
 
-_SHARD_CONNECTIONS: Final = 8  # For an owner and its standby.
+_SHARD_CONNECTIONS: Final = 10  # Four for a standby, and up to six for the owner.
 _SILENCE_S: Final = 2.0
 _CREATE_S: Final = 10.0
 _START_S: Final = 15.0
 _OTHER_PLACE_S: Final = 0.1  # A survey waits this long for another PostgreSQL.
 
+_CONNECTION_LIMITS: Final = """
+select current_setting('max_connections')::int, sum(setting::int) from pg_settings
+where name in ('superuser_reserved_connections', 'reserved_connections')
+"""
 _HAS_MAP: Final = "select where to_regclass('felixresp.shard') is not null"
 _IS_UNFINISHED: Final = "select where to_regclass('unfinished') is not null"
 # A report may say that a shard has no foreign keys, and new data may have some.
@@ -136,13 +140,13 @@ async def make_shard_tables(link: Link, shard: int, secret: str) -> None:
 
 async def check_connections(link: Link, shards: int, nodes: int) -> None:
     """Raises StoreError if PostgreSQL allows too few for that many."""
-    ((limit,),) = await link.fetch("select current_setting('max_connections')::int")
-    needed = _SHARD_CONNECTIONS * shards + nodes
+    ((limit, reserved),) = await link.fetch(_CONNECTION_LIMITS)
+    needed = _SHARD_CONNECTIONS * shards + nodes + reserved
     if limit < needed:
         msg = (
             f"{link.address.shown} has max_connections = {limit}, and {shards} shards"
-            f" need {needed}: {_SHARD_CONNECTIONS} each, and one for each node; raise"
-            " max_connections"
+            f" need {needed}: {_SHARD_CONNECTIONS} each, one for each node, and"
+            f" {reserved} that are reserved; raise max_connections"
         )
         raise StoreError(msg)
 
@@ -232,7 +236,8 @@ class ShardTable:
             place, ids = self._places[url], [s.id for s in shards if s.place == url]
             await (place.read_in_background(ids) if url else place.read(ids))
             for id_, *process, owns, silent, ready in place.rows:
-                running[id_].append(Running(Process(*process), owns, silent, ready))
+                if id_ in ids:  # A restore may have taken it out of the map.
+                    running[id_].append(Running(Process(*process), owns, silent, ready))
         return running
 
     async def save_reports(self, reports: Mapping[int, Report]) -> None:

@@ -24,7 +24,8 @@ _BEGIN: Final = "begin isolation level repeatable read read only"
 _HEAD: Final = """
 select pg_postmaster_start_time() || ' ' || to_regclass('record')::oid,
     state.xmin::text, state.value,
-    frame.xmin::text, substring(frame.data from length(frame.data) - 3)
+    frame.xmin::text, substring(frame.data from length(frame.data) - 3),
+    (select xmin::text from record where partition = -2 and part = 'filled')
 from (select) as one
 left join record as state
     on state.partition = 0 and state.part = 'state' and state.key = 'state'
@@ -39,6 +40,7 @@ class Head(NamedTuple):
     state: State
     state_writer: str | None  # The transaction that wrote the checkpoint.
     frame: tuple[str, bytes] | None  # Writer and checksum of the frame asked for.
+    filler: str | None  # The transaction of the last ``restore`` or ``move``.
 
 
 class Snapshot(Records):
@@ -56,9 +58,7 @@ class Snapshot(Records):
         async def begin() -> list[Any]:
             self._link.drop_if_outdated()
             await self._link.execute(_BEGIN)
-            rows = await self._link.fetch(_HEAD, seq)
-            self._link.succeeded()
-            return rows
+            return await self._link.fetch(_HEAD, seq)
 
         self.end()
         try:
@@ -66,14 +66,16 @@ class Snapshot(Records):
         except TROUBLE as trouble:
             raise self._no_answer(trouble) from trouble
         self._open = True
-        source, state_writer, data, writer, checksum = row
+        source, state_writer, data, writer, checksum, filler = row
         state = self._state([(STATE, data)] if data else []) or NO_CHECKPOINT
-        return Head(source, state, state_writer, writer and (writer, checksum))
+        return Head(source, state, state_writer, writer and (writer, checksum), filler)
 
     def end(self) -> None:
         if self._open:
             with suppress(NoAnswer):  # Then the connection is closed.
                 self._fetch("rollback")
+                # Not earlier: a slow statement needs its longer deadline the next time.
+                self._link.succeeded()
             self._open = False
 
     def close(self) -> None:

@@ -18,7 +18,7 @@ from felixresp.storage.checkpoint.backup_file import write_chunks
 from felixresp.storage.checkpoint.backup_folder import INDEX, encode_index, new_files
 from felixresp.storage.local.shard_file import read_shards, shard_directory
 from felixresp.storage.local.store import JournalStore
-from felixresp.storage.stores import open_map
+from felixresp.storage.stores import choose_store, open_map
 from tests.postgresql import ALONE, query
 from tests.shards.grow.data import TAGS
 from tests.storage.house import House, small
@@ -125,6 +125,16 @@ def test_a_pop_in_transit_returns_to_one_shard(tmp_path):
         {(0, TAGS[0].encode()): [b"job"]},
         {(0, TAGS[1].encode()): [b"job"], (1, b"whole"): [b"job"]},
     ]
+
+
+def test_a_shard_does_not_start_with_the_map_from_before_a_split(tmp_path):
+    """Between two starts of the only shard, its supervisor does not hold the lock."""
+    filled(tmp_path)
+    (only,) = read_shards(tmp_path)
+    grow(tmp_path, 2)
+
+    with pytest.raises(StoreError, match="has grown"):
+        choose_store(settings_for(str(tmp_path), ""), only)
 
 
 def test_a_folder_that_the_map_has_lost_is_not_replaced(tmp_path, capsys):

@@ -9,7 +9,7 @@ import pytest
 
 from felixresp.cli import main
 from felixresp.shard_map import even_shards, key_slot
-from felixresp.shards.grow.clone import Outdated
+from felixresp.shards.grow.clone import Clone, Outdated
 from felixresp.shards.grow.postgresql import place_of
 from felixresp.shards.grow.split import Split
 from felixresp.storage.base import Sharded, StoreError
@@ -25,6 +25,7 @@ from tests.waiting import until
 ALLOW = f"--store-allow={ALONE[0]}"
 STEPS = "prepare", "copy", "announce", "take_over", "commit", "release"
 SLOTS = "select id, first_slot, last_slot from felixresp.shard order by id"
+CLONED = "select from felixresp_1.record"
 LOCKS = """
 select from pg_locks, pg_database as d
 where locktype = 'advisory' and database = d.oid and datname = current_database()
@@ -192,16 +193,39 @@ def test_a_clone_that_lacks_a_frame_is_given_up(store, later_frames):
             run("take_over")
 
 
-def test_a_server_that_takes_over_before_the_commit_prevents_it(store):
+def test_a_standby_of_an_earlier_attempt_never_sees_half_a_copy(store, monkeypatch):
+    async def copy_records(clone, copy=Clone.copy_records):
+        more = await copy(clone)
+        seen.add(len(await asyncio.to_thread(query, store, CLONED)))
+        return more
+
+    seen = set()
+    monkeypatch.setattr("felixresp.shards.grow.clone.Clone.copy_records", copy_records)
+    with closing(ShardHouse(store)) as house, splitting(store) as run:
+        house.append(3, size=2**20)
+        house.commit()
+        house.finish()
+        house.work()
+        run("prepare", "copy")
+
+    assert seen == {0, len(query(store, CLONED))}
+
+
+@pytest.mark.parametrize("sharded", [True, False])
+def test_a_server_that_takes_over_before_the_commit_prevents_it(store, sharded):
     """With a second PostgreSQL the lock on the shard can go while the map's stays."""
     with closing(ShardHouse(store)) as house, splitting(store) as run:
         house.store.close()
         run("prepare", "copy", "announce", "take_over")
         query(store, f"{DISCONNECT_OTHERS} and state = 'idle in transaction'")
-        house.stop()
+        with closing(
+            ShardHouse(store) if sharded else PostgresHouse(store, small())
+        ) as new:
+            if not sharded:
+                new.open()
 
-        with pytest.raises(Outdated, match="took the shard over"):
-            run("commit")
+            with pytest.raises(Outdated, match="took the shard over"):
+                run("commit")
     assert query(store, SLOTS) == [(0, 0, 16383)]
 
 
@@ -264,3 +288,5 @@ def test_the_map_gets_no_password():
     )
     with pytest.raises(StoreError, match="one password"):
         place_of("postgresql://b:other@two/db", store)
+    with pytest.raises(StoreError, match="sslpassword"):
+        place_of("postgresql://b@two/db?sslpassword=other", store)

@@ -1,12 +1,16 @@
 """What a standby follows, and when it must load the data again."""
 
+from contextlib import closing
+
 import pytest
 
+from felixresp.cli.offline_store import fill
 from felixresp.engine.streams import producers
 from felixresp.storage.base import Corrupt
 from felixresp.storage.postgresql.following import Diverged
 from tests.lists.stored import Stored
 from tests.postgresql import DISCONNECT_OTHERS, execute, query
+from tests.shards.grow.test_directory import filled, opened
 from tests.storage.following.standby import Standby, contents, left_behind
 from tests.storage.house import small
 from tests.storage.postgresql.house import PostgresHouse
@@ -213,6 +217,21 @@ def test_nothing_is_kept_that_postgresql_may_have_lost(house, standby, loss):
 
     with pytest.raises(Diverged):
         standby.catch_up()
+
+
+def test_a_standby_that_started_during_a_restore_loads_again(database, tmp_path):
+    filled(tmp_path)
+    with (
+        closing(opened(tmp_path)) as source,
+        closing(PostgresHouse(database, small())) as tool,
+    ):
+        tool.open()
+        save(tool)
+        with closing(Standby(tool)) as early, source.store.image.reader() as rows:
+            fill(tool.store, tool.keyspace, rows, source.keyspace.ledger.next_number)
+
+            with pytest.raises(Diverged):
+                early.catch_up()
 
 
 def test_a_checkpoint_whose_frames_never_came_is_loaded(house, standby):
