@@ -157,7 +157,7 @@ class Growth:
             return 3
         if announced:
             return 2 if asked else 1
-        return 0 if self._in_shard(new, "select from {0}.record limit 1") else -1
+        return 0 if self._in_shard(new, "select from {0}.cluster") else -1
 
     def _in_shard(self, shard, statement):
         url = self._second if self._second and shard >= self._shards // 2 else self._url
