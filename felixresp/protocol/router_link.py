@@ -16,6 +16,7 @@ ROUTER: Final = b"router"  # The port kind in a link's preamble.
 REPORT: Final = b"report"  # Answered by a Report, after all earlier replies.
 ADOPT: Final = b"adopt"  # Take over a Session. No reply.
 REFUSE: Final = b"refuse"  # Reply with this error, as if a request had been refused.
+PERMIT: Final = b"permit"  # Reply OK if the request that follows is allowed.
 DISCARD: Final = b"discard"  # End MULTI. No reply.
 RESUME: Final = b"resume"  # Begin MULTI, and skip this many replies. No reply.
 WAKE: Final = b"wake"  # End the preceding request's wait, as at its timeout. No reply.

@@ -74,6 +74,10 @@ class Caller(Protocol):
         """Send a request as the client. One that may block is ``interruptible``."""
         ...
 
+    def ask_permission(self, shard: int, request: Sequence[bytes]) -> Call:
+        """Ask whether the client may send this request, which is not run."""
+        ...
+
     def interrupt(self, call: Call) -> None:
         """Make the shard's newest call answer as at its timeout, if it blocks."""
         ...

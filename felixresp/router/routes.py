@@ -52,6 +52,7 @@ class Route:
         self.planned = name in NAMES
         self.pops = Flags.BLOCKING in command.flags and name not in _NO_POPS
         self.has_block = name in _WAIT_WITH_BLOCK
+        self.evaluates = name.startswith(b"eval")
         # One reply, and no effect on routing.
         self.ordinary = not (
             self.reported or self.planned or self.pops or command.immediate

@@ -21,6 +21,7 @@ from felixresp.router.routes import (
     find_route,
 )
 from felixresp.router.running import Running
+from felixresp.router.scripts import SentScripts
 from felixresp.shard_map import DATABASE_SLOTS
 
 if TYPE_CHECKING:
@@ -47,9 +48,8 @@ class Routing:
         self._regular = False  # Signed in, and each request has one reply or none.
         self._counts = True  # Replies are on.
         self._rechecked = False
-        self._unsubscribing: list[
-            int
-        ] = []  # Shards that SUNSUBSCRIBE has yet to reach.
+        self._scripts = SentScripts()
+        self._unsubscribing: list[int] = []  # Shards that SUNSUBSCRIBE is yet to reach.
         # A transaction lasts from WATCH or MULTI until its end, on one link.
         self.transaction: Link | None = None
         self._in_multi = False
@@ -101,6 +101,9 @@ class Routing:
             return False
         return not self._in_multi and self._streaming_link() is None
 
+    def _is_spread(self) -> bool:
+        return not (self._db or self._client.router.alone)
+
     def _slot_of(self, route: Route, request: list[bytes]) -> int:
         if self._client.router.alone:
             return 0
@@ -118,6 +121,8 @@ class Routing:
         link = client.turn_to(shard)
         if link is None:
             return False
+        if route is not None and route.evaluates and self._is_spread():
+            request = self._scripts.adapt(request, shard, queued=self._in_multi)
         link.put(request)
         pops = route is not None and route.pops
         if reported or not self._regular or (pops and not self._counts):
@@ -173,6 +178,8 @@ class Routing:
             return self._send(client.current_shard(), route, request, route.reported)
         if name == b"multi":
             return self._begin(route, request)
+        if name == b"script|flush":
+            self._scripts = SentScripts()
         if name == b"watch":
             return self._watch(route, request)
         if refusal := self._refusal(route, request):
@@ -288,7 +295,9 @@ class Routing:
         """Send MULTI to the shard of its first key. Until that is known, the
         database's shard answers, and the transaction may still move."""
         slot = self._slot if self.transaction is not None else self._first_slot()
-        if not self._send(self._shard_of(slot), route, request, slot == NO_SLOT):
+        # The shard may refuse it. A client that has sent more goes on as far as EXEC.
+        reported = slot == NO_SLOT or len(self._client.requests) == 1
+        if not self._send(self._shard_of(slot), route, request, reported):
             return False
         self.transaction, self._in_multi = self._client.active, True
         self._slot = slot

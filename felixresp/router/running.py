@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from felixresp.protocol.router_link import WAKE
+from felixresp.protocol.router_link import PERMIT, WAKE
 from felixresp.router.operation import Call, Operation
 
 if TYPE_CHECKING:
@@ -35,6 +35,9 @@ class Running:
         self.may_block = self.may_block or interruptible
         return self._client.link_to(shard).ask(request)
 
+    def ask_permission(self, shard: int, request: Sequence[bytes]) -> Call:
+        return self.ask(shard, [self._client.router.mark, PERMIT, *request])
+
     def interrupt(self, call: Call) -> None:
         if not call.done:
             self._client.links[call.shard].order(WAKE)
@@ -50,6 +53,7 @@ class Running:
     def step(self) -> bool:
         """Run until the operation has to wait; return whether it is over."""
         client = self._client
+        self.shards = client.router.shards  # A split may have added one.
         while self._operation is not None and not client.closed:
             if self._awaited and not any(call.done for call in self._awaited):
                 break

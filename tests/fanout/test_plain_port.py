@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from hashlib import sha1
 
 import pytest
 from redis import Redis
@@ -182,13 +183,13 @@ def test_a_pause_holds_writes_on_every_shard(node, client):
 def test_settings_users_and_scripts_reach_all_shards(node, client):
     client.call("CONFIG", "SET", "slowlog-max-len", 77)
     client.call("ACL", "SETUSER", "ann", "on", ">pw")
-    sha1 = client.call("SCRIPT", "LOAD", "return 1")
+    digest = client.call("SCRIPT", "LOAD", "return 1")
     client.call("FUNCTION", "LOAD", LIBRARY)
 
     for request, reply in [
         (("CONFIG", "GET", "slowlog-max-len"), [b"slowlog-max-len", b"77"]),
         (("AUTH", "ann", "pw"), b"OK"),
-        (("EVALSHA", sha1, 0), 1),
+        (("EVALSHA", digest, 0), 1),
         (("FCALL", "one", 0), 1),
     ]:
         assert at_each_shard(node, *request) == [reply] * SHARDS
@@ -210,13 +211,13 @@ def test_a_new_password_holds_on_all_shards(node, client):
 def test_an_error_names_the_shards_that_missed_a_change(node, client):
     with Wire(node.shard_port(2)) as shard:
         shard.call("FUNCTION", "LOAD", LIBRARY)
-        sha1 = shard.call("SCRIPT", "LOAD", "return 2")
+        digest = shard.call("SCRIPT", "LOAD", "return 2")
 
     with pytest.raises(Refused, match=r"by shard 2, but by all others: .* already"):
         client.call("FUNCTION", "LOAD", LIBRARY)
 
-    assert client.call("SCRIPT", "EXISTS", sha1) == [0]
-    assert sha1 in client.call("SCRIPT", "LIST")
+    assert client.call("SCRIPT", "EXISTS", digest) == [0]
+    assert digest in client.call("SCRIPT", "LIST")
     client.call("FUNCTION", "FLUSH")
 
 
@@ -261,3 +262,42 @@ def test_a_client_that_deletes_its_own_user_gets_the_reply(node, client, db):
 
         with pytest.raises(Lost):
             own.call("PING")
+
+
+def test_one_forbidden_key_refuses_the_whole_delete(node, client):
+    keys = keys_of_all("k")
+    client.call_many([("SET", key, 1) for key in keys])
+    client.call("ACL", "SETUSER", "few", "on", "nopass", "+@all", b"~" + keys[0])
+    with Wire(node.port) as few:
+        few.call("AUTH", "few", "-")
+        for name in ("DEL", "UNLINK"):
+            with pytest.raises(Refused, match="No permissions to access a key"):
+                few.call(name, *keys)
+
+    assert client.call("EXISTS", *keys) == SHARDS
+    client.call("ACL", "DELUSER", "few")
+
+
+def test_a_refused_multi_begins_no_transaction(node, client):
+    client.call("ACL", "SETUSER", "single", "on", "nopass", "+@all", "-multi")
+    with Wire(node.port) as single:
+        single.call_many([("AUTH", "single", "-"), ("SELECT", 1)])
+        with pytest.raises(Refused, match="no permissions"):
+            single.call("MULTI")
+
+        assert single.call("SELECT", 2) == b"OK"
+    client.call("ACL", "DELUSER", "single")
+
+
+def test_a_script_that_was_sent_once_runs_on_every_shard(client):
+    keys, text = keys_of_all("k"), b"return KEYS[1]"
+    calls = [("EVALSHA", sha1(text).hexdigest(), 1, key) for key in keys]
+    client.call_many([("SCRIPT", "FLUSH"), ("EVAL", text, 1, keys[0])])
+    client.call_many([("MULTI",), calls[1], ("DISCARD",)])
+
+    assert client.call_many([("MULTI",), calls[2], ("EXEC",)])[-1] == [keys[2]]
+    assert client.call_many(calls[:3]) == keys[:3]
+
+    client.call("SCRIPT", "FLUSH")
+    with pytest.raises(Refused, match="No matching script"):
+        client.call(*calls[3])

@@ -38,6 +38,14 @@ def count_keys(client: Caller, request: list[bytes]) -> Operation:
     return replies.total([call.reply for call in calls]) if refusal is None else refusal
 
 
+def delete(client: Caller, request: list[bytes]) -> Operation:
+    """One key that the user may not touch saves the keys of all shards."""
+    call = client.ask_permission(client.shards.of_key(request[1]), request)
+    yield (call,)
+    refusal = first_error(client, [call])
+    return (yield from count_keys(client, request)) if refusal is None else refusal
+
+
 def mget(client: Caller, request: list[bytes]) -> Operation:
     owners, calls = yield from _ask_by_key(client, request)
     if (refusal := first_error(client, calls)) is not None:

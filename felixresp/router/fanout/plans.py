@@ -74,7 +74,8 @@ def _each(plan: Plan, names: bytes) -> dict[bytes, Plan]:
 
 # Only for keys of several slots in database 0.
 _SPLIT: dict[bytes, Plan] = {
-    **_each(keys.count_keys, b"del unlink exists touch"),
+    **_each(keys.delete, b"del unlink"),
+    **_each(keys.count_keys, b"exists touch"),
     **_each(read_streams, b"xread xreadgroup"),
     b"mget": keys.mget,
 }

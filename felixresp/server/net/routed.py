@@ -6,8 +6,12 @@ from typing import TYPE_CHECKING
 
 from felixresp.commands.channels import Kind, Subscriptions
 from felixresp.commands.clients.transactions import end_multi
+from felixresp.commands.command import find
+from felixresp.commands.error_texts import CommandError
+from felixresp.commands.table import COMMANDS
+from felixresp.commands.users.permission import check_permissions
 from felixresp.protocol import router_link
-from felixresp.protocol.reply import Error
+from felixresp.protocol.reply import OK, Error, Reply
 from felixresp.protocol.router_link import LIMITS, Report, Session, decode_session
 
 if TYPE_CHECKING:
@@ -25,6 +29,8 @@ def obey(server: Server, link: Connection, request: list[bytes]) -> bytes:
         case router_link.REFUSE:
             link.queue_failed = link.queued is not None
             server.answer(link, Error(request[2]), ())
+        case router_link.PERMIT:
+            server.answer(link, _permission(link, request[2:]), ())
         case router_link.DISCARD:
             end_multi(link.context)
         case router_link.RESUME:
@@ -63,6 +69,14 @@ def report(server: Server, link: Connection) -> bytes:
         monitors=link.monitoring,
         limits=tuple(getattr(server.settings, name) for name in LIMITS),
     ).encode()
+
+
+def _permission(link: Connection, request: list[bytes]) -> Reply:
+    try:
+        check_permissions(link.context, find(COMMANDS, request), request)
+    except CommandError as error:
+        return Error(error.text)
+    return OK
 
 
 def _adopt(server: Server, link: Connection, session: Session) -> bytes:

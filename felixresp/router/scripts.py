@@ -1,0 +1,48 @@
+"""Let a client use EVALSHA on any shard once it has sent the script with EVAL.
+
+One server would have the script then, and some clients rely on that: ioredis sends its
+text once for each connection, and cannot repeat a NOSCRIPT inside a transaction.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha1
+from typing import Final
+
+from felixresp.config import MiB
+
+_BYTES_MAX: Final = MiB
+_SCRIPT_BYTES: Final = 512  # Overhead of a kept script.
+
+
+class SentScripts:
+    """One client's newest scripts, each with the shards that have it."""
+
+    def __init__(self) -> None:
+        self._by_sha1: dict[bytes, tuple[bytes, set[int]]] = {}
+        self._bytes = 0
+
+    def adapt(self, request: list[bytes], shard: int, *, queued: bool) -> list[bytes]:
+        """The request for this shard. One that is only ``queued`` may never run."""
+        name = request[0].lower()
+        if b"sha" in name:
+            known = self._by_sha1.get(request[1].lower())
+            if known is None or shard in known[1]:
+                return request
+            request = [name.replace(b"sha", b""), known[0], *request[2:]]
+        else:
+            known = self._keep(request[1])
+        if not queued:
+            known[1].add(shard)
+        return request
+
+    def _keep(self, text: bytes) -> tuple[bytes, set[int]]:
+        key = sha1(text, usedforsecurity=False).hexdigest().encode()
+        known = self._by_sha1.get(key)
+        if known is None:
+            known = self._by_sha1[key] = text, set()
+            self._bytes += len(text) + _SCRIPT_BYTES
+            while self._bytes > _BYTES_MAX:
+                oldest, _ = self._by_sha1.pop(next(iter(self._by_sha1)))
+                self._bytes -= len(oldest) + _SCRIPT_BYTES
+        return known
