@@ -121,10 +121,16 @@ def dispatch(ctx: Context, request: Sequence[bytes]) -> Answer | Unfinished:
 
 
 def _check_keys(ctx: Context, command: Command, request: Sequence[bytes]) -> None:
-    shard = ctx.client.shard
+    client = ctx.client
+    shard = client.shard
     if shard is None:
         check_keys(ctx, command, request)
-    else:
+    elif (  # A router sends a subscriber's other commands here to be refused as such.
+        client.subscriptions is None
+        or client.resp == 3
+        or client.port_kind is not PortKind.PLAIN
+        or command.name in _FOR_SUBSCRIBERS
+    ):
         check_slots(ctx, shard, command, request)
 
 

@@ -39,7 +39,11 @@ def check_slots(
     db = client.db if client.queued is None else _queued_db(client, command, request)
     if command.name == b"exec":
         slot = _transaction_slot(client)
-    elif command.keys is None:
+    elif command.keys is None or (
+        command.immediate  # WATCH inside MULTI has an error of its own.
+        and client.queued is not None
+        and client.port_kind is not _CLUSTER
+    ):
         return
     else:
         slot = _merge(NO_SLOT, db, command, request)

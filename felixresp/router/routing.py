@@ -155,6 +155,10 @@ class Routing:
         name = route.name
         if name == b"reset":
             return self._reset(route, request)
+        streaming = self._streaming_link()
+        if streaming and streaming.subscribes and not name.endswith(b"subscribe"):
+            # It refuses all but PING and QUIT.
+            return self._send(streaming.shard, route, request, True)
         if name in (b"exec", b"discard") or (name == b"unwatch" and not self._in_multi):
             return self._end(route, request)
         if self._in_multi:
@@ -170,11 +174,7 @@ class Routing:
 
     def _dispatch_outside_multi(self, route: Route, request: list[bytes]) -> bool:
         client, name = self._client, route.name
-        streaming = self._streaming_link()
-        if streaming is not None and not name.endswith(b"subscribe"):
-            if streaming.subscribes:  # It refuses all but PING and QUIT.
-                return self._send(streaming.shard, route, request, True)
-        elif route.anywhere:
+        if route.anywhere:
             return self._send(client.current_shard(), route, request, route.reported)
         if name == b"multi":
             return self._begin(route, request)

@@ -301,3 +301,20 @@ def test_a_script_that_was_sent_once_runs_on_every_shard(client):
     client.call("SCRIPT", "FLUSH")
     with pytest.raises(Refused, match="No matching script"):
         client.call(*calls[3])
+
+
+def test_a_subscriber_is_refused_as_such_for_any_key(client):
+    client.call("SUBSCRIBE", "news")
+
+    for key in keys_of_all("k"):
+        with pytest.raises(Refused, match="Can't execute 'get'"):
+            client.call("GET", key)
+
+
+def test_watch_inside_multi_leaves_the_transaction_alone(client):
+    keys = keys_of_all("k")
+    client.call_many([("MULTI",), ("SET", keys[0], 1)])
+    with pytest.raises(Refused, match="WATCH inside MULTI"):
+        client.call("WATCH", keys[1])
+
+    assert client.call("EXEC") == [b"OK"]
