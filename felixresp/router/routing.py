@@ -161,9 +161,11 @@ class Routing:
             return self._send(streaming.shard, route, request, True)
         if name in (b"exec", b"discard") or (name == b"unwatch" and not self._in_multi):
             return self._end(route, request)
-        if self._in_multi:
-            return self._queue(route, request)
-        return self._dispatch_outside_multi(route, request)
+        return (
+            self._queue(route, request)
+            if self._in_multi
+            else self._dispatch_outside_multi(route, request)
+        )
 
     def _send_invalid(self, request: list[bytes]) -> bool:
         if request[0].lower() == b"exec" and self.transaction is not None:

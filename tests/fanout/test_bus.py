@@ -5,13 +5,16 @@ A client of a server without a redirect-port is as one of the plain port.
 
 from __future__ import annotations
 
+import socket
 from contextlib import ExitStack
 
 import pytest
 from redis import Redis
 
 from felixresp.config import MiB, Settings
+from felixresp.protocol.router_link import DISMISSED
 from felixresp.server.bus import bus, peer_link
+from felixresp.server.failover.relayed_connection import make_mark
 from felixresp.shard_map import OwnShard, Process, ShardMap, even_shards
 from tests.certificates import Authority
 from tests.memory_store import Deferred, MemoryStore
@@ -241,3 +244,22 @@ def test_a_shard_that_was_down_is_named_and_starts_with_the_new_users(
     for id_ in (2, 0):
         with pytest.raises(Refused, match="no permissions"):
             mesh.start(id_).connect().call("GET", key_in(id_, SHARDS))
+
+
+def test_a_router_hears_of_a_kill_while_a_commit_is_under_way(mesh):
+    _, server, store = held_message(mesh)
+    slots = server.look(
+        lambda server: (server.shard.first_slot, server.shard.last_slot)
+    )
+    with (
+        socket.create_connection((HOST, server.port), WAIT_S) as link,
+        socket.create_connection((HOST, server.port), WAIT_S) as admin,
+    ):
+        link.sendall(make_mark("secret") + b"a:1 router b:2 77:%d-%d\r\n" % slots)
+        lines = link.makefile("rb")
+        lines.readline()
+
+        admin.sendall(b"CLIENT KILL ID 77\r\n")
+
+        assert lines.read() == DISMISSED
+    server.look(lambda _: store.finish())
