@@ -177,7 +177,7 @@ class RunningServer:
             self._store,
             self._clock,
             self.deaths.append,
-            Certificates(settings) if settings.tls_port else None,
+            Certificates(settings) if settings.tls_cert_file else None,
             shard=self._shard,
         )
         await self.server.listen(await bind(self.server.settings, 0))

@@ -109,6 +109,7 @@ def test_both_halves_need_their_rights(driver, rules, refused):
 def test_in_a_cluster_both_keys_share_a_slot(driver):
     assert driver.show("COMMAND GETKEYS XACKADD s g 1-0 t f v") == ["s", "t"]
     driver.client.port_kind = PortKind.CLUSTER
+    driver.client.choose_path()
 
     assert driver.error("XACKADD s g 1-0 t f v").startswith("CROSSSLOT")
     assert driver.show("XACKADD s g 1-0 {s}t f v") == f"{driver.wall_ms}-0"

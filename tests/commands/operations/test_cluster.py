@@ -179,6 +179,7 @@ def relayed(driver: Driver) -> Driver:
         "b" * 40,
         True,
     )
+    client.choose_path()
     return driver
 
 

@@ -89,6 +89,7 @@ def test_sort_does_not_multiply_values_without_limit(driver):
 @pytest.mark.parametrize("option", ["BY w*", "GET {b}w*", "BY *{a}", "GET {a*}"])
 def test_in_a_cluster_a_pattern_must_stay_in_the_slot(driver, option):
     driver.client.port_kind = PortKind.CLUSTER
+    driver.client.choose_path()
     driver.script("RPUSH {a}l 1\nSET w{a}1 x")
 
     assert driver.show("SORT {a}l GET # GET w{a}*") == ["1", "x"]
