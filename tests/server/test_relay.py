@@ -6,6 +6,7 @@ import asyncio
 import re
 import socket
 from asyncio import StreamReader, StreamWriter
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
@@ -17,8 +18,10 @@ from felixresp.protocol.probe import PROBE, STANDING_BY
 from felixresp.server.failover.relay import Relay
 from felixresp.server.failover.relayed_connection import GREETING, make_preamble
 from felixresp.storage.shared import Owner
+from felixresp.system.gc_tuning import gc_paused
 from tests.server.running import WAIT_S
 from tests.server_process import HOST
+from tests.waiting import WAIT_S
 
 SECRET, NODE = "s3cret", "b" * 40
 PING = b"PING\r\n"
@@ -125,3 +128,25 @@ def test_a_reply_of_the_old_owner_reaches_the_client_after_a_takeover() -> None:
         return answer
 
     assert asyncio.run(asyncio.wait_for(run(), WAIT_S)) == b"+job\r\n"
+
+
+@pytest.mark.parametrize("turns", range(4))
+def test_a_connection_accepted_during_the_takeover_is_not_left_hanging(turns):
+    async def take_over(listener):
+        relay = Relay(None, Settings(), clients=10)
+        await relay.open([listener])
+        with socket.create_connection(listener.getsockname(), WAIT_S) as client:
+            client.shutdown(socket.SHUT_WR)
+            client.setblocking(False)
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            relay.close()
+            with suppress(BlockingIOError):
+                listener.accept()[0].close()
+            end = asyncio.get_running_loop().sock_recv(client, 1)
+            return await asyncio.wait_for(end, WAIT_S)
+
+    # As during a takeover: no collection closes a socket that asyncio has dropped.
+    with socket.create_server((HOST, 0)) as listener, gc_paused():
+        listener.setblocking(False)
+        assert asyncio.run(take_over(listener)) == b""

@@ -98,8 +98,12 @@ class Relay:
     def close(self) -> None:
         """Stop proxying: this server is now the primary. Clients that were waiting for
         a primary are connected to it."""
+        loop = asyncio.get_running_loop()
         for server in self._servers:
-            server.close()
+            for sock in server.sockets:
+                loop.remove_reader(sock.fileno())
+            # A turn later: a closed server drops what it has just accepted, unclosed.
+            loop.call_soon(server.close)
         self.follow(self._here)
 
     async def _accept(self, reader: StreamReader, writer: StreamWriter) -> None:
