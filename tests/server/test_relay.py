@@ -21,7 +21,6 @@ from felixresp.storage.shared import Owner
 from felixresp.system.gc_tuning import gc_paused
 from tests.server.running import WAIT_S
 from tests.server_process import HOST
-from tests.waiting import WAIT_S
 
 SECRET, NODE = "s3cret", "b" * 40
 PING = b"PING\r\n"
