@@ -95,7 +95,7 @@ def test_who_was_served_keeps_one_short_request_at_most(
         things = gc.get_objects()
         waiters = [thing for thing in things if type(thing) is Waiter]
         (waiter,) = [w for w in waiters if w.connection.context.server is server]
-        places = [p for p in things if isinstance(p, WaitNode) and p.waiter is waiter]
+        places = [p for p in things if type(p) is WaitNode and p.waiter is waiter]
         return len(places), bool(waiter.request)
 
     assert running.look(left) == (kept, kept)

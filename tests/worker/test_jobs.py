@@ -145,11 +145,15 @@ def test_a_worker_that_is_stopped_finishes_its_job(
     first = client.xadd("jobs", {"n": 1})
     client.xadd("jobs", {"n": 2})
 
-    with program(SLOW, server.url) as process:
+    # The job ends only once the signal has been handled, and keeps its claim meanwhile.
+    wait = "while not worker._stopping: time.sleep(0.01)"
+    text = "import time" + SLOW.replace("input()", wait).replace("1000", "60000")
+
+    with program(text, server.url) as process:
         assert process.stdout is not None
         assert process.stdout.readline().strip() == first
         process.send_signal(signal.SIGTERM)
-        process.communicate("\n", LIMIT_S)
+        process.communicate(timeout=LIMIT_S)
 
     assert process.returncode == 0
     assert left(client) == (0, 1)
