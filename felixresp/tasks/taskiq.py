@@ -60,6 +60,10 @@ class FelixrespBroker(AsyncBroker):
         self._attempts: dict[str, int] = {}  # By task ID, while a job is here.
         self.add_middlewares(_NoteFailure(self))
 
+    async def startup(self) -> None:
+        self._client.is_closed = False
+        await super().startup()
+
     async def shutdown(self) -> None:
         await super().shutdown()
         await self._client.close()

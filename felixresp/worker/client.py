@@ -74,6 +74,7 @@ class Client:
         self._is_stopping = is_stopping
         self._outage_max_s = math.inf if never_gives_up else _OUTAGE_MAX_S
         self._outage_logged = False
+        self.is_closed = False
 
     async def call(self, *args: object, grace_s: float) -> Any:
         """Send a command and return its reply. Once the worker is stopping, wait at
@@ -101,6 +102,7 @@ class Client:
         raise Stopped(msg)
 
     async def close(self) -> None:
+        self.is_closed = True
         while self._idle:
             with suppress(RedisError, OSError):
                 await self._idle.pop().disconnect()
@@ -149,6 +151,8 @@ class Client:
             await link.disconnect(nowait=True)
             raise
         self._idle.append(link)
+        if self.is_closed:  # While this request was under way.
+            await self.close()
         for reply in replies:
             if isinstance(reply, ResponseError) and is_transient(reply):
                 raise reply
