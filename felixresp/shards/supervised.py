@@ -20,6 +20,7 @@ from felixresp.clock import seconds
 from felixresp.log import RESTARTED, log_line
 from felixresp.shards.child import ASK_FOR_MAP, DESCRIPTORS, MESSAGE_BYTES_MAX
 from felixresp.storage.survey import Report
+from felixresp.system.memory_file import file_in_memory
 
 _SYSTEMD: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID")
 
@@ -51,7 +52,7 @@ class Supervised:
         self._sent = b""  # The map that it has.
         self._watchdog_s = self._alive_s = inf
         self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with theirs, open(os.memfd_create("felixresp"), "wb", buffering=0) as file:
+        with theirs, open(file_in_memory(), "wb", buffering=0) as file:
             file.write(launch)
             own = file.fileno(), theirs.fileno()
             environment = {k: v for k, v in os.environ.items() if k not in _SYSTEMD}

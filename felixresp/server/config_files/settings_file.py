@@ -29,6 +29,7 @@ from felixresp.server.config_files.redis_settings import (
     refusal,
     to_own_setting,
 )
+from felixresp.system.memory_file import file_in_memory
 
 STANDARD_INPUT: Final = "-"
 _BYTES_MAX = 4 * 1024 * 1024  # For all files together.
@@ -253,19 +254,11 @@ def _read_bytes(path: str, count: int) -> bytes:
     with open(0, "rb", closefd=False) as file:
         data = file.read(count)
     # Keep a copy on standard input: restart_process() makes the server read it again.
-    copy = _file_in_memory()
+    copy = file_in_memory()
     os.pwrite(copy, data, 0)
     os.dup2(copy, 0)
     os.close(copy)
     return data
-
-
-def _file_in_memory() -> int:
-    """Open an anonymous file in memory, so that passwords never reach a disk."""
-    if hasattr(os, "memfd_create"):
-        return os.memfd_create("settings")
-    # conda-forge builds Python for older systems, without memfd_create.
-    return os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)
 
 
 def check_no_password(name: str, value: str) -> None:

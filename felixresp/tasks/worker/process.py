@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from felixresp.system.memory_file import file_in_memory
 from felixresp.tasks.errors import WorkerLost
 from felixresp.tasks.queues import Command
 from felixresp.tasks.worker import link
@@ -52,7 +53,7 @@ class Process:
     async def start(self) -> None:
         slots = self._options.concurrency
         self._socket, theirs = socket.socketpair()
-        with theirs, open(os.memfd_create("activity"), "r+b") as memory:
+        with theirs, open(file_in_memory(), "r+b") as memory:
             memory.truncate(link.Activity.size(slots))
             self._activity = link.Activity(memory.fileno(), slots)
             shared = theirs.fileno(), memory.fileno()
