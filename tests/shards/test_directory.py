@@ -72,6 +72,7 @@ def test_a_node_serves_restarts_a_child_and_dies_as_a_whole(tmp_path):
 
 def test_old_data_becomes_one_shard_and_each_half_keeps_its_own_keys(tmp_path):
     whole, halves = tmp_path / "whole", tmp_path / "halves"
+    whole.mkdir()
     unpack(Path(__file__).parents[1] / "released/0.2.0/clean.tar.gz", whole)
     with Node(whole, shards=4, routers=0) as node, Wire(node.shard_port(0)) as wire:
         wire.call_many([("SET", key, 1) for key in KEYS])
