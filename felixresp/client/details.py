@@ -51,6 +51,7 @@ class Description:
     finished_rate: float = 0.0
     blocked_since: int = 0
     allowed: Sequence[str] = ()
+    allowed_on_jobs: Sequence[str] = ()
     keys: int = 0
     keys_ready: int = 0
     unseen: int = 0

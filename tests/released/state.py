@@ -50,7 +50,7 @@ def _commands() -> Iterator[str]:
 def _lines(place: str, reply: Any) -> Iterator[str]:
     if not isinstance(reply, list) or not reply:
         yield f"{place} = {reply!r}"
-    elif _is_map(reply) and not place.endswith(".allowed"):  # A list of words.
+    elif _is_map(reply):
         for name, value in zip(reply[::2], reply[1::2], strict=True):
             yield from _lines(f"{place}.{name.decode()}", value)
     else:

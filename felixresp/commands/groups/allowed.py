@@ -9,31 +9,32 @@ from felixresp.commands.context import Context
 
 _KEY, _GROUP = b"<key>", b"<group>"
 # A sample request for each action, to check against the ACL.
-_REQUESTS = {
-    name: line.split()
-    for name, line in (
-        (b"read", b"XREADGROUP GROUP <group> c STREAMS <key> >"),
-        (b"ack", b"XACK <key> <group> 1-1"),
-        (b"pause", b"XGROUP PAUSE <key> <group>"),
-        (b"redrive", b"XDLQ REDRIVE <key> <group> ALL"),
-        (b"discard", b"XDLQ DISCARD <key> <group> ALL"),
-        (b"config", b"XGROUP CONFIG SET <key> <group> name value"),
-        (b"nack", b"XNACK <key> <group> FAIL IDS 1 1-1"),
-        (b"run", b"XJOB RUN <key> <group> 1-1"),
-        (b"cancel", b"XJOB CANCEL <key> <group> 1-1"),
-        (b"enqueue", b"XJOB ADD <key> field value"),
-    )
-}
+ON_GROUP = (
+    (b"read", b"XREADGROUP GROUP <group> c STREAMS <key> >"),
+    (b"ack", b"XACK <key> <group> 1-1"),
+    (b"pause", b"XGROUP PAUSE <key> <group>"),
+    (b"redrive", b"XDLQ REDRIVE <key> <group> ALL"),
+    (b"discard", b"XDLQ DISCARD <key> <group> ALL"),
+    (b"config", b"XGROUP CONFIG SET <key> <group> name value"),
+    (b"nack", b"XNACK <key> <group> FAIL IDS 1 1-1"),
+)
+ON_JOBS = (
+    (b"run", b"XJOB RUN <key> <group> 1-1"),
+    (b"cancel", b"XJOB CANCEL <key> <group> 1-1"),
+    (b"enqueue", b"XJOB ADD <key> field value"),
+)
 
 
-def allowed(ctx: Context, key: bytes, group: bytes) -> Sequence[bytes]:
+def allowed(
+    ctx: Context, key: bytes, group: bytes, actions: Sequence[tuple[bytes, bytes]]
+) -> Sequence[bytes]:
     """The names of the actions that the user has permission for."""
     users = ctx.server.users
     user = users.effective_user(ctx.client)
     commands = users.catalog.commands
     found = []
-    for name, template in _REQUESTS.items():
-        request = [{_KEY: key, _GROUP: group}.get(arg, arg) for arg in template]
+    for name, template in actions:
+        request = [{_KEY: key, _GROUP: group}.get(arg, arg) for arg in template.split()]
         command = narrow(commands[request[0].lower()], request)
         if user is not None and user.check(command, request) is None:
             found.append(name)

@@ -22,7 +22,7 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.glob import matches
 from felixresp.commands.groups.action_log import log_action
-from felixresp.commands.groups.allowed import allowed
+from felixresp.commands.groups.allowed import ON_GROUP, ON_JOBS, allowed
 from felixresp.commands.groups.held_by import held_by, visible_holds
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
 from felixresp.commands.row import Row, container, one_key
@@ -308,7 +308,8 @@ def _status_pairs(ctx: Context, group: Group) -> Iterator[_Pair]:
     yield b"finished", group.activity.finished
     yield b"finished-rate", round(status.finished_rate, DIGITS)
     yield b"blocked-since", blocked_ms and ctx.on_the_wall(blocked_ms)
-    yield b"allowed", allowed(ctx, group.stream.key, group.name)
+    yield b"allowed", allowed(ctx, group.stream.key, group.name, ON_GROUP)
+    yield b"allowed-on-jobs", allowed(ctx, group.stream.key, group.name, ON_JOBS)
 
 
 def xexplain(ctx: Context, args: Args) -> Reply:

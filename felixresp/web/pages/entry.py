@@ -48,7 +48,7 @@ async def entry(visit: Visit) -> Page:
         "story": story,
         "label": label,
         "why": why,
-        "buttons": _buttons(story, group.allowed),
+        "buttons": _buttons(story, [*group.allowed, *group.allowed_on_jobs]),
         "attempts_max": attempts_max,
         "rows": _rows(story),
         "reasons": long_reasons(story),

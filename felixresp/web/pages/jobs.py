@@ -54,7 +54,7 @@ async def find_queue(visit: Visit) -> Queue:
         "running": group.claimed,
         "retrying": group.delayed,
     }
-    return Queue(stream, name, counts, group.allowed, found.now)
+    return Queue(stream, name, counts, group.allowed_on_jobs, found.now)
 
 
 async def jobs(visit: Visit) -> Page:

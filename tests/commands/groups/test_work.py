@@ -219,5 +219,6 @@ def test_describe_says_what_the_user_may_do(
     driver.script(f"ACL SETUSER u on nopass {rules}\n AUTH u x")
     before = driver.server.users.refusals.counts.total()
 
-    assert described(driver)["allowed"] == expected.split()
+    found = described(driver)
+    assert found["allowed"] + found["allowed-on-jobs"] == expected.split()
     assert driver.server.users.refusals.counts.total() == before  # It only looked.
