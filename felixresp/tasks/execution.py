@@ -25,6 +25,7 @@ from felixresp.tasks.errors import (
 )
 from felixresp.tasks.job import JobStatus, store_result
 from felixresp.tasks.message import Message, TaskContext
+from felixresp.tasks.producer import fields_of
 from felixresp.tasks.queues import GROUP, Command, name_fields
 from felixresp.tasks.retries import Backoff
 from felixresp.worker.failures import Failure, warn
@@ -52,8 +53,7 @@ class Delivery:
     @classmethod
     def read(cls, queue: str, stream: str, element: list[Any]) -> Delivery:
         entry_id, words, info = element
-        fields = dict(zip(words[-2::-2], words[::-2], strict=True))
-        claim = dict(zip(info[::2], info[1::2], strict=True))
+        fields, claim = fields_of(words), fields_of(info)
         attempt, reason = int(claim["attempts"]), claim["last-reason"]
         return cls(queue, stream, entry_id, fields, attempt, claim["receipt"], reason)
 

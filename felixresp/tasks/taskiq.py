@@ -179,4 +179,4 @@ class _NoteFailure(TaskiqMiddleware):
         failure = Failure(exception)
         _failure.set(failure)
         if self._broker.is_retried(message.task_id, failure):
-            result.error = NoResultError()  # Who waits gets the last attempt's result.
+            result.error = NoResultError()  # Store only the last attempt's result.
