@@ -1,4 +1,4 @@
-"""Whether the core is compiled. This module is in setup.py's HOT list, so it can
+"""Whether the core is compiled. This module is in compiled.txt, so it can
 tell."""
 
 from __future__ import annotations

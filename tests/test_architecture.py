@@ -1,4 +1,4 @@
-"""The packages stay as docs/architecture.md draws them."""
+"""The packages stay as docs/internals/architecture.md draws them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parent.parent
+from tests.support.repository import DOCS, ROOT
+
 PACKAGE = ROOT / "felixresp"
 SOURCES = sorted(PACKAGE.rglob("*.py"))
 FUNCTION_LINES_MAX = 70
@@ -203,7 +204,7 @@ def test_the_oldest_environment_pins_the_bounds_of_setup_cfg() -> None:
 
 def test_what_the_guide_names_is_there() -> None:
     """Each question has a file and a function, or a method, that answers it."""
-    guide = (ROOT / "docs" / "architecture.md").read_text()
+    guide = (DOCS / "internals/architecture.md").read_text()
     answers = re.findall(r"\? \| `([\w/]+\.py)` \| `([\w.]+)`", guide)
     assert answers
 

@@ -9,7 +9,6 @@ import sys
 from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import cache
-from pathlib import Path
 from struct import Struct
 from typing import Any
 from unittest.mock import patch
@@ -29,11 +28,12 @@ from felixresp.engine.streams import nodes
 from felixresp.protocol import parser
 from felixresp.storage.formats import fields as forms
 from felixresp.storage.formats import group_codec, key_codec, stream_codec
-from tests.c_builds import build, repeat_checked
-from tests.needs import needs
-from tests.waiting import Deadline
+from tests.support.c_builds import build, repeat_checked
+from tests.support.needs import needs
+from tests.support.repository import ROOT
+from tests.support.waiting import Deadline
 
-SOURCE = Path(__file__).parents[1] / "felixresp" / "native.c"
+SOURCE = ROOT / "felixresp" / "native.c"
 NUMBERS = st.integers(0, 2**64 - 1)
 TIMES = st.integers(-(2**63), 2**63 - 1)
 IDS = st.integers(0, MAX_ID) | st.integers(0, 2**66)

@@ -16,9 +16,9 @@ import pytest
 import redis
 
 from felixresp.worker import Job
+from tests.support.repository import DOCS, ROOT
 
-ROOT = Path(__file__).parent.parent
-PAGE = (ROOT / "docs" / "testing.md").read_text()
+PAGE = (DOCS / "guides/testing.md").read_text()
 EXAMPLE = "".join(re.findall(r"(?ms)^```python\n(.*?)^```", PAGE))
 TWO_TESTS = """
 import os

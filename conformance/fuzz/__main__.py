@@ -2,7 +2,7 @@
 
 Groups are of mode redis, so every reply must be the same. A difference is printed as
 a case: put it into conformance/cases and play it with ``python -m conformance``.
-Random bytes are ``python -m tests.fuzz``.
+Random bytes are ``python -m tests.protocol.fuzz``.
 """
 
 from __future__ import annotations

@@ -29,7 +29,8 @@ def add_store_allow(parser: ArgumentParser) -> None:
         default="",
         metavar="NAMES",
         help="accept a PostgreSQL server on which these durability settings are off,"
-        " separated by spaces, e.g. synchronous_standby_names; see docs/servers.md",
+        " separated by spaces, e.g. synchronous_standby_names;"
+        " see docs/operate/high-availability.md",
     )
 
 

@@ -15,7 +15,7 @@ from felixresp.redaction import may_hold_password
 _DESCRIPTION = """\
 Serve the web dashboard for a running felixresp: queues, workers, dead letters,
 and /metrics for Prometheus. People sign in as users of that server.
-See docs/web.md."""
+See docs/operate/dashboard.md."""
 _EXAMPLES = """\
 examples:
   felixresp web

@@ -13,7 +13,7 @@ from felixresp.system.support import require_posix
 
 _DESCRIPTION = """\
 Run the tasks of a felixresp.tasks App until SIGTERM or Ctrl-C.
-See docs/tasks-worker.md."""
+See docs/guides/running-workers.md."""
 _EXAMPLES = """\
 examples:
   felixresp worker tasks:app --reload

@@ -1,6 +1,6 @@
 """The requests and replies by which both tools find, cancel and enqueue jobs.
 
-The formats of task jobs and their results are those of docs/tasks-protocol.md.
+The formats of task jobs and their results are those of docs/reference/job-format.md.
 """
 
 from __future__ import annotations

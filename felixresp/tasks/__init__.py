@@ -1,6 +1,7 @@
 """Typed tasks: define a function, enqueue a call, read its result.
 
-docs/tasks.md is the guide, and docs/tasks-protocol.md describes what is on the server.
+docs/guides/tasks.md is the guide, and docs/reference/job-format.md describes what is
+on the server.
 """
 
 from importlib.util import find_spec

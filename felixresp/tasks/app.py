@@ -47,7 +47,7 @@ RESULT_TTL_S = 3600
 
 
 class TaskOptions(TypedDict, total=False):
-    """docs/tasks.md describes each. Durations are seconds or timedeltas."""
+    """docs/guides/tasks.md describes each. Durations are seconds or timedeltas."""
 
     name: str
     queue: str

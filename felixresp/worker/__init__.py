@@ -1,7 +1,8 @@
 """A job worker built on redis-py, with one handler per stream.
 
-docs/python.md describes its guarantees. Polls, heartbeats and acknowledgements run in a
-thread with its own event loop, so that no handler can block or cancel them.
+docs/guides/streams-in-python.md describes its guarantees. Polls, heartbeats and
+acknowledgements run in a thread with its own event loop, so that no handler can block
+or cancel them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""``python -m tests.bench NAME``: docs/benchmarks.md says what each one measures.
+"""``python -m tests.bench NAME``: docs/internals/benchmarks.md describes each.
 
 Only ``instructions`` judges numbers: exit status 1 where a command became dearer.
 """
@@ -34,7 +34,7 @@ from tests.bench.streams import (
     wake,
 )
 from tests.bench.tasks import compare
-from tests.needs import REFERENCE_REDIS, missing
+from tests.support.needs import REFERENCE_REDIS, missing
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
 Run: TypeAlias = Callable[[argparse.Namespace], Iterator[str]]

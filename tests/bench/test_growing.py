@@ -20,7 +20,7 @@ from tests.bench.streams import (
     scheduling,
 )
 from tests.bench.tasks import coroutines
-from tests.needs import REFERENCE_REDIS, needs
+from tests.support.needs import REFERENCE_REDIS, needs
 
 pytestmark = needs("gcc", REFERENCE_REDIS)
 

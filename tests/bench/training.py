@@ -12,8 +12,8 @@ from tests.bench.frameworks.jobs import rate_of
 from tests.bench.harness.load import Shape, build, repeated, run
 from tests.bench.harness.requests import JOB, LOAD_SCRIPT
 from tests.bench.streams.scheduling import KEYS, PRIORITIES
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 SHAPES = (
     Shape(producers=1, consumers=1, messages=2_000),

@@ -6,12 +6,11 @@ import json
 import os
 import subprocess
 import sys
-from pathlib import Path
 from typing import Any
 
-from tests.screen import Screen
+from tests.support.repository import ROOT
+from tests.support.screen import Screen
 
-_ROOT = Path(__file__).parents[2]
 Done = subprocess.CompletedProcess[str]
 
 
@@ -22,7 +21,7 @@ class Calls:
         self.environment = {
             **os.environ,
             "FELIXRESP_URL": url,
-            "PYTHONPATH": str(_ROOT),
+            "PYTHONPATH": str(ROOT),
             "TERM": "xterm",
         }
 

@@ -15,10 +15,10 @@ from felixresp.cli import backup
 from felixresp.cli.copy import command as copying
 from felixresp.storage.checkpoint.backup_file import BackupFile
 from felixresp.web.backend import Backend
-from tests.certificates import Authority
 from tests.cli.calls import Calls
-from tests.needs import require
-from tests.server_process import HOST, ServerProcess, free_port
+from tests.support.certificates import Authority
+from tests.support.needs import require
+from tests.support.server_process import HOST, ServerProcess, free_port
 
 # What applications have in their URLs, for redis-py and for other clients.
 OPTIONS = (

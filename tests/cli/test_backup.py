@@ -24,15 +24,15 @@ from felixresp.server.backups import Backups
 from felixresp.server.partition import Partition
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
-from tests.needs import needs
-from tests.postgresql import ALONE, Postgres, new_database, path_of, store_flags
-from tests.server_process import HOST, ServerProcess
-from tests.storage.house import JournalHouse, small
-from tests.storage.postgresql.house import PostgresHouse
-from tests.waiting import Deadline, until
+from tests.storage.harness import JournalHouse, small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.needs import needs
+from tests.support.postgresql import ALONE, Postgres, new_database, path_of, store_flags
+from tests.support.repository import DOCS, ROOT
+from tests.support.server_process import HOST, ServerProcess
+from tests.support.waiting import Deadline, until
 
-ROOT = Path(__file__).parents[2]
-MANUAL = (ROOT / "docs" / "backup.md").read_text()
+MANUAL = (DOCS / "operate/backup.md").read_text()
 
 
 def back_up(

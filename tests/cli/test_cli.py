@@ -18,9 +18,9 @@ from felixresp.cli import main
 from felixresp.cli.flags import read, unknown_variables
 from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.config import SETTINGS
-from tests.needs import PID_NAMESPACE, needs
-from tests.server_process import ADDRESS, ServerProcess
-from tests.wire import Wire
+from tests.support.needs import PID_NAMESPACE, needs
+from tests.support.server_process import ADDRESS, ServerProcess
+from tests.support.wire import Wire
 
 LINK = "tcp://10.0.0.1:6379"
 OF_A_SERVICE = {

@@ -10,7 +10,7 @@ import pytest
 from felixresp.cli import completion
 from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.config import SETTINGS
-from tests.needs import require
+from tests.support.needs import require
 
 # What bash sets when somebody presses the tab key behind the last word.
 COMPLETE = """

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.support.repository import ROOT
+
 
 def test_the_demo_shows_the_main_job(tmp_path: Path) -> None:
     """In a project whose modules have the names of those that the demo needs."""
@@ -21,7 +23,7 @@ def test_the_demo_shows_the_main_job(tmp_path: Path) -> None:
         timeout=60,
         check=False,
         cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(Path(__file__).parent.parent)},
+        env=os.environ | {"PYTHONPATH": str(ROOT)},
     )
 
     assert shown.returncode == 0, shown.stdout + shown.stderr

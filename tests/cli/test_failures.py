@@ -16,8 +16,8 @@ from redis import Redis
 
 from felixresp.cli import main
 from tests.cli.calls import Calls
-from tests.cli.test_client import answering
-from tests.server_process import HOST, ServerProcess
+from tests.client.test_connection import answering
+from tests.support.server_process import HOST, ServerProcess
 
 TOOLS = [
     "ping URL",

@@ -10,11 +10,11 @@ import pytest
 from felixresp.cli import main
 from felixresp.config import Settings
 from felixresp.storage.shared import SharedSettings
-from tests.postgresql import ALONE, store_flags
-from tests.server_process import ServerProcess, free_port
-from tests.storage.house import JournalHouse, small
-from tests.storage.postgresql.house import PostgresHouse
-from tests.wire import Wire
+from tests.storage.harness import JournalHouse, small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.postgresql import ALONE, store_flags
+from tests.support.server_process import ServerProcess, free_port
+from tests.support.wire import Wire
 
 ALLOW = f"--store-allow={ALONE[0]}"
 

@@ -18,9 +18,9 @@ from felixresp.cli import main
 from felixresp.cli.ping import NotReady, check_ready
 from felixresp.client.url import own_url
 from felixresp.protocol.probe import STANDING_BY
-from tests.certificates import Authority
-from tests.needs import needs, require
-from tests.server_process import ServerProcess, free_port
+from tests.support.certificates import Authority
+from tests.support.needs import needs, require
+from tests.support.server_process import ServerProcess, free_port
 
 
 @contextmanager

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 import pytest
 
 from conformance import servers
-from tests.needs import REFERENCE_REDIS, require
+from tests.support.needs import REFERENCE_REDIS, require
 
 
 @pytest.fixture(scope="session")

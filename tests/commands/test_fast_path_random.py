@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from tests.commands.driver import WALL_MS, Driver
-from tests.state import describe
+from tests.support.state import describe
 
 SETUP = """
 XGROUP CREATE s g 0 MKSTREAM

@@ -1,6 +1,5 @@
 """The commands of BullMQ's and RQ's jobs stay in code that mypyc compiles."""
 
-import ast
 import sys
 from pathlib import Path
 
@@ -10,7 +9,6 @@ from felixresp.storage.formats.codec import encode_changes
 from tests.commands.driver import Driver
 
 PACKAGE = Path(felixresp.__file__).parent
-SETUP = Path(__file__).parents[2] / "setup.py"
 JOB = """
 INCR id
 HMSET job name mail data {}
@@ -41,13 +39,8 @@ DEL job lock
 
 
 def compiled_files():
-    assignments = [
-        n for n in ast.parse(SETUP.read_text()).body if type(n) is ast.Assign
-    ]
-    (hot,) = [
-        ast.literal_eval(n.value) for n in assignments if n.targets[0].id == "HOT"
-    ]
-    return {str(PACKAGE / folder / f"{m}.py") for folder in hot for m in hot[folder]}
+    names = (PACKAGE / "compiled.txt").read_text().split()
+    return {str(PACKAGE.parent / name) for name in names}
 
 
 def test_a_job_enters_no_interpreted_function():

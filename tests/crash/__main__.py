@@ -5,16 +5,18 @@ from __future__ import annotations
 import argparse
 import sys
 
-from tests.crash import damages, gap, kill, load, owners, primary, verbs, worker_killed
+from tests.crash import damages, kill, load, worker_killed
+from tests.crash.failover import gap, owners, primary
 from tests.crash.faults import run as faults
 from tests.crash.frameworks import full_memory
 from tests.crash.frameworks import run as frameworks
+from tests.crash.groups import verbs
 from tests.crash.report import Report
 from tests.crash.scheduling import run as scheduling
 from tests.crash.shards import run as shards
 from tests.crash.tasks import run as tasks
-from tests.postgresql import Pair
 from tests.shards.grow import run as grow
+from tests.support.postgresql import Pair
 
 
 def _parser() -> argparse.ArgumentParser:

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 
 from felixresp.storage.formats.frames import BLOCK_BYTES, read_frame, read_salt
-from tests.server_process import DidNotStart, ServerProcess
-from tests.wire import Wire, entry_ids
+from tests.support.server_process import DidNotStart, ServerProcess
+from tests.support.wire import Wire, entry_ids
 
 FLAGS = (
     "--journal-segment-bytes=1mb",

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.crash.load import Happening, Load, read_final
 from tests.crash.report import Report
-from tests.server_process import ServerProcess
+from tests.support.server_process import ServerProcess
 
 VISIBILITY_MS = 500
 FLAGS = (

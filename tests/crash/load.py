@@ -22,7 +22,7 @@ from redis.retry import Retry
 
 from tests.crash.history import Ack, Event, Final, History, Poll
 from tests.crash.jobs import QUEUES, Queue, half_done_scripts, load_scripts
-from tests.wire import REPLY_TIMEOUT_S, entry_ids
+from tests.support.wire import REPLY_TIMEOUT_S, entry_ids
 
 STREAM, GROUP = "kill:stream", "kill:group"
 COUNT = 10

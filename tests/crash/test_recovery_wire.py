@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.server_process import ServerProcess
-from tests.wire import Wire, entry_ids, named
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire, entry_ids, named
 
 STREAM, GROUP = "s", "g"
 HOLDS = ("--group-visibility-timeout-ms=600000", "--group-max-attempts=5")

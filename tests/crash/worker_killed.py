@@ -13,8 +13,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.server_process import ServerProcess
-from tests.wire import Wire, entry_ids
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire, entry_ids
 
 STREAM, GROUP = "worker:stream", "worker:group"
 ENTRIES = 100

@@ -20,7 +20,7 @@ from felixresp.display.escaping import (
     width,
     wrapped,
 )
-from tests.needs import require
+from tests.support.needs import require
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text(),

@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 from tests.docs.terminal import REPLY_S
-from tests.server_process import environment
+from tests.support.server_process import environment
 
 
 class Program:

@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 from redis import Redis
 
-ROOT = Path(__file__).parents[2]
+from tests.support.repository import DOCS, ROOT
+
 PASSWORD = "secret"
 # What a client library sends by itself, or if its URL says so.
 CONNECTING = {"ping", "select", "client|setinfo", "client|setname"}
@@ -48,7 +49,7 @@ def _rules(page: Path) -> Iterator[Rule]:
             yield Rule(page.stem, row[1] if row else "", span.split())
 
 
-_PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+_PAGES = [ROOT / "README.md", *sorted(DOCS.rglob("*.md"))]
 RULES = [rule for page in _PAGES for rule in _rules(page)]
 
 

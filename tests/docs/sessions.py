@@ -1,7 +1,7 @@
 """The sessions in the documents: parsed, run, compared, printed anew.
 
-A session is a block fenced as ``console``, and those fenced as ``console continued``
-that follow it. Its lines are
+A session is a block fenced as ``console``, and the next ones that have the line
+``<!-- continued -->`` above their fence. Its lines are
 
     $ felixresp --group-max-attempts 2 &     starts a server, again on the same data
     $ kill -9 %1                             ends it; without -9 an orderly stop
@@ -38,12 +38,11 @@ import redis
 
 from tests.docs.program import Program
 from tests.docs.terminal import REPLY_S, Terminal
-from tests.server_process import HOST, ServerProcess, environment
+from tests.support.repository import DOCS, ROOT
+from tests.support.server_process import HOST, ServerProcess, environment
 from tests.worker.running import wait_until
 
-_ROOT = Path(__file__).parents[2]
-DOCUMENTS = [*sorted(_ROOT.glob("*.md")), *sorted(_ROOT.glob("docs/*.md"))]
-_FENCE = re.compile(r"```console( continued)?")
+DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 _FILE = re.compile(r"# (\w+\.py)")
 _PROMPT = re.compile(r"(\$|[a-z]+>) (.+)")
 _VARIES = re.compile(
@@ -159,7 +158,7 @@ class Stage:
             [sys.executable, "-m", "felixresp", *words],
             env={
                 **os.environ,
-                "PYTHONPATH": f"{_ROOT}:{os.getenv('PYTHONPATH', _ROOT)}",
+                "PYTHONPATH": f"{ROOT}:{os.getenv('PYTHONPATH', ROOT)}",
                 "FELIXRESP_URL": f"redis://{HOST}:{self._port}",
             },
             stdin=subprocess.DEVNULL,
@@ -265,16 +264,17 @@ def sessions(text: str) -> list[Session]:
     found: list[Session] = []
     files: dict[str, str] = {}
     heading = ""
-    lines = iter(enumerate(text.splitlines(), 1))
-    for _, line in lines:
+    all_lines = text.splitlines()
+    lines = iter(enumerate(all_lines, 1))
+    for at, line in lines:
         if line.startswith("#"):
             heading = line.strip("# ")
         elif line.startswith("```"):
             block = list(takewhile(lambda numbered: numbered[1] != "```", lines))
             if line == "```python" and (file := _FILE.fullmatch(block[0][1])):
                 files[file[1]] = "\n".join(code for _, code in block)
-            elif fence := _FENCE.fullmatch(line):
-                if not fence[1]:
+            elif line == "```console":
+                if all_lines[at - 2] != "<!-- continued -->":
                     found.append(Session(heading, files))
                 found[-1].steps += _steps(block)
     return found

@@ -9,7 +9,7 @@ import shlex
 import socket
 from io import BufferedReader
 
-from tests.server_process import HOST
+from tests.support.server_process import HOST
 
 REPLY_S = 60.0  # a lost reply fails the test instead of hanging it
 _SCALARS = {

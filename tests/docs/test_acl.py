@@ -20,7 +20,7 @@ from tests.docs.rules import (
     signed_in,
     used,
 )
-from tests.server_process import HOST, ServerProcess, free_port
+from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.web.jobs import bury
 from tests.web.reader import Reader
 
@@ -31,7 +31,7 @@ HARMLESS = {"multi", "exec", "info", "xoverview"}
 # In running text: the commands without a key that a page grants besides.
 BESIDES = {
     "scripts": ("eval", "fcall", "script|load", "script|exists"),
-    "servers": (
+    "high-availability": (
         "command|",
         *(f"cluster|{n}" for n in ("slots", "shards", "nodes", "info")),
     ),
@@ -155,7 +155,7 @@ def test_the_short_examples_can_work(server, admin, rule):
 
 
 def test_a_cluster_client_finds_the_server(admin, cluster_port):
-    printed("servers", "").create(admin, *printed("acl", "producer").words)
+    printed("high-availability", "").create(admin, *printed("acl", "producer").words)
 
     with RedisCluster(HOST, cluster_port, **LOGIN) as client:
         produce(client, KEY, GROUP)
@@ -183,7 +183,7 @@ def test_the_keeper_makes_a_backup(server, admin, tmp_path):
 
 @pytest.mark.usefixtures("mail")
 def test_prometheus_reads_the_metrics(server, admin):
-    printed("web", "prometheus").create(admin)
+    printed("dashboard", "prometheus").create(admin)
     login = b64encode(f"printed:{PASSWORD}".encode()).decode()
 
     with Reader(server.url) as reader:
@@ -195,7 +195,7 @@ def test_prometheus_reads_the_metrics(server, admin):
 
 @pytest.mark.parametrize("user", ["viewer", "ops"])
 def test_the_tools_show_everything(server, admin, mail, user):
-    rule = printed("web", user)
+    rule = printed("dashboard", user)
     rule.create(admin)
     dead, busy = "key=mail&group=senders", "key=busy&group=workers"
     pages = [
@@ -227,7 +227,7 @@ def test_the_tools_show_everything(server, admin, mail, user):
 
 @pytest.mark.usefixtures("mail")
 def test_ops_changes_jobs(server, admin):
-    printed("web", "ops").create(admin)
+    printed("dashboard", "ops").create(admin)
     commands = [
         *("dead redrive mail senders --all", "jobs run busy 3-0"),
         *("jobs cancel busy 4-0", "jobs enqueue busy shop.send"),

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
 from felixresp.commands.table import COMMANDS
 from felixresp.config import SETTINGS
 from tests.docs.sessions import sessions
+from tests.support.repository import DOCS
 
-PAGES = sorted((Path(__file__).parents[2] / "docs").glob("commands*.md"))
+PAGES = sorted(DOCS.glob("reference/commands/*.md"))
 TEXT = "\n".join(page.read_text() for page in PAGES)
 OWN = [
     command.name.decode().replace("|", " ").upper()

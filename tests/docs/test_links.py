@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.docs.sessions import DOCUMENTS
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).parents[2]
 PAGES = [*DOCUMENTS, *sorted(ROOT.glob("*.md"))]
 
 

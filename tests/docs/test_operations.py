@@ -15,13 +15,12 @@ import pytest
 from felixresp.cli import flags
 from felixresp.config import VARIABLES
 from tests.docs.terminal import Terminal
-from tests.needs import needs
-from tests.server_process import ServerProcess, free_port
+from tests.support.needs import needs
+from tests.support.repository import DOCS, ROOT
+from tests.support.server_process import ServerProcess, free_port
 
-ROOT = Path(__file__).parents[2]
-DOCS = ROOT / "docs"
 SERVICE = ROOT / "examples" / "felixresp.service"
-LOG = (DOCS / "log-messages.md").read_text()
+LOG = (DOCS / "reference/log-messages.md").read_text()
 LINES = [
     line
     for row in re.findall(r"^\| (`.+?) \| (?:info|warning|error) \|", LOG, re.MULTILINE)
@@ -104,8 +103,8 @@ def test_the_service_starts_with_flags_that_exist() -> None:
         "Dockerfile",
         "compose.yaml",
         "docs/install.md",
-        "docs/monitoring.md",
-        "docs/security.md",
+        "docs/operate/monitoring.md",
+        "docs/operate/security.md",
     ],
 )
 def test_variables_for_containers_and_services_are_settings(file: str) -> None:
@@ -116,7 +115,7 @@ def test_variables_for_containers_and_services_are_settings(file: str) -> None:
 
 
 def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
-    page = (DOCS / "monitoring.md").read_text()
+    page = (DOCS / "operate/monitoring.md").read_text()
     rows = re.findall(r"^\| `(INFO [a-z]+)` \| `([a-z_]+)", page, re.MULTILINE)
 
     with ServerProcess.start(tmp_path) as server:
@@ -134,7 +133,7 @@ def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
 
 @needs("openssl", "redis-cli")
 def test_the_commands_of_tls_give_a_server_that_answers(tmp_path: Path) -> None:
-    page = (DOCS / "security.md").read_text()
+    page = (DOCS / "operate/security.md").read_text()
     section = page[page.index("\n## TLS") : page.index("In redis-py and ioredis")]
     *making, starting, asking = re.findall("^    (.+)", section, re.MULTILINE)
     port = str(free_port())

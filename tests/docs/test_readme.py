@@ -5,14 +5,12 @@ from __future__ import annotations
 import re
 import runpy
 import sys
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from tests.docs.sessions import Stage, Step
-
-ROOT = Path(__file__).parents[2]
+from tests.support.repository import ROOT
 
 
 def test_one_job_of_the_example_succeeds_and_one_is_a_dead_letter(tmp_path):

@@ -11,8 +11,8 @@ import pytest
 
 from tests.docs.sessions import DOCUMENTS, Session, Stage, Step, sessions
 from tests.docs.terminal import Terminal
-from tests.needs import needs
-from tests.server_process import ServerProcess
+from tests.support.needs import needs
+from tests.support.server_process import ServerProcess
 
 SESSIONS = [
     pytest.param(session, id=f"{document.stem}: {session.heading}")

@@ -1,15 +1,15 @@
-"""What docs/settings.md says of each setting."""
+"""What docs/reference/settings.md says of each setting."""
 
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
 from felixresp.config import SETTINGS, Setting
+from tests.support.repository import DOCS
 
-TEXT = (Path(__file__).parents[2] / "docs" / "settings.md").read_text()
+TEXT = (DOCS / "reference/settings.md").read_text()
 ROWS = re.findall(
     r"^\| `([a-z-]+)` \| (.*?) ?\| (.*?) \| (yes|no) \| .", TEXT, re.MULTILINE
 )

@@ -19,9 +19,9 @@ import redis
 from felixresp import pytest_plugin, tasks
 from felixresp.worker import Worker
 from tests.cli.calls import Calls
-from tests.server_process import HOST, ServerProcess
+from tests.support.server_process import HOST, ServerProcess
+from tests.support.wire import REPLY_TIMEOUT_S
 from tests.web.process import pages
-from tests.wire import REPLY_TIMEOUT_S
 
 _DATA = ("Commandstats", "Errorstats", "Keyspace", "Latencystats")  # fields come and go
 _TOOLS = (

@@ -10,7 +10,7 @@ from hashlib import sha1, sha256
 from pathlib import Path
 from typing import Any
 
-from tests.wire import Refused, Wire
+from tests.support.wire import Refused, Wire
 
 _SCRIPT = b"return redis.call('LLEN', KEYS[1])"
 _LENGTHS = {"hash": "HLEN", "list": "LLEN", "set": "SCARD", "zset": "ZCARD"}

@@ -15,12 +15,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.needs import find, require
-from tests.postgresql import store_flags
 from tests.released.state import POLL_OF_LANES, ask, state
-from tests.server_process import ServerProcess
 from tests.shards.nodes import Node
-from tests.wire import Wire, entry_ids, named
+from tests.support.needs import find, require
+from tests.support.postgresql import store_flags
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire, entry_ids, named
 
 HERE = Path(__file__).parent
 USERS = ("--aclfile", "users.acl")

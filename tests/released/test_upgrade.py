@@ -18,20 +18,20 @@ from felixresp import __version__
 from felixresp.config import Settings
 from felixresp.storage.postgresql.schema import FORMAT
 from felixresp.storage.stores import open_map
+from tests.crash.failover.owners import FLAGS, VISIBILITY_MS
 from tests.crash.history import Event
 from tests.crash.load import Client, Load, read_final
-from tests.crash.owners import FLAGS, VISIBILITY_MS
 from tests.crash.report import Report
 from tests.crash.shards.clients import PlainClient
-from tests.needs import require
-from tests.postgresql import ALONE, execute, query, store_flags
-from tests.server_process import DidNotStart, ServerProcess, free_port
 from tests.shards.nodes import Node, key_in, owners
-from tests.waiting import until
+from tests.support.needs import require
+from tests.support.postgresql import ALONE, execute, query, store_flags
+from tests.support.repository import ROOT
+from tests.support.server_process import DidNotStart, ServerProcess, free_port
+from tests.support.waiting import until
 
 LAST_RELEASE = "ff5d7148b669812ea2ff1eca8b1a0e0d618f1056"  # 0.3.0
 FORMAT_1_RELEASE = "fbdb3e1934ca429b25f64cb1857f998a9551872b"  # 0.2.0
-ROOT = Path(__file__).parents[2]
 NEW = ()  # no wrapper: the code under test
 ANSWERS = 200  # that the clients get between two steps
 ROLLBACKS = """

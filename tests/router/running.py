@@ -15,10 +15,10 @@ from felixresp.config import Settings
 from felixresp.router.router import Router
 from felixresp.server.net.event_loop import Loop
 from felixresp.shard_map import OwnShard, Process, ShardMap, even_shards
-from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer
-from tests.server_process import HOST
-from tests.waiting import WAIT_S, until
+from tests.support.memory_store import MemoryStore
+from tests.support.server_process import HOST
+from tests.support.waiting import WAIT_S, until
 
 SECRET = "secret"
 

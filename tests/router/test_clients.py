@@ -12,7 +12,7 @@ from felixresp.router import dialer, health
 from felixresp.server.net import idle
 from tests.router.running import Cluster
 from tests.shards.nodes import key_in
-from tests.waiting import WAIT_S, until
+from tests.support.waiting import WAIT_S, until
 
 KEYS = [key_in(shard, 2) for shard in range(2)]
 TIMEOUT_S = 1000

@@ -9,9 +9,9 @@ import pytest
 from conformance.wire import ConnectionClosed
 from felixresp.router import dialer
 from tests.router.running import RunningRouter, map_of, shard
-from tests.server_process import HOST
 from tests.shards.nodes import key_in
-from tests.waiting import WAIT_S
+from tests.support.server_process import HOST
+from tests.support.waiting import WAIT_S
 
 UPPER = key_in(1, 2).encode()
 

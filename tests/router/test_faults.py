@@ -12,7 +12,7 @@ from felixresp.router.fanout import reading
 from felixresp.server.bus import bus
 from tests.router.running import Cluster
 from tests.shards.nodes import key_in
-from tests.waiting import WAIT_S, until
+from tests.support.waiting import WAIT_S, until
 
 OK, PONG, NIL = b"+OK\r\n", b"+PONG\r\n", b"*-1\r\n"
 KEYS = [key_in(shard, 2) for shard in range(2)]

@@ -13,11 +13,11 @@ import redis
 
 from felixresp.engine.slots import hash_slot
 from felixresp.router.routes import find_route
-from tests.certificates import Authority
 from tests.router.running import Plain, words
-from tests.server_process import HOST, free_port
 from tests.shards.nodes import Node, key_in
-from tests.waiting import until
+from tests.support.certificates import Authority
+from tests.support.server_process import HOST, free_port
+from tests.support.waiting import until
 
 CROSS_SLOT = b"-CROSSSLOT Keys in request don't hash to the same slot\r\n"
 OK, QUEUED = b"+OK\r\n", b"+QUEUED\r\n"

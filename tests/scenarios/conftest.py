@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgresql import store_flags
-from tests.scenarios.servers import SITES, ProcessSite, Running, Site
+from tests.scenarios.wire.servers import SITES, ProcessSite, Running, Site
 from tests.scenarios.world import VISIBILITY_MS
-from tests.wire import Wire
+from tests.support.postgresql import store_flags
+from tests.support.wire import Wire
 
 
 @pytest.fixture(params=[*SITES, "postgresql"])

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.scenarios.asking import LONG_MS, ack, add, explain, poll, xpoll
-from tests.scenarios.servers import Running
-from tests.wire import Refused, Wire
+from tests.scenarios.wire.requests import LONG_MS, ack, add, explain, poll, xpoll
+from tests.scenarios.wire.servers import Running
+from tests.support.wire import Refused, Wire
 
 GROUP = "jobs", "workers"
 WORKER = "on", "nopass", "~jobs", "+@consume"

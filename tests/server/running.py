@@ -25,9 +25,9 @@ from felixresp.server.tls.certificates import Certificates
 from felixresp.shard_map import OwnShard
 from felixresp.storage.base import Store
 from felixresp.storage.local.store import JournalStore
-from tests.memory_store import Deferred, MemoryStore
-from tests.waiting import WAIT_S
-from tests.wire import Lost, Wire
+from tests.support.memory_store import Deferred, MemoryStore
+from tests.support.waiting import WAIT_S
+from tests.support.wire import Lost, Wire
 
 T = TypeVar("T")
 

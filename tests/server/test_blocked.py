@@ -10,9 +10,9 @@ import pytest
 from felixresp.config import Settings
 from felixresp.server.blocking import Waiter, WaitNode
 from felixresp.server.server import Server
-from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
-from tests.wire import Refused, entry_ids
+from tests.support.memory_store import MemoryStore
+from tests.support.wire import Refused, entry_ids
 
 
 def wait_in_group(running: RunningServer, consumer: str, count: int = 10) -> Peer:

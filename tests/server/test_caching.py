@@ -14,12 +14,12 @@ import pytest
 from felixresp.commands import tracking
 from felixresp.config import Settings
 from felixresp.server.server import Server
-from tests.memory_store import Deferred, MemoryStore
-from tests.seeds import SEED
 from tests.server.running import RunningServer
-from tests.server_process import HOST
-from tests.waiting import Deadline
-from tests.wire import REPLY_TIMEOUT_S, Refused
+from tests.support.memory_store import Deferred, MemoryStore
+from tests.support.seeds import SEED
+from tests.support.server_process import HOST
+from tests.support.waiting import Deadline
+from tests.support.wire import REPLY_TIMEOUT_S, Refused
 
 Words = tuple[str | int, ...]
 

@@ -15,8 +15,8 @@ from felixresp.server.server import Server
 from felixresp.storage.formats.records import node_key
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import Peer, RunningServer
-from tests.storage.house import copy_directory
-from tests.wire import Lost, Refused, entry_ids
+from tests.storage.harness import copy_directory
+from tests.support.wire import Lost, Refused, entry_ids
 
 ENTRIES = 200
 VALUE = b"x" * 1000

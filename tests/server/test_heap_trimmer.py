@@ -12,9 +12,9 @@ from felixresp.config import MiB
 from felixresp.engine.due import NEVER
 from felixresp.server import heap_trimmer
 from felixresp.server.heap_trimmer import HeapTrimmer
-from tests.needs import needs
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.needs import needs
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 WAIT_S = 60.0
 BURST_BYTES = 64 * MiB

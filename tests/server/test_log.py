@@ -18,8 +18,8 @@ import pytest
 from felixresp.cli.flags import read
 from felixresp.config import Settings
 from felixresp.log import LogHandler, _Log, log_exception, log_line, open_log, put
-from tests.server_process import ServerProcess
-from tests.waiting import Deadline
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import Deadline
 
 STAMP = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"
 PIPE_BYTES = 1 << 20

@@ -13,9 +13,9 @@ from felixresp.commands.groups import xdlq_scan
 from felixresp.config import Settings
 from felixresp.server.server import Server
 from felixresp.system.gc_tuning import gc_paused
-from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer
-from tests.wire import Lost, Refused
+from tests.support.memory_store import MemoryStore
+from tests.support.wire import Lost, Refused
 
 DEAD = 10
 AT_ONCE = 2  # letters in a turn

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from conformance import servers, wire
-from tests.needs import REFERENCE_REDIS, require
 from tests.server.running import Peer, RunningServer
-from tests.server_process import HOST, ServerProcess
-from tests.wire import Wire
+from tests.support.needs import REFERENCE_REDIS, require
+from tests.support.server_process import HOST, ServerProcess
+from tests.support.wire import Wire
 
 
 def names(reply: wire.Reply) -> list[bytes]:

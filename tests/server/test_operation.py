@@ -14,10 +14,10 @@ from felixresp.server.effects import end_pause
 from felixresp.server.server import Server
 from felixresp.storage.base import Recovered, StoreError
 from felixresp.storage.local.store import JournalStore
-from tests.memory_store import MemoryStore
 from tests.server.running import Peer, RunningServer, read_to_end
-from tests.storage.house import copy_directory
-from tests.wire import Lost, Refused, entry_ids, named
+from tests.storage.harness import copy_directory
+from tests.support.memory_store import MemoryStore
+from tests.support.wire import Lost, Refused, entry_ids, named
 
 
 def info(client: Peer, section: str) -> dict[str, str]:

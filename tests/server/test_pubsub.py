@@ -10,9 +10,9 @@ from felixresp.commands.channels import Message
 from felixresp.config import MiB, Settings
 from felixresp.protocol.reply import Push
 from felixresp.server.server import Server
-from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import Peer, RunningServer, read_to_end
-from tests.wire import Lost
+from tests.support.memory_store import Deferred, MemoryStore
+from tests.support.wire import Lost
 
 ALL = 1000  # batches
 LISTENERS = 20

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from felixresp.config import Settings
-from tests.memory_store import Deferred, MemoryStore
 from tests.server.running import RunningServer, read_to_end
-from tests.wire import Lost
+from tests.support.memory_store import Deferred, MemoryStore
+from tests.support.wire import Lost
 
 ALL = 1000  # batches: every one that waits
 

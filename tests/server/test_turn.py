@@ -7,8 +7,8 @@ import asyncio
 from felixresp.config import Settings
 from felixresp.server.timers import Timer
 from felixresp.server.turn import Turn
-from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer
+from tests.support.memory_store import MemoryStore
 
 
 def test_each_callback_runs_once_at_the_end_in_order() -> None:

@@ -11,12 +11,12 @@ import pytest
 from conformance import servers, wire
 from felixresp.config import Settings
 from felixresp.server.config_files.acl_file import UsersFile, UsersFileError, open_users
-from tests.memory_store import MemoryStore
-from tests.needs import REFERENCE_REDIS, require
+from tests.server.net.test_connection import command
 from tests.server.running import Peer, RunningServer, read_to_end
-from tests.server.test_connection import command
-from tests.server_process import DidNotStart, ServerProcess
-from tests.wire import Lost, Refused
+from tests.support.memory_store import MemoryStore
+from tests.support.needs import REFERENCE_REDIS, require
+from tests.support.server_process import DidNotStart, ServerProcess
+from tests.support.wire import Lost, Refused
 
 UNLIMITED = "on", "nopass", "+@all", "~*"
 NO_AUTH = b"-NOAUTH Authentication required.\r\n"

@@ -10,7 +10,7 @@ import subprocess
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.needs import find
+from tests.support.needs import find
 
 SWITCH = 254  # A machine's number is the last byte of its address.
 SUBNET = "192.0.2.0/24"

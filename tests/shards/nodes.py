@@ -17,8 +17,8 @@ from pathlib import Path
 from felixresp.cli.shards import command
 from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import ShardMap, even_shards
-from tests.postgresql import store_flags
-from tests.server_process import HOST, ServerProcess, free_port
+from tests.support.postgresql import store_flags
+from tests.support.server_process import HOST, ServerProcess, free_port
 
 _READY = re.compile(r"\) ready on \S+?:(\d+)")
 _ROWS = range(9216, 11_000 - 32, 32)  # Below the ports of free_port().

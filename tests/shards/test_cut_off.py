@@ -5,13 +5,13 @@ from contextlib import ExitStack, suppress
 import pytest
 from redis.exceptions import TimeoutError as NoReply
 
-from tests.needs import needs
-from tests.postgresql import Postgres, query
-from tests.server_process import HOST
 from tests.shards.network import SUBNET, SWITCH, Network, address_of
 from tests.shards.nodes import Node, key_in
-from tests.waiting import until
-from tests.wire import Lost, Refused, Wire
+from tests.support.needs import needs
+from tests.support.postgresql import Postgres, query
+from tests.support.server_process import HOST
+from tests.support.waiting import until
+from tests.support.wire import Lost, Refused, Wire
 
 MACHINES = 1, 2, 3
 STREAMS = key_in(0, 2, "jobs"), key_in(1, 2, "jobs")
@@ -71,7 +71,9 @@ class Cluster:
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr("tests.waiting.WAIT_S", 120.0)  # Processes start meanwhile.
+    monkeypatch.setattr(
+        "tests.support.waiting.WAIT_S", 120.0
+    )  # Processes start meanwhile.
     with ExitStack() as stack:
         cluster = Cluster(stack, tmp_path)
         yield cluster

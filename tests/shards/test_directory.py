@@ -21,10 +21,10 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.local.shard_file import ShardFile, read_shards
 from felixresp.storage.stores import choose_store
 from tests.released.test_data import unpack
-from tests.server_process import HOST, DidNotStart
 from tests.shards.nodes import Node, is_open, shards_list
-from tests.waiting import until
-from tests.wire import Wire
+from tests.support.server_process import HOST, DidNotStart
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 KEYS = [f"key{number}" for number in range(20)]
 

@@ -8,14 +8,14 @@ import signal
 import pytest
 from redis.cluster import RedisCluster
 
-from tests.postgresql import new_database
-from tests.server_process import HOST
 from tests.shards.grow.test_split import grow
 from tests.shards.nodes import Node, key_in
 from tests.shards.test_nodes import create
 from tests.storage.postgresql.proxy import Proxy
-from tests.waiting import until
-from tests.wire import Wire
+from tests.support.postgresql import new_database
+from tests.support.server_process import HOST
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 
 def slots(wire):

@@ -14,11 +14,11 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.shard_map import even_shards
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import choose_store, open_map
-from tests.postgresql import ALONE, execute, query, store_flags
-from tests.server_process import HOST, ServerProcess
 from tests.shards.nodes import Node, key_in, owners, shards_list
-from tests.waiting import until
-from tests.wire import Wire
+from tests.support.postgresql import ALONE, execute, query, store_flags
+from tests.support.server_process import HOST, ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 
 def settings_for(url):

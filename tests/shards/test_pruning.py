@@ -18,13 +18,13 @@ from felixresp.storage.postgresql.link import Link
 from felixresp.storage.postgresql.store import PostgresStore
 from felixresp.system.time_zones import find_zone
 from tests.commands.driver import Driver
-from tests.postgresql import ALONE, query
 from tests.server.running import RunningServer
 from tests.shards.grow.test_split import ShardHouse, grow
 from tests.shards.test_nodes import create
 from tests.shards.test_slot_checks import shard_of
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.postgresql import ALONE, query
 
 KEYS = [b"key%d" % number for number in range(3000)]
 OWN = sorted(key for key in KEYS if hash_slot(key) < 8192)  # "b" too, but not "a".

@@ -10,12 +10,12 @@ from contextlib import suppress
 import pytest
 from redis import AuthenticationError, Redis
 
-from tests.certificates import Authority
-from tests.needs import needs
-from tests.server_process import HOST, free_port
 from tests.shards.nodes import Node
-from tests.waiting import WAIT_S, until
-from tests.wire import Wire
+from tests.support.certificates import Authority
+from tests.support.needs import needs
+from tests.support.server_process import HOST, free_port
+from tests.support.waiting import WAIT_S, until
+from tests.support.wire import Wire
 
 
 def restart_shards(node, count):

@@ -10,7 +10,7 @@ from felixresp.commands.ports import PortKind
 from felixresp.commands.table import COMMANDS
 from felixresp.shard_map import OwnShard, Process, ShardMap, even_shards
 from tests.commands.driver import Driver
-from tests.crash.writes import ALL
+from tests.crash.fsync.writes import ALL
 
 # Of two shards, 0 has the slots of "b" (3300) and "c" (7365) and the even databases,
 # and 1 has "a" (15495) and the odd ones.

@@ -8,10 +8,10 @@ from felixresp.engine.groups.admin import explain
 from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID, MIN_ID
-from tests.simulation import model as naive
-from tests.simulation.model_polls import idle_enough
+from tests.simulation.model import state as naive
+from tests.simulation.model.polls import idle_enough
+from tests.simulation.model.words import CLAIMED, DELAYED, OWED, Ask, Pending
 from tests.simulation.promises import Promise, require, same
-from tests.simulation.words import CLAIMED, DELAYED, OWED, Ask, Pending
 
 
 def check_group(group: Group, model: naive.Group) -> None:

@@ -27,11 +27,13 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, Slice
 from felixresp.engine.streams.stream import Stream
 from felixresp.storage.formats.codec import Decoder, encode_changes
-from tests.simulation import invariants, model_polls, model_settles
-from tests.simulation import model as naive
+from tests.simulation import invariants
+from tests.simulation.model import polls as model_polls
+from tests.simulation.model import settles as model_settles
+from tests.simulation.model import state as naive
+from tests.simulation.model.words import DEFAULT, GROUPS, OPS, OWED, Ask
 from tests.simulation.promises import Promise, require, same
-from tests.simulation.words import DEFAULT, GROUPS, OPS, OWED, Ask
-from tests.state import describe_group
+from tests.support.state import describe_group
 
 T = TypeVar("T")
 USERS = (DEFAULT, DEFAULT, OPS)  # of the connections that are open at a time

@@ -26,8 +26,8 @@ from hypothesis.stateful import (
 
 from tests.simulation.promises import Broken
 from tests.simulation.scheduling import run as scheduling
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).parents[2]
 MACHINES = {
     "group": "test_machine:GroupMachine",
     "memory": "test_memory:MemoryMachine",

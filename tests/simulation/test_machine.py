@@ -15,14 +15,14 @@ from hypothesis.stateful import initialize
 from felixresp.config import Settings
 from felixresp.engine.groups import idle as idle_module
 from felixresp.engine.groups.consumers import liveness as following_module
-from tests.simulation.admin_rules import OWN_SETTINGS, AdminRules
-from tests.simulation.deletion_rules import DeletionRules
-from tests.simulation.key_rules import KeyRules
-from tests.simulation.model_polls import BACK_MS
-from tests.simulation.poll_rules import RARELY, PollRules
-from tests.simulation.restart_rules import RestartRules
-from tests.simulation.stream_rules import StreamRules
-from tests.simulation.words import GROUPS, REDIS
+from tests.simulation.model.polls import BACK_MS
+from tests.simulation.model.words import GROUPS, REDIS
+from tests.simulation.rules.admin import OWN_SETTINGS, AdminRules
+from tests.simulation.rules.deletions import DeletionRules
+from tests.simulation.rules.keys import KeyRules
+from tests.simulation.rules.polls import RARELY, PollRules
+from tests.simulation.rules.restarts import RestartRules
+from tests.simulation.rules.streams import StreamRules
 
 RUNS = int(os.environ.get("FELIXRESP_SIMULATION_RUNS", "100"))
 SLACK = idle_module._SLACK

@@ -13,10 +13,10 @@ from hypothesis.stateful import rule
 from hypothesis.strategies import integers, sampled_from
 
 from felixresp.storage.base import Batch, Failure
-from tests.memory_store import Deferred, MemoryStore
-from tests.simulation.model import Model
+from tests.simulation.model.state import Model
 from tests.simulation.test_machine import RUNS as ALL_RUNS
 from tests.simulation.test_machine import GroupMachine, run_settings
+from tests.support.memory_store import Deferred, MemoryStore
 
 RUNS = ALL_RUNS // 4
 ALL = 1_000_000  # batches: every one that waits

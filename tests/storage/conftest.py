@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from .house import JournalHouse, small
+from tests.storage.harness import JournalHouse, small
 
 
 @pytest.fixture

@@ -23,8 +23,8 @@ from felixresp.engine.streams.trimming import Trim
 from felixresp.storage.base import Corrupt, StoreError, Unreadable
 from felixresp.storage.formats.records import RECORD_VERSION
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
-from tests.storage.house import JournalHouse, small
-from tests.waiting import Deadline, until
+from tests.storage.harness import JournalHouse, small
+from tests.support.waiting import Deadline, until
 
 LATER_MS = 40_000  # more than checkpoint-seconds
 

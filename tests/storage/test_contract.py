@@ -9,10 +9,10 @@ import pytest
 
 from felixresp.engine.groups import settle
 from felixresp.storage.base import Batch
-from tests.memory_store import Deferred
-from tests.storage.house import House, JournalHouse, MemoryHouse, small
-from tests.storage.postgresql.house import PostgresHouse
-from tests.waiting import Deadline
+from tests.storage.harness import House, JournalHouse, MemoryHouse, small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.memory_store import Deferred
+from tests.support.waiting import Deadline
 
 STORES = "journal", "memory", "memory deferred", "memory late", "postgresql"
 

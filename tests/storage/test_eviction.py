@@ -8,8 +8,8 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups import recovery
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.poll import has_nothing
-from tests.state import describe_group, without_numbers
-from tests.storage.house import JournalHouse
+from tests.storage.harness import JournalHouse
+from tests.support.state import describe_group, without_numbers
 
 MINUTE_MS = 60_000
 IDLE_MS = 10 * MINUTE_MS

@@ -15,8 +15,8 @@ from felixresp.storage.base import Batch
 from felixresp.storage.formats import pieces
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.postgresql import commits, large_frames
-from tests.storage.house import House, JournalHouse, small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import House, JournalHouse, small
+from tests.storage.postgresql.harness import PostgresHouse
 
 SETTINGS = {"checkpoint_bytes": 2**30}
 MEMBERS = [b"%099d" % number for number in range(300)]

@@ -16,8 +16,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 from felixresp.engine.keys.databases import swap
 from felixresp.engine.streams.nodes import Slice
 from felixresp.engine.streams.producers import configure
-from tests.state import as_copied, describe_stream, without_numbers
-from tests.storage.house import JournalHouse, small
+from tests.storage.harness import JournalHouse, small
+from tests.support.state import as_copied, describe_stream, without_numbers
 
 consumers = st.sampled_from([b"alice", b"bob"])
 keys = st.sampled_from([b"jobs", b"jobs", b"mails"])

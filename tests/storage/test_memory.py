@@ -6,8 +6,8 @@ import pytest
 
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import Batch, Failure
-from tests.memory_store import Deferred, MemoryStore
-from tests.storage.house import MemoryHouse, small
+from tests.storage.harness import MemoryHouse, small
+from tests.support.memory_store import Deferred, MemoryStore
 
 
 @pytest.fixture

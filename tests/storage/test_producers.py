@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from felixresp.engine.streams.producers import configure
-from tests.storage.house import JournalHouse, small
+from tests.storage.harness import JournalHouse, small
 
 DURATION_MS = 100_000
 

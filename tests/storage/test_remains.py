@@ -11,7 +11,7 @@ import pytest
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.overview import GroupStatus
 from felixresp.storage.formats.records import decode_group, encode_group
-from tests.storage.house import JournalHouse
+from tests.storage.harness import JournalHouse
 from tests.storage.test_eviction import busy_past, look_twice
 
 START_MS = 1_700_000_000_000

@@ -13,7 +13,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import StoreError
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.stores import choose_store
-from tests.server_process import DidNotStart, ServerProcess
+from tests.support.server_process import DidNotStart, ServerProcess
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import urlopen
 
-ROOT = Path(__file__).parents[2]
+from tests.support.repository import ROOT
+
 DEADLINE_S = 120
 
 

@@ -12,8 +12,9 @@ import pytest
 import redis
 
 from tests.docs.sessions import Stage, sessions
-from tests.server_process import HOST, ServerProcess
-from tests.system.simulated import DEADLINE_S, ROOT, Simulated, fetch
+from tests.support.repository import DOCS
+from tests.support.server_process import HOST, ServerProcess
+from tests.system.simulated import DEADLINE_S, Simulated, fetch
 from tests.tasks.worker.conftest import Command
 
 TASKS = """
@@ -56,7 +57,7 @@ def mac(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Simulated]:
 
 
 def test_the_tutorial_prints_what_it_says(mac: Simulated) -> None:
-    (session,) = sessions((ROOT / "docs/tutorial.md").read_text())
+    (session,) = sessions((DOCS / "tutorial.md").read_text())
 
     with Stage(mac.directory, session.files) as stage:
         for step in session.steps:

@@ -9,9 +9,9 @@ from uuid import uuid4
 
 import pytest
 
-from tests.server_process import ServerProcess
-from tests.waiting import Deadline
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import Deadline
+from tests.support.wire import Wire
 
 
 @pytest.fixture(params=["a file", "a name"])

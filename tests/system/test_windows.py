@@ -10,7 +10,7 @@ import redis
 
 from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.storage.checkpoint.backup_file import BackupFile
-from tests.server_process import HOST, ServerProcess
+from tests.support.server_process import HOST, ServerProcess
 from tests.system.simulated import Simulated
 
 TASKS = """

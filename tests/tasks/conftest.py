@@ -5,7 +5,7 @@ import redis
 
 from felixresp.tasks import App
 from felixresp.tasks.testing import InlineWorker
-from tests.server_process import ServerProcess
+from tests.support.server_process import ServerProcess
 
 
 @pytest.fixture(scope="package")

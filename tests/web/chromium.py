@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 
-from tests.needs import find, require
+from tests.support.needs import find, require
 
 _FLAGS = (
     "--headless",

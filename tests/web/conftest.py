@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from redis import Redis
 
-from tests.server_process import HOST, ServerProcess
+from tests.support.server_process import HOST, ServerProcess
 from tests.web.reader import Reader
 
 

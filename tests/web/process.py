@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tests.server_process import HOST, ServerProcess
+from tests.support.server_process import HOST, ServerProcess
 
 _READY = re.compile(rf"http://{re.escape(HOST)}:(\d+)")
 

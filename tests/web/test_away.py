@@ -8,7 +8,7 @@ from pathlib import Path
 from redis import Redis
 
 from felixresp.web.backend import Backend
-from tests.server_process import HOST, ServerProcess
+from tests.support.server_process import HOST, ServerProcess
 from tests.web.reader import Reader
 
 

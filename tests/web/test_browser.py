@@ -10,7 +10,7 @@ from selenium.webdriver import Chrome, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.wait import WebDriverWait
 
-from tests.server_process import ServerProcess
+from tests.support.server_process import ServerProcess
 from tests.web.chromium import DESK, PHONE, chromium, complaints, hosts, show_as
 from tests.web.jobs import bury
 from tests.web.process import pages

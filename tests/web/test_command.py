@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.server_process import HOST, ServerProcess
+from tests.support.server_process import HOST, ServerProcess
 from tests.web.process import pages
 
 

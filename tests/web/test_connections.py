@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.certificates import Authority
-from tests.server_process import HOST, ServerProcess, free_port
+from tests.support.certificates import Authority
+from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.web.reader import Reader
 
 

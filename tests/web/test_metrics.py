@@ -10,7 +10,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from felixresp.web import metrics
-from tests.needs import require
+from tests.support.needs import require
 
 INFO = b"""# Server\r
 felixresp_version:1.2\r

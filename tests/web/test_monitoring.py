@@ -17,11 +17,12 @@ from urllib.request import urlopen
 import pytest
 import redis
 
-from tests.needs import require
-from tests.server_process import HOST, ServerProcess, free_port
+from tests.support.needs import require
+from tests.support.repository import ROOT
+from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.web.process import pages
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
+EXAMPLES = ROOT / "examples"
 LIMIT_S = 60.0
 VARIABLES = {"$instance": ".*", "$__rate_interval": "5s"}
 CONFIGURATION = """\

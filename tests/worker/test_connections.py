@@ -15,8 +15,8 @@ import redis
 from felixresp import worker as module
 from felixresp.worker import Worker
 from felixresp.worker import client as connections
-from tests.server_process import HOST, ServerProcess, free_port
 from tests.storage.postgresql.proxy import Proxy
+from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.worker.running import LIMIT_S, left, running, wait_until
 
 

@@ -1,4 +1,4 @@
-"""felixresp.worker keeps what docs/python.md promises of it."""
+"""felixresp.worker keeps what docs/guides/streams-in-python.md promises of it."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ import subprocess
 import sys
 import threading
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
 from felixresp.worker import Job, Worker
-from tests.server_process import ServerProcess
-from tests.waiting import Deadline, until
+from tests.support.repository import DOCS
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import Deadline, until
 from tests.worker.running import LIMIT_S, dead_letters, fields, left, program
 
-PAGE = (Path(__file__).parents[2] / "docs" / "python.md").read_text()
+PAGE = (DOCS / "guides/streams-in-python.md").read_text()
 BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```", PAGE)
 PROGRAM = next(block for block in BLOCKS if "worker.run()" in block)
 # It says when it began, and goes on when it is told.

@@ -36,7 +36,7 @@ from felixresp.commands.glob import matches
 
 _DESCRIPTION = (
     "Copy keys from one running server to another; each can be felixresp, Redis or"
-    " Valkey. Running it again copies only the changes. See docs/from-redis.md."
+    " Valkey. Running it again copies only the changes. See docs/guides/from-redis.md."
 )
 _PASSWORDS = "FELIXRESP_SOURCE_PASSWORD", "FELIXRESP_TARGET_PASSWORD"
 _EPILOG = (

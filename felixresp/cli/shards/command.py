@@ -14,7 +14,8 @@ from felixresp.system.support import require_posix
 def parser() -> ArgumentParser:
     command = Parser(
         prog="felixresp shards",
-        description="Inspect or split the shards of a store; see docs/scaling-out.md.",
+        description="Inspect or split the shards of a store;"
+        " see docs/operate/scaling-out.md.",
     )
     commands = command.add_subparsers(required=True, metavar="COMMAND")
     listing.add_parser(commands)

@@ -2,7 +2,7 @@
 
 Each cell is a transition or a refusal. A refused command returns 0 or nothing, and
 leaves the entry unchanged. The table is the specification: a test drives a group
-through every cell, and docs/states.md is generated from it.
+through every cell, and docs/internals/states.md is generated from it.
 """
 
 from __future__ import annotations

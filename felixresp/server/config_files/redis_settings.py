@@ -48,7 +48,8 @@ _TRANSLATED = {
 }
 _NO_REPLICAS = (
     "felixresp copies nothing to or from other servers in Redis's way; delete the"
-    " {source}, and see docs/servers.md for several servers with the same data"
+    " {source}, and see docs/operate/high-availability.md for several servers"
+    " with the same data"
 )
 _EVICTION_POLICIES = (
     "allkeys-lfu", "allkeys-lrm", "allkeys-lru", "allkeys-random", "volatile-lfu",

@@ -1,4 +1,4 @@
 """Keep a queue on the server as the running code declares it.
 
-docs/tasks-deploys.md has the rules, and docs/tasks-protocol.md the keys.
+docs/guides/deploys.md has the rules, and docs/reference/job-format.md the keys.
 """

@@ -2,7 +2,7 @@
 
 The supervisor runs no code of the application, so no task can stall its heartbeats, and
 it can settle the jobs of a process that it had to kill.
-docs/tasks-worker.md is the guide.
+docs/guides/running-workers.md is the guide.
 """
 
 from __future__ import annotations

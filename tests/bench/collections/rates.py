@@ -14,8 +14,8 @@ from tests.bench.harness.rounds import (
     peer_sides,
     running,
 )
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 CLIENTS = 50
 # In this order: BRPOP takes what LPUSH has left. load.c explains # and ?.

@@ -16,8 +16,8 @@ from tests.bench.harness.process import info_number, memory_mb, wait_until_quiet
 from tests.bench.harness.requests import JOB, VALUE, Command
 from tests.bench.harness.rounds import FELIXRESP, Side, best_peer, peer_sides, running
 from tests.bench.harness.waits import longest_wait_ms
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 _CHANGES = 100
 _LOOK_EVERY_S = 0.05

@@ -14,7 +14,7 @@ from platform import python_version
 
 from conformance import servers
 from felixresp import build_info
-from tests.server_process import ServerProcess
+from tests.support.server_process import ServerProcess
 
 VALKEY_MISSING = (
     "needs valkey-server 9: micromamba create -p /tmp/valkey -c conda-forge"

@@ -6,8 +6,8 @@ import re
 import time
 from pathlib import Path
 
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 LOOK_EVERY_S = 1.0
 _QUIET_MAX_S = 90.0

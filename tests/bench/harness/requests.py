@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from hashlib import sha1
 from itertools import islice
 
-from tests.wire import Wire
+from tests.support.wire import Wire
 
 Command = Sequence[str | int | bytes]
 

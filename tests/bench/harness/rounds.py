@@ -24,8 +24,8 @@ from tests.bench.harness.load import (
     run,
 )
 from tests.bench.harness.peers import Peer, peers
-from tests.server_process import ADDRESS, ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ADDRESS, ServerProcess
+from tests.support.wire import Wire
 
 T = TypeVar("T")
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.bench.harness.load import Shape, build, run
-from tests.needs import needs
-from tests.server_process import ServerProcess
-from tests.wire import Wire, named
+from tests.support.needs import needs
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire, named
 
 pytestmark = needs("gcc")
 

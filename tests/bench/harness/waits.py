@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 
-from tests.wire import Wire
+from tests.support.wire import Wire
 
 BETWEEN_PINGS_S = 0.001
 

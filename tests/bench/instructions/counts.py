@@ -21,8 +21,8 @@ from statistics import median_low
 
 from tests.bench.harness.peers import Peer, peers
 from tests.bench.instructions.steps import Steps
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 BASELINE = Path(__file__).with_name("recorded.toml")
 MORE_MAX = 1.1  # times the recorded count

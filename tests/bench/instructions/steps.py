@@ -13,8 +13,8 @@ from hiredis import Reader, ReplyError
 
 from felixresp.config import MiB
 from tests.bench.harness.requests import JOB, LOAD_SCRIPT, RUN_SCRIPT, VALUE, packed
-from tests.server_process import HOST
-from tests.wire import REPLY_TIMEOUT_S
+from tests.support.server_process import HOST
+from tests.support.wire import REPLY_TIMEOUT_S
 
 CLIENTS = 40
 COUNT = 10

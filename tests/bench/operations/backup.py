@@ -17,8 +17,8 @@ from threading import Event
 
 from tests.bench.harness.load import Shape, build, run
 from tests.bench.harness.waits import longest_wait_ms
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 _LOAD = Shape(producers=4, consumers=2, messages=10_000)
 _ASK_AGAIN_S = 0.02

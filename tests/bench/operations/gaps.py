@@ -18,8 +18,8 @@ from tests.bench.harness.process import wait_until_quiet
 from tests.bench.harness.requests import Command, call_all
 from tests.bench.harness.rounds import Side, best_peer, peer_sides, running
 from tests.bench.harness.waits import BETWEEN_PINGS_S, longest_wait_ms
-from tests.server_process import HOST, ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import HOST, ServerProcess
+from tests.support.wire import Wire
 
 _TIMEOUT_MS = 10_000  # of the claims that lapse
 _LISTENED_S = 5.0  # while clients ask for what they never read

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from felixresp.config import MiB
 from tests.bench.harness.load import Shape, build, run
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 KEY = "recovery"
 _ENTRY_BYTES = 250  # of journal: added, handed out, acked

@@ -24,12 +24,12 @@ from typing import NamedTuple
 from tests.bench.harness.load import Shape, generator, run
 from tests.bench.harness.peers import circumstances
 from tests.bench.harness.rounds import ratio
-from tests.postgresql import Postgres, new_database
-from tests.server_process import HOST, ServerProcess, free_port
 from tests.shards.nodes import Node, key_in
 from tests.storage.postgresql.proxy import Proxy
-from tests.waiting import until
-from tests.wire import Wire
+from tests.support.postgresql import Postgres, new_database
+from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 DELAY_S = 0.01
 _HAPROXY = """\

@@ -13,7 +13,7 @@ from tests.bench.harness.load import Shape
 from tests.bench.harness.peers import circumstances
 from tests.bench.harness.rounds import FELIXRESP, Side, in_turns
 from tests.bench.streams.goals import ratios
-from tests.postgresql import Postgres, new_database
+from tests.support.postgresql import Postgres, new_database
 
 
 def measure(rounds: int, messages: int = 50_000) -> Iterator[str]:

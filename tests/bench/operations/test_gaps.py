@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.bench.operations import gaps
-from tests.needs import REFERENCE_REDIS, needs
+from tests.support.needs import REFERENCE_REDIS, needs
 
 pytestmark = needs(REFERENCE_REDIS)
 

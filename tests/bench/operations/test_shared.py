@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.bench.operations import shared
-from tests.needs import REFERENCE_REDIS, needs
+from tests.support.needs import REFERENCE_REDIS, needs
 
 pytestmark = needs("gcc", REFERENCE_REDIS, "initdb")
 

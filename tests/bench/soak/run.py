@@ -16,8 +16,8 @@ from statistics import mean
 
 from felixresp.config import MiB
 from tests.bench.soak.churn import Churn
-from tests.postgresql import Postgres, query, store_flags
-from tests.server_process import ServerProcess
+from tests.support.postgresql import Postgres, query, store_flags
+from tests.support.server_process import ServerProcess
 
 _PERIODS, _SAMPLES = 6, 30  # Samples in each period.
 _ROUND_S = 0.25

@@ -19,9 +19,9 @@ from redis import Redis
 
 from tests.bench.harness.load import Shape, build, command
 from tests.bench.harness.peers import peers
-from tests.server_process import ServerProcess
-from tests.waiting import until
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 _KEY = "bench"
 _WARMING_S = 0.02

@@ -16,8 +16,8 @@ from tests.bench.harness.load import Shape, build, run
 from tests.bench.harness.peers import peers
 from tests.bench.harness.process import wait_until_quiet
 from tests.bench.harness.rounds import best_peer, ratio
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 KEY = "backlog"
 

@@ -13,8 +13,8 @@ from pathlib import Path
 from felixresp.storage.local.lmdb_file import database_path
 from tests.bench.harness.process import memory_mb, wait_until_quiet
 from tests.bench.harness.requests import call_all
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 _KEY = "jobs"
 SIZES = (500, 700, 1000, 1400, 2000, 2100, 2700, 3000, 4000)

@@ -1,6 +1,6 @@
 """How fast felixresp is beside the faster peer: a row for each goal, as Markdown.
 
-docs/benchmarks.md says what the columns mean.
+docs/internals/benchmarks.md says what the columns mean.
 """
 
 from __future__ import annotations

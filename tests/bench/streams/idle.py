@@ -11,8 +11,8 @@ from pathlib import Path
 from tests.bench.harness.process import wait_until_quiet
 from tests.bench.harness.requests import call_all
 from tests.bench.streams.scaling import block
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 _HOUR_MS = 3_600_000
 _CHECKPOINT_S = 35.0  # checkpoint-seconds, and what it takes

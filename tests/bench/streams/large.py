@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from felixresp.config import MiB
 from tests.bench.harness.process import memory_mb, wait_until_quiet
 from tests.bench.harness.rounds import FELIXRESP, best_peer, peer_sides, running
-from tests.server_process import HOST, ServerProcess
+from tests.support.server_process import HOST, ServerProcess
 
 _DONE = b"+PONG\r\n"  # to a PING behind the commands
 _VERBS = (

@@ -15,8 +15,8 @@ from tests.bench.harness.load import Shape, build, run
 from tests.bench.harness.peers import peers
 from tests.bench.harness.process import info_number, memory_mb, wait_until_quiet
 from tests.bench.harness.rounds import peer_sides, running
-from tests.server_process import ServerProcess
-from tests.wire import Wire, named
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire, named
 
 KEY = "memory"
 FLAGS = ("--durability=always",)

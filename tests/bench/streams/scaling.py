@@ -17,8 +17,8 @@ from pathlib import Path
 from tests.bench.harness.load import Measured, Shape, build, run
 from tests.bench.harness.process import wait_until_quiet
 from tests.bench.harness.requests import call_all
-from tests.server_process import HOST, ServerProcess
-from tests.wire import Wire
+from tests.support.server_process import HOST, ServerProcess
+from tests.support.wire import Wire
 
 KEY = "bench"
 _LOOP = Shape(messages=40_000)

@@ -15,8 +15,8 @@ from tests.bench.harness.process import memory_mb, wait_until_quiet
 from tests.bench.harness.requests import call_all
 from tests.bench.harness.rounds import FELIXRESP, Side, in_turns, rates, ratio, running
 from tests.bench.harness.waits import BETWEEN_PINGS_S
-from tests.server_process import ServerProcess
-from tests.wire import Wire, entry_ids, named
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire, entry_ids, named
 
 KEYS = 1000
 PRIORITIES = 3

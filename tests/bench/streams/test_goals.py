@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.bench.streams import goals
-from tests.needs import REFERENCE_REDIS, needs
+from tests.support.needs import REFERENCE_REDIS, needs
 
 pytestmark = needs("gcc", REFERENCE_REDIS)
 

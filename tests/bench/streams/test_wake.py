@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.bench.streams import wake
-from tests.needs import REFERENCE_REDIS, needs
+from tests.support.needs import REFERENCE_REDIS, needs
 
 pytestmark = needs(REFERENCE_REDIS)
 

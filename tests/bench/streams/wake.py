@@ -20,8 +20,8 @@ from hiredis import pack_command
 from tests.bench.harness.peers import circumstances
 from tests.bench.harness.process import wait_until_quiet
 from tests.bench.harness.rounds import FELIXRESP, best_peer, peer_sides, running
-from tests.server_process import HOST
-from tests.wire import REPLY_TIMEOUT_S
+from tests.support.server_process import HOST
+from tests.support.wire import REPLY_TIMEOUT_S
 
 REST_S = 0.002  # the reader is parked, and the server has nothing left to do
 TURN = 100  # entries

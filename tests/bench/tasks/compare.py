@@ -24,7 +24,7 @@ from tests.bench.frameworks.jobs import FRAMEWORKS, python_with
 from tests.bench.harness.peers import circumstances
 from tests.bench.harness.rounds import FELIXRESP, peer_sides, ratio, running
 from tests.bench.tasks import coroutines
-from tests.server_process import environment
+from tests.support.server_process import environment
 
 OURS = "felixresp"
 PACKAGES = {

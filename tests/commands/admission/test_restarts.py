@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.commands.driver import Driver
-from tests.storage.house import JournalHouse, small
+from tests.storage.harness import JournalHouse, small
 
 
 class StoredDriver(Driver):

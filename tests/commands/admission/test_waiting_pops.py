@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from felixresp.config import Settings
-from tests.memory_store import MemoryStore
 from tests.router.running import Cluster, Plain
 from tests.server.running import RunningServer
+from tests.support.memory_store import MemoryStore
 
 
 @pytest.mark.parametrize(

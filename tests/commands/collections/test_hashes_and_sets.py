@@ -12,7 +12,7 @@ from felixresp.engine.collections.words import pack_words, unpack_words
 from felixresp.engine.errors import BadPayload
 from felixresp.engine.value_set import ValueSet
 from felixresp.protocol.reply import OK, Error
-from tests.state import describe
+from tests.support.state import describe
 
 
 def names(count, start=0):

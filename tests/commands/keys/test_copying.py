@@ -7,7 +7,7 @@ import pytest
 from felixresp.engine.keys.events import events
 from felixresp.engine.streams.stream import Stream
 from tests.commands.driver import Driver
-from tests.state import as_copied, describe_stream, without_numbers
+from tests.support.state import as_copied, describe_stream, without_numbers
 
 JOBS = """
     XADD jobs 1-1 f v

@@ -15,7 +15,7 @@ from felixresp.protocol.encoder import encode
 from felixresp.storage.formats.codec import encode_changes
 from tests.commands.driver import Driver
 from tests.commands.real_servers import authority, real_servers  # noqa: F401
-from tests.seeds import SEED
+from tests.support.seeds import SEED
 
 KEYS = (b"hll:a", b"hll:b", b"hll:c")
 STALE = bytes(10) + b"\x80"

@@ -12,7 +12,7 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.group import Group
 from tests.commands.decode import NIL
 from tests.commands.driver import Driver, FakeServer
-from tests.storage.house import House
+from tests.storage.harness import House
 
 POLL = "XREADGROUP GROUP g w COUNT {} {} STREAMS s >"
 

@@ -7,9 +7,9 @@ import time
 import pytest
 
 from felixresp.config import Settings
-from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer
-from tests.wire import entry_ids, named
+from tests.support.memory_store import MemoryStore
+from tests.support.wire import entry_ids, named
 
 POLL = "XREADGROUP", "GROUP", "g", "w", "BLOCK", 0, "STREAMS", "s", ">"
 

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from tests.storage.house import MemoryHouse, small
+from tests.storage.harness import MemoryHouse, small
 
 from .jobs import POLL, Jobs
 

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from felixresp.engine.groups.lanes.sorted_ids import SortedIDs
-from tests.storage.house import MemoryHouse, small
+from tests.storage.harness import MemoryHouse, small
 
 from .jobs import POLL, Jobs
 

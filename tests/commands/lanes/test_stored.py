@@ -7,8 +7,8 @@ from zlib import crc32
 import pytest
 
 from felixresp.engine.groups.recovery import evict_idle_groups
-from tests.storage.house import JournalHouse, small
-from tests.waiting import Deadline
+from tests.storage.harness import JournalHouse, small
+from tests.support.waiting import Deadline
 
 from .jobs import Jobs, numbers, pairs
 

@@ -1,6 +1,6 @@
 """The port for clients of Redis Cluster, held against a real node that has all slots.
 
-What other servers add to it is tried in tests/server/test_redirect.py.
+What other servers add to it is tried in tests/server/failover/test_redirect.py.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from felixresp.commands.table import COMMANDS
 from felixresp.engine.slots import hash_slot
 from felixresp.protocol.reply import Error
 from tests.commands.driver import Driver
-from tests.server_process import HOST, ServerProcess, free_port
-from tests.waiting import until
+from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import until
 
 ID = re.compile(rb"\b[0-9a-f]{40}\b")
 ALIKE = """

@@ -9,12 +9,12 @@ from redis.exceptions import ResponseError
 
 from felixresp.commands.ports import PortKind
 from felixresp.server.failover.relayed_connection import make_preamble
-from tests.postgresql import store_flags
 from tests.server.running import STORES, Peer, RunningServer
-from tests.server_process import ServerProcess
-from tests.storage.house import copy_directory
-from tests.waiting import until
-from tests.wire import Wire
+from tests.storage.harness import copy_directory
+from tests.support.postgresql import store_flags
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 LIBRARY = "#!lua name=l\nredis.register_function('f', function() return 'f' end)"
 WRITE_AND_SPIN = """

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
 from felixresp.cli.flags import read
 from tests.commands.driver import Driver
+from tests.support.repository import DOCS
 
-MANUAL = Path(__file__).parents[3] / "docs" / "from-redis.md"
+MANUAL = DOCS / "guides/from-redis.md"
 CONTAINER = b"172.18.0.5:40000"
 
 

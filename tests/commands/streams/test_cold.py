@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.commands.driver import Driver
-from tests.state import describe
+from tests.support.state import describe
 
 COMMANDS = """
 XADD s <new> f v

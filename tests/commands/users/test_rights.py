@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,8 +15,9 @@ from felixresp.commands.command import Command
 from felixresp.commands.table import COMMANDS
 from felixresp.protocol.reply import OK, Error
 from tests.commands.driver import Driver
+from tests.support.repository import DOCS
 
-DOCS = Path(__file__).parents[3] / "docs" / "acl.md"
+PAGE = DOCS / "operate/acl.md"
 GROUP_COMMANDS = (
     "XREADGROUP GROUP {g} c STREAMS {k} >",
     "XREADGROUP COUNT 1 BLOCK 0 NOACK GROUP {g} c STREAMS {k} 0",
@@ -336,7 +336,7 @@ def test_a_command_in_the_short_way_is_refused_too(driver: Driver) -> None:
 
 
 def test_the_docs_put_each_command_into_its_category(driver: Driver) -> None:
-    lines = DOCS.read_text().splitlines()
+    lines = PAGE.read_text().splitlines()
     for category in ("consume", "manage"):
         [row] = [line for line in lines if line.startswith(f"| `@{category}` |")]
         named = re.findall(r"X[A-Z]+(?: [A-Z]+(?: and [A-Z]+|, [A-Z]+(?= and))*)?", row)

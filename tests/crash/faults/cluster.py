@@ -16,10 +16,10 @@ from urllib.parse import urlsplit
 from redis.exceptions import RedisError
 
 from tests.crash.faults.process import Process
-from tests.postgresql import ALONE
 from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Proxy, Verdict
-from tests.wire import Wire
+from tests.support.postgresql import ALONE
+from tests.support.wire import Wire
 
 CPUS = os.cpu_count() or 1
 DEADLINE_S = 25.0  # A generous reading of "within seconds".

@@ -11,7 +11,7 @@ from signal import SIGKILL, SIGTERM
 from tests.crash.faults.cluster import Cluster
 from tests.crash.faults.points import IDLE
 from tests.crash.faults.workload import Workload
-from tests.wire import Wire
+from tests.support.wire import Wire
 
 Phase = Callable[[Cluster, Workload], Iterator[None]]
 

@@ -17,7 +17,7 @@ from tests.crash.faults.cluster import CPUS, NO_REPLY, Violation
 from tests.crash.faults.phases import PHASES
 from tests.crash.faults.points import IDLE, Point, without_repeats
 from tests.crash.faults.trial import Trial
-from tests.postgresql import Postgres, new_database
+from tests.support.postgresql import Postgres, new_database
 
 JOBS = min(8 * CPUS, 64)  # A case mostly waits.
 _CONNECTIONS_PER_JOB = 30

@@ -15,9 +15,9 @@ from tests.crash.faults.cluster import CPUS, Cluster, Server, Violation
 from tests.crash.faults.phases import PHASES
 from tests.crash.faults.points import Namer, Point
 from tests.crash.faults.workload import Workload
-from tests.server_process import HOST
 from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Verdict
+from tests.support.server_process import HOST
 
 # Preparing is CPU-bound. With few at a time, a slow machine starts cases more slowly.
 _PREPARING = threading.Semaphore(2 * CPUS)

@@ -6,7 +6,7 @@ import random
 from collections import defaultdict
 
 from tests.crash.faults.cluster import Violation
-from tests.wire import Refused, Wire, entry_ids
+from tests.support.wire import Refused, Wire, entry_ids
 
 SETTING = "slowlog-max-len"
 _ENTRIES = 3

@@ -31,7 +31,7 @@ import redis
 from conformance import servers
 from tests.crash.frameworks.installing import PACKAGES, install
 from tests.crash.frameworks.run import kill_group
-from tests.server_process import ServerProcess
+from tests.support.server_process import ServerProcess
 
 KINDS = "plain", "chain", "progress", "retry", "later"
 JOBS = [f"{kind}-{number}" for number in range(3) for kind in KINDS]

@@ -22,11 +22,11 @@ from itertools import cycle
 from pathlib import Path
 from typing import Self
 
+from tests.crash.failover.owners import Servers
 from tests.crash.frameworks.installing import PACKAGES, install
-from tests.crash.owners import Servers
 from tests.crash.shards.cluster import Cluster
-from tests.postgresql import Pair
-from tests.server_process import HOST
+from tests.support.postgresql import Pair
+from tests.support.server_process import HOST
 
 WORKERS = 2
 BACKLOG = 10  # The producer waits for the workers beyond this.

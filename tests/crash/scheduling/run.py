@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import Any
 
 from tests.crash import kill
-from tests.crash.owners import Servers
+from tests.crash.failover.owners import Servers
 from tests.crash.scheduling.pipeline import Pipeline
-from tests.server_process import START_TIMEOUT_S, ServerProcess
-from tests.waiting import until
-from tests.wire import Lost, Wire
+from tests.support.server_process import START_TIMEOUT_S, ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Lost, Wire
 
 _DELAY_MS_MAX = 1500
 

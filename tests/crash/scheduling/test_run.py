@@ -6,7 +6,7 @@ import pytest
 
 from tests.crash.scheduling import run
 from tests.crash.scheduling.pipeline import Pipeline
-from tests.postgresql import Pair
+from tests.support.postgresql import Pair
 
 
 def test_each_entry_comes_once_and_none_early_when_the_server_is_killed() -> None:

@@ -13,8 +13,8 @@ from redis.exceptions import ClusterError, RedisClusterException
 from redis.retry import Retry
 
 from tests.crash.load import PROGRESS_TIMEOUT_S, Client
-from tests.server_process import HOST
-from tests.wire import REPLY_TIMEOUT_S
+from tests.support.server_process import HOST
+from tests.support.wire import REPLY_TIMEOUT_S
 
 _PACE_S = 0.02
 _RETRY_S = 0.05

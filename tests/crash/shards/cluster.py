@@ -7,10 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from tests.crash.failover.owners import FLAGS
 from tests.crash.load import Broken
-from tests.crash.owners import FLAGS
-from tests.server_process import HOST
 from tests.shards.nodes import Node, shards_list
+from tests.support.server_process import HOST
 
 NODES, SHARDS = 3, 4
 _SETTLE_S = 180.0

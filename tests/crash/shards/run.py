@@ -21,17 +21,17 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
+from tests.crash.failover.owners import VISIBILITY_MS
 from tests.crash.frameworks.installing import PACKAGES, PROGRAMS
 from tests.crash.frameworks.run import Framework, drain, let_flow
 from tests.crash.history import Event
 from tests.crash.load import Broken, Client, Load, read_final
-from tests.crash.owners import VISIBILITY_MS
 from tests.crash.report import Report
 from tests.crash.shards.clients import ClusterClient, PlainClient
 from tests.crash.shards.cluster import SHARDS, Cluster
-from tests.postgresql import Pair
-from tests.server_process import HOST
 from tests.shards.nodes import key_in
+from tests.support.postgresql import Pair
+from tests.support.server_process import HOST
 
 _JOBS = "plain clients in database 1"
 

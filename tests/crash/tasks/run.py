@@ -29,12 +29,12 @@ import redis
 
 from felixresp.tasks import Job, JobStatus, Task
 from felixresp.tasks.producer import fields_of
-from tests.crash.owners import Servers
+from tests.crash.failover.owners import Servers
 from tests.crash.tasks import sample
-from tests.postgresql import Pair
-from tests.server_process import ServerProcess, environment, free_port
+from tests.support.postgresql import Pair
+from tests.support.repository import ROOT
+from tests.support.server_process import ServerProcess, environment, free_port
 
-_ROOT = Path(__file__).parents[3]
 _SUCCEEDING = sample.plain, sample.lasting, sample.flaky
 _WEIGHTS = {
     sample.plain: 200,
@@ -203,7 +203,7 @@ class _Run:
         self._workers[number] = subprocess.Popen(
             [*command, "--url", self._urls[number]],
             cwd=self._directory,
-            env=environment() | {"PYTHONPATH": str(_ROOT)},
+            env=environment() | {"PYTHONPATH": str(ROOT)},
             stderr=subprocess.DEVNULL,
         )
 

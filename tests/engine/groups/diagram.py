@@ -1,4 +1,4 @@
-"""The table of felixresp/engine/groups/transitions.py as docs/states.md shows it.
+"""The table of felixresp/engine/groups/transitions.py as states.md shows it.
 
     python -m tests.engine.groups.diagram
 
@@ -8,12 +8,12 @@ writes it anew there, between the marks.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
 from textwrap import fill
 
 from felixresp.engine.groups.transitions import STATES, TABLE, Step
+from tests.support.repository import DOCS
 
-PAGE = Path(__file__).parents[3] / "docs" / "states.md"
+PAGE = DOCS / "internals/states.md"
 _BEGIN, _END = "<!-- steps -->\n", "<!-- -->\n"
 _WIDTH = 100
 _HEAD = (

@@ -16,7 +16,7 @@ from felixresp.engine.groups.settle import FATAL
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.snapshots import GroupSnapshot, PendingRecord
 from tests.scenarios.world import World
-from tests.state import describe_group
+from tests.support.state import describe_group
 
 
 class Stored:

@@ -12,9 +12,9 @@ from felixresp.config import Settings
 from felixresp.engine.ids import format_id
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.trimming import Trim, trim
-from tests.needs import needs
-from tests.server_process import ServerProcess
-from tests.wire import Wire, named
+from tests.support.needs import needs
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire, named
 
 pytestmark = needs("redis-server")
 

@@ -9,7 +9,7 @@ import pytest
 from redis.exceptions import ResponseError
 
 from tests.server.running import RunningServer
-from tests.waiting import until
+from tests.support.waiting import until
 
 SPIN = "while true do end"
 

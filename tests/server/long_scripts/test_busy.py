@@ -12,11 +12,11 @@ from felixresp.cli.ping import check_ready
 from felixresp.commands.ports import PortKind
 from felixresp.config import Settings
 from felixresp.server.failover.relayed_connection import GREETING, make_preamble
-from tests.memory_store import MemoryStore
 from tests.server.long_scripts.spinning import SPIN, pass_time, spinning
 from tests.server.running import STORES, RunningServer, read_to_end
-from tests.waiting import WAIT_S, until
-from tests.wire import entry_ids
+from tests.support.memory_store import MemoryStore
+from tests.support.waiting import WAIT_S, until
+from tests.support.wire import entry_ids
 
 BUSY = (
     "BUSY Redis is busy running a script."

@@ -12,12 +12,12 @@ from redis.exceptions import ResponseError
 from felixresp.config import MiB, Settings
 from felixresp.server.config_files.settings_file import SettingsFile
 from felixresp.system.memory import system_bytes, usable_bytes
-from tests.memory_store import MemoryStore
-from tests.needs import needs
-from tests.postgresql import store_flags
 from tests.server.running import RunningServer
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.memory_store import MemoryStore
+from tests.support.needs import needs
+from tests.support.postgresql import store_flags
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 
 def test_by_default_a_script_may_take_days() -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from felixresp.config import MiB, Settings
-from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer
-from tests.server_process import ServerProcess
-from tests.wire import Wire
+from tests.support.memory_store import MemoryStore
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 JOBS, JOBS_BYTES = 6400, 6400 * 10_000
 FILL = """

@@ -12,15 +12,15 @@ from redis.exceptions import ResponseError
 
 from felixresp.protocol.encoder import encode
 from felixresp.system import gil
-from tests.certificates import Authority
 from tests.commands.driver import Driver
-from tests.needs import needs
-from tests.postgresql import query, store_flags
 from tests.server.long_scripts.spinning import SPIN
-from tests.server_process import HOST, ServerProcess, free_port
+from tests.support.certificates import Authority
+from tests.support.needs import needs
+from tests.support.postgresql import query, store_flags
+from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import WAIT_S, until
+from tests.support.wire import Wire
 from tests.system.test_systemd import told, waiting
-from tests.waiting import WAIT_S, until
-from tests.wire import Wire
 
 # Heartbeats that take longer than hung-primary-ms and the lease together.
 BEATS = 7

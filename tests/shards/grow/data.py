@@ -6,7 +6,7 @@ from hashlib import sha1
 
 from felixresp.shard_map import ShardMap, even_shards, key_slot
 from tests.shards.nodes import key_in
-from tests.wire import Wire, named
+from tests.support.wire import Wire, named
 
 TAGS = [key_in(shard, 8, "t") for shard in range(8)]  # One for each eighth.
 SCRIPT = "return 'loaded'"

@@ -27,11 +27,11 @@ from redis.exceptions import RedisError
 from felixresp.shard_map import parent_of
 from felixresp.storage.postgresql.connecting import schema_of
 from tests.crash.load import Broken
-from tests.postgresql import ALONE, Postgres, query, store_flags
-from tests.server_process import ServerProcess, environment
 from tests.shards.grow import data
 from tests.shards.nodes import Node
-from tests.wire import Wire, entry_ids
+from tests.support.postgresql import ALONE, Postgres, query, store_flags
+from tests.support.server_process import ServerProcess, environment
+from tests.support.wire import Wire, entry_ids
 
 _BACKLOGS = [f"backlog {number}" for number in range(50)]
 _PAGE = 5000

@@ -21,10 +21,10 @@ from felixresp.storage.checkpoint.backup_folder import INDEX, encode_index, new_
 from felixresp.storage.local.shard_file import read_shards, shard_directory
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.stores import choose_store, open_map
-from tests.postgresql import ALONE, query
 from tests.shards.grow.data import TAGS
 from tests.shards.nodes import swap
-from tests.storage.house import House, small
+from tests.storage.harness import House, small
+from tests.support.postgresql import ALONE, query
 
 
 class Killed(BaseException):

@@ -7,12 +7,12 @@ from threading import Event, Thread
 from redis.exceptions import RedisError
 
 from felixresp.cli import main
-from tests.postgresql import ALONE, new_database, query
-from tests.server_process import ServerProcess
 from tests.shards.grow import data
 from tests.shards.nodes import Node, key_in
-from tests.waiting import until
-from tests.wire import Wire
+from tests.support.postgresql import ALONE, new_database, query
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 ALLOW = f"--store-allow={ALONE[0]}"
 

@@ -16,11 +16,17 @@ from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.postgresql.connecting import Address
 from felixresp.storage.postgresql.shard_table import ShardTable
 from felixresp.storage.postgresql.store import PostgresStore
-from tests.postgresql import ALONE, DISCONNECT_OTHERS, execute, new_database, query
 from tests.shards.grow.data import TAGS
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
-from tests.waiting import until
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.postgresql import (
+    ALONE,
+    DISCONNECT_OTHERS,
+    execute,
+    new_database,
+    query,
+)
+from tests.support.waiting import until
 
 ALLOW = f"--store-allow={ALONE[0]}"
 STEPS = "prepare", "copy", "announce", "take_over", "commit", "release"

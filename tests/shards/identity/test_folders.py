@@ -20,11 +20,11 @@ from felixresp.storage.local.shard_contents import opened as keyspace_in
 from felixresp.storage.local.shard_file import read_shards
 from felixresp.storage.local.shard_identity import read_identity
 from felixresp.storage.stores import choose_store, open_map
-from tests.server_process import DidNotStart
 from tests.shards.grow.test_directory import Killed, grow, opened, shards_of
 from tests.shards.nodes import Node, key_in, swap
-from tests.waiting import until
-from tests.wire import Wire
+from tests.support.server_process import DidNotStart
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 KEYS = [key_in(shard, 4).encode() for shard in range(4)]
 

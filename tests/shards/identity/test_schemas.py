@@ -11,13 +11,13 @@ from redis.exceptions import RedisError
 
 from felixresp.shard_map import even_shards
 from felixresp.storage.base import Misplaced
-from tests.postgresql import execute, new_database, path_of, query
 from tests.shards.grow.test_split import ShardHouse, grow, on_map
 from tests.shards.nodes import Node, key_in
 from tests.shards.test_nodes import create, open_store
 from tests.storage.postgresql.proxy import Proxy
-from tests.waiting import until
-from tests.wire import Wire
+from tests.support.postgresql import execute, new_database, path_of, query
+from tests.support.waiting import until
+from tests.support.wire import Wire
 
 SWAP = """
 alter schema {0} rename to spare; alter schema {1} rename to {0};

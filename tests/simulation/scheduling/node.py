@@ -20,7 +20,7 @@ from felixresp.system.time_zones import find_zone
 from tests.commands.decode import plain
 from tests.commands.driver import Driver, FakeServer
 from tests.simulation.test_journal import StillDisk
-from tests.storage.house import JournalHouse, small
+from tests.storage.harness import JournalHouse, small
 
 
 class LoadingServer(FakeServer):

@@ -16,9 +16,9 @@ from felixresp.storage.base import Corrupt
 from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
 from felixresp.storage.checkpoint.image import WriteFailed
-from tests.state import describe
-from tests.storage.house import JournalHouse, small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import JournalHouse, small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.state import describe
 
 SETTINGS = {"checkpoint_bytes": 2**30, "journal_segment_bytes": 2**20}
 

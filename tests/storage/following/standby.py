@@ -7,8 +7,8 @@ from felixresp.storage.postgresql.following import Following
 from felixresp.storage.postgresql.io_thread import IOThread
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.snapshot import Snapshot
-from tests.postgresql import ALONE, execute, query
-from tests.waiting import until
+from tests.support.postgresql import ALONE, execute, query
+from tests.support.waiting import until
 
 # Its heartbeat never changes, so no primary counts on it for a handover.
 _JOIN = """

@@ -8,12 +8,12 @@ from felixresp.cli.offline_store import fill
 from felixresp.engine.streams import producers
 from felixresp.storage.base import Corrupt
 from felixresp.storage.postgresql.following import Diverged
-from tests.lists.stored import Stored
-from tests.postgresql import DISCONNECT_OTHERS, execute, query
+from tests.commands.collections.lists.stored import Stored
 from tests.shards.grow.test_directory import filled, opened
 from tests.storage.following.standby import Standby, contents, left_behind
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.postgresql import DISCONNECT_OTHERS, execute, query
 
 
 @pytest.fixture

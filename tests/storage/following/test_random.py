@@ -10,10 +10,10 @@ from felixresp.engine.keys.footprint import usage_bytes
 from felixresp.engine.transit import Cleared
 from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.system.time_zones import find_zone
-from tests.lists.stored import Stored
+from tests.commands.collections.lists.stored import Stored
 from tests.storage.following.standby import Standby, contents, left_behind
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
 
 SEEDS = int(os.environ.get("FELIXRESP_FOLLOWING_SEEDS", "1"))
 # How often, and the command. A word in braces is made by Primary.word().

@@ -2,10 +2,10 @@
 
 from contextlib import ExitStack, suppress
 
-from tests.postgresql import execute, query, store_flags
-from tests.server_process import ServerProcess
-from tests.waiting import until
-from tests.wire import Lost, Wire
+from tests.support.postgresql import execute, query, store_flags
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Lost, Wire
 
 RELOADS = "this standby loads the data again: frame"
 CAUGHT_UP = """

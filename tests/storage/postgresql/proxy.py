@@ -10,8 +10,8 @@ from contextlib import suppress
 from enum import Enum, auto
 from typing import Self
 
-from tests.server_process import HOST
 from tests.storage.postgresql.messages import Conversation, Message
+from tests.support.server_process import HOST
 
 # PostgreSQL's answer to a frame: one row, with one ctid of 6 bytes.
 _COMMITTED = re.compile(rb"D\0\0\0\x10\0\x01\0\0\0\x06.{6}C", re.DOTALL)

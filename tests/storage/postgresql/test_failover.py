@@ -13,10 +13,10 @@ from felixresp.storage.postgresql.failover import Ownership, Progress
 from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.schema import make_tables
 from felixresp.storage.shared import Owner
-from tests.postgresql import Postgres
 from tests.server.running import WAIT_S
-from tests.server_process import HOST
-from tests.storage.postgresql.house import on_link
+from tests.storage.postgresql.harness import on_link
+from tests.support.postgresql import Postgres
+from tests.support.server_process import HOST
 
 from .test_promises import setting
 

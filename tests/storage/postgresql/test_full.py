@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgresql import execute, query, store_flags
-from tests.server_process import ServerProcess
-from tests.waiting import until
-from tests.wire import Lost, Refused, Wire
+from tests.support.postgresql import execute, query, store_flags
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Lost, Refused, Wire
 
 USED = "select coalesce(sum(length(data)), 0) from felixresp.frame"
 QUOTA = """

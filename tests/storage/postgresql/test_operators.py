@@ -12,16 +12,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.needs import needs
-from tests.postgresql import Postgres, execute, path_of, query, store_flags
 from tests.server.running import Peer
-from tests.server_process import ServerProcess, free_port
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse, on_link
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse, on_link
 from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Proxy, Verdict
-from tests.waiting import WAIT_S, until
-from tests.wire import Lost, Refused, Wire
+from tests.support.needs import needs
+from tests.support.postgresql import Postgres, execute, path_of, query, store_flags
+from tests.support.server_process import ServerProcess, free_port
+from tests.support.waiting import WAIT_S, until
+from tests.support.wire import Lost, Refused, Wire
 
 Start = Callable[..., ServerProcess]
 STANDBYS = "synchronous_standby_names"

@@ -20,9 +20,9 @@ from felixresp.storage.postgresql.connecting import (
     Address,
     count_standbys,
 )
-from tests.postgresql import ALONE, Postgres
-from tests.server_process import DidNotStart, ServerProcess
-from tests.storage.postgresql.house import PostgresHouse, on_link
+from tests.storage.postgresql.harness import PostgresHouse, on_link
+from tests.support.postgresql import ALONE, Postgres
+from tests.support.server_process import DidNotStart, ServerProcess
 
 
 @contextmanager

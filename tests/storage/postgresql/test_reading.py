@@ -10,11 +10,11 @@ from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.postgresql import record_table
-from tests.postgresql import DISCONNECT_OTHERS, Postgres, execute
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
 from tests.storage.postgresql.proxy import Proxy
-from tests.waiting import until
+from tests.support.postgresql import DISCONNECT_OTHERS, Postgres, execute
+from tests.support.waiting import until
 
 
 def leave_memory(house: PostgresHouse) -> tuple[Stream, list[Node]]:

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.postgresql import DISCONNECT_OTHERS, execute
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.postgresql import DISCONNECT_OTHERS, execute
 
 
 @pytest.fixture

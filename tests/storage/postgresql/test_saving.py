@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from felixresp.storage.checkpoint import checkpoint
-from tests.postgresql import execute
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
-from tests.waiting import until
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.postgresql import execute
+from tests.support.waiting import until
 
 LIMIT_BYTES = 16 * 1024
 AWAY = "alter table felixresp.record rename to gone"

@@ -10,11 +10,11 @@ import pytest
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql import setting_table
 from felixresp.storage.shared import SharedSettings
-from tests.postgresql import Postgres, query
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
 from tests.storage.postgresql.proxy import Proxy
-from tests.waiting import WAIT_S, until
+from tests.support.postgresql import Postgres, query
+from tests.support.waiting import WAIT_S, until
 
 
 def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(

@@ -10,12 +10,12 @@ import pytest
 from felixresp.storage.postgresql import commits, link
 from felixresp.storage.postgresql.connecting import Address
 from felixresp.storage.postgresql.link import Links
-from tests.postgresql import Postgres, query
-from tests.storage.house import small
-from tests.storage.postgresql.house import PostgresHouse
+from tests.storage.harness import small
+from tests.storage.postgresql.harness import PostgresHouse
 from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Proxy, Verdict
-from tests.waiting import WAIT_S, until
+from tests.support.postgresql import Postgres, query
+from tests.support.waiting import WAIT_S, until
 
 from .test_promises import setting
 

@@ -10,10 +10,10 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from felixresp.storage.postgresql.connecting import TROUBLE
-from tests.certificates import Authority
-from tests.needs import needs
-from tests.postgresql import Postgres
-from tests.storage.postgresql.house import on_link
+from tests.storage.postgresql.harness import on_link
+from tests.support.certificates import Authority
+from tests.support.needs import needs
+from tests.support.postgresql import Postgres
 
 
 def speaks_tls(url: str) -> bool:

@@ -11,12 +11,12 @@ from redis import Redis
 from felixresp.config import MiB, Settings
 from felixresp.router.fanout.info import merge_info
 from felixresp.storage.local.store import JournalStore
-from tests.postgresql import execute, store_flags
 from tests.server.running import RunningServer
-from tests.server_process import ServerProcess
-from tests.storage.test_disk_space import SmallDisk
-from tests.waiting import until
-from tests.wire import Refused
+from tests.storage.local.test_disk_space import SmallDisk
+from tests.support.postgresql import execute, store_flags
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Refused
 
 
 def drain_backlog(client: Redis) -> int:

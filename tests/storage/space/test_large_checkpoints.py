@@ -19,9 +19,9 @@ from felixresp.storage.checkpoint.image import NAMES, Reader
 from felixresp.storage.formats import records
 from felixresp.storage.local import lmdb_file
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
-from tests.storage.house import JournalHouse, small
-from tests.storage.test_journal import overwrite, reopened
-from tests.waiting import until
+from tests.storage.harness import JournalHouse, small
+from tests.storage.local.test_journal import overwrite, reopened
+from tests.support.waiting import until
 
 PAGE = 4096
 Hook = Callable[[Callable[[], object]], None]

@@ -18,11 +18,11 @@ from felixresp.engine.collections.hash_value import Hash
 from felixresp.storage.local import lmdb_copy, lmdb_file, rewrite
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.segments import READY_MIN
-from tests.storage.house import JournalHouse, small
+from tests.storage.harness import JournalHouse, small
+from tests.storage.local.test_disk_space import SmallDisk
+from tests.storage.local.test_journal import reopened
 from tests.storage.space.test_large_checkpoints import all_rows, recovered
-from tests.storage.test_disk_space import SmallDisk
-from tests.storage.test_journal import reopened
-from tests.waiting import Deadline, until
+from tests.support.waiting import Deadline, until
 
 KiB = 1024
 _WAITS = "import time; time.sleep(600)\n"

@@ -21,11 +21,11 @@ from felixresp.storage import replay
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint import checkpoint
 from felixresp.storage.postgresql import record_reads
-from tests.server_process import DidNotStart, ServerProcess
-from tests.storage.house import House, JournalHouse, small
-from tests.storage.postgresql.house import PostgresHouse
-from tests.storage.test_journal import reopened
-from tests.wire import Wire
+from tests.storage.harness import House, JournalHouse, small
+from tests.storage.local.test_journal import reopened
+from tests.storage.postgresql.harness import PostgresHouse
+from tests.support.server_process import DidNotStart, ServerProcess
+from tests.support.wire import Wire
 
 TEXT = bytes(20_000)
 

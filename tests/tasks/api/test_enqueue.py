@@ -9,7 +9,6 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 import pytest
 import redis
@@ -18,7 +17,8 @@ from redis.crc import key_slot
 from felixresp.tasks import App, JobCancelled, JobStatus, QueueFull, connection
 from felixresp.tasks.producer import fields_of
 from felixresp.worker import partition_keys
-from tests.waiting import until
+from tests.support.repository import DOCS
+from tests.support.waiting import until
 
 HOUR = timedelta(hours=1)
 
@@ -351,7 +351,7 @@ def test_a_script_names_its_tasks_as_the_worker_will_and_loads_no_server(tmp_pat
 
 
 def test_the_manuals_permissions_suffice(app, echo, client, server, worker):
-    page = (Path(__file__).parents[3] / "docs" / "tasks-protocol.md").read_text()
+    page = (DOCS / "reference/job-format.md").read_text()
     rules = re.search(r"\| worker \| `(.*)`", page)[1].replace("\\", "").split()
     client.execute_command("ACL", "SETUSER", "worker", "reset", "on", ">secret", *rules)
     app.url = server.url.replace("//", "//worker:secret@")

@@ -15,7 +15,7 @@ import redis
 
 from felixresp.tasks import App, connection
 from tests.storage.postgresql.proxy import Proxy
-from tests.waiting import WAIT_S
+from tests.support.waiting import WAIT_S
 
 # Only the App's limit ends these waits before the test's deadline.
 PATIENT = f"?socket_timeout={2 * WAIT_S}&socket_connect_timeout={2 * WAIT_S}"

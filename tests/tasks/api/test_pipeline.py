@@ -18,7 +18,7 @@ import redis
 
 from felixresp.tasks import Job, QueueFull, connection, pipeline
 from felixresp.tasks.opentelemetry import instrument
-from tests.waiting import WAIT_S, until
+from tests.support.waiting import WAIT_S, until
 
 
 class Wire:

@@ -12,7 +12,7 @@ from felixresp.tasks import JobFailed, JobStatus, Retry, TaskContext, current_jo
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.producer import fields_of
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 def fail():

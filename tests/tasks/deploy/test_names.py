@@ -5,7 +5,7 @@ import socket
 import pytest
 from redis.exceptions import ResponseError
 
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 @pytest.fixture(params=["worker", "producer", "set_up"])

@@ -12,8 +12,8 @@ from felixresp.tasks.queues import Queue
 from felixresp.worker.client import Client
 from felixresp.worker.partitions import partition_keys
 from tests.docs.rules import denied, printed, signed_in
+from tests.support.waiting import WAIT_S
 from tests.tasks.deploy.conftest import DAILY
-from tests.waiting import WAIT_S
 
 OLD, NEW = (
     {"rate": "10 1000", "max_backlog": 10},
@@ -245,7 +245,7 @@ def test_the_permissions_of_the_last_release_suffice(fleet, client, keys):
 
 
 def test_the_manuals_rule_allows_a_deploy_and_a_rollback(fleet, client):
-    printed("tasks-protocol", "worker").create(client)
+    printed("job-format", "worker").create(client)
     url = signed_in(fleet.url)
     old = fleet.start_legacy("both", max_backlog=10)
     bad = fleet.start("both", "bad", url=url, partitions=4, max_in_flight=3)

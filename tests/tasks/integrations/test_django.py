@@ -21,7 +21,7 @@ from felixresp.tasks import QueueFull, TaskTimeout
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.sentry import instrument
-from tests.waiting import until
+from tests.support.waiting import until
 
 from .django_project import (
     add,

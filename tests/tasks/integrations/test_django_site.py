@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from felixresp.tasks.producer import fields_of
-from tests.server_process import environment
-from tests.waiting import WAIT_S, until
+from tests.support.server_process import environment
+from tests.support.waiting import WAIT_S, until
 
 SITE = Path(__file__).with_name("django_site")
 

@@ -6,15 +6,15 @@ import json
 import subprocess
 import sys
 from contextlib import ExitStack, suppress
-from pathlib import Path
 from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 
-from tests.server_process import HOST, environment, free_port
-from tests.waiting import WAIT_S, until
+from tests.support.repository import ROOT
+from tests.support.server_process import HOST, environment, free_port
+from tests.support.waiting import WAIT_S, until
 
-EXAMPLES = Path(__file__).parents[3] / "examples"
+EXAMPLES = ROOT / "examples"
 COMMANDS = {
     "django_shop": (
         "manage.py felixresp_worker --concurrency 2",

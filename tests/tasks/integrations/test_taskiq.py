@@ -12,7 +12,7 @@ from taskiq.receiver import Receiver
 
 from felixresp.tasks.producer import fields_of
 from felixresp.tasks.taskiq import FelixrespBroker
-from tests.waiting import WAIT_S, Deadline
+from tests.support.waiting import WAIT_S, Deadline
 
 
 @pytest.fixture

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from felixresp.tasks.producer import fields_of
-from tests.server_process import environment
+from tests.support.repository import ROOT
+from tests.support.server_process import environment
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.waiting import WAIT_S, until
 
-ROOT = Path(__file__).parents[3]
 SAMPLE = "tests.tasks.worker.sample:app"
 
 

@@ -7,10 +7,10 @@ import asyncio
 from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.upkeep import Upkeep
 from felixresp.worker.client import Client
-from tests.server_process import HOST
 from tests.storage.postgresql.proxy import Proxy
+from tests.support.server_process import HOST
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.waiting import WAIT_S, until
 
 
 def test_keys_hold_in_a_stream_that_another_producer_has_recreated(app, client):

@@ -11,10 +11,10 @@ from felixresp.cli import worker as cli
 from felixresp.tasks import App
 from felixresp.tasks.worker import Options
 from felixresp.tasks.worker.child import load_app
-from tests.server_process import ServerProcess, free_port
+from tests.support.server_process import ServerProcess, free_port
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import SAMPLE, dead_letters, has_ended
-from tests.waiting import WAIT_S, until
 
 _SERVER_MODULES = """
 import atexit, sys

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import signal
 
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import has_ended
-from tests.waiting import WAIT_S, until
 
 _APP = "from felixresp.tasks import App\napp = App()\napp.task(name='x')(lambda: 0)\n"
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from felixresp.tasks.producer import fields_of
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.waiting import WAIT_S, until
 
 
 def configure(client, *settings):

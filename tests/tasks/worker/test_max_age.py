@@ -9,8 +9,8 @@ from felixresp.tasks import App, JobFailed, JobStatus
 from felixresp.tasks.producer import fields_of
 from felixresp.tasks.testing import InlineWorker
 from tests.released.test_upgrade import LAST_RELEASE, wrapper_for
-from tests.server_process import ServerProcess
-from tests.waiting import WAIT_S, until
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import WAIT_S, until
 
 HOUR_MS = 3_600_000
 app = App()

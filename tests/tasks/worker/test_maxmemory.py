@@ -1,10 +1,10 @@
 """A backlog that has filled the server's memory or its disk."""
 
 from felixresp.config import Settings
-from tests.memory_store import MemoryStore
 from tests.server.running import RunningServer
+from tests.support.memory_store import MemoryStore
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
-from tests.waiting import WAIT_S, until
 
 
 def test_a_worker_that_starts_above_maxmemory_stores_results(start, client, server):

@@ -1,4 +1,4 @@
-"""The users of docs/tasks-protocol.md can do their jobs, and nothing else."""
+"""The users of docs/reference/job-format.md can do their jobs, and nothing else."""
 
 from __future__ import annotations
 
@@ -11,14 +11,15 @@ import redis
 
 from felixresp.tasks import JobCancelled, JobFailed
 from felixresp.tasks.testing import InlineWorker
-from tests.docs.rules import ROOT, Rule, allowed, denied, printed, signed_in
+from tests.docs.rules import Rule, allowed, denied, printed, signed_in
+from tests.support.repository import ROOT
+from tests.support.waiting import WAIT_S
 from tests.tasks.integrations import django_project
 from tests.tasks.worker import permitted
-from tests.waiting import WAIT_S
 
 APP = "tests.tasks.worker.permitted:app"
 WORKER, PRODUCER, SENDER = (
-    printed("tasks-protocol", user) for user in ("worker", "producer", "sender")
+    printed("job-format", user) for user in ("worker", "producer", "sender")
 )
 _WIDE = "+@consume +@write +@read +@transaction +xgroup|create +xgroup|config"
 LAST_RELEASE = Rule("", "", f"~mail* ~{{mail}}:* {_WIDE}".split())

@@ -13,8 +13,8 @@ from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.link import Assignment
 from felixresp.tasks.worker.upkeep import Upkeep
 from felixresp.worker.client import Client
+from tests.support.waiting import WAIT_S
 from tests.tasks.worker.conftest import dead_letters
-from tests.waiting import WAIT_S
 
 MIB = 2**20
 

@@ -9,10 +9,10 @@ from http.client import HTTPConnection
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.server_process import HOST, ServerProcess, free_port
+from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import dead_letters
-from tests.waiting import WAIT_S, until
 
 
 def get(worker, path):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import signal
 
+from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import dead_letters, has_ended
-from tests.waiting import WAIT_S, until
 
 TIMEOUT = "TaskTimeout: the task ran longer than its timeout of 0.5 s\n"
 

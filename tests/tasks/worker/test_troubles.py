@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.waiting import WAIT_S
 from tests.tasks.worker import troubled
 from tests.tasks.worker.conftest import dead_letters
-from tests.waiting import WAIT_S
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-/* What the fast paths of scripts share. docs/architecture.md has their rules.
+/* What the fast paths of scripts share. docs/internals/architecture.md has their rules.
  *
  * Each takes small, plain values only, and hands anything else to its Python twin, with
  * the same arguments. So no error text, limit or option is written twice.

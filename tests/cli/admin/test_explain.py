@@ -1,0 +1,99 @@
+"""``felixresp explain`` on a real server: sentences, and what helps."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+
+import pytest
+from redis import Redis
+
+from tests.cli.calls import Calls
+from tests.support.server_process import HOST, ServerProcess
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+    with ServerProcess.start(tmp_path_factory.mktemp("data")) as server:
+        yield server
+
+
+@pytest.fixture
+def client(server: ServerProcess) -> Redis:
+    """Of three entries, w-1 has the first one."""
+    client = Redis(HOST, server.port, protocol=2)
+    client.flushall()
+    client.xgroup_create("mail", "senders", 0, mkstream=True)
+    for _ in range(3):
+        client.xadd("mail", {"to": "ann"})
+    client.xreadgroup("senders", "w-1", {"mail": ">"}, 1)
+    return client
+
+
+@pytest.fixture
+def call(server: ServerProcess) -> Calls:
+    return Calls(server.url)
+
+
+def test_a_group_says_what_it_waits_for(client: Redis, call: Calls) -> None:
+    client.xreadgroup("senders", "w-2", {"mail": ">"}, 1)
+    [[_, [(first, _), *_]]] = client.xread({"mail": 0})
+
+    lines = call.lines("explain", "mail")
+
+    assert lines[0].startswith("● Active  mail senders")
+    assert lines[1] == "  1 job waiting, 2 in progress."
+    assert lines[4:6] == [
+        "Pending  2 in progress, 0 delayed, 0 awaiting redelivery",
+        "New      1",
+    ]
+    told = f"Oldest unfinished job: {first.decode()}. w-1 has held the job for "
+    assert lines[7].startswith(told)
+    assert [line.split()[:2] for line in lines[10:12]] == [["w-1", "1"], ["w-2", "1"]]
+
+
+def test_the_advice_can_be_typed(client: Redis, call: Calls) -> None:
+    client.rename("mail", "new mail")
+    client.execute_command("XGROUP", "PAUSE", "new mail", "senders")
+
+    *_, advice = call.lines("explain", "new mail", "senders")
+
+    found = re.fullmatch("Resume delivery: felixresp (.+)", advice)
+    assert found, advice
+    call.lines(*shlex.split(found[1]), "--yes")
+    assert call.lines("explain", "new mail")[0].startswith("● Active")
+
+
+def test_each_group_has_its_sentence(client: Redis, call: Calls) -> None:
+    client.xgroup_create("mail", "archive", "$")
+
+    lines = call.lines("explain", "mail")
+
+    assert [line for line in lines if "mail" in line] == [
+        "● Active  mail senders",
+        "  Idle  mail archive",
+        "Details: felixresp explain mail senders",
+    ]
+    assert {group["name"] for group in call.json("explain", "mail")["groups"]} == {
+        "senders",
+        "archive",
+    }
+
+
+def test_what_is_not_there_is_told(client: Redis, call: Calls) -> None:
+    client.xadd("log", {"line": "started"})
+
+    assert call.lines("explain", "log") == ["No group reads log. It has 1 entry."]
+    assert call("explain", "*\x1b").stderr == "felixresp: there is no queue *\\x1b\n"
+    assert "NOGROUP" in call("explain", "mail", "nobody").stderr
+
+
+def test_a_group_as_json(client: Redis, call: Calls) -> None:
+    assert client.ping()
+
+    found = call.json("explain", "mail", "senders")
+
+    assert found["description"]["settings"]["max-attempts"] == "5"
+    assert found["position"]["waits_for"]["consumer"] == "w-1"
+    assert found["workers"][0]["holds"] == 1

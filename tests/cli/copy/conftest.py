@@ -1,0 +1,3 @@
+from tests.cli.copy.test_limits import pair
+
+__all__ = ["pair"]

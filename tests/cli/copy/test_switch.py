@@ -1,0 +1,175 @@
+"""The switch-over of docs/guides/from-redis.md, there and back, while producers and
+workers are at work: the commands of the page are run as they stand there."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from redis import Redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
+
+from tests.support.needs import needs
+from tests.support.repository import DOCS, ROOT
+from tests.support.server_process import HOST, ServerProcess, free_port
+
+PAGE = (DOCS / "guides/from-redis.md").read_text()
+FIRST, SWITCH, BACK = re.findall(r"^```sh\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+WORKERS, PRODUCERS = 3, 2
+ENOUGH = 50  # So many jobs are to be done before and after each switch.
+
+pytestmark = needs("redis-server", "redis-cli")
+
+
+class Shop:
+    """Producers and workers, which know one address and keep at it."""
+
+    def __init__(self, port: int) -> None:
+        self._port = port
+        self._stop = threading.Event()
+        self._done = threading.Condition()
+        self.accepted: list[bytes] = []
+        self.runs: Counter[bytes] = Counter()
+        self.failures: list[Exception] = []
+        with self.client() as client:
+            client.xgroup_create("jobs", "workers", "0", mkstream=True)
+        roles = [self._produce] * PRODUCERS + [self._work] * WORKERS
+        self._threads = [
+            threading.Thread(target=self._run, args=(role, number))
+            for number, role in enumerate(roles)
+        ]
+        for thread in self._threads:
+            thread.start()
+
+    def client(self) -> Redis:
+        retry = Retry(ConstantBackoff(0.05), 1200)
+        return Redis(HOST, self._port, retry=retry, protocol=2)
+
+    def _run(self, role: object, number: int) -> None:
+        assert callable(role)
+        try:
+            with self.client() as client:
+                role(client, number)
+        except Exception as failure:
+            self.failures.append(failure)
+            with self._done:
+                self._done.notify_all()
+
+    def _produce(self, client: Redis, number: int) -> None:
+        job = 0
+        while not self._stop.wait(0.002):
+            job += 1
+            id_ = client.xadd("jobs", {"job": f"{number}-{job}"})
+            self.accepted.append(id_)
+
+    def _work(self, client: Redis, number: int) -> None:
+        while True:
+            new = {"jobs": ">"}
+            read = client.xreadgroup("workers", f"w{number}", new, count=5, block=100)
+            if not read and self._stop.is_set():
+                return
+            for id_, _ in read[0][1] if read else ():
+                with self._done:
+                    self.runs[id_] += 1
+                    self._done.notify_all()
+                assert client.xack("jobs", "workers", id_) == 1
+
+    def wait_for_more(self) -> None:
+        with self._done:
+            enough = len(self.runs) + ENOUGH
+            assert self._done.wait_for(
+                lambda: self.failures or len(self.runs) >= enough, timeout=120
+            )
+
+    def close(self) -> None:
+        self._stop.set()
+        for thread in self._threads:
+            thread.join()
+
+
+class Operator:
+    """Types what the page says, with ports and directories of this test."""
+
+    def __init__(self, directory: Path, old: int, new: int, stack: ExitStack) -> None:
+        self._directory = directory
+        self._ports = {"6379": str(old), "6380": str(new)}
+        self._stack = stack
+        self._started: dict[str, ServerProcess] = {}
+
+    def run(self, block: str) -> None:
+        for line in block.splitlines():
+            words = re.sub("6379|6380", lambda found: self._ports[found[0]], line)
+            command = shlex.split(words)
+            if command[:2] == ["felixresp", "--port"]:
+                data = self._directory / "felixresp"
+                data.mkdir(exist_ok=True)
+                server = ServerProcess.start(data, port=int(command[2]))
+                self._started[command[2]] = self._stack.enter_context(server)
+                continue
+            if command[0] == "felixresp":
+                command[:1] = [sys.executable, "-m", "felixresp"]
+            done = subprocess.run(
+                command,
+                cwd=self._directory,
+                env={**os.environ, "PYTHONPATH": str(ROOT)},
+                capture_output=True,
+                text=True,
+                check=False,
+            )
+            assert done.returncode == 0, (line, done.stdout, done.stderr)
+            if command[3:] == ["SHUTDOWN"] and command[2] in self._started:
+                self._started[command[2]].process.wait()
+
+
+@contextmanager
+def at_work(port: int) -> Iterator[Shop]:
+    shop = Shop(port)
+    try:
+        shop.wait_for_more()
+        yield shop
+        shop.wait_for_more()
+    finally:
+        shop.close()
+
+
+def check(shop: Shop) -> None:
+    """Every job that was accepted ran once, and none is left."""
+    assert shop.failures == []
+    assert shop.runs == Counter(shop.accepted)
+    with shop.client() as client:
+        (group,) = client.xinfo_groups("jobs")
+        assert (group["pending"], group["lag"]) == (0, 0)
+        assert client.xlen("jobs") == len(shop.accepted)
+
+
+def test_work_moves_to_felixresp(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        redis = stack.enter_context(ServerProcess.start_redis(tmp_path))
+        operator = Operator(tmp_path, redis.port, free_port(), stack)
+        with at_work(redis.port) as shop:
+            operator.run(FIRST)
+            shop.wait_for_more()
+            operator.run(SWITCH)
+        check(shop)
+
+
+def test_work_moves_back_to_redis(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        (tmp_path / "new").mkdir()
+        felixresp = stack.enter_context(ServerProcess.start(tmp_path / "new"))
+        redis = stack.enter_context(ServerProcess.start_redis(tmp_path))
+        operator = Operator(tmp_path, felixresp.port, redis.port, stack)
+        with at_work(felixresp.port) as shop:
+            operator.run(BACK.splitlines()[1])
+            shop.wait_for_more()
+            operator.run(BACK)
+        check(shop)

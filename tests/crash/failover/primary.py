@@ -1,0 +1,53 @@
+"""PostgreSQL's primary crashes, or its standby takes over: clients see a pause only.
+
+They try nothing twice: a connection that closes is an error.
+"""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.crash.kill import FLAGS, VISIBILITY_MS
+from tests.crash.load import Happening, Load, read_final
+from tests.crash.report import Report
+from tests.support.postgresql import Pair
+from tests.support.server_process import ServerProcess
+
+# A server disconnects its clients when PostgreSQL is away for a few seconds. On a busy
+# machine a restart takes that long, so this wrapper gives the server a minute.
+PATIENT = (
+    sys.executable,
+    "-c",
+    """
+import runpy, sys
+from felixresp.server.failover import owner_lease
+assert owner_lease._IDLE_CLIENT_MS and owner_lease._HELD_REQUEST_MS
+owner_lease._IDLE_CLIENT_MS = owner_lease._HELD_REQUEST_MS = 60_000
+del sys.argv[:3]
+runpy.run_module("felixresp", run_name="__main__")
+""",
+)
+
+
+def run(
+    crashes: int, promotions: int, seed: int = 0, wrapper: Sequence[str] = ()
+) -> Report:
+    """Raises Broken."""
+    with tempfile.TemporaryDirectory() as directory, Pair() as pair:
+        happenings = [
+            *[Happening("crashes of the primary", pair.crash, True)] * crashes,
+            *[Happening("promotions", pair.promote, True)] * promotions,
+        ]
+        flags = *FLAGS, f"--store={pair.url}"
+        with (
+            ServerProcess.start(Path(directory), *flags, wrapper=wrapper) as server,
+            Load([server.port], seed=seed, retries=0) as load,
+        ):
+            events = load.meet(happenings)
+            history = load.finish()
+        with ServerProcess.start(Path(directory), *flags) as server:
+            final = read_final(server.port)
+    return Report(events, history, final, VISIBILITY_MS)

@@ -1,0 +1,12 @@
+"""A small part of what ``python -m tests.protocol.fuzz`` tries."""
+
+from __future__ import annotations
+
+from tests.protocol.fuzz.__main__ import search
+from tests.support.seeds import SEED
+
+INPUTS = 750
+
+
+def test_bytes_mean_the_same_however_they_are_cut() -> None:
+    search(INPUTS, seed=SEED + 1)

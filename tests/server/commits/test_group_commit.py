@@ -1,0 +1,107 @@
+"""What arrives during a turn shares that turn's commit."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from felixresp.clock import SystemClock
+from felixresp.config import Settings
+from tests.server.running import RunningServer, read_to_end
+from tests.support.memory_store import MemoryStore
+
+
+class Scene:
+    """A server whose clock moves only when it is told to."""
+
+    def __init__(self) -> None:
+        self.ns = 10**9 - 1
+        self.clock = SystemClock(self._ns, wall_ns=self._ns)
+        store = MemoryStore(Settings())
+        self.running = RunningServer(store, self.clock, enable_debug_command="yes")
+
+    def _ns(self) -> int:
+        return self.ns
+
+    def turn(self, meanwhile: Callable[[], None]) -> int:
+        """Two clients are served together; the number of the commit that follows."""
+        writer, sleeper = self.running.connect(), self.running.connect()
+        for client in writer, sleeper:
+            client.call("INCR", "before")
+        self.clock.sleep = lambda _: meanwhile()
+        last = self.last_commit()
+        with self.running.stopped():
+            writer.send("INCR", "n")
+            sleeper.send("DEBUG", "SLEEP", 1)
+        assert writer.read() == 1
+        return last + 1
+
+    def last_commit(self) -> int:
+        return self.running.look(lambda server: server.partition.committer.durable)
+
+
+@pytest.fixture
+def scene() -> Iterator[Scene]:
+    scene = Scene()
+    with scene.running:
+        yield scene
+
+
+@pytest.mark.parametrize(("took_ms", "commits_more"), [(0, 0), (100, 1)])
+def test_a_latecomer_shares_the_commit_unless_the_turn_is_long(
+    scene: Scene, took_ms: int, commits_more: int
+) -> None:
+    def come() -> None:
+        scene.ns += took_ms * 10**6
+        late.send("INCR", "n")
+
+    late = scene.running.connect()
+
+    commit = scene.turn(come)
+
+    assert late.read() == 2
+    assert scene.last_commit() == commit + commits_more
+
+
+def test_a_latecomer_has_the_time_at_which_it_came(scene: Scene) -> None:
+    def come() -> None:
+        scene.ns += 1
+        late.send("TIME")
+
+    late = scene.running.connect()
+
+    scene.turn(come)
+
+    assert late.read() == [b"1", b"0"]
+
+
+def test_who_ends_its_input_behind_a_poll_gets_its_entries(scene: Scene) -> None:
+    def come() -> None:
+        worker.sendall(b"XREADGROUP GROUP g c STREAMS s >\r\n")
+        worker.shutdown(socket.SHUT_WR)
+
+    client, worker = scene.running.connect(), scene.running.connect_raw()
+    client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    client.call("XADD", "s", "*", "f", "the job")
+
+    scene.turn(come)
+
+    assert b"the job" in read_to_end(worker)
+
+
+def test_who_sends_without_end_does_not_put_the_commit_off(scene: Scene) -> None:
+    def come() -> None:
+        seen.append(scene.running.server.partition.committer.durable)
+        if len(seen) < 100:
+            chatty.send("DEBUG", "SLEEP", 1)
+
+    seen: list[int] = []
+    chatty = scene.running.connect()
+    chatty.send("CLIENT", "REPLY", "OFF")
+
+    commit = scene.turn(come)
+
+    scene.running.until(lambda _: len(seen) == 100)
+    assert 1 < seen.index(commit) < 10

@@ -1,0 +1,72 @@
+"""A server whose shared store does not answer: it waits, and does little else."""
+
+from __future__ import annotations
+
+import threading
+import time
+from typing import Any
+
+from felixresp.config import Settings
+from felixresp.server.failover.owner_lease import _RECHECK_MS, OwnerLease
+from felixresp.server.server import Server
+from felixresp.storage.base import NoAnswer
+from tests.server.running import RunningServer
+from tests.support.memory_store import MemoryStore
+
+LOOKS = 10
+
+
+class Doubt:
+    """Of a shared store, who owns it."""
+
+    def __init__(self) -> None:
+        self.over = False
+        self.enough = threading.Event()
+        self._looks = 0
+
+    @property
+    def lease_until_s(self) -> float:
+        self._looks += 1
+        if self._looks == LOOKS:
+            self.enough.set()
+        return float("inf") if self.over else 0.0
+
+
+def test_in_doubt_it_looks_now_and_then_whatever_is_due() -> None:
+    doubt: Any = Doubt()
+
+    def begin(server: Server) -> None:
+        server.owner_lease = OwnerLease(server, doubt)
+        server.partition.tick_soon()
+
+    with RunningServer(MemoryStore(Settings())) as running:
+        running.look(begin)
+        began_s = time.monotonic()
+        assert doubt.enough.wait(30)
+        passed_ms = (time.monotonic() - began_s) * 1000
+        doubt.over = True
+
+        assert running.connect().call("PING") == b"PONG"
+    assert passed_ms > _RECHECK_MS * LOOKS / 2
+
+
+class Silent(MemoryStore):
+    """Three times it does not answer."""
+
+    silent = 3
+
+    def tick(self, now_ms: int, *, all_submitted: bool = False) -> int | None:
+        if self.silent:
+            self.silent -= 1
+            raise NoAnswer
+        return super().tick(now_ms, all_submitted=all_submitted)
+
+
+def test_what_is_due_is_tried_again_when_the_store_does_not_answer() -> None:
+    store = Silent(Settings())
+    with RunningServer(store) as running:
+        running.connect().call("XADD", "s", "1-1", "f", "v")
+        running.until(lambda _: not store.silent)
+
+        assert running.connect().call("XLEN", "s") == 1
+        assert running.deaths == []

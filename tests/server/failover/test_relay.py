@@ -1,0 +1,151 @@
+"""Who is passed on by a server that stands by, and who is not."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import socket
+from asyncio import StreamReader, StreamWriter
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from felixresp.commands.ports import PortKind
+from felixresp.config import Settings
+from felixresp.protocol.probe import PROBE, STANDING_BY
+from felixresp.server.failover.relay import Relay
+from felixresp.server.failover.relayed_connection import GREETING, make_preamble
+from felixresp.storage.shared import Owner
+from felixresp.system.gc_tuning import gc_paused
+from tests.server.running import WAIT_S
+from tests.support.server_process import HOST
+
+SECRET, NODE = "s3cret", "b" * 40
+PING = b"PING\r\n"
+
+
+def passed_on(
+    request: bytes,
+    greeting: bytes = GREETING,
+    clients: int = 10,
+    secret_at_first: str = SECRET,
+) -> tuple[bytes, bytes]:
+    """What the owner gets of it, and what the client."""
+
+    async def run() -> tuple[bytes, bytes]:
+        got = []
+
+        async def own(reader: StreamReader, writer: StreamWriter) -> None:
+            got.append(await reader.readline())
+            writer.write(greeting)
+            if greeting == GREETING:
+                got.append(await reader.readuntil(PING))
+                writer.write(b"+PONG\r\n")
+            writer.close()
+
+        store: Any = SimpleNamespace(secret=secret_at_first, node=NODE)
+        relay = Relay(store, Settings(), clients)
+        with socket.create_server((HOST, 0)) as here:
+            await relay.open([here])
+            async with await asyncio.start_server(own, HOST, 0) as owner:
+                reader, writer = await asyncio.open_connection(*here.getsockname())
+                writer.write(request)
+                for _ in range(20):  # Turns of the loop, in which the relay reads it.
+                    await asyncio.sleep(0)
+                store.secret = SECRET
+                relay.follow(Owner(*owner.sockets[0].getsockname()))
+                answer = await reader.read()
+                writer.close()
+            relay.close()
+        return b"".join(got), answer
+
+    return asyncio.run(asyncio.wait_for(run(), WAIT_S))
+
+
+@pytest.mark.parametrize("secret", [SECRET, ""], ids=["standing by", "starting"])
+def test_a_client_is_introduced_to_the_owner(secret: str) -> None:
+    got, answer = passed_on(PING, secret_at_first=secret)
+
+    address = f"{HOST}:PORT".encode()
+    line = make_preamble(SECRET, address, PortKind.PLAIN, address, NODE)
+    assert re.sub(rb"(?<=\.1:)\d+", b"PORT", got) == line + PING
+    assert answer == b"+PONG\r\n"
+
+
+def test_there_is_room_for_so_many_clients() -> None:
+    got, answer = passed_on(b"", clients=0)
+
+    assert (got, answer) == (b"", b"-ERR max number of clients reached\r\n")
+
+
+def test_what_a_full_owner_says_reaches_the_client() -> None:
+    refusal = b"-ERR max number of clients reached\r\n"
+
+    assert passed_on(PING, refusal)[1] == refusal
+
+
+def test_a_client_that_another_server_passed_on_turns_to_the_new_owner() -> None:
+    """The owner would take the second introduction for a request."""
+    line = make_preamble(
+        SECRET, b"10.0.0.1:5000", PortKind.PLAIN, b"10.0.0.2:6379", NODE
+    )
+    got, answer = passed_on(line + PING)
+
+    assert (got, answer) == (b"", b"")
+
+
+def test_whoever_asks_whether_it_is_ready_gets_its_own_answer() -> None:
+    assert passed_on(PROBE) == (b"", STANDING_BY)
+
+
+def test_a_reply_of_the_old_owner_reaches_the_client_after_a_takeover() -> None:
+    """It may hold a popped job, which the old owner counts as delivered."""
+
+    async def run() -> bytes:
+        async def own(reader: StreamReader, writer: StreamWriter) -> None:
+            await reader.readline()
+            writer.write(GREETING)
+            await reader.readuntil(PING)
+            writer.write(b"+job\r\n")
+            relay.follow(Owner(HOST, 0))  # Before the relay has seen the reply.
+            await reader.read()
+            writer.close()
+
+        store: Any = SimpleNamespace(secret=SECRET, node=NODE)
+        relay = Relay(store, Settings(), 10)
+        with socket.create_server((HOST, 0)) as here:
+            await relay.open([here])
+            async with await asyncio.start_server(own, HOST, 0) as owner:
+                relay.follow(Owner(*owner.sockets[0].getsockname()))
+                reader, writer = await asyncio.open_connection(*here.getsockname())
+                writer.write(PING)
+                answer = await reader.read()
+                writer.close()
+            relay.close()
+        return answer
+
+    assert asyncio.run(asyncio.wait_for(run(), WAIT_S)) == b"+job\r\n"
+
+
+@pytest.mark.parametrize("turns", range(4))
+def test_a_connection_accepted_during_the_takeover_is_not_left_hanging(turns):
+    async def take_over(listener):
+        relay = Relay(None, Settings(), clients=10)
+        await relay.open([listener])
+        with socket.create_connection(listener.getsockname(), WAIT_S) as client:
+            client.shutdown(socket.SHUT_WR)
+            client.setblocking(False)
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            relay.close()
+            with suppress(BlockingIOError):
+                listener.accept()[0].close()
+            end = asyncio.get_running_loop().sock_recv(client, 1)
+            return await asyncio.wait_for(end, WAIT_S)
+
+    # As during a takeover: no collection closes a socket that asyncio has dropped.
+    with socket.create_server((HOST, 0)) as listener, gc_paused():
+        listener.setblocking(False)
+        assert asyncio.run(take_over(listener)) == b""

@@ -1,0 +1,262 @@
+"""The system's clock jumps: IDs only rise, claims and waits do not notice."""
+
+from __future__ import annotations
+
+import time
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from felixresp.clock import SystemClock
+from felixresp.config import Settings
+from felixresp.storage.local.store import JournalStore
+from tests.server.running import Peer, RunningServer
+from tests.support.memory_store import MemoryStore
+from tests.support.waiting import until
+from tests.support.wire import entry_ids
+
+HOUR_MS = 3_600_000
+
+
+class Jump:
+    """Puts the system's clock ahead, or back, of what it is."""
+
+    def __init__(self, running: RunningServer) -> None:
+        self.ms = 0
+        running.server.clock.wall_ns = lambda: time.time_ns() + self.ms * 10**6
+
+    def to(self, ms: int, client: Peer) -> None:
+        """The client has seen it: a clock is read once a millisecond."""
+        before_s = int(client.call("TIME")[0])
+        far_s = (ms - self.ms) / 2000
+        self.ms = ms
+        until(lambda: abs(int(client.call("TIME")[0]) - before_s) >= abs(far_s))
+
+
+@pytest.fixture
+def jump(running: RunningServer) -> Jump:
+    return Jump(running)
+
+
+def test_when_the_clock_is_set_back_ids_still_rise(
+    running: RunningServer, jump: Jump
+) -> None:
+    client = running.connect()
+    first = client.call("XADD", "s", "*", "f", "v")
+
+    jump.to(-HOUR_MS, client)
+
+    ids = [client.call("XADD", "s", "*", "f", "v") for _ in range(3)]
+    ms, seq = map(int, first.split(b"-"))
+    assert ids == [b"%d-%d" % (ms, seq + n) for n in (1, 2, 3)]
+
+
+@pytest.mark.parametrize("hours", [-1, 1])
+def test_a_jump_ends_no_claim_and_no_wait(
+    running: RunningServer, jump: Jump, hours: int
+) -> None:
+    client, waiter = running.connect(), running.connect()
+    client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    id_ = client.call("XADD", "s", "*", "f", "v")
+    client.call("XREADGROUP", "GROUP", "g", "alice", "STREAMS", "s", ">")
+    read = ("XREADGROUP", "GROUP", "g", "bob", "BLOCK", 60_000, "STREAMS", "s", ">")
+    waiter.send(*read)
+    running.until_blocked(1)
+
+    jump.to(hours * HOUR_MS, client)
+
+    client.call("SET", "other", "v", "PX", 1)
+    running.until(lambda server: server.partition.keyspace.size(0) == 1)
+    assert not waiter.has_reply()
+    ((_, holder, idle_ms, _),) = client.call("XPENDING", "s", "g", "-", "+", 10)
+    assert holder == b"alice"
+    assert 0 <= idle_ms < HOUR_MS // 2
+    second = client.call("XADD", "s", f"{2**63}-0", "f", "v")
+    assert entry_ids(waiter.read()) == [second]
+    assert client.call("XACK", "s", "g", id_, second) == 2
+
+
+@pytest.mark.parametrize("hours", [-1, 1])
+def test_a_deadline_is_told_in_the_time_that_the_clock_shows_now(
+    running: RunningServer, jump: Jump, hours: int
+) -> None:
+    """Also after the machine was suspended, which only the system's clock counts."""
+    client = running.connect()
+    client.call("XADD", "s", "*", "f", "v")
+    jump.to(hours * HOUR_MS, client)
+
+    [[id_, _, meta]] = client.call("XPOLL", "s", "g", "alice", "VISIBILITY", 20_000)
+    explained = client.call("XEXPLAIN", "s", "g", id_)
+    described = client.call("XGROUP", "DESCRIBE", "s", "g")
+    now_ms = int(client.call("TIME")[0]) * 1000
+
+    for told, name in (
+        (meta, b"deadline"),
+        (explained, b"until"),
+        (described, b"next-deadline"),
+    ):
+        left_ms = told[told.index(name) + 1] - now_ms
+        assert 0 < left_ms < HOUR_MS // 2, name
+
+
+def test_time_does_not_go_back_after_a_waiter_was_served(
+    running: RunningServer,
+) -> None:
+    readings = count()
+    client, waiter = running.connect(), running.connect()
+    client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    waiter.send("XREADGROUP", "GROUP", "g", "a", "BLOCK", 0, "STREAMS", "s", ">")
+    running.until_blocked(1)
+    running.server.clock.ns = lambda: time.monotonic_ns() + next(readings) * 10**6
+
+    add = ("XADD", "s", "1-1", "f", "v")
+    _, (_, taken, _) = client.call_many([add, ("XAUTOCLAIM", "s", "g", "b", 0, 0)])
+
+    assert taken == [[b"1-1", [b"f", b"v"]]]
+
+
+def test_who_comes_after_a_long_command_has_the_time_after_it(
+    running: RunningServer,
+) -> None:
+    readings = count()
+    server, clients = running.server, [running.connect() for _ in range(2)]
+    for client in clients:
+        client.call("PING")
+
+    def late_ns() -> int:  # everything takes two milliseconds
+        return time.monotonic_ns() + next(readings) * 2 * 10**6
+
+    with running.stopped():  # one turn for both
+        server.clock.ns = server.clock.wall_ns = server._clock_ns = late_ns
+        for client in clients:
+            client.send("TIME")
+
+    first, second = (client.read() for client in clients)
+    assert first != second
+
+
+def test_keys_expire_by_the_clock_as_it_is(running: RunningServer, jump: Jump) -> None:
+    client = running.connect()
+    client.call("SET", "k", "v", "EX", 1800)
+
+    jump.to(-HOUR_MS, client)
+    assert client.call("TTL", "k") > 5000
+    jump.to(HOUR_MS, client)
+
+    assert client.call("GET", "k") is None
+
+
+def test_a_clean_restart_on_a_clock_that_was_set_back_keeps_what_was_claimed(
+    tmp_path: Path,
+) -> None:
+    ahead = SystemClock(wall_ns=lambda: time.time_ns() + HOUR_MS * 10**6)
+    with RunningServer(JournalStore(tmp_path, Settings()), ahead) as running:
+        client = running.connect()
+        client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+        ids = [client.call("XADD", "s", "*", "f", "v") for _ in range(3)]
+        client.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+
+    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+        client = running.connect()
+        rows = client.call("XPENDING", "s", "g", "-", "+", 10)
+        assert len(rows) == 3
+        assert max(row[2] for row in rows) < HOUR_MS  # idle since the restart
+        assert client.call("XINFO", "CONSUMERS", "s", "g")[0][5] == 0
+        assert client.call("XREADGROUP", "GROUP", "g", "d", "STREAMS", "s", ">") is None
+        assert client.call("XACK", "s", "g", *ids) == 3
+        assert client.call("XADD", "s", "*", "f", "v") > ids[-1]
+
+
+def test_what_happened_is_counted_when_a_minute_is_over(running: RunningServer) -> None:
+    client = running.connect()
+    client.call("XADD", "s", "*", "f", "v")
+    minute_ns = 60 * 10**9
+
+    running.server.clock.ns = lambda: time.monotonic_ns() + minute_ns
+    client.call("XREAD", "BLOCK", 1, "STREAMS", "none", "$")  # This ends by the timer.
+
+    running.until(lambda server: not server.partition.keyspace.ledger.rates.moved)
+    overview = client.call("XOVERVIEW", "HOUR")
+    assert sum(overview[overview.index(b"added-hour") + 1]) == 1
+
+
+def test_a_commit_amid_a_pipeline_is_no_time_of_the_next_command() -> None:
+    class Slow(MemoryStore):
+        took_ns = 0
+
+        def submit(self, batches):
+            self.took_ns += HOUR_MS * 10**6
+            return super().submit(batches)
+
+    store = Slow(Settings())
+    clock = SystemClock(lambda: store.took_ns)
+    with RunningServer(store, clock) as running:
+        client = running.connect()
+        client.call("SET", "large", b"v" * 2**20)  # So much fills a batch.
+
+        assert client.call_many([("COPY", "large", "copy"), ("INCR", "n")]) == [1, 1]
+
+        assert client.call("SLOWLOG", "LEN") == 0
+
+
+def test_the_commands_of_many_clients_read_the_clock_once_each() -> None:
+    readings = count()
+    clock = SystemClock(lambda: next(readings))
+    with RunningServer(MemoryStore(Settings()), clock) as running:
+        clients = [running.connect() for _ in range(100)]
+        with running.stopped():
+            for client in clients:
+                client.send("INCR", "n")
+            before = next(readings)
+
+        assert {client.read() for client in clients} == set(range(1, 101))
+        assert 100 < next(readings) - before < 150
+
+
+def test_what_one_client_took_is_no_time_of_the_next() -> None:
+    passed_ns = []
+    clock = SystemClock(lambda: sum(passed_ns))
+    clock.sleep = lambda _: passed_ns.append(HOUR_MS * 10**6)
+    store = MemoryStore(Settings())
+    with RunningServer(store, clock, enable_debug_command="yes") as running:
+        first, slow, last = (running.connect() for _ in range(3))
+        with running.stopped():
+            first.send("INCR", "n")
+            slow.send("DEBUG", "SLEEP", 1)
+            last.send("INCR", "n")
+        last.read()
+
+        assert [line[3][0] for line in last.call("SLOWLOG", "GET")] == [b"DEBUG"]
+
+
+def test_many_idle_groups_leave_memory_some_at_a_time(tmp_path: Path) -> None:
+    def look(server, now_ms):
+        """How many have left after each step."""
+        partition, left, done = server.partition, [], False
+        while not done:
+            done = partition.evict_groups(now_ms)
+            left.append(partition.keyspace.ledger.counts["groups_evicted"])
+        return left
+
+    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+        client = running.connect()
+        made = [("XGROUP", "CREATE", key, "g", "0", "MKSTREAM") for key in range(500)]
+        client.call_many([*made, ("SAVE",)])
+
+        assert running.look(lambda s: look(s, s.now_ms)) == [0, 0, 0]
+        assert running.look(lambda s: look(s, s.now_ms + HOUR_MS)) == [200, 400, 500]
+
+
+@pytest.mark.parametrize("stalled", range(6))
+def test_a_stall_between_two_readings_does_not_shift_the_clocks(stalled: int) -> None:
+    """Stored deadlines would be early by as much for the next server."""
+    readings = count()
+
+    def read_ns() -> int:
+        return 90_000_000 if next(readings) > stalled else 0
+
+    clock = SystemClock(read_ns, read_ns)
+    readings = count(stalled + 1)
+
+    assert clock.now_ms() == clock.wall_ms()

@@ -1,0 +1,70 @@
+"""The model's deletions that look at what groups still need."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from tests.simulation.model import settles as model_settles
+from tests.simulation.model.settles import Mark
+from tests.simulation.model.state import Group, Model
+
+ABSENT, DELETED, KEPT = -1, 1, 2
+
+
+def is_needed(model: Model, id_: int) -> bool:
+    """Whether a group has yet to finish it, or lists it as dead."""
+    return any(_needs(group, id_) for group in model.groups.values())
+
+
+def delete(model: Model, ids: Iterable[int], policy: bytes) -> list[int]:
+    return [_delete_one(model, id_, policy) for id_ in ids]
+
+
+def ack_and_delete(
+    model: Model, group: Group, marks: Sequence[Mark], policy: bytes, now_ms: int
+) -> list[int]:
+    fates = []
+    for id_ in model_settles.standing(group, marks, now_ms):
+        if not model_settles.ack(group, [(id_, 0)], now_ms):
+            fates.append(ABSENT)
+        elif _delete_one(model, id_, policy) == KEPT:
+            fates.append(KEPT)
+        else:
+            fates.append(DELETED)
+    return fates
+
+
+def trimmed(
+    model: Model, length_max: int | None, min_id: int, policy: bytes
+) -> list[int]:
+    """What exact trimming removes."""
+    ids = sorted(model.entries)
+    surplus = len(ids) if length_max is None else max(len(ids) - length_max, 0)
+    if policy == b"ACKED":
+        ids = [id_ for id_ in ids if not is_needed(model, id_)]
+    if length_max is None:
+        ids = [id_ for id_ in ids if id_ < min_id]
+    return ids[:surplus]
+
+
+def _needs(group: Group, id_: int) -> bool:
+    if id_ in group.pending or id_ in group.dead:
+        return True
+    return id_ > group.head and not (group.leases and id_ in group.ahead)
+
+
+def _delete_one(model: Model, id_: int, policy: bytes) -> int:
+    if policy == b"ACKED" and is_needed(model, id_):
+        return KEPT
+    there = model.entries.pop(id_, None) is not None
+    if policy == b"DELREF":
+        for group in model.groups.values():
+            _forget(group, id_)
+    return DELETED if there else ABSENT
+
+
+def _forget(group: Group, id_: int) -> None:
+    if id_ in group.pending:
+        group.skip(id_)
+    elif id_ in group.dead:
+        model_settles.discard(group, [id_])

@@ -1,0 +1,81 @@
+"""A flipped bit in the journal, wherever it is: refused by name, or of no effect."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+from typing import Any
+
+from felixresp.storage.base import StoreError
+from felixresp.storage.formats.frames import BLOCK_BYTES, segment_numbers, segment_path
+from tests.storage.harness import JournalHouse, copy_directory, small
+
+FRAMES = 5
+STEP = 37  # every so many bytes, so that each field of each block is met
+
+
+def test_a_flipped_bit_anywhere_in_the_journal_is_refused_or_changes_nothing(
+    tmp_path: Path,
+) -> None:
+    settings = small(checkpoint_bytes=2**30, journal_segment_bytes=4096)
+    house = JournalHouse(tmp_path / "house", settings)
+    house.open()
+    for _ in range(FRAMES):
+        house.append(2)
+        house.poll(1)
+        house.commit()
+    state = house.describe()
+    crashed, position = tmp_path / "crashed", house.store._writer.position
+    copy_directory(house.directory, crashed)
+    house.store.close()
+    outcomes = Counter[str]()
+
+    for number in segment_numbers(crashed)[: position.segment]:
+        path = segment_path(crashed, number)
+        data = path.read_bytes()
+        for at in range(0, min(len(data), (FRAMES + 2) * BLOCK_BYTES), STEP):
+            copy = JournalHouse(tmp_path / "copy", settings)
+            shutil.copytree(crashed, copy.directory)
+            flipped = bytes((*data[:at], data[at] ^ 1 << at % 8, *data[at + 1 :]))
+            (copy.directory / path.name).write_bytes(flipped)
+            outcomes[opened(copy, state)] += 1
+            shutil.rmtree(tmp_path / "copy")
+
+    assert outcomes.keys() == {"refused", "whole"}
+
+
+def opened(copy: JournalHouse, state: dict[str, Any]) -> str:
+    """What came of it."""
+    try:
+        copy.open()
+    except StoreError as refusal:
+        named = re.search(
+            r"journal-\d{16}.* damaged.*: .*restore a backup", str(refusal)
+        )
+        return "refused" if named else str(refusal)
+    found = copy.describe()
+    copy.store.close()
+    return "whole" if found == state else "less"
+
+
+def test_a_segment_may_be_the_last_thing_that_is_mapped(tmp_path: Path) -> None:
+    """In a process of its own: until Python 3.11.4 it ended there, now and then."""
+    segment = tmp_path / "segment"
+    segment.write_bytes(bytes(64 * 1024))
+    program = f"""
+from mmap import ACCESS_READ, mmap
+from felixresp.storage.formats.frames import find_frame
+with open({str(segment)!r}, "rb") as file:
+    for _ in range(50):
+        above, data = (mmap(file.fileno(), 0, access=ACCESS_READ) for _ in range(2))
+        above.close()
+        assert find_frame(data, 512, b"salt", 1) is None
+"""
+
+    done = subprocess.run([sys.executable, "-c", program], check=False)
+
+    assert done.returncode == 0

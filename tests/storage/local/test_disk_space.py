@@ -1,0 +1,166 @@
+"""Small and full disks: most of the room is used, and deleting makes room again."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+
+from felixresp.config import MiB, Settings
+from felixresp.storage.base import Batch
+from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.disk_space import DiskSpace
+from tests.storage.harness import JournalHouse
+from tests.storage.local.test_journal import wait_until
+
+KiB = 1024
+
+
+class SmallDisk(Disk):
+    """It has room for so much in a directory, the database's file included."""
+
+    def __init__(self, directory: Path, size_bytes: int) -> None:
+        self.size_bytes = size_bytes
+        self._directory = directory
+
+    def used_bytes(self) -> int:
+        used = 0
+        for folder, _, names in os.walk(self._directory):
+            for name in names:
+                try:
+                    used += Path(folder, name).stat().st_blocks * 512
+                except FileNotFoundError:  # It was renamed or removed meanwhile.
+                    continue
+        return used
+
+    def free_bytes(self, directory: Path) -> int:  # noqa: ARG002 - it has just one
+        return max(self.size_bytes - self.used_bytes(), 0)
+
+    def pwrite(self, file: int, data: bytes, offset: int) -> int:
+        grows = offset + len(data) - os.fstat(file).st_size
+        if grows > 0 and grows > self.free_bytes(self._directory):
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return super().pwrite(file, data, offset)
+
+
+def on_disk(tmp_path: Path, size_bytes: int) -> tuple[JournalHouse, SmallDisk]:
+    """With default settings."""
+    disk = SmallDisk(tmp_path, size_bytes)
+    house = JournalHouse(tmp_path / "data", Settings(), disk)
+    house.open()
+    return house, disk
+
+
+def add(house: JournalHouse, size: int = 100 * KiB) -> None:
+    house.append(1, size=size)
+    house.commit()
+    house.tick()
+
+
+def fill(house: JournalHouse) -> int:
+    """The bytes that it took until it refused; a checkpoint may still make room."""
+    taken = 0
+    while True:
+        while house.store.writable():
+            add(house)
+            taken += 100 * KiB
+        for _ in range(3):
+            house.store.checkpoint(wait=True)
+            house.tick(1000)
+        if not house.store.writable():
+            return taken
+
+
+def test_a_small_disk_is_used_with_default_settings(tmp_path: Path) -> None:
+    house, disk = on_disk(tmp_path, 60 * MiB)
+
+    taken = fill(house)
+
+    assert taken > 0.6 * disk.size_bytes
+    assert not house.store.statistics.checkpoint_failures
+    house.store.close()
+
+
+def test_what_is_trimmed_of_a_full_disk_makes_room(tmp_path: Path) -> None:
+    house, _ = on_disk(tmp_path, 40 * MiB)
+    fill(house)
+    length = house.stream().length
+
+    house.trim(length * 3 // 4)
+    house.commit()
+    wait_until(house.store.writable, house)
+    added = fill(house)
+
+    assert added > length / 8 * 100 * KiB
+    before = house.describe()
+    house.crash()
+    assert house.describe() == before
+    house.store.close()
+
+
+def test_a_burst_that_no_tick_interrupts_ends_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Every spare segment is in use, none can be made, and no checkpoint helps."""
+    with monkeypatch.context() as patch:
+        patch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 5 * MiB)
+        house, disk = on_disk(tmp_path, 30 * MiB)
+        for _ in range(50):  # So much comes in one turn, before the server looks.
+            house.append(1, size=900 * KiB)
+            house.commit()
+        assert house.store.exhausted()
+        assert not house.store.checkpoint(wait=True)
+    held = house.durable[-1]
+
+    disk.size_bytes *= 10
+    wait_until(house.store.writable, house)
+
+    assert house.durable[-1] > held
+    before = house.describe()
+    house.crash()
+    assert house.describe() == before
+    house.store.close()
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+def test_a_change_that_no_disk_of_this_size_takes_is_undone(
+    tmp_path: Path, is_large: bool
+) -> None:
+    house, _ = on_disk(tmp_path, 30 * MiB)
+    add(house)
+    before = house.describe()
+    house.store.on_failure = lambda _: house.open() and None
+
+    house.append(1, size=40 * MiB)
+    house.store.submit([Batch(0, house.epoch, house.keyspace.take(), (), is_large)])
+
+    assert house.describe() == before
+    assert "no room" in house.keyspace.ledger.notices[0]
+    add(house)
+    assert house.stream().length == 2
+    house.store.close()
+
+
+def test_an_empty_store_takes_next_to_nothing(tmp_path: Path) -> None:
+    house, disk = on_disk(tmp_path, 2**40)
+    for _ in range(5):
+        house.tick(1000)
+
+    house.store.close()
+
+    assert disk.used_bytes() < 200 * KiB
+
+
+@pytest.mark.parametrize(
+    ("free_bytes", "segment_bytes"),
+    [(2**40, 64 * MiB), (200 * MiB, 6 * MiB), (MiB, MiB), (0, MiB)],
+)
+def test_segments_are_smaller_on_a_small_disk(
+    free_bytes: int, segment_bytes: int, tmp_path: Path
+) -> None:
+    room = DiskSpace(tmp_path, SmallDisk(tmp_path, free_bytes), Settings())
+
+    assert room.segment_bytes == segment_bytes
+    assert room.checkpoint_bytes <= free_bytes / 8

@@ -1,0 +1,226 @@
+"""Payloads fill their pages in LMDB, and come back whole from their slices."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from random import Random
+
+import lmdb
+import pytest
+
+from felixresp.config import Settings
+from felixresp.engine.streams.nodes import Node
+from felixresp.engine.streams.trimming import lose
+from felixresp.storage.base import Unreadable
+from felixresp.storage.formats import records
+from felixresp.storage.formats.records import node_key
+from felixresp.storage.local import lmdb_chunks
+from felixresp.storage.local.lmdb_file import CheckpointFile
+from tests.storage.harness import JournalHouse
+
+PAGE = 4096
+KEY = b"k" * 24
+
+
+def used_bytes(database: CheckpointFile) -> int:
+    """Of the pages that hold records."""
+    with database._env.begin() as txn:
+        parts = [txn.stat(db) for db in database._dbs.values()]
+    kinds = ("branch_pages", "leaf_pages", "overflow_pages")
+    return PAGE * sum(part[kind] for part in parts for kind in kinds)
+
+
+def entries(database: CheckpointFile, name: str) -> int:
+    with database._env.begin() as txn:
+        return int(txn.stat(database._dbs[name])["entries"])
+
+
+def fill(house: JournalHouse, sizes: list[int], key: bytes = b"jobs") -> None:
+    """One entry of each size, of random content."""
+    random, stream = Random(1), house.stream(key)
+    for size in sizes:
+        stream.append(stream.next_id(1), [b"data", random.randbytes(size)])
+
+
+def cold(house: JournalHouse, key: bytes = b"jobs") -> list[Node]:
+    """The stream's stored nodes, of which none is in memory."""
+    house.keyspace.ledger.cache.shrink(0)
+    return [node for node in house.stream(key).nodes if not node.resident]
+
+
+# --- the room it takes
+
+
+@pytest.mark.parametrize(
+    "size", [500, 800, 1000, 1200, 1365, 1500, 2000, 2050, 2300, 2620, 2950, 3120, 4000]
+)
+@pytest.mark.parametrize("streams", [1, 50])
+def test_entries_take_little_more_than_their_size(
+    streams: int, size: int, tmp_path: Path
+) -> None:
+    house = JournalHouse(tmp_path, Settings(checkpoint_bytes=2**30))
+    house.open()
+    empty_bytes = used_bytes(house.store._database)
+    count = 1_500_000 // streams // size
+    for _ in range(2):  # The second time among records that are there.
+        for number in range(streams):
+            fill(house, [size] * count, b"%d" % number)
+        house.checkpoint()
+
+    taken = used_bytes(house.store._database) - empty_bytes
+
+    # What is open takes whole pages: of each stream this is one node at most.
+    assert taken - streams * 2 * PAGE <= 1.4 * (2 * streams * count * size)
+    house.store.close()
+
+
+def test_what_is_trimmed_gives_its_slices_back(tmp_path: Path) -> None:
+    house = JournalHouse(tmp_path, Settings(checkpoint_bytes=2**30))
+    house.open()
+    fill(house, [2100] * 300)
+    fill(house, [1000] * 300, b"dropped")
+    house.checkpoint()
+    database = house.store._database
+    assert entries(database, "slices") > 600
+
+    house.trim(10)
+    house.keyspace.drop(house.stream(b"dropped"))
+    house.checkpoint()
+
+    assert entries(database, "slices") == 3 * 9  # The last node is open, and whole.
+    assert used_bytes(database) <= 40 * PAGE
+    house.store.close()
+
+
+def test_a_node_that_takes_entries_again_leaves_no_slices_behind(
+    house: JournalHouse,
+) -> None:
+    fill(house, [2100] * 30)
+    house.checkpoint()
+    stream, database = house.stream(), house.store._database
+    for _ in range(3):
+        house.delete(*[id_ for node in stream.nodes[-2:] for id_ in node.ids or []])
+        opened = stream.nodes[-1]
+        assert opened.ids is None
+        house.append(1)  # It is open now, and sealed again by the next checkpoint.
+        assert opened.ids is not None
+        house.append(20, size=2100)
+        house.checkpoint()
+
+        assert opened.ids is None
+        with database._env.begin() as txn:
+            payloads = list(txn.cursor(database._dbs["payloads"]))
+            stored = list(txn.cursor(database._dbs["slices"]).iternext(values=False))
+        named = [key for payload in payloads for key in lmdb_chunks.keys_of(*payload)]
+        assert sorted(named) == stored
+
+
+def test_a_new_payload_is_written_without_looking_for_an_old_one(
+    house: JournalHouse,
+) -> None:
+    """LMDB is called for the node, its payload and its slices, and no more."""
+    house.checkpoint()
+    fill(house, [2100] * 300)
+    nodes = len(house.stream().nodes)
+    calls = 0
+
+    def count(_frame: object, event: str, called: object) -> None:
+        nonlocal calls
+        owner = getattr(called, "__self__", None)
+        calls += event == "c_call" and isinstance(
+            owner, (lmdb.Cursor, lmdb.Transaction)
+        )
+
+    sys.setprofile(count)
+    try:
+        assert house.store._checkpointer.save()
+    finally:
+        sys.setprofile(None)
+
+    assert nodes == 300
+    assert 3 * (nodes - 1) <= calls < 3 * nodes + 60
+
+
+# --- where it is cut
+
+
+@pytest.mark.parametrize("page", [4096, 16384, 65536])
+def test_a_payload_is_whole_again_wherever_it_is_cut(page: int) -> None:
+    splitter = lmdb_chunks.Splitter(page, 7)
+    edges = [page // 2 - 42, page - 16, 2 * page - 16, 2 * page - 30]
+    sizes = {size + more for size in edges for more in range(-15, 16)}
+    sizes |= set(range(1, 3 * page, page // 50))
+    stored: dict[bytes, bytes] = {}
+    for size in sorted(sizes):
+        payload = b"\x06" + Random(size).randbytes(size - 1)
+
+        first, parts = splitter.split(KEY, payload)
+
+        assert not stored.keys() & dict(parts).keys()
+        stored |= parts
+        assert list(lmdb_chunks.keys_of(KEY, first)) == [number for number, _ in parts]
+        assert lmdb_chunks.join(first, stored.__getitem__) == payload
+        if parts and len(first) > 20:  # It fills its pages.
+            assert (len(first) + 16) % page == 0
+
+
+# --- old records, and damage
+
+
+def test_records_of_the_version_before_stand_beside_new_ones(
+    house: JournalHouse,
+) -> None:
+    """A payload was one value then, and is it until it changes."""
+    fill(house, [2100] * 20)
+    house.checkpoint()
+    stream, database = house.stream(), house.store._database
+    nodes = cold(house)
+    house.store.read(stream, nodes)
+    for node in nodes[::2]:
+        assert node.index is not None
+        assert node.payload is not None
+        key = node_key(stream.number, node.first)
+        data = records.encode_payload(node.index, node.payload)
+        with database._env.begin(write=True) as txn:
+            old = records.seal(key, b"\x05" + data[1:])
+            txn.put(key, old, db=database._dbs["payloads"])
+    before = house.describe()
+
+    house.stop()
+    assert house.describe() == before
+    house.delete(house.stream().first_id())
+    fill(house, [2100] * 5)
+    house.commit()
+    before = house.describe()
+
+    house.stop()
+    assert house.describe() == before
+
+
+@pytest.mark.parametrize("table", ["payloads", "slices"])
+def test_damage_of_either_part_is_found_and_stays_where_it_is(
+    table: str, house: JournalHouse
+) -> None:
+    fill(house, [2100] * 30)
+    house.checkpoint()
+    stream, database = house.stream(), house.store._database
+    nodes = cold(house)
+    damaged = nodes[3]
+    key = node_key(stream.number, damaged.first)
+    db = database._dbs[table]
+    with database._env.begin(write=True) as txn:
+        first = txn.get(key, db=database._dbs["payloads"])
+        assert first is not None
+        at = key if table == "payloads" else lmdb_chunks.keys_of(key, first)[1]
+        data = txn.get(at, db=db)
+        assert data is not None
+        txn.put(at, data[:5] + bytes((data[5] ^ 1,)) + data[6:], db=db)
+
+    with pytest.raises(Unreadable, match=f"{key.hex()} is damaged") as found:
+        house.store.read(stream, nodes)
+    assert found.value.node is damaged
+    lose(stream, damaged)
+    house.checkpoint()
+
+    house.store.read(stream, cold(house))

@@ -1,0 +1,166 @@
+"""A database that is damaged, and files of other programs: said, not crashed."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import lmdb
+import pytest
+
+from felixresp.storage.base import Corrupt
+from felixresp.storage.local.lmdb_file import database_path
+from felixresp.storage.local.lmdb_truncation import refuse_truncated
+from tests.storage.harness import JournalHouse, small
+from tests.storage.local.test_journal import commit, overwrite, reopened
+
+OPEN = """
+import sys
+from pathlib import Path
+from felixresp.storage.base import StoreError
+from tests.storage.harness import JournalHouse, small
+house = JournalHouse(Path(sys.argv[1]), small())
+try:
+    house.open()
+except StoreError as refusal:
+    sys.exit(str(refusal))
+house.store.close()
+"""
+
+
+def start(house: JournalHouse) -> str:
+    """What a process of its own says, which the system may end."""
+    command = [sys.executable, "-c", OPEN, str(house.directory.parent)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode in (0, 1), done
+    return done.stderr.strip()
+
+
+@pytest.mark.parametrize("lost_bytes", [1, 512, 4096, 5000, 20_000])
+def test_a_database_that_is_cut_off_is_refused(
+    lost_bytes: int, house: JournalHouse, tmp_path: Path
+) -> None:
+    commit(house, 300)
+    house.store.close()
+    copy = reopened(house, tmp_path / "copy")
+    database = database_path(copy.directory)
+    whole_bytes = database.stat().st_size
+    os.truncate(database, whole_bytes - lost_bytes)
+
+    assert start(copy) == (
+        f"{database} is cut off: it has {whole_bytes - lost_bytes} bytes of"
+        f" {whole_bytes}: restore a backup"
+    )
+
+
+def test_a_module_named_lmdb_does_not_hide_a_cut(
+    house: JournalHouse, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commit(house, 300)
+    house.store.close()
+    database = database_path(reopened(house, tmp_path / "copy").directory)
+    whole_bytes = database.stat().st_size
+    os.truncate(database, whole_bytes - 4096)
+    (tmp_path / "lmdb.py").touch()
+    monkeypatch.chdir(tmp_path)
+
+    with pytest.raises(Corrupt, match="is cut off"):
+        refuse_truncated(database, whole_bytes, 20)
+
+
+def test_a_database_without_its_first_pages_is_refused(
+    house: JournalHouse, tmp_path: Path
+) -> None:
+    commit(house, 3)
+    for size in (1, 4096, 8191, 8192):
+        copy = reopened(house, tmp_path / "copy")
+        database = database_path(copy.directory)
+        os.truncate(database, size)
+
+        said = start(copy)
+
+        assert said.startswith(f"{database} is ")
+        assert "restore a backup" in said
+
+
+def test_a_database_may_end_in_free_pages_that_were_not_written(
+    house: JournalHouse, tmp_path: Path
+) -> None:
+    """As a release leaves it that does not fill it up."""
+    commit(house, 3)
+    house.store.close()
+    copy = reopened(house, tmp_path / "copy")
+    database = database_path(copy.directory)
+    pages = database.stat().st_size // 4096
+    with lmdb.open(str(database.parent), map_size=2**30, max_dbs=20) as env:
+        values = env.open_db(b"values")
+        while (env.info()["last_pgno"] + 1) * 4096 <= database.stat().st_size:
+            with env.begin(write=True) as txn:
+                for number in range(pages := pages + 7):
+                    txn.put(b"%09d" % number, bytes(900), db=values)
+                for number in range(pages):
+                    txn.delete(b"%09d" % number, db=values)
+
+    copy.open()
+
+    assert copy.stream().length == 3
+    copy.store.close()
+
+
+@pytest.mark.parametrize("named", [True, False])
+def test_another_programs_database_is_refused_and_left_as_it_is(
+    named: bool, tmp_path: Path
+) -> None:
+    house = JournalHouse(tmp_path, small())
+    database = database_path(house.directory)
+    database.parent.mkdir(parents=True)
+    with lmdb.open(str(database.parent), max_dbs=1) as env:
+        other = env.open_db(b"theirs") if named else None
+        with env.begin(write=True) as txn:
+            txn.put(b"state", b"of the art", db=other)
+    before = database.read_bytes()
+
+    with pytest.raises(Corrupt, match=r"data.mdb is .*another program's.*--dir"):
+        house.open()
+
+    assert database.read_bytes() == before
+
+
+def test_a_file_that_is_no_database_is_refused(
+    house: JournalHouse, tmp_path: Path
+) -> None:
+    copy = reopened(house, tmp_path / "copy")
+    overwrite(database_path(copy.directory), 0, b"something else" * 1000)
+
+    with pytest.raises(Corrupt, match=r"data.mdb is damaged or another program's"):
+        copy.open()
+
+
+@pytest.mark.parametrize("name", ["dump.rdb", "appendonlydir", "appendonly.aof"])
+def test_files_of_redis_are_told(name: str, tmp_path: Path) -> None:
+    house = JournalHouse(tmp_path, small())
+    house.directory.mkdir()
+    (house.directory / name).write_bytes(b"REDIS0010")
+
+    house.open()
+
+    line = house.keyspace.ledger.notices[-1]
+    assert f"{house.directory} has files of a Redis server ({name})" in line
+    house.store.close()
+
+
+def test_where_address_space_is_short_the_database_gets_less(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No system gives a process as much as this."""
+    monkeypatch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 2**60)
+    house = JournalHouse(tmp_path, small())
+
+    house.open()
+
+    assert "ulimit -v" in house.keyspace.ledger.notices[-1]
+    commit(house, 3)
+    assert house.stop().entries == 3
+    house.store.close()

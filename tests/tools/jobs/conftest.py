@@ -1,0 +1,39 @@
+"""A server whose queue ``mail`` has one task job in each state."""
+
+import pytest
+from redis import Redis
+
+from tests.support.server_process import HOST, ServerProcess
+
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture(scope="package")
+def server(tmp_path_factory):
+    with ServerProcess.start(tmp_path_factory.mktemp("data")) as process:
+        yield process
+
+
+@pytest.fixture
+def redis(server):
+    with Redis(HOST, server.port, decode_responses=True, protocol=2) as client:
+        client.flushall()
+        yield client
+
+
+@pytest.fixture
+def mail(redis):
+    """The entry IDs by state. Each job's own ID is ``own-`` and its state."""
+    ask = redis.execute_command
+    ask("XGROUP CREATE", "mail", "workers", 0, "MKSTREAM")
+    ask("XCFGSET", "mail", "DUE-FIELD", "run_after")
+    ask("XGROUP", "CONFIG", "SET", "mail", "workers", "visibility-timeout-ms", HOUR_MS)
+    ids = {}
+    for state in ("retrying", "running", "waiting", "scheduled"):
+        fields = {"task": "send", "id": f"own-{state}", "args": f'["<b>{state}"]'}
+        fields["run_after"] = f"+{HOUR_MS}" if state == "scheduled" else "0"
+        ids[state] = redis.xadd("mail", fields)
+    ask("XPOLL", "mail", "workers", "w1", "COUNT", 2)
+    failure = "DELAY", HOUR_MS, "REASON", 'OSError: down\n  File "shop.py"'
+    ask("XNACK", "mail", "workers", "FAIL", "IDS", 1, ids["retrying"], *failure)
+    return ids

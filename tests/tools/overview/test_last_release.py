@@ -1,0 +1,37 @@
+"""The tools work against a server of the last release, which lacks the newer fields."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.released.test_upgrade import old  # noqa: F401 (a fixture)
+from tests.support.server_process import ServerProcess
+
+
+@pytest.fixture
+def server(old, tmp_path):  # noqa: F811
+    with ServerProcess.start(tmp_path, wrapper=old) as process:
+        yield process
+
+
+def test_every_view_works(tools):
+    tools.ask("XGROUP CREATE s g 0 MKSTREAM", "XADD s 1-0 f v", "XADD s 2-0 f v")
+    tools.ask("XPOLL s g w COUNT 1")
+
+    for text in (
+        tools.call("queues"),
+        tools.call("queues --all"),
+        tools.page("/").text,
+    ):
+        assert "1 queue is healthy" in text
+    for text in (tools.call("explain s"), tools.page("/queue?key=s").text):
+        assert "1 job waiting, 1 in progress." in text
+    page = tools.page("/entry?key=s&group=g&id=2-0")
+    for text in (tools.call("explain s g 2-0"), page.text):
+        assert "The job has not been delivered yet." in text
+    assert json.loads(tools.call("explain s g --json"))["group"]["deliverable"] is None
+    found = tools.metrics()
+    assert found["group_waiting_entries g s"] == 1
+    assert "group_deliverable_entries g s" not in found

@@ -1,0 +1,167 @@
+"""Lists as queues: XOVERVIEW LISTS, and what the tools show of it."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import ExitStack
+
+import pytest
+from redis import Connection
+
+from felixresp.commands.context import Unfinished
+from felixresp.commands.dispatch import dispatch
+from felixresp.engine.rates import MINUTE_MS
+from tests.commands.decode import plain
+from tests.commands.held import pairs
+from tests.commands.moving import Moving
+from tests.support.server_process import HOST
+from tests.support.waiting import until
+
+SIX = "a b c d e f"
+
+
+@pytest.fixture
+def moving():
+    moving = Moving()
+    moving.to_next_minute()
+    return moving
+
+
+def lists(driver, options=""):
+    """Each list's length, and its rates per minute."""
+    found = pairs(pairs(driver.show(f"XOVERVIEW LISTS {options}"))["lists"])
+    return {
+        row["key"]: (
+            row["length"],
+            *(round(60 * float(row[name])) for name in ("added-rate", "removed-rate")),
+        )
+        for row in map(pairs, found["rows"])
+    }
+
+
+def test_rates_outlive_the_key_and_fade_within_a_minute(moving):
+    driver = moving.driver
+    for _ in range(2):
+        driver.script(f"LPUSH q {SIX}\n RPOP q 6")
+    assert lists(driver) == {"q": (0, 12, 12)}
+
+    moving.on(MINUTE_MS + MINUTE_MS // 2)
+    driver.script("LPUSH q a\n RPOP q\n LPUSH q a b")
+    assert lists(driver) == {"q": (2, 6 + 3, 6 + 1)}
+    driver.script("RPOP q 2")
+    moving.on(MINUTE_MS + MINUTE_MS // 2)
+    assert lists(driver) == {}
+
+
+def test_a_list_that_never_empties_has_rates_too(moving):
+    driver = moving.driver
+    for _ in range(4):
+        moving.to_next_minute()
+        driver.script(f"LPUSH q {SIX}\n LMOVE q r RIGHT LEFT\n LREM q 1 b")
+    moving.on(MINUTE_MS // 2)
+
+    assert lists(driver, "MATCH q") == {"q": (16, 9, 3)}
+    moving.on(2 * MINUTE_MS)
+    assert lists(driver) == {"q": (16, 0, 0), "r": (4, 0, 0)}
+
+
+@pytest.mark.parametrize("then", ["FLUSHALL", "FLUSHDB", "SELECT 1", "SET q v"])
+def test_what_is_no_list_here_any_more_is_left_out(moving, then):
+    moving.driver.script(f"LPUSH q a\n RPOP q\n {then}")
+
+    assert lists(moving.driver) == {}
+
+
+@pytest.mark.parametrize(
+    ("options", "keys"),
+    [
+        ("", "cba"),
+        ("SORT waiting", "acb"),
+        ("SORT key SKIP 1 COUNT 1", "b"),
+        ("SORT finished-rate", "bac"),
+        ("MATCH [ab]", "ba"),
+    ],
+)
+def test_lists_are_chosen_and_ordered(moving, options, keys):
+    moving.driver.script(f"LPUSH a {SIX}")
+    moving.on(2 * MINUTE_MS)
+    moving.driver.script("LPUSH b x\n RPOP b\n LPUSH c x")
+
+    assert "".join(lists(moving.driver, options)) == keys
+
+
+def test_a_reply_without_the_option_does_not_change(moving):
+    before = moving.driver.show("XOVERVIEW")
+    moving.driver.script("LPUSH q a")
+
+    assert moving.driver.show("XOVERVIEW") == before
+    assert moving.driver.show("XOVERVIEW LISTS")[:-2] == before
+
+
+def test_many_lists_take_many_turns_and_each_counts_once(moving):
+    driver = moving.driver
+    for number in range(1500):
+        driver.script(f"LPUSH q{number} a")
+    driver.script("LPUSH busy a\n RPOP busy")
+
+    context, turns = driver.context(), 0
+    while isinstance(answer := dispatch(context, [b"XOVERVIEW", b"LISTS"]), Unfinished):
+        driver.script("LPUSH busy a")
+        context.unfinished, turns = answer, turns + 1
+
+    assert turns > 5
+    assert pairs(pairs(plain(answer))["lists"])["count"] == 1501
+
+
+@pytest.fixture
+def blocked(server, tools):
+    """Two workers wait for the list <i>, and one for the sorted set z."""
+    with ExitStack() as stack:
+        for request in ("BRPOP <i> 0", "BLMOVE <i> r LEFT LEFT 0", "BZPOPMIN z 0"):
+            worker = Connection(host=HOST, port=server.port)
+            stack.callback(worker.disconnect)
+            worker.send_command(*request.split())
+        until(lambda: tools.redis.info()["blocked_clients"] == 3)
+        yield
+
+
+@pytest.mark.usefixtures("blocked")
+def test_the_tools_show_length_rates_and_blocked_workers(tools):
+    tools.ask(f"LPUSH jobs {' x' * 300}", "RPOP jobs 120")
+
+    page = tools.page("/")
+    for text in (tools.call("queues"), tools.call("queues --all"), page.text):
+        assert "2 lists, with 180 jobs" in text
+        assert re.search("jobs 180 [0-5][.0-9]* [0-2][.0-9]* 0 <i> 0 0 0 2", text)
+    assert "i" not in page.tags
+    assert json.loads(tools.call("queues --json"))["lists"]["rows"][1]["blocked"] == 2
+    assert tools.call("explain '<i>'").endswith("<i> 0 0 0 2")
+    assert "is a list" in tools.call("explain jobs g", status=1)
+    for text in (tools.call("queues --state dead"), tools.page("/?state=dead").text):
+        assert "<i>" not in text
+    found = tools.metrics()
+    assert found["list_elements jobs"] == found["lists_elements"] == 180
+    assert found["list_blocked_workers <i>"] == found["lists"] == 2
+    assert (
+        found["list_added_per_second jobs"] > found["list_removed_per_second jobs"] > 0
+    )
+
+
+@pytest.mark.usefixtures("blocked")
+def test_a_user_sees_only_the_lists_that_they_may_read(tools):
+    tools.ask("LPUSH mine a", "LPUSH other a", "LPUSH emptied a", "RPOP emptied")
+    tools.restrict("~mine %W~* +xoverview")
+
+    found = json.loads(tools.call("queues --json"))["lists"]
+    assert [row["key"] for row in found["rows"]] == ["mine"]
+    assert (found["count"], found["length"], found["blocked"]) == (1, 1, 0)
+
+
+def test_the_page_turns_through_lists(tools):
+    tools.ask("XADD s * f v", *(f"LPUSH q{number:02} a" for number in range(21)))
+
+    second = tools.page(tools.page("/?sort=key").links["Next 1"])
+
+    assert "q20" in second.text
+    assert "q19" not in second.text
