@@ -1,4 +1,4 @@
-"""The table of felixresp/engine/groups/transitions.py as states.md shows it.
+"""The table of transitions.py as states.md shows it.
 
     python -m tests.engine.groups.diagram
 
@@ -8,14 +8,12 @@ writes it anew there, between the marks.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from textwrap import fill
 
-from felixresp.engine.groups.transitions import STATES, TABLE, Step
+from tests.engine.groups.transitions import STATES, TABLE, Step
 from tests.support.repository import DOCS
 
 PAGE = DOCS / "internals/states.md"
 _BEGIN, _END = "<!-- steps -->\n", "<!-- -->\n"
-_WIDTH = 100
 _HEAD = (
     "| event | state | attempts | if out of attempts | if deleted |",
     "|---|---|---|---|---|",
@@ -34,10 +32,9 @@ def _lines(state: str) -> Sequence[str]:
     steps: dict[Step, list[str]] = {}
     for event, row in TABLE.items():
         steps.setdefault(row[state], []).append(event)
-    refused = steps.pop(Step(""))
+    del steps[Step("")]  # Refused.
     rows = [_row(events, step) for step, events in steps.items()]
-    refusals = fill(f"Refused: {', '.join(refused)}.", _WIDTH, break_on_hyphens=False)
-    return [f"### {state}", "", *_HEAD, *rows, "", refusals]
+    return [f"### {state}", "", *_HEAD, *rows]
 
 
 def _row(events: Sequence[str], step: Step) -> str:

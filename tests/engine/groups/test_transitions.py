@@ -8,10 +8,11 @@ from collections.abc import Callable
 import pytest
 
 from felixresp.engine.changes import Tally
-from felixresp.engine.groups import transitions
 from felixresp.engine.groups.references import DELREF
 from felixresp.engine.groups.settle import FATAL, SILENT
-from felixresp.engine.groups.transitions import (
+from tests.engine.groups import transitions
+from tests.engine.groups.diagram import PAGE, with_steps
+from tests.engine.groups.transitions import (
     CLAIMED,
     DEAD,
     DELAYED,
@@ -25,7 +26,6 @@ from felixresp.engine.groups.transitions import (
     TABLE,
     Step,
 )
-from tests.engine.groups.diagram import PAGE, with_steps
 from tests.scenarios.world import VISIBILITY_MS, World
 
 BOUND = 5
