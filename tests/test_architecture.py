@@ -19,7 +19,7 @@ SOURCES = sorted(PACKAGE.rglob("*.py"))
 FUNCTION_LINES_MAX = 70
 HOMES = {
     "asyncpg": ("postgresql",),
-    "cronsim": ("streams",),
+    "cronsim": ("scheduling",),
     "hiredis": ("protocol",),
     "jinja2": ("web",),
     "lmdb": ("local",),
@@ -45,17 +45,23 @@ ASYNC_ROOMS = (
     "storage/local/shard_file.py",
     "cli/shards/",
 )
+VALUES = [
+    f"engine/{room}"
+    for room in ("strings", "collections", "streams", "scheduling", "groups")
+]
 MAY_LOAD = {  # within a part: the rooms that each room builds on
     "engine": (),
     "engine/streams": ("engine",),
-    "engine/groups": ("engine", "engine/streams"),
+    "engine/groups": ("engine", "engine/streams", "engine/scheduling"),
     "engine/collections": ("engine", "engine/streams"),
-    "engine/keys": ("engine", "engine/collections", "engine/streams", "engine/groups"),
+    "engine/strings": ("engine",),
+    "engine/scheduling": ("engine", "engine/streams"),
+    "engine/payload": ("engine", *VALUES),
+    "engine/keys": ("engine", *VALUES, "engine/payload"),
     "commands": (),
     "commands/users": ("commands",),
     "commands/collections": ("commands", "commands/keys"),
     "commands/keys": ("commands",),
-    "commands/sorted_sets": ("commands", "commands/collections"),
     "commands/streams": ("commands",),
     "commands/groups": ("commands", "commands/streams"),
     "commands/clients": ("commands", "commands/users"),
@@ -122,8 +128,10 @@ def place(path: Path) -> str:
 
 
 def room_of(file: str) -> str:
-    """Deeper folders belong to the room that they are in."""
-    return "/".join(Path(file).parent.parts[:2])
+    """Deeper folders belong to the room that they are in. What all rooms of a part
+    use counts as its top."""
+    room = "/".join(Path(file).parent.parts[:2])
+    return room.removesuffix("/changes").removesuffix("/sharding")
 
 
 def test_imports_never_form_a_circle() -> None:
@@ -152,8 +160,12 @@ def test_a_room_loads_only_rooms_below_it(room: str) -> None:
     assert loaded == set()
 
 
-def test_a_groups_fields_are_written_where_its_changes_are_applied() -> None:
+def test_a_groups_journaled_fields_are_written_where_its_changes_are_applied() -> None:
     """Every other file calls a method, so what belongs together stays together."""
+    source = (PACKAGE / "engine/groups/group.py").read_text()
+    above, _ = source.split("# Any file may write the fields below")
+    journaled = re.findall(r"self\.(\w+)", above)
+
     writers = {
         (place(path), ast.unparse(node))
         for path in SOURCES
@@ -161,9 +173,11 @@ def test_a_groups_fields_are_written_where_its_changes_are_applied() -> None:
         if isinstance(node, ast.Attribute)
         and isinstance(node.ctx, ast.Store | ast.Del)
         and ast.unparse(node.value).split(".")[-1] == "group"
+        and node.attr in journaled
     }
 
-    assert {file for file, _ in writers} == {"engine/groups/applying.py"}, writers
+    files = {file for file, _ in writers if not file.startswith("engine/groups/stored")}
+    assert files == {"engine/groups/applying.py"}, writers
 
 
 def test_functions_stay_small() -> None:

@@ -22,9 +22,9 @@ from felixresp.engine.collections import members
 from felixresp.engine.collections.words import _pack_words
 from felixresp.engine.groups.lanes.fields import _value_of
 from felixresp.engine.ids import MAX_ID, parse_id
-from felixresp.engine.keys.hyperloglog import _murmur64a
-from felixresp.engine.keys.packing import pack_id
+from felixresp.engine.payload.packing import pack_id
 from felixresp.engine.streams import nodes
+from felixresp.engine.strings.hyperloglog import _murmur64a
 from felixresp.protocol import parser
 from felixresp.storage.formats import fields as forms
 from felixresp.storage.formats import group_codec, key_codec, stream_codec

@@ -82,10 +82,12 @@ def open_store(
 
 
 def has_data(keys: Keyspace) -> bool:
-    """Whether there are keys, libraries or popped elements in transit. Scripts are only
+    """Whether there are keys, libraries or unconfirmed pops. Scripts are only
     a cache."""
     return bool(
-        any(keys.databases) or keys.scripts.libraries or keys.ledger.transit.parcels()
+        any(keys.databases)
+        or keys.scripts.libraries
+        or keys.ledger.unconfirmed_pops.values()
     )
 
 

@@ -12,16 +12,17 @@ from felixresp.commands.collections import (
     sets,
     sort,
 )
+from felixresp.commands.collections.sorted_sets import algebra, members, pops, ranges
 from felixresp.commands.command import Command, table_of
 from felixresp.commands.groups import (
     pending,
-    xdlq,
     xgroup,
     xgroup_reports,
     xjob,
     xoverview,
     xpoll,
 )
+from felixresp.commands.groups.dlq import xdlq
 from felixresp.commands.keys import (
     bitfields,
     bits,
@@ -42,7 +43,6 @@ from felixresp.commands.operations import (
     slowlog,
 )
 from felixresp.commands.scripts import functions, scripts
-from felixresp.commands.sorted_sets import algebra, members, pops, ranges
 from felixresp.commands.streams import (
     configuration,
     entries,

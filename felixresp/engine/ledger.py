@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Any
 
 from felixresp.config import Settings
 from felixresp.engine.due import NEVER, DeadlineQueue
+from felixresp.engine.due_queues import DueQueues
+from felixresp.engine.maintenance import CollectionMaintenance
 from felixresp.engine.outages import Outages
 from felixresp.engine.rates import Rates
-from felixresp.engine.timetable import Timetable
-from felixresp.engine.transit import Parcel, Transit
-from felixresp.engine.upkeep import Upkeep
+from felixresp.engine.unconfirmed_pops import UnconfirmedPops
 from felixresp.engine.value_set import ValueSet
 
 if TYPE_CHECKING:
-    from felixresp.engine.changes import Change
+    from felixresp.engine.changes import Change, UnconfirmedPop
     from felixresp.engine.groups.consumers.handouts import Connections, HandOut
     from felixresp.engine.groups.group import Group
-    from felixresp.engine.groups.lanes.lanes import Remains
+    from felixresp.engine.groups.lanes.lanes import DroppedLanes
     from felixresp.engine.streams.cache import NodeCache
     from felixresp.engine.streams.producers import Producers
     from felixresp.engine.streams.releases import Releases
@@ -54,8 +54,8 @@ class Ledger:
         self.holds = holds
         self.changes: list[Change] = []
         self.commands_done = 0  # Recovery counts each replayed change as one.
-        # Deliveries of the last command that were charged an attempt, and its parcels.
-        self.handed: list[HandOut | Parcel] = []
+        # Deliveries of the last command that were charged an attempt, and its pops.
+        self.handed: list[HandOut | UnconfirmedPop] = []
         self.notices: list[str] = []  # Lines for the log.
         self.counts: Counter[str] = Counter()  # Counters for INFO.
         # Estimate of released objects in reference cycles, which only the garbage
@@ -67,10 +67,10 @@ class Ledger:
         # Deadlines end claims and delays. Sweeps drop idle consumers, expired
         # idempotent IDs and, under retention QUEUE, finished entries.
         self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed)
-        self.sweeps: DeadlineQueue[Group | Producers | Releases | Remains] = (
+        self.sweeps: DeadlineQueue[Group | Producers | Releases | DroppedLanes] = (
             DeadlineQueue(_is_swept)
         )
-        self.timetable = Timetable()
+        self.due_queues = DueQueues()
         # Claims due after this time do not expire yet: an earlier ack may still be
         # unread in a socket. The server advances it.
         self.caught_up_ms = NEVER
@@ -98,8 +98,8 @@ class Ledger:
         # Values from this number on were created after the last snapshot began, so no
         # checkpoint has them. Before the first snapshot another server's may.
         self._unstored_from = NEVER
-        self.transit = Transit()
-        self.upkeep = Upkeep(cache)
+        self.unconfirmed_pops = UnconfirmedPops()
+        self.maintenance = CollectionMaintenance(cache)
         self._saving = ValueSet()  # In the snapshot, but not read yet.
 
     def take(self) -> list[Change]:
@@ -229,5 +229,5 @@ def _is_armed(deadline_ms: int, group: Group) -> bool:
     return group.armed_ms == deadline_ms and group.exists
 
 
-def _is_swept(due_ms: int, swept: Group | Producers | Releases | Remains) -> bool:
+def _is_swept(due_ms: int, swept: Group | Producers | Releases | DroppedLanes) -> bool:
     return swept.sweep_ms == due_ms and swept.exists

@@ -6,7 +6,7 @@ from typing import Final
 
 from felixresp.commands.command import Command
 from felixresp.commands.row import Flags
-from felixresp.commands.spread import FOR_ALL_SHARDS
+from felixresp.commands.sharding.spread import FOR_ALL_SHARDS
 from felixresp.commands.table import COMMANDS
 from felixresp.engine.slots import hash_slot
 

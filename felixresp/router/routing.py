@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from felixresp.commands import spread
 from felixresp.commands.error_texts import CROSS_SLOT
+from felixresp.commands.sharding import spread
 from felixresp.protocol.probe import PROBE_TEXT
 from felixresp.protocol.router_link import DISCARD, ELSEWHERE, REFUSE, RESUME
 from felixresp.router.fanout.asking import first_error

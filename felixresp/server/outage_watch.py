@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from felixresp.engine.groups.recovery import count_down_grace
+from felixresp.engine.groups.stored.recovery import count_down_grace
 
 if TYPE_CHECKING:
     from felixresp.server.server import Server

@@ -29,7 +29,7 @@ from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.lanes.carry_over import CarriedLimits
-from felixresp.engine.groups.recovery import store_times_again
+from felixresp.engine.groups.stored.recovery import store_times_again
 from felixresp.engine.ids import format_id
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, Slice
@@ -282,13 +282,13 @@ class Partition:
                 store_times_again(stream, now_ms)
             self.take_changes(now_ms)
 
-    def expire_claims(self, now_ms: int) -> None:
+    def run_due_timers(self, now_ms: int) -> None:
         """Expire the claims due by ``now_ms``. All earlier input must have been
         served."""
         self.keyspace.ledger.caught_up_ms = now_ms
         while True:
             try:
-                self.keyspace.expire_claims(now_ms)
+                self.keyspace.run_due_timers(now_ms)
                 break
             except NotResident as missing:
                 self.load(missing)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from felixresp.engine.due import NEVER
-from felixresp.engine.keys.due_entries import append_due, is_due
+from felixresp.engine.scheduling.due_entries import append_due, is_due
 from felixresp.system.time_zones import find_zone
 
 if TYPE_CHECKING:
@@ -22,13 +22,13 @@ class Scheduler:
         self._resume_ms = NEVER
 
     def soonest_ms(self) -> int:
-        """Return when the timetable's first is due, on the clock of ``now_ms``."""
+        """When the first entry or cron run is due, on the clock of ``now_ms``."""
         server = self._server
         if server.pause is not None or server.space.full:
             return NEVER
         if self._resume_ms != NEVER:
             return self._resume_ms
-        due_ms = server.partition.keyspace.ledger.timetable.soonest_ms()
+        due_ms = server.partition.keyspace.ledger.due_queues.soonest_ms()
         return due_ms - server.wall_ms + server.now_ms
 
     def run(self) -> None:

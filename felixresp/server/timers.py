@@ -108,14 +108,14 @@ class Timers:
 
     def _empty_trash(self) -> None:
         """Free a slice of the collections that were dropped."""
-        upkeep, clock = (
-            self._server.partition.keyspace.ledger.upkeep,
+        maintenance, clock = (
+            self._server.partition.keyspace.ledger.maintenance,
             self._server.clock,
         )
-        until_ns = clock.ns() + _FREEING_NS if upkeep.trash else 0
-        while upkeep.trash and clock.ns() < until_ns:
+        until_ns = clock.ns() + _FREEING_NS if maintenance.trash else 0
+        while maintenance.trash and clock.ns() < until_ns:
             for _ in range(_FREED_PARTS):
-                upkeep.free_part()
+                maintenance.free_part()
 
     def _expire(self, now_ms: int) -> None:
         """Expire claims, waits and idle clients. All input from before ``now_ms`` has
@@ -126,7 +126,7 @@ class Timers:
             is_barred = server.space.full and server.space.exhausted
             is_barred = is_barred or server.pause is not None
             partition.keyspace.ledger.sweeps_keep_entries = is_barred
-            partition.expire_claims(now_ms)
+            partition.run_due_timers(now_ms)
             server.unblocker.serve()
         server.unblocker.serve_claims(now_ms)
         while waiter := server.waiters.pop_due(now_ms):
@@ -143,7 +143,7 @@ class Timers:
             return server.owner_lease.recheck_ms
         partition, waiters = server.partition, server.waiters
         keyspace = partition.keyspace
-        if keyspace.ledger.upkeep.trash:
+        if keyspace.ledger.maintenance.trash:
             return 0
         soonest_ms = min(self._upkeep_ms, partition.tick_due_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.deadlines.soonest_ms)
@@ -154,7 +154,7 @@ class Timers:
         # Key expiries are in wall-clock time.
         if expiry_ms != NEVER and server.active_expiry and server.pause is None:
             soonest_ms = min(soonest_ms, expiry_ms - server.wall_ms + server.now_ms)
-        if keyspace.ledger.timetable.soonest_ms() != NEVER:
+        if keyspace.ledger.due_queues.soonest_ms() != NEVER:
             soonest_ms = min(soonest_ms, self._scheduler.soonest_ms())
         lazy_due_ms = partition.committer.lazy_due_ms
         if lazy_due_ms is not None:

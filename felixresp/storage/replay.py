@@ -46,8 +46,8 @@ class Replay:
         ledger = keyspace.ledger
         keyspace.take()
         ledger.seal()
-        while ledger.upkeep.trash:
-            ledger.upkeep.free_part()
+        while ledger.maintenance.trash:
+            ledger.maintenance.free_part()
         ledger.cache.shrink(ledger.settings.cache_max_bytes)
         # A collection visits all data, so with much of it more garbage may wait.
         garbage = ledger.garbage - self._collected

@@ -34,8 +34,8 @@ from felixresp.commands.users.users import Users
 from felixresp.config import Settings
 from felixresp.engine.changes import Change
 from felixresp.engine.errors import NotResident
-from felixresp.engine.keys.due_entries import append_due
 from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.scheduling.due_entries import append_due
 from felixresp.engine.streams.nodes import Node
 from felixresp.protocol.reply import Error
 from felixresp.server.blocking import Waiters

@@ -35,4 +35,4 @@ class Moving:
         keyspace = self.driver.keyspace
         keyspace.ledger.caught_up_ms = now_ms
         while (due_ms := keyspace.ledger.next_deadline()) and due_ms <= now_ms:
-            keyspace.expire_claims(now_ms)
+            keyspace.run_due_timers(now_ms)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.commands.spread import FOR_ALL_SHARDS
+from felixresp.commands.sharding.spread import FOR_ALL_SHARDS
 from felixresp.router import health
 from tests.router.running import Cluster
 from tests.support.waiting import WAIT_S

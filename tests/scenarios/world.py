@@ -244,7 +244,7 @@ class World:
         while (
             due := self.keyspace.ledger.next_deadline()
         ) is not None and due <= self.now_ms:
-            self.keyspace.expire_claims(self.now_ms)
+            self.keyspace.run_due_timers(self.now_ms)
 
     def run_to(self, now_ms: int) -> None:
         """Time goes on to ``now_ms``, and every timer fires when it is due."""
@@ -252,7 +252,7 @@ class World:
             due := self.keyspace.ledger.next_deadline()
         ) is not None and due <= now_ms:
             self.now_ms = max(self.now_ms, due)
-            self.keyspace.expire_claims(self.now_ms)
+            self.keyspace.run_due_timers(self.now_ms)
         self.now_ms = now_ms
 
     def lapse(self) -> None:

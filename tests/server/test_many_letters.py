@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import pytest
 
 from felixresp.clock import SystemClock
-from felixresp.commands.groups import xdlq_scan
+from felixresp.commands.groups.dlq import xdlq_scan
 from felixresp.config import Settings
 from felixresp.server.server import Server
 from felixresp.system.gc_tuning import gc_paused

@@ -9,7 +9,7 @@ from redis.exceptions import ResponseError
 
 from felixresp.clock import SystemClock, boot_seconds
 from felixresp.config import Settings
-from felixresp.engine.keys.due_entries import append_due
+from felixresp.engine.scheduling.due_entries import append_due
 from felixresp.engine.slots import hash_slot
 from felixresp.server.pruning import Pruning
 from felixresp.shard_map import OwnShard, ShardMap, even_shards

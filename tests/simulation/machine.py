@@ -250,7 +250,7 @@ class EngineAndModel(RuleBasedStateMachine):
         while (
             due := self.keyspace.ledger.next_deadline()
         ) is not None and due <= self.now:
-            self.run(lambda: self.keyspace.expire_claims(self.now))
+            self.run(lambda: self.keyspace.run_due_timers(self.now))
         for model in self.model.groups.values():
             model.expire(self.now)
 

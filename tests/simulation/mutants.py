@@ -101,12 +101,12 @@ MUTANTS = (
         "redriven forgotten on restart",
         [
             Edit(
-                "groups/recovery.py",
-                "    group.clear_timers()\n",
+                "groups/stored/recovery.py",
+                "    group.deadlines.clear()\n",
                 """\
     if group.dead_letters.redriven:
         group.finish(list(group.dead_letters.redriven))
-    group.clear_timers()
+    group.deadlines.clear()
 """,
             )
         ],
@@ -115,7 +115,7 @@ MUTANTS = (
         "delay lost on restart",
         [
             Edit(
-                "groups/recovery.py",
+                "groups/stored/recovery.py",
                 "group.delay(id_, min(until_ms - set_back_ms, latest_ms))",
                 "group.owe([id_])",
             )
@@ -140,7 +140,7 @@ MUTANTS = (
         "lapse ignored while a waiter waits",
         [
             Edit(
-                "changes.py",
+                "changes/groups.py",
                 """\
     how: bytes  # Empty if the reply was never sent, which counts as no attempt.
     DURABLE: ClassVar[bool] = True

@@ -23,10 +23,10 @@ from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Member
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import FAIL, Nack
-from felixresp.engine.keys import payload
 from felixresp.engine.keys.databases import swap
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.payload import is_payload
+from felixresp.engine.payload import dump as payload
+from felixresp.engine.payload.dump import is_payload
 from felixresp.engine.streams import producers, trimming
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim, trim
@@ -274,7 +274,7 @@ class House:
         """Every claim's time is over."""
         self.now_ms += 10_000
         while (due := self.keyspace.ledger.next_deadline()) and due <= self.now_ms:
-            self.run(lambda: self.keyspace.expire_claims(self.now_ms))
+            self.run(lambda: self.keyspace.run_due_timers(self.now_ms))
 
     def redrive(self, *ids: int) -> None:
         self.run(lambda: dead_letters.redrive(self.group(), ids))

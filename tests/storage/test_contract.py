@@ -192,7 +192,7 @@ def test_an_entry_in_delay_is_owed_when_its_time_comes_after_a_restart(
     house.resume()
     early = house.poll(2)
     house.now_ms += 500
-    house.keyspace.expire_claims(house.now_ms)
+    house.keyspace.run_due_timers(house.now_ms)
 
     assert early == []
     assert house.poll(2) == [first]

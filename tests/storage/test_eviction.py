@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from felixresp.engine.errors import NotResident
-from felixresp.engine.groups import recovery
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.poll import has_nothing
+from felixresp.engine.groups.stored import eviction
 from tests.storage.harness import JournalHouse
 from tests.support.state import describe_group, without_numbers
 
@@ -66,7 +66,7 @@ def test_a_group_stays_that_would_take_long_to_read(
     group = house.group()
 
     for most, stays in ((5, True), (6, False)):  # Its consumer counts too.
-        monkeypatch.setattr(recovery, "_RECORDS_MAX", most)
+        monkeypatch.setattr(eviction, "_RECORDS_MAX", most)
         look_twice(house)
         assert group.resident == stays
 
@@ -163,7 +163,7 @@ def test_consumers_of_a_group_that_left_memory_expire(house: JournalHouse) -> No
     look_twice(house)
 
     house.now_ms += house.settings.group_consumer_expiry_ms
-    house.run(lambda: house.keyspace.expire_claims(house.now_ms))
+    house.run(lambda: house.keyspace.run_due_timers(house.now_ms))
 
     assert not group.consumers
 

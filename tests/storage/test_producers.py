@@ -19,7 +19,7 @@ DURATION_MS = 100_000
 def pass_time(house: JournalHouse, ms: int) -> None:
     house.now_ms += ms
     while (due := house.keyspace.ledger.next_deadline()) and due <= house.now_ms:
-        house.keyspace.expire_claims(house.now_ms)
+        house.keyspace.run_due_timers(house.now_ms)
 
 
 def stored(house: JournalHouse) -> int:

@@ -17,10 +17,10 @@ from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.nodes import View
 from felixresp.engine.streams.producers import History, Producers
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.strings.string_value import String
 from felixresp.engine.value import Value
 
 

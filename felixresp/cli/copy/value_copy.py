@@ -17,7 +17,7 @@ from felixresp.cli.output.progress import Report
 from felixresp.client.connection import Request, checked
 from felixresp.client.endpoint import Endpoint, is_gone
 from felixresp.client.errors import ReplyError
-from felixresp.engine.keys.hyperloglog import is_counter, without_count
+from felixresp.engine.strings.hyperloglog import is_counter, without_count
 
 _STRING = b"string"
 _GONE = -2  # PEXPIRETIME's reply for a key that has expired or been deleted.

@@ -22,7 +22,7 @@ from felixresp.commands.error_texts import (
     prefixes_overlap,
 )
 from felixresp.commands.row import Row
-from felixresp.commands.slot_checks import check_redirect
+from felixresp.commands.sharding.slot_checks import check_redirect
 from felixresp.commands.tracking import Tracking
 from felixresp.protocol.reply import OK, Map, Reply, Set
 

@@ -48,7 +48,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.lookup import database, refuse_in_cluster
 from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Row, container
-from felixresp.commands.user_changes import is_for_all_shards
+from felixresp.commands.sharding.user_changes import is_for_all_shards
 from felixresp.commands.users.permission import log_refusal
 from felixresp.commands.users.user import DEFAULT_USER
 from felixresp.protocol.reply import OK, PONG, Map, Reply, Simple, Verbatim

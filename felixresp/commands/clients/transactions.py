@@ -7,7 +7,7 @@ blocks inside it, and cold data is loaded synchronously.
 from __future__ import annotations
 
 from felixresp.commands.args import Args
-from felixresp.commands.backpressure import check_transaction, is_short
+from felixresp.commands.backpressure import check_transaction, is_low_on_space
 from felixresp.commands.clients.exec_loop import run_queued
 from felixresp.commands.context import Answer, Context
 from felixresp.commands.error_texts import (
@@ -47,8 +47,8 @@ def exec_(ctx: Context, _args: Args) -> Answer:
         raise CommandError(EXEC_ABORT)
     if touched:
         return NIL_ARRAY
-    ctx.space.short_at_exec = is_short(ctx)
-    if ctx.space.short_at_exec:
+    ctx.space.low_at_exec = is_low_on_space(ctx)
+    if ctx.space.low_at_exec:
         try:
             check_transaction(ctx, queued)
         except CommandError as exc:

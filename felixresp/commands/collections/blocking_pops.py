@@ -1,4 +1,4 @@
-"""What the blocking pops of lists and sorted sets share: timeouts, waiting, transit."""
+"""What the blocking pops of lists and sorted sets share: timeouts, waiting, undoing."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from math import ceil
 from typing import Final
 
 from felixresp.commands.args import INT64_MAX, integer
-from felixresp.commands.backpressure import is_short
+from felixresp.commands.backpressure import is_low_on_space
 from felixresp.commands.context import Block, Context
 from felixresp.commands.error_texts import (
     SYNTAX,
@@ -20,7 +20,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.long_double import read_number
 from felixresp.engine.collections.collection import Collection
 from felixresp.engine.numbers import short_number
-from felixresp.engine.transit import send
+from felixresp.engine.unconfirmed_pops import record_pop
 from felixresp.protocol.reply import NIL_ARRAY, Reply
 
 _BAD_TIMEOUT: Final = b"ERR timeout is not a float or out of range"
@@ -65,18 +65,20 @@ def wait(
     # The clock is cut to whole ms, so one more makes sure that the time has passed.
     block = Block(keys, ctx.now_ms + timeout_ms + 1 if timeout_ms else None)
     block.pops = cls
-    if is_short(ctx):  # Room can come from anywhere, also from outside the server.
+    if is_low_on_space(
+        ctx
+    ):  # Room can come from anywhere, also from outside the server.
         block.retry_ms = ctx.now_ms + _ROOM_CHECK_MS
     return block
 
 
-def hand_over(
+def keep_until_sent(
     ctx: Context, value: Collection, op: int, words: list[bytes], event: bytes
 ) -> None:
-    """Keep what a blocking pop takes in transit until its reply has left. Call this
-    just before the pop's edit, with the edit that would undo the pop."""
+    """Call this just before a blocking pop's edit, with the edit that would undo it:
+    see engine/unconfirmed_pops.py."""
     if not (ctx.in_multi or ctx.in_script or ctx.client.replies_to_skip):
-        send(value, op, words, event)
+        record_pop(value, op, words, event)
 
 
 def multi_pop(

@@ -13,14 +13,14 @@ from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Keys, Row
-from felixresp.commands.slot_checks import break_rule
+from felixresp.commands.sharding.slot_checks import break_rule
 from felixresp.engine.collections.hash_value import Hash
 from felixresp.engine.collections.list_value import PUSH_RIGHT, ListValue
 from felixresp.engine.collections.set_value import SetValue
 from felixresp.engine.collections.sorted_set import SortedSet
 from felixresp.engine.errors import TooLarge, WrongType
-from felixresp.engine.keys.string_value import String
 from felixresp.engine.slots import hash_slot
+from felixresp.engine.strings.string_value import String
 from felixresp.engine.value import Value
 from felixresp.protocol.doubles import parse_double
 from felixresp.protocol.reply import Reply

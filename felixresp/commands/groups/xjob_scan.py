@@ -16,8 +16,8 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import RETRYING, WAITING, job_state
 from felixresp.engine.ids import MAX_ID, EntryID
+from felixresp.engine.scheduling.schedule import Page
 from felixresp.engine.streams.nodes import Node, View, decode_fields
-from felixresp.engine.streams.schedule import Page
 from felixresp.engine.streams.stream import Stream
 
 ALL = b"all"

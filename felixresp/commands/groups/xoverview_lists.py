@@ -58,7 +58,7 @@ def _in_use_first(row: ListRow) -> tuple[float, ...]:
 def keys_in_use(ctx: Context) -> Generator[int, None, dict[bytes, None]]:
     """Collect the keys that may be queues whether or not they exist."""
     db = ctx.client.db
-    keys = dict.fromkeys(ctx.keyspace.ledger.upkeep.flows.keys(db))
+    keys = dict.fromkeys(ctx.keyspace.ledger.maintenance.list_rates.keys(db))
     yield len(keys) // _KEYS_PER_UNIT
     for at, (blocked_db, key) in enumerate(list(ctx.server.waiters.keys)):
         if blocked_db == db:
@@ -71,16 +71,19 @@ def keys_in_use(ctx: Context) -> Generator[int, None, dict[bytes, None]]:
 def list_row(ctx: Context, key: bytes) -> ListRow | None:
     """Return the key's row; None if it is no list, or an empty one that is not used."""
     db, ledger = ctx.client.db, ctx.keyspace.ledger
-    value, flow = ctx.keyspace.get(db, key), ledger.upkeep.flows.by_key.get((db, key))
+    value, rate = (
+        ctx.keyspace.get(db, key),
+        ledger.maintenance.list_rates.by_key.get((db, key)),
+    )
     length, minutes = 0, []
     if isinstance(value, ListValue):
         length = value.peek_length()
         minutes.append((value.minute, value.pushed, value.popped))
     elif value is not None:
         return None
-    if flow is not None:
-        minutes.append((flow.minute, flow.pushed, flow.popped))
-        minutes.append((flow.minute - 1, flow.pushed_before, flow.popped_before))
+    if rate is not None:
+        minutes.append((rate.minute, rate.pushed, rate.popped))
+        minutes.append((rate.minute - 1, rate.pushed_before, rate.popped_before))
     added = removed = 0.0
     for minute, pushed, popped in minutes:
         weight = ledger.rates.weight(minute, ctx.now_ms) / 60

@@ -120,9 +120,9 @@ def _poll_with_expired(
 def _entries(
     ctx: Context, request: _Request, group: Group, polled: Polled
 ) -> list[Reply]:
-    gate = group.gate
-    has_lanes = gate is not None and gate.has_lanes
-    expired = gate.expired if gate is not None and request.expired else None
+    limits = group.limits
+    has_lanes = limits is not None and limits.has_lanes
+    expired = limits.expired if limits is not None and request.expired else None
     reply: list[Reply] = []
     for id_, raw in zip(polled.ids, polled.entries, strict=True):
         handout = group.pending[id_]

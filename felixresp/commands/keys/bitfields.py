@@ -22,7 +22,7 @@ from felixresp.commands.error_texts import (
     CommandError,
 )
 from felixresp.commands.row import Row, one_key
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import Reply
 
 _TYPE: Final = re.compile(rb"([iu])([1-9][0-9]?)")

@@ -21,7 +21,7 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.keys.strings import store
 from felixresp.commands.row import Row, key_range, one_key
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import Reply
 
 _SLICE_BYTES: Final = 16 * 1024

@@ -20,7 +20,7 @@ from felixresp.commands.error_texts import (
     wrong_arity,
 )
 from felixresp.commands.row import Row, one_key
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import Reply
 
 COMPARISONS: Final = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))

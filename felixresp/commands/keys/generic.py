@@ -28,12 +28,12 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.glob import matcher
 from felixresp.commands.lookup import database, refuse_in_cluster
 from felixresp.commands.row import Row, key_range, one_key
-from felixresp.commands.slot_checks import refuse_other_database
+from felixresp.commands.sharding.slot_checks import refuse_other_database
 from felixresp.config import SHARDS_MAX
 from felixresp.engine.errors import BadPayload, TooLarge
-from felixresp.engine.keys import payload
 from felixresp.engine.keys.databases import swap
-from felixresp.engine.keys.payload import is_payload
+from felixresp.engine.payload import dump as payload
+from felixresp.engine.payload.dump import is_payload
 from felixresp.engine.value import Value
 from felixresp.protocol.reply import OK, Reply, Simple
 

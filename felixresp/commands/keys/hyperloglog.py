@@ -10,8 +10,8 @@ from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.incremental import step_by_step
 from felixresp.commands.row import Row, key_range, one_key
-from felixresp.engine.keys import hyperloglog as hll
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.strings import hyperloglog as hll
+from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import OK, Error, Reply
 
 _NO_COUNTER: Final = b"WRONGTYPE Key is not a valid HyperLogLog string value."

@@ -21,7 +21,7 @@ from felixresp.commands.error_texts import (
     CommandError,
 )
 from felixresp.commands.row import Row, key_range
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import Map, Reply
 
 _CELL_BYTES = 4  # Redis's cell size, so that the size limit is the same.

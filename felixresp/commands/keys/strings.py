@@ -29,7 +29,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.keys.comparisons import COMPARISONS, holds
 from felixresp.commands.long_double import add, format_number, read_number
 from felixresp.commands.row import Row, key_range, keys_counted, one_key
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import OK, Reply
 
 # Milliseconds per unit, and whether the time is relative to now.

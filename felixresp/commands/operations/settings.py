@@ -21,7 +21,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.glob import matches
 from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Row, container
-from felixresp.commands.user_changes import new_version, note_common_settings
+from felixresp.commands.sharding.user_changes import new_version, note_common_settings
 from felixresp.config import ALIASES, SETTINGS, InvalidSetting
 from felixresp.protocol.reply import OK, Map, Reply, Simple
 from felixresp.system.file_limit import raise_file_limit

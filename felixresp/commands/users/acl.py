@@ -6,7 +6,7 @@ from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Outcome, disconnect
 from felixresp.commands.error_texts import CommandError, bad_subcommand, wrong_arity
 from felixresp.commands.row import Row, container
-from felixresp.commands.user_changes import for_all_shards
+from felixresp.commands.sharding.user_changes import for_all_shards
 from felixresp.commands.users.acl_texts import (
     BAD_PASSWORD_BITS,
     BAD_USER_NAME,

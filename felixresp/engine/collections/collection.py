@@ -40,7 +40,7 @@ class Collection(Value):
     def release(self) -> None:
         """Let go of the contents, as the key was removed.
 
-        FLUSHDB calls this only for the collections in ``Upkeep.large``, maybe later.
+        FLUSHDB calls this only for ``CollectionMaintenance.large``, maybe later.
         """
         raise NotImplementedError
 
@@ -52,7 +52,7 @@ class Collection(Value):
         raise NotImplementedError
 
     def missing(self, words: list[bytes]) -> list[bytes]:
-        """Return those words of a parcel that are to be put back; see transit.py."""
+        """Return those words of an unconfirmed pop that are to be put back."""
         return words
 
     # --- checkpoints

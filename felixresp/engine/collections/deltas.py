@@ -64,11 +64,11 @@ class DeltaLog:
     def __init__(self, value: MemberCollection, members: Members) -> None:
         # None once it is dropped: only the garbage collector could free the cycle.
         self.value: MemberCollection | None = value
-        self._upkeep = value.ledger.upkeep
+        self._maintenance = value.ledger.maintenance
         self.members = members
         self.extent = Extent(0, 0)
         # Another server may have moved the extent: it is read before the next write.
-        self.inherited = self._upkeep.following
+        self.inherited = self._maintenance.following
         self.unsaved = Delta()
         self.given_back: list[Delta] = []  # By a failed checkpoint; oldest first.
         self.loading = False
@@ -85,14 +85,14 @@ class DeltaLog:
         if self._changes >= _CHANGES_PER_PAGE:
             self._changes = 0
             # Free faster than collections grow, however little time the timer gets.
-            self._upkeep.free_part()
-            self._upkeep.free_part()
+            self._maintenance.free_part()
+            self._maintenance.free_part()
             self.compact_if_due()
             if self._cursor >= 0:
                 self.copy_page()
 
     def compact_if_due(self) -> None:
-        if self.compacting or self._upkeep.following:
+        if self.compacting or self._maintenance.following:
             return
         members = self.members
         live_bytes = members.size_bytes + _MEMBER_BYTES * members.count
@@ -101,14 +101,14 @@ class DeltaLog:
         if log_bytes > 2 * live_bytes + _SLACK_BYTES:
             self.compacting = self.unsaved.begins_compaction = True
             self._cursor = 0
-            self._upkeep.compacting[self] = None
+            self._maintenance.compacting[self] = None
 
     def copy_page(self) -> int:
         """Advance the compaction by one page, and return the bytes copied."""
         value = self.value
         assert value is not None
         if not value.ledger.holds(value):  # It was flushed, and waits in the trash.
-            self._upkeep.compacting.pop(self, None)
+            self._maintenance.compacting.pop(self, None)
             return 0
         value.touch()
         self._cursor, page = self.members.scan(self._cursor)
@@ -120,7 +120,7 @@ class DeltaLog:
         if not self._cursor:
             self._cursor = -1
             self.unsaved.ends_compaction = True
-            self._upkeep.compacting.pop(self, None)
+            self._maintenance.compacting.pop(self, None)
         return copied_bytes
 
     def snapshot(self, value: MemberCollection) -> DeltaSnapshot:
@@ -130,13 +130,13 @@ class DeltaLog:
 
     def release(self) -> None:
         self.value = None
-        self._upkeep.compacting.pop(self, None)
+        self._maintenance.compacting.pop(self, None)
         self.discard([*self.given_back, self.unsaved])
         self.given_back, self.unsaved = [], Delta()
 
     def discard(self, deltas: list[Delta]) -> None:
         for delta in deltas:
-            self._upkeep.discard(delta.members.pages)
+            self._maintenance.discard(delta.members.pages)
 
 
 class DeltaSnapshot(CollectionSnapshot):

@@ -138,8 +138,8 @@ class Hash(MemberCollection):
         expiries = self.expiries
         if expiries is not None:
             expiries.armed_ms = int(expiries.fields.chunks[0].scores[0])
-            self.ledger.upkeep.expiring[self] = None
-            self.ledger.upkeep.expiries.push(expiries.armed_ms, (self, expiries))
+            self.ledger.maintenance.expiring[self] = None
+            self.ledger.maintenance.expiries.push(expiries.armed_ms, (self, expiries))
 
     def _set_expiry(self, field: bytes, expire_ms: int) -> None:
         data = _data(self.members().get(field))
@@ -170,8 +170,8 @@ class Hash(MemberCollection):
 
     def drop_index(self) -> None:
         if self.expiries is not None:
-            self.ledger.upkeep.discard(self.expiries.fields.chunks)
-            self.ledger.upkeep.expiring.pop(self, None)
+            self.ledger.maintenance.discard(self.expiries.fields.chunks)
+            self.ledger.maintenance.expiring.pop(self, None)
             self.expiries = None
 
     def restored(self) -> None:

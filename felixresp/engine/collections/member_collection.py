@@ -126,7 +126,7 @@ class MemberCollection(Collection):
             for member, value in page.items():
                 log.unsaved.members.put(member, value)
         if self.ledger.holds(self):
-            self.ledger.upkeep.large[self] = None
+            self.ledger.maintenance.large[self] = None
 
     def _unpack(self) -> Members:
         packed = self._packed
@@ -134,7 +134,7 @@ class MemberCollection(Collection):
         self._members = members = Members(self.SMALL_MAX)
         if packed:
             self.fill(unpack_words(packed))
-        self.ledger.upkeep.unpacked.add(self)
+        self.ledger.maintenance.unpacked.add(self)
         return members
 
     def pack(self) -> None:
@@ -170,9 +170,9 @@ class MemberCollection(Collection):
     def release(self) -> None:
         log = self._log
         if log is not None:
-            upkeep = self.ledger.upkeep
-            upkeep.large.pop(self, None)
-            upkeep.discard(log.members.pages)
+            maintenance = self.ledger.maintenance
+            maintenance.large.pop(self, None)
+            maintenance.discard(log.members.pages)
             log.members = Members()
             log.release()
         self.drop_index()
@@ -248,7 +248,7 @@ class MemberCollection(Collection):
 
     def restored(self) -> None:
         if self._log is not None:
-            self.ledger.upkeep.large[self] = None
+            self.ledger.maintenance.large[self] = None
 
 
 def _subtract_value(members: Members, size: int) -> None:

@@ -108,7 +108,7 @@ class SortedSet(MemberCollection):
 
     def drop_index(self) -> None:
         if self._ranking is not None:
-            self.ledger.upkeep.discard(self._ranking.chunks)
+            self.ledger.maintenance.discard(self._ranking.chunks)
             self._ranking = None
 
     def index_bytes(self) -> int:

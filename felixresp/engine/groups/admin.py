@@ -80,7 +80,7 @@ def pause(group: Group, now_ms: int, *, paused: bool) -> None:
     if paused != group.paused:
         own, learned_ms = dict(group.own_settings), group.learned_visibility_ms
         _record(group, own, now_ms, learned_ms, paused=paused)
-        group.note_pause(now_ms if paused else 0)
+        group.paused_ms = now_ms if paused else 0
 
 
 def _record(

@@ -57,7 +57,7 @@ def apply_group_created(group: Group, change: GroupCreated) -> None:
 def apply_group_destroyed(group: Group, _change: GroupDestroyed) -> None:
     group.stream.touch()
     group.release_from(MIN_ID)
-    group.free_gate()
+    group.free_limits()
     group.stream.drop_group(group)
     group.ledger.connections.forget_group(group)
     group.ledger.rates.forget(group.number)
@@ -103,8 +103,8 @@ def apply_claimed(group: Group, change: Claimed) -> HandOut:
     group.tallies.update(change.tallies)
     if group.owed:
         group.clear_owed(ids)
-    if group.gate is not None:
-        group.gate.follow(ids)
+    if group.limits is not None:
+        group.limits.follow(ids)
     group.dirty.pending.update(ids)
     return handout
 
@@ -154,8 +154,8 @@ def apply_handed_back(group: Group, change: HandedBack) -> None:
             group.delay(id_, until_ms)
     group.hold(change.untils)
     group.owe([id_ for id_, until_ms in change.untils.items() if not until_ms])
-    if group.gate is not None:
-        group.gate.follow(change.untils)
+    if group.limits is not None:
+        group.limits.follow(change.untils)
 
 
 def _shift_history(group: Group, id_: EntryID, by_ms: int) -> None:
@@ -233,7 +233,7 @@ def apply_sought(group: Group, change: Sought) -> None:
     """Void all claims. Dead letters stay, and redriven entries are owed again."""
     group.touch_all()
     group.drop_passed_over()
-    group.forget_vanished()
+    group.vanished = None
     group.release_from(MIN_ID)
     redriven = [id_ for id_ in group.pending if id_ in group.dead_letters.redriven]
     claimed = [id_ for id_ in redriven if group.is_claimed(id_)]
@@ -252,8 +252,8 @@ def apply_sought(group: Group, change: Sought) -> None:
     group.dirty.finish(void)
     for mapping in (group.pending, group.tallies, group.delayed, group.reserved):
         mapping.clear()
-    if group.gate is not None:
-        group.gate.follow(void)
+    if group.limits is not None:
+        group.limits.follow(void)
     group.clear_all_owed()
     for collection in (group.ahead, group.deadlines, group.delays):
         collection.clear()

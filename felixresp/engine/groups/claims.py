@@ -1,8 +1,7 @@
 """Claim helpers shared by all ways of delivering: create, extend, compute deadlines.
 
-transitions.py has the state machine as a table. poll.py delivers, settle.py acks and
-nacks, xclaim.py transfers claims, lapses.py expires them, and members.py ties them to
-connections.
+poll.py delivers, settle.py acks and nacks, xclaim.py transfers claims, lapses.py
+expires them, and members.py ties them to connections.
 
 Each operation plans first: it reads what it needs and may raise NotResident. Only then
 does it record changes, which cannot fail.

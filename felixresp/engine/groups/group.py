@@ -9,15 +9,15 @@ dead-lettered out of order. A group with lanes reads ahead: what it has passed o
 (cursor, head] is neither pending nor finished, but still new.
 
 The operations are in poll.py, claims.py, settle.py, xclaim.py and admin.py;
-applying.py applies their changes to the group.
+applying.py applies their changes to the group, and stored/ saves and restores it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from heapq import heapify, heappop, heappush
-from itertools import groupby, repeat
+from itertools import repeat
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import Change, Passed, Ready, Taken, Tally
@@ -32,9 +32,8 @@ from felixresp.engine.groups.consumers.handouts import (
     is_armed,
     with_brief_reasons,
 )
-from felixresp.engine.groups.dirty import DirtyRecords, all_dirty
 from felixresp.engine.groups.dlq.dead_letters import DeadLetters
-from felixresp.engine.groups.lanes.gate import Gate, needs_gate
+from felixresp.engine.groups.lanes.limits import DeliveryLimits, needs_limits
 from felixresp.engine.groups.lanes.passed_over import (
     NOTHING_PASSED_OVER,
     Bits,
@@ -43,19 +42,15 @@ from felixresp.engine.groups.lanes.passed_over import (
 from felixresp.engine.groups.lanes.sorted_ids import SortedIDs
 from felixresp.engine.groups.modes import AUTO, LEASE, MODES, settings_for
 from felixresp.engine.groups.stats.activity import Activity
+from felixresp.engine.groups.stored.dirty import DirtyRecords
 from felixresp.engine.groups.vanished import Vanished
 from felixresp.engine.ids import EntryID, delete_each, insert_ids, merge_ids
 from felixresp.engine.streams.gaps import gone_among, next_known
 from felixresp.engine.streams.snapshots import (
-    DELAYED,
-    OWED,
-    Claim,
     GroupSnapshot,
-    PendingRecord,
 )
 
 if TYPE_CHECKING:
-    from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.idle import IdleOrder
     from felixresp.engine.groups.stats.overview import EvictedCounts
     from felixresp.engine.streams.nodes import Node
@@ -91,7 +86,6 @@ class Group:
         "dirty",
         "entries_read",
         "evicted_counts",
-        "gate",
         "head",
         "histories",
         "holes",
@@ -100,6 +94,7 @@ class Group:
         "lapsing",
         "learned_visibility_ms",
         "ledger",
+        "limits",
         "mode",
         "name",
         "new_from",
@@ -141,7 +136,6 @@ class Group:
         self.entries_read: int | None = None
         self.passed = 0  # Live entries at or below the head.
         self.passed_over = NOTHING_PASSED_OVER  # Those of them that are still new.
-        self.new_from = 0  # First ID above the head, if known; see learn_new().
         self.consumers: dict[bytes, Consumer] = {}
         self.next_consumer = 1
         # The PEL, in delivery order; restored entries come first, by ID.
@@ -158,15 +152,17 @@ class Group:
         # Upper bound of the entries that were taken out of order, above the head.
         self.out_of_turn: EntryID = 0
         self.learned_visibility_ms = 0
+        # Any file may write the fields below: they are not journaled. Checkpoints have
+        # new_from and paused_ms.
+        self.new_from = 0  # First ID above the head, if known; see learn_new().
         # After a crash, acks up to here settle entries whose delivery was lost.
         self.recovered_tail: EntryID = 0
-        # The fields below are not stored, except paused_ms.
-        self.gate: Gate | None = None  # Lanes and limits in time, if any are set.
+        self.limits: DeliveryLimits | None = None  # Only if its settings have any.
         self.deadlines: list[tuple[int, int, HandOut]] = []
         self.delays: list[tuple[int, EntryID]] = []
         # Disconnected members, in the order in which their grace periods end.
         self.departures: dict[Member, Departure] = {}
-        self.lapsing: tuple[HandOut, int] | None = None  # See resume_expiry_at().
+        self.lapsing: tuple[HandOut, int] | None = None  # How far an expiry got.
         self.armed_ms: int | None = None  # Timer that expires claims and delays.
         self.sweep_ms: int | None = None  # Timer that drops unused consumers.
         # Client ID that RECLAIM reserved each entry for.
@@ -182,8 +178,8 @@ class Group:
         self.resident = True  # False while evicted: only the store has the records.
         self.evicted_counts: EvictedCounts | None = None  # Set while evicted.
         self.used = True  # Accessed since the last check for idle groups.
-        self.idle_order: IdleOrder | None = None  # Built for CLAIM only.
-        self.vanished: Vanished | None = None  # Built for the lag only.
+        self.idle_order: IdleOrder | None = None  # Built on demand, for CLAIM.
+        self.vanished: Vanished | None = None  # Built on demand, for the lag.
         self.starting = False  # Just restored with owed entries; see lag.
         # With ``behind``, the sorted index of ``pending``; stale IDs go lazily.
         # Everything before ``_low`` and ``_behind_low`` is finished.
@@ -275,7 +271,7 @@ class Group:
         """
         if len(self.pending) < self.settings.group_max_acked_ahead_ranges:
             return False
-        if self.gate is not None and self.gate.has_lanes:
+        if self.limits is not None and self.limits.has_lanes:
             return False
         return self.has_acked_ahead(self.stream.count_until(self.cursor))
 
@@ -433,14 +429,6 @@ class Group:
 
     # --- bookkeeping that is not journaled
 
-    def use(self) -> None:
-        """Mark the group as accessed, which postpones its eviction."""
-        self.used = True
-
-    def note_pause(self, since_ms: int) -> None:
-        """Record when the group was paused; 0 on resume."""
-        self.paused_ms = since_ms
-
     def learn_new(self) -> bool:
         """Cache the first ID above the head for a checkpoint; return whether it is
         news.
@@ -458,52 +446,29 @@ class Group:
         if self.new_from:
             self.new_from, self.changed = 0, True
 
-    def mark_idle(self, now_ms: int) -> None:
-        """Start the idle period, which the next access ends."""
-        self.used, self.idle_since_ms = False, now_ms
-
     def refuse_poll(self, counter: str) -> None:
         """Note that a limit refused a poll, and increment that limit's counter."""
         self.starved = True
         self.ledger.counts[counter] += 1
 
-    def starve(self) -> None:
-        """Note that the gate held a poll back."""
-        self.starved = True
-
     def look_ahead(self) -> None:
         """Have the timer fill the group's lanes, if it has any."""
-        if self.gate is not None:
-            self.gate.look_soon()
+        if self.limits is not None:
+            self.limits.look_soon()
 
     def drop_lanes(self) -> None:
-        if self.gate is not None:
-            self.gate.drop_lanes()
+        if self.limits is not None:
+            self.limits.drop_lanes()
 
-    def free_gate(self) -> None:
+    def free_limits(self) -> None:
         """The group is gone, but stays in memory until a full garbage collection."""
-        if self.gate is not None:
-            self.gate.drop_lanes()
-            self.gate.key_rate.configure("none")
-
-    def resume_expiry_at(self, position: tuple[HandOut, int] | None) -> None:
-        """Save how far the expiry of a large hand-out got, for the next call."""
-        self.lapsing = position
+        if self.limits is not None:
+            self.limits.drop_lanes()
+            self.limits.key_rate.configure("none")
 
     def add_skips(self, id_: EntryID, count: int) -> None:
         """Add to the number of entries skipped directly below a pending entry."""
         self.skips[id_] = self.skips.get(id_, 0) + count
-
-    def start(self, *, starting: bool) -> None:
-        self.starting = starting
-
-    def forget_vanished(self) -> None:
-        """Drop the cache of deleted owed entries, which can no longer be updated."""
-        self.vanished = None
-
-    def order_by_idle(self, order: IdleOrder | None) -> None:
-        """Set the index by idle time; with None, the next CLAIM rebuilds it."""
-        self.idle_order = order
 
     # --- helpers for applying changes
 
@@ -516,12 +481,12 @@ class Group:
         self.own_settings = own
         self.mode = MODES[own.get("mode", LEASE.name)]
         self.settings = settings_for(self.ledger.settings, own, self.mode)
-        if self.gate is None and needs_gate(self.settings):
-            self.gate = Gate(self)
-        if self.gate is not None:
-            self.gate.configure(self.settings)
-            if not needs_gate(self.settings):
-                self.gate = None
+        if self.limits is None and needs_limits(self.settings):
+            self.limits = DeliveryLimits(self)
+        if self.limits is not None:
+            self.limits.configure(self.settings)
+            if not needs_limits(self.settings):
+                self.limits = None
 
     def pass_over(self, node: Node, bits: int) -> int:
         """Mark entries of the node as passed over, and return its mask."""
@@ -583,8 +548,8 @@ class Group:
                 self.delayed.pop(id_, None)
         if self.reserved:
             self.unreserve(new)
-        if new and self.gate is not None:
-            self.gate.note_owed(new)
+        if new and self.limits is not None:
+            self.limits.note_owed(new)
 
     def delay(self, id_: EntryID, until_ms: int) -> None:
         """Hold the pending entry back until ``until_ms``."""
@@ -630,8 +595,8 @@ class Group:
         due_ms = self.next_deadline()
         if due_ms is not None:
             self.arm_at(due_ms)
-        if self.gate is not None:
-            self.gate.arm(is_urgent=True)
+        if self.limits is not None:
+            self.limits.arm(is_urgent=True)
 
     def sweep_at(self, due_ms: int | None) -> None:
         """Schedule the next sweep for unused consumers; None for never."""
@@ -717,8 +682,8 @@ class Group:
         if self.stream.releases is not None:
             self.release(ids)
         self._forget(ids)
-        if self.gate is not None:
-            self.gate.follow(ids)
+        if self.limits is not None:
+            self.limits.follow(ids)
         self.dirty.finish(ids)
         if not pending:  # Everything left in these indexes is stale.
             self._order.clear()
@@ -838,7 +803,7 @@ class Group:
                 if redriven.pop(id_, None) is not None:
                     self.dirty.dead.add(id_)
 
-    # --- checkpoints and recovery
+    # --- checkpoints
 
     def snapshot(self) -> GroupSnapshot:
         """Return what changed since the last snapshot, for the caller to store."""
@@ -848,142 +813,3 @@ class Group:
     def take_back(self, unstored: GroupSnapshot) -> None:
         self.changed = True
         self.dirty.take_back(unstored)
-
-    def restore(  # noqa: PLR0913 - the fields of the stored record
-        self,
-        head: EntryID,
-        cursor: EntryID,
-        entries_read: int | None,
-        ahead: Iterable[EntryID],
-        own: dict[str, str],
-        *,
-        paused: bool,
-        learned_visibility_ms: int,
-        passed: int = 0,
-        next_consumer: int = 1,
-        new_from: EntryID = 0,
-        paused_ms: int = 0,
-    ) -> None:
-        """Restore the group's own record. Restore its consumers next, then its dead
-        letters, then its pending entries."""
-        self.head, self.cursor, self.entries_read = head, cursor, entries_read
-        self.ahead = set(ahead)
-        self.configure(own)
-        self.paused, self.learned_visibility_ms = paused, learned_visibility_ms
-        self.passed, self.next_consumer = passed, next_consumer
-        self.new_from, self.paused_ms = new_from, paused_ms
-        self.changed = False
-
-    def restore_mask(self, first: EntryID, bits: int) -> None:
-        """Restore the next node's passed-over entries. Raises ValueError or
-        LookupError if they do not fit the stream."""
-        stream, masks = self.stream, self.passed_over.masks
-        node = stream.nodes[stream.node_index(first)]
-        is_next = node.first == first and not (masks and masks[-1].first >= first)
-        if not (is_next and bits) or bits & node.dead or bits >> node.count:
-            raise ValueError(first)
-        self.pass_over(node, bits)
-
-    def restore_consumer(self, consumer: Consumer) -> None:
-        self.consumers[consumer.name] = consumer
-        self.next_consumer = max(self.next_consumer, consumer.number + 1)
-
-    def restore_letter(
-        self, letter: DeadLetter, history: Sequence[Attempt], *, listed: bool
-    ) -> None:
-        self.dead_letters.restore(letter, listed=listed)
-        if history:
-            last = history[-1]
-            if last.reason == letter.reason:  # Keep one copy of a traceback, not two.
-                last = last._replace(reason=letter.reason)
-            self.histories[letter.id] = (*history[:-1], last)
-
-    def restore_pending(
-        self, records: dict[EntryID, PendingRecord], *, stored: bool = True
-    ) -> None:
-        """Restore the PEL. ``stored`` says whether the store has these records.
-
-        Consecutive entries often have the same record, and are restored in bulk.
-        """
-        self.dead_letters.build_indexes()
-        consumers = {c.number: c for c in self.consumers.values()}
-        shared: dict[Claim, HandOut] = {}
-        owed: list[EntryID] = []
-        for record, run in groupby(sorted(records), records.__getitem__):
-            ids, claim = list(run), record.claim
-            if claim not in shared:
-                shared[claim] = self._restore_handout(claim, consumers)
-            handout = shared[claim]
-            handout.ids += ids
-            handout.live += len(ids)
-            self.pending.update(zip(ids, repeat(handout)))
-            if record.tally != (1, 1, claim.began_ms):
-                self.tallies.update(zip(ids, repeat(record.tally)))
-            if record.history:
-                self.histories.update(zip(ids, repeat(tuple(record.history))))
-            if record.state == DELAYED:
-                self.delayed.update(zip(ids, repeat(record.until_ms)))
-            elif record.state == OWED:
-                owed += ids
-        self.owe(owed)
-        self.reorder()
-        if stored:
-            self.dirty.stored = set(records)
-        top = (*records, *self.dead_letters.listed, *self.ahead, 0)
-        self.out_of_turn = max(top)
-
-    def _restore_handout(
-        self, claim: Claim, consumers: Mapping[int, Consumer]
-    ) -> HandOut:
-        consumer = consumers.get(claim.consumer)
-        member = consumer.member(claim.user) if consumer else None
-        handout = HandOut(self, member, [], claim.handed_ms, claim.began_ms)
-        handout.deadline_ms, handout.nonce = claim.deadline_ms, claim.nonce
-        return handout
-
-    def store_all(self) -> None:
-        """Mark every record dirty, for a group that no checkpoint contains yet."""
-        self.changed = True
-        self.dirty = all_dirty(self)
-
-    def clear_timers(self) -> None:
-        """Reset all timers, for a new process that takes over the group."""
-        self.deadlines.clear()
-        self.delays.clear()
-        self.armed_ms = self.sweep_ms = None
-
-    def accept_lost_deliveries(self) -> None:
-        """Accept acks up to the stream's last ID: a crash may have lost deliveries.
-
-        Not with a unique field: a new entry may have absorbed a newer job by then.
-        """
-        if not self.stream.settings.unique_field:
-            self.recovered_tail = self.stream.last_id
-
-    def refuse_lost_deliveries(self) -> None:
-        self.recovered_tail = 0
-
-    def evict(self, evicted_counts: EvictedCounts) -> None:
-        """Free everything that the store holds in separate records."""
-        self.resident, self.evicted_counts = False, evicted_counts
-        self.drop_lanes()
-        self.consumers = {}
-        self.pending, self.tallies, self.histories = {}, {}, {}
-        self.dead_letters = DeadLetters()
-        self.skips = {}
-        self.idle_order = self.vanished = None
-        self.clear_all_owed()
-        self.deadlines, self.delays = [], []
-        self.dirty = DirtyRecords(set())
-        self.reorder()
-
-    def mark_resident(self) -> None:
-        """Mark the group resident after its records were reloaded.
-
-        A group is evicted only if all its pending entries are owed. A record may still
-        say delayed, because the end of a delay is not stored.
-        """
-        self.owe(list(self.delayed))
-        self.resident = self.used = True
-        self.evicted_counts = None
-        self.look_ahead()

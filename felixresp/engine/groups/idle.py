@@ -156,7 +156,7 @@ def longest_idle(group: Group, latest_ms: int) -> Iterator[EntryID]:
     order = group.idle_order
     if order is None:
         order = IdleOrder(group)
-        group.order_by_idle(order)
+        group.idle_order = order
     if not group.mode.redelivers:
         yield from order.entries(order.released)
     yield from order.entries(order.held, latest_ms)

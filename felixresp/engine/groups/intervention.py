@@ -9,9 +9,9 @@ from felixresp.engine.changes import HandedBack
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.references import DELREF, delete
 from felixresp.engine.ids import EntryID
+from felixresp.engine.scheduling.schedule import Waiting
 from felixresp.engine.streams import unique
 from felixresp.engine.streams.nodes import decode_fields
-from felixresp.engine.streams.schedule import Waiting
 from felixresp.engine.streams.stream import Stream
 
 WAITING, SCHEDULED = b"waiting", b"scheduled"

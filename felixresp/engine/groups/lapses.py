@@ -56,20 +56,20 @@ def expire(group: Group, now_ms: int) -> None:
         lapsed = _plan_end(group, lapsing, as_failure=True)
         left = _plan_end(group, leaving, as_failure=not has_grace)
     except NotResident:  # No claim has ended yet: all are still due.
-        group.resume_expiry_at(None)
+        group.lapsing = None
         for item in armed:
             heappush(group.deadlines, item)
         raise
     connected = sum(len(due[h]) for h in expired if h.member and h.member.connections)
     group.ledger.counts["claims_lapsed"] += len(lapsing) + len(leaving)
-    if (gate := group.gate) is not None:
+    if (limits := group.limits) is not None:
         # A reply may be several hand-outs. It counts once, with its last entries.
         failed = {h for h in expired if not (h.member_left and has_grace)}
         failed.intersection_update([item[2] for item in armed])
         replies = {
-            (h.member, h.handed_ms, h.nonce) for h in failed if gate.unexpired(due[h])
+            (h.member, h.handed_ms, h.nonce) for h in failed if limits.unexpired(due[h])
         }
-        gate.note_failures(len(replies), now_ms)
+        limits.note_failures(len(replies), now_ms)
     _end(group, lapsed, now_ms, b"lapse")
     _end(group, left, now_ms, b"disconnect")
     if connected:
@@ -96,9 +96,9 @@ def _take_due(
         if group.lapsing is not None and group.lapsing[0] is handout:
             start = group.lapsing[1]
         ids, end = still_claimed_from(group, handout, start, budget)
-        group.resume_expiry_at(None)
+        group.lapsing = None
         if end < len(handout.ids):
-            group.resume_expiry_at((handout, end))
+            group.lapsing = handout, end
             heappush(deadlines, item)
             budget = 0
         else:
@@ -130,12 +130,12 @@ def undo_delivery(handout: HandOut, now_ms: int) -> None:
         return
     tallies = {id_: group.tally(id_).undone() for id_ in ids}
     times = handout.handed_ms, handout.began_ms, handout.deadline_ms
-    if group.gate is not None:
-        group.gate.refund(ids)
+    if group.limits is not None:
+        group.limits.refund(ids)
     group.record(Claimed(group, member, tallies, *times))
     group.record(Lapsed(group, tuple(ids), now_ms, b""))
-    if group.gate is not None:
-        group.gate.return_turns(ids)
+    if group.limits is not None:
+        group.limits.return_turns(ids)
 
 
 def is_over(group: Group, handout: HandOut, now_ms: int) -> bool:

@@ -30,7 +30,7 @@ from felixresp.engine.groups.dlq.dead_letters import (
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
 from felixresp.engine.groups.lanes.expiry import aged_before, note_expired
-from felixresp.engine.groups.lanes.planning import GatedPlan, is_shut
+from felixresp.engine.groups.lanes.planning import LimitedPlan, is_blocked
 from felixresp.engine.groups.lapses import expire
 from felixresp.engine.groups.plans import (
     NO_REDELIVERY,
@@ -111,9 +111,9 @@ def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
     if limit > 0 and not no_ack:
         limit = _under_cap(group, limit)
     new = NOTHING_NEW
-    plan: GatedPlan | None = None
-    if group.gate is not None or group.passed_over.count:
-        plan = GatedPlan(group, limit, bytes_left)
+    plan: LimitedPlan | None = None
+    if group.limits is not None or group.passed_over.count:
+        plan = LimitedPlan(group, limit, bytes_left)
         plan.make(held, now_ms, wall_ms, min_idle_ms, no_ack)
         again, new = plan.again, plan.new
     elif limit > 0 and bytes_left > 0:
@@ -141,7 +141,7 @@ def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
             delivery.chosen = visibility_ms is not None
             delivery.deliver(held.ids, again.ids, new)
     if plan is not None:
-        _end_gated(group, plan, polled, is_wanted=limit > 0, no_ack=no_ack)
+        _end_limited(group, plan, polled, is_wanted=limit > 0, no_ack=no_ack)
     return polled
 
 
@@ -159,15 +159,15 @@ def poll_expired(  # noqa: PLR0913 - the options of XPOLL
 
     If any are left, then ``count``, max-poll-bytes or a limit of the group is used up.
     """
-    gate, settings = group.gate, group.settings
-    if gate is None or not settings.group_max_age_ms:
+    limits, settings = group.limits, group.settings
+    if limits is None or not settings.group_max_age_ms:
         return EMPTY
     expire(group, now_ms)
     limit = min(count, settings.group_max_in_flight - group.in_flight)
     if limit <= 0 or is_held_back(group):
         return EMPTY
-    plan = GatedPlan(group, limit, settings.group_max_poll_bytes)
-    plan.make_expired(gate, aged_before(group, wall_ms))
+    plan = LimitedPlan(group, limit, settings.group_max_poll_bytes)
+    plan.make_expired(limits, aged_before(group, wall_ms))
     again, new = plan.again, plan.new
     _record_undeliverable(group, again, b"takeover", now_ms)
     ids = again.ids + new.ids
@@ -178,23 +178,23 @@ def poll_expired(  # noqa: PLR0913 - the options of XPOLL
     delivery = _Delivery(group, member, now_ms, client_id, deadline_ms, nonce)
     delivery.chosen = visibility_ms is not None
     delivery.deliver((), again.ids, new)
-    note_expired(gate, ids)
+    note_expired(limits, ids)
     return Polled(ids, again.entries + new.entries)
 
 
-def _end_gated(
-    group: Group, plan: GatedPlan, polled: Polled, *, is_wanted: bool, no_ack: bool
+def _end_limited(
+    group: Group, plan: LimitedPlan, polled: Polled, *, is_wanted: bool, no_ack: bool
 ) -> None:
-    gate = group.gate
-    if gate is None:
+    limits = group.limits
+    if limits is None:
         return
     if plan.order is not None:
         _reorder(polled, plan.order)
     if not no_ack:
-        gate.note_claims(plan.owed, plan.new.ids)
+        limits.note_claims(plan.owed, plan.new.ids)
     if is_wanted and not polled.ids:
-        group.starve()  # Ending deleted or spent entries may have reset it.
-    gate.arm()
+        group.starved = True  # Ending deleted or spent entries may have reset it.
+    limits.arm()
 
 
 def _reorder(polled: Polled, last: list[EntryID]) -> None:
@@ -237,7 +237,7 @@ def has_nothing(group: Group, now_ms: int) -> bool:
     ):
         return False
     if group.stream.length > group.passed or group.owed or group.passed_over.count:
-        return group.gate is not None and is_shut(group.gate, now_ms)
+        return group.limits is not None and is_blocked(group.limits, now_ms)
     return True
 
 

@@ -71,9 +71,9 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
         found, late = _not_pending(group, ids)
         masks = group.passed_over.among(group.stream, found)
         done += found
-    gate = group.gate
-    if gate is not None and (gate.unexpired(done) or late):
-        gate.close_breaker()
+    limits = group.limits
+    if limits is not None and (limits.unexpired(done) or late):
+        limits.close_breaker()
     if done:
         change = Finished(group, done)
         apply_finished(group, change)
@@ -144,14 +144,14 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     expire(group, now_ms)
     times = _occurrences(group, ids)
     wanted, gone, forced = _plan_nack(group, times, options, now_ms)
-    gate = group.gate
+    limits = group.limits
     ended: list[EntryID] = []
-    if gate is not None:
-        ended = gate.unexpired(list(filter(group.is_claimed, wanted + gone)))
+    if limits is not None:
+        ended = limits.unexpired(list(filter(group.is_claimed, wanted + gone)))
     # With RETRYCOUNT a worker takes back the attempt of a job that it did start.
     is_unstarted = options.mode == SILENT and options.retry_count is None
-    if gate is not None and is_unstarted:
-        gate.refund(ended)
+    if limits is not None and is_unstarted:
+        limits.refund(ended)
     if forced:
         force(group, forced)
     nacked = {*wanted, *forced}
@@ -175,10 +175,10 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
         if len(group.pending) > _WHOLE_REASONS_MAX:
             reason = brief_reason(reason)
         group.record(HandedBack(group, untils, retried, now_ms, how, reason))
-    if gate is not None and is_unstarted:
-        gate.return_turns(ended)
-    elif gate is not None and options.mode != SILENT:
-        gate.note_failures(len(ended), now_ms)
+    if limits is not None and is_unstarted:
+        limits.return_turns(ended)
+    elif limits is not None and options.mode != SILENT:
+        limits.note_failures(len(ended), now_ms)
     if group.starved and (untils or dead):
         group.ready()
     return sum(times[id_] for id_ in tallies) + len(gone)

@@ -20,7 +20,7 @@ from felixresp.engine.changes import (
     Swapped,
 )
 from felixresp.engine.groups.group import Group
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.strings.string_value import String
 from felixresp.engine.value import Value
 
 Named = tuple[str, bytes]  # (class, event name)

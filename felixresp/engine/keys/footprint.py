@@ -111,5 +111,5 @@ def usage_bytes(value: Value, samples: int) -> int:
     if isinstance(value, Stream):
         for group in value.groups.values():
             size += GroupSize().update(group)
-            size += 0 if group.gate is None else group.gate.count_memory()
+            size += 0 if group.limits is None else group.limits.count_memory()
     return size

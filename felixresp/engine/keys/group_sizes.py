@@ -66,7 +66,7 @@ class GroupSize:
             or (letters > 0 and not self._letter_bytes)
         ):
             self._sample(group, records)
-        size = _GROUP_BYTES + len(group.name) + _gate_bytes(group)
+        size = _GROUP_BYTES + len(group.name) + _limits_bytes(group)
         size += len(group.consumers) * (_CONSUMER_BYTES + self._consumer_bytes)
         size += pending * (_PENDING_BYTES + self._pending_bytes)
         size += histories * self._history_bytes + letters * self._letter_bytes
@@ -144,17 +144,17 @@ class _Sample:
         return len(self._seen) > before
 
 
-def _gate_bytes(group: Group) -> int:
+def _limits_bytes(group: Group) -> int:
     """Without the look-ahead, which the ledger counts."""
-    gate = group.gate
-    if gate is None:
+    limits = group.limits
+    if limits is None:
         return 0
-    gate.count_memory()
-    if not gate.has_lanes:
+    limits.count_memory()
+    if not limits.has_lanes:
         return _GATE_BYTES
     # The timer builds the lanes without a change, so they count before they exist.
     size = _GATE_BYTES + _LANES_BYTES + len(group.pending) * SLOT_BYTES
-    lanes = gate.lanes
+    lanes = limits.lanes
     if lanes is None:
         return size
     return size + max(len(lanes.by_key) - lanes.queues, 0) * _LANE_BYTES

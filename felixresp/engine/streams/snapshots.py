@@ -18,11 +18,11 @@ from felixresp.engine.streams.nodes import Node, encode_content
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.consumers.handouts import Attempt
-    from felixresp.engine.groups.dirty import SnapshotReader
     from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.groups.stored.dirty import SnapshotReader
+    from felixresp.engine.scheduling.schedule import PageReader
     from felixresp.engine.streams.producers import History, Tracked
-    from felixresp.engine.streams.schedule import PageReader
     from felixresp.engine.streams.stream import Stream
     from felixresp.engine.streams.stream_settings import StreamSettings
 

@@ -54,9 +54,9 @@ from felixresp.engine.value import INT_BYTES, Value
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
     from felixresp.engine.ledger import Ledger
-    from felixresp.engine.streams.cron import Cron
+    from felixresp.engine.scheduling.cron import Cron
+    from felixresp.engine.scheduling.schedule import Schedule
     from felixresp.engine.streams.producers import Producers
-    from felixresp.engine.streams.schedule import Schedule
 
 _first, _live = attrgetter("first"), attrgetter("live")  # Key functions that run in C.
 _EAGER_BYTES = 256 * 1024  # The rest of a reply is read as the socket drains.
@@ -132,6 +132,7 @@ class Stream(Value):
         "dropped_nodes",
         "entries_added",
         "groups",
+        "has_admission_rules",
         "heads_max",
         "holds_tasks",
         "last_id",
@@ -141,7 +142,6 @@ class Stream(Value):
         "producers",
         "releases",
         "schedule",
-        "screens",
         "settings",
         "unique",
     )  # fmt: skip
@@ -158,7 +158,7 @@ class Stream(Value):
         self.heads_max: EntryID = MAX_ID  # See note_added().
         self.producers: Producers | None = None  # State of idempotent XADD.
         self.settings = PLAIN
-        self.screens = False  # A copy of settings.screens, for the fast path.
+        self.has_admission_rules = False  # Copied from settings, for the fast path.
         self.unique: UniqueValues | None = None
         self.schedule: Schedule | None = None  # The entries for later.
         self.cron: Cron | None = None
@@ -306,7 +306,7 @@ class Stream(Value):
 
     def adopt(self, settings: StreamSettings) -> None:
         """Take on settings without recording a change, as when loading."""
-        self.settings, self.screens = settings, settings.screens
+        self.settings, self.has_admission_rules = settings, settings.has_admission_rules
 
     # --- reading
 
@@ -317,7 +317,7 @@ class Stream(Value):
         if missing:
             raise NotResident(self, (), missing)
         for group in groups:
-            group.use()
+            group.used = True
         return groups
 
     def group(self, name: bytes) -> Group | None:
@@ -326,7 +326,7 @@ class Stream(Value):
         if group is not None and not group.resident:
             raise NotResident(self, (), (group,))
         if group is not None:
-            group.use()
+            group.used = True
         return group
 
     def first_id(self) -> EntryID:
@@ -572,8 +572,8 @@ class Stream(Value):
         self.heads_max = MAX_ID  # Lower IDs may be added again.
         self.reset_releases()
         for group in self.groups.values():
-            group.order_by_idle(None)  # A deleted ID may be added again.
-            group.forget_vanished()
+            group.idle_order = None  # A deleted ID may be added again.
+            group.vanished = None
 
     def apply_configured(self, change: StreamConfigured) -> None:
         self.touch()
@@ -581,7 +581,7 @@ class Stream(Value):
             if self.unique is not None:
                 self.unique.clear()
             for group in self.groups.values():
-                group.refuse_lost_deliveries()
+                group.recovered_tail = 0
         before = self.settings.retention
         self.adopt(change.settings)
         if change.settings.retention != before:

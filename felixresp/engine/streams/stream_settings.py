@@ -21,7 +21,7 @@ class StreamSettings(NamedTuple):
     max_backlog: int = 0
 
     @property
-    def screens(self) -> bool:
+    def has_admission_rules(self) -> bool:
         """Whether XADD must pass admission."""
         return bool(self.due_field or self.unique_field or self.max_backlog)
 

@@ -24,22 +24,22 @@ if TYPE_CHECKING:
 DIGEST_BYTES: Final = 16
 VALUES_MAX = 1_000_000  # Per stream.
 VALUE_BYTES: Final = 160  # Memory per remembered value.
-# An absorbed entry expires with its twin, so a twin absorbs only during this part of
-# max-age-ms. Replacing the twin instead would starve a value that is added often.
+# An absorbed entry expires with the waiting one, which therefore absorbs only during
+# this part of max-age-ms. Replacing it would starve a value that is added often.
 _AGE_PARTS: Final = 4
 _CHECKS: Final = 2  # Old values checked for each new one.
-_SHARDS: Final = 16  # One dict of a million would stall all clients as it is resized.
+_BUCKETS: Final = 16  # One dict of a million would stall all clients as it is resized.
 
 
 class UniqueValues:
     """One stream's values: the ID or ticket of the last entry with each digest."""
 
-    __slots__ = ("_deleted", "_new", "_shards", "_turn", "_unchecked", "count")
+    __slots__ = ("_buckets", "_deleted", "_new", "_turn", "_unchecked", "count")
 
     def __init__(self) -> None:
-        self._shards: list[dict[bytes, EntryID]] = [{} for _ in range(_SHARDS)]
+        self._buckets: list[dict[bytes, EntryID]] = [{} for _ in range(_BUCKETS)]
         self.count = 0
-        self._turn = 0  # The shard that is being checked.
+        self._turn = 0  # The bucket that is being checked.
         self._unchecked: list[bytes] = []  # The rest of it, oldest last.
         # Additions and deletions that the store does not have yet.
         self._new: dict[bytes, EntryID] = {}
@@ -47,14 +47,14 @@ class UniqueValues:
 
     def get(self, digest: bytes) -> EntryID:
         """Return the digest's ID or ticket; 0 if there is none."""
-        return self._shards[digest[0] % _SHARDS].get(digest, 0) if digest else 0
+        return self._buckets[digest[0] % _BUCKETS].get(digest, 0) if digest else 0
 
     def items(self) -> Iterator[tuple[bytes, EntryID]]:
-        return chain.from_iterable([shard.items() for shard in self._shards])
+        return chain.from_iterable([bucket.items() for bucket in self._buckets])
 
     def load(self, digest: bytes, id_: EntryID) -> None:
         """Add a value that is not known yet, without marking it dirty."""
-        self._shards[digest[0] % _SHARDS][digest] = id_
+        self._buckets[digest[0] % _BUCKETS][digest] = id_
         self.count += 1
 
     def put(self, digest: bytes, id_: EntryID) -> None:
@@ -64,7 +64,7 @@ class UniqueValues:
         self._new[digest] = id_
 
     def forget(self, digest: bytes) -> None:
-        del self._shards[digest[0] % _SHARDS][digest]
+        del self._buckets[digest[0] % _BUCKETS][digest]
         self.count -= 1
         if self._new.pop(digest, None) is None:
             self._deleted.append(digest)
@@ -75,18 +75,18 @@ class UniqueValues:
             self.forget(digest)
 
     def clear(self) -> None:
-        for shard in self._shards:
-            self._deleted += shard
-            shard.clear()
+        for bucket in self._buckets:
+            self._deleted += bucket
+            bucket.clear()
         self.count, self._new, self._unchecked = 0, {}, []
 
     def next_to_check(self) -> Sequence[bytes]:
         """Return a few digests; repeated calls go round all of them."""
-        for _ in range(_SHARDS):
+        for _ in range(_BUCKETS):
             if len(self._unchecked) >= _CHECKS:
                 break
-            self._turn = (self._turn + 1) % _SHARDS
-            self._unchecked[:0] = reversed(self._shards[self._turn])
+            self._turn = (self._turn + 1) % _BUCKETS
+            self._unchecked[:0] = reversed(self._buckets[self._turn])
         digests = dict.fromkeys(self._unchecked[-_CHECKS:])
         del self._unchecked[-_CHECKS:]
         return [digest for digest in digests if self.get(digest)]
@@ -111,7 +111,7 @@ def digest_of(settings: StreamSettings, fields: Sequence[bytes]) -> bytes:
     return value and blake2b(value, digest_size=DIGEST_BYTES).digest()
 
 
-def waiting_twin(stream: Stream, digest: bytes, wall_ms: int) -> EntryID:
+def waiting_duplicate(stream: Stream, digest: bytes, wall_ms: int) -> EntryID:
     """Return the ID or ticket of the waiting entry with this digest, or 0.
 
     Raises NotResident.

@@ -20,16 +20,16 @@ from typing import Any, Protocol
 from felixresp.engine.collections.collection import CollectionSnapshot
 from felixresp.engine.collections.list_value import ListSnapshot, ListValue
 from felixresp.engine.evictable import Evictable
-from felixresp.engine.groups.dirty import SnapshotReader
+from felixresp.engine.groups.stored.dirty import SnapshotReader
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.scheduling.schedule import PageReader
 from felixresp.engine.scripts import ScriptsSnapshot
 from felixresp.engine.streams.cache import NodeCache
 from felixresp.engine.streams.nodes import Node
-from felixresp.engine.streams.schedule import PageReader
 from felixresp.engine.streams.snapshots import NodeSnapshot, StreamSnapshot
 from felixresp.engine.streams.stream import Stream
-from felixresp.engine.transit import TransitSnapshot
+from felixresp.engine.strings.string_value import String
+from felixresp.engine.unconfirmed_pops import PopsSnapshot
 from felixresp.engine.value import Value
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.image import Reader, WriteFailed
@@ -102,7 +102,9 @@ class Checkpoint:
         self._image = image
         self._slices: deque[list[ValueSnapshot]] = deque()  # Read, and not written.
         # The next slice. Its last value is incomplete while there are ``_unread``.
-        self._slice: list[ValueSnapshot] = [TransitSnapshot(keyspace.ledger.transit)]
+        self._slice: list[ValueSnapshot] = [
+            PopsSnapshot(keyspace.ledger.unconfirmed_pops)
+        ]
         # Groups and schedules, which may take more than one slice.
         self._unread: list[SnapshotReader | PageReader] = []
         self._complete = self._cancelled = False
@@ -253,7 +255,7 @@ class Checkpoint:
         """After a successful write, make the stored nodes evictable."""
         stored: list[Node] = []
         for value in self._with_parts:
-            if isinstance(value, (CollectionSnapshot, TransitSnapshot)):
+            if isinstance(value, (CollectionSnapshot, PopsSnapshot)):
                 value.stored()
             elif isinstance(value, StreamSnapshot) and self._exists(value.stream):
                 dropped = set(value.stream.dropped_nodes)  # Dropped since the snapshot.

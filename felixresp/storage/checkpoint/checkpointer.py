@@ -150,7 +150,9 @@ class Checkpointer:
     @property
     def deleting(self) -> bool:
         """Whether the next checkpoints delete records even if nothing changes."""
-        compacting = self._compacted_bytes or self._keyspace.ledger.upkeep.compacting
+        compacting = (
+            self._compacted_bytes or self._keyspace.ledger.maintenance.compacting
+        )
         return self._garbage_left or (self.eager and bool(compacting))
 
     @property
@@ -234,10 +236,10 @@ class Checkpointer:
     def _compact(self) -> bool:
         """Advance the compaction of collections, which may get no more writes to do
         that. Return whether there was work."""
-        upkeep, before = self._keyspace.ledger.upkeep, self._compacted_bytes
+        maintenance, before = self._keyspace.ledger.maintenance, self._compacted_bytes
         for _ in range(_COMPACTED_PAGES):
-            if upkeep.compacting and self._compacted_bytes < _COMPACTED_BYTES:
-                self._compacted_bytes += upkeep.compact_page() + 1
+            if maintenance.compacting and self._compacted_bytes < _COMPACTED_BYTES:
+                self._compacted_bytes += maintenance.compact_page() + 1
         return self._compacted_bytes > before
 
     def throttle(self) -> None:

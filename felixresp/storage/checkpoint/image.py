@@ -16,14 +16,21 @@ from felixresp.engine.collections.collection import Collection, CollectionSnapsh
 from felixresp.engine.errors import BadPayload
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stored.eviction import mark_resident
+from felixresp.engine.groups.stored.restoring import (
+    restore_consumer,
+    restore_letter,
+    restore_mask,
+    restore_pending,
+)
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.packing import pack_id
+from felixresp.engine.payload.packing import pack_id
+from felixresp.engine.scheduling.cron import cron_of
+from felixresp.engine.scheduling.schedule import schedule_of
 from felixresp.engine.scripts import ScriptsSnapshot
 from felixresp.engine.streams.cache import NodeCache
-from felixresp.engine.streams.cron import cron_of
 from felixresp.engine.streams.nodes import Node
-from felixresp.engine.streams.schedule import schedule_of
 from felixresp.engine.streams.snapshots import (
     GroupSnapshot,
     NodeSnapshot,
@@ -34,11 +41,12 @@ from felixresp.engine.streams.snapshots import (
 )
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.unique import UniqueValues
-from felixresp.engine.transit import TransitSnapshot
+from felixresp.engine.unconfirmed_pops import PopsSnapshot
 from felixresp.storage.base import Unreadable
 from felixresp.storage.checkpoint.value_rows import load_values
 from felixresp.storage.formats import records, schedule_codec
 from felixresp.storage.formats.frames import refuse_unknown
+from felixresp.storage.formats.pop_codec import decode_pop, encode_pop
 from felixresp.storage.formats.records import ValueSnapshot
 from felixresp.storage.formats.script_codec import decode_script, encode_script
 from felixresp.storage.formats.stored_times import (
@@ -48,7 +56,6 @@ from felixresp.storage.formats.stored_times import (
     shift_pending,
     shift_tracked,
 )
-from felixresp.storage.formats.transit_codec import decode_parcel, encode_parcel
 
 _EVICTED_TABLES = ("consumers", "pending", "dead")  # What an evicted group reloads.
 _GROUP_TABLES = (*_EVICTED_TABLES, "masks")
@@ -166,7 +173,7 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
         _load_collections(reader, collections)
         for collection in collections.values():
             keyspace.recount(collection)
-        _load_transit(reader, keyspace)
+        _load_pops(reader, keyspace)
         for _, data in reader.rows("scripts"):
             keyspace.scripts.restore(decode_script(data, 1)[0])
         _load_nodes(reader, streams)
@@ -186,7 +193,7 @@ def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
         rows = reader.prefetch(_EVICTED_TABLES, key)
         try:
             _fill_groups(rows, {key: group}, key, -group.ledger.wall_ahead_ms)
-            group.mark_resident()
+            mark_resident(group)
             group.ledger.resized[group] = None
         except (struct.error, LookupError, TypeError, ValueError) as exc:
             raise records.damaged(rows.place, rows.key) from exc
@@ -219,12 +226,12 @@ def _load_collections(reader: Reader, collections: dict[bytes, Collection]) -> N
         value.loaded()
 
 
-def _load_transit(reader: Reader, keyspace: Keyspace) -> None:
+def _load_pops(reader: Reader, keyspace: Keyspace) -> None:
     ledger = keyspace.ledger
     for key, data in reader.rows("transit"):
-        ticket = int.from_bytes(key, "big")
-        ledger.transit.durable[ticket] = decode_parcel(ledger, ticket, data[1:])
-        ledger.transit.recorded.add(ticket)
+        number = int.from_bytes(key, "big")
+        ledger.unconfirmed_pops.durable[number] = decode_pop(ledger, number, data[1:])
+        ledger.unconfirmed_pops.recorded.add(number)
 
 
 def _load_nodes(reader: Reader, streams: dict[bytes, Stream]) -> None:
@@ -283,7 +290,7 @@ def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Gr
             stream.groups[group.name] = groups[key] = group
     for key, data in reader.rows("masks"):
         if (owner := groups.get(key[:16])) is not None:
-            owner.restore_mask(*records.decode_mask(key[16:], data))
+            restore_mask(owner, *records.decode_mask(key[16:], data))
     return groups
 
 
@@ -297,19 +304,19 @@ def _fill_groups(
             consumer = records.decode_consumer(key[16:], data)
             consumer.seen_ms = shift(consumer.seen_ms, by_ms)
             consumer.active_ms = shift(consumer.active_ms, by_ms)
-            group.restore_consumer(consumer)
+            restore_consumer(group, consumer)
     for key, data in reader.rows("dead", prefix):
         if (group := groups.get(key[:16])) is not None:
             letter, history, listed = records.decode_dead(data)
             letter, history = shift_letter(letter, by_ms), shift_history(history, by_ms)
-            group.restore_letter(letter, history, listed=listed)
+            restore_letter(group, letter, history, listed=listed)
     # One group at a time, as records take more memory than the claims made of them.
     without = dict(groups)
     for owner, rows in groupby(reader.rows("pending", prefix), lambda row: row[0][:16]):
         if (group := without.pop(owner, None)) is not None:
-            group.restore_pending(_decode_pending(rows, by_ms))
+            restore_pending(group, _decode_pending(rows, by_ms))
     for group in without.values():
-        group.restore_pending({})
+        restore_pending(group, {})
 
 
 def _decode_pending(rows: Rows, by_ms: int) -> dict[EntryID, PendingRecord]:
@@ -341,8 +348,8 @@ def write(
             _write_stream(writer, value)
         elif isinstance(value, ScriptsSnapshot):
             _write_scripts(writer, value)
-        elif isinstance(value, TransitSnapshot):
-            _write_transit(writer, value)
+        elif isinstance(value, PopsSnapshot):
+            _write_pops(writer, value)
         else:
             key = records.stream_key(value.number)
             if isinstance(value, CollectionSnapshot):
@@ -375,12 +382,12 @@ def _write_rows(writer: Writer, prefix: bytes, value: CollectionSnapshot) -> Non
             writer.put(name, prefix + key, records.encode_row(data))
 
 
-def _write_transit(writer: Writer, transit: TransitSnapshot) -> None:
-    for ticket in transit.gone:
-        writer.delete("transit", records.stream_key(ticket))
-    for db, parcel in transit.parcels:
-        data = records.encode_row(encode_parcel(db, parcel))
-        writer.put("transit", records.stream_key(parcel.ticket), data)
+def _write_pops(writer: Writer, unconfirmed: PopsSnapshot) -> None:
+    for number in unconfirmed.gone:
+        writer.delete("transit", records.stream_key(number))
+    for db, pop in unconfirmed.pops:
+        data = records.encode_row(encode_pop(db, pop))
+        writer.put("transit", records.stream_key(pop.number), data)
 
 
 def _write_scripts(writer: Writer, scripts: ScriptsSnapshot) -> None:

@@ -16,7 +16,7 @@ from felixresp.engine.collections.list_value import ListValue, is_chunked
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.producers import PRODUCER_CHANGES, Producers
 from felixresp.engine.streams.snapshots import GroupSnapshot, StreamSnapshot
-from felixresp.engine.transit import TransitSnapshot
+from felixresp.engine.unconfirmed_pops import PopsSnapshot
 from felixresp.engine.value import Value
 from felixresp.storage.checkpoint.checkpoint import Checkpoint, Image
 from felixresp.storage.checkpoint.image import Rows
@@ -47,8 +47,8 @@ class Shadow:
         for value in self._checkpoint.values():
             if isinstance(value, StreamSnapshot):
                 self._streams.append(value)
-            elif isinstance(value, TransitSnapshot):
-                self._transit = value
+            elif isinstance(value, PopsSnapshot):
+                self._unconfirmed = value
             elif isinstance(value, CollectionSnapshot) and isinstance(
                 value.value, ListValue
             ):
@@ -63,7 +63,7 @@ class Shadow:
         what was read from it."""
         self._checkpoint.free_nodes()
         streams = self._streams
-        self._clear_parcels(stored, self._transit)
+        self._clear_pops(stored, self._unconfirmed)
         reloaded = self._reload_lists(stored, self._lists)
         reloaded |= self._reload_producers(stored, streams)
         _read_times(stored, [group for stream in streams for group in stream.groups])
@@ -111,13 +111,13 @@ class Shadow:
             found[key[:8]].load(*records.decode_iid(key[8:], data))
         return {streams[key] for key in found}
 
-    def _clear_parcels(self, stored: Stored, transit: TransitSnapshot) -> None:
-        """A checkpoint may lack a parcel before a frame clears it."""
-        tickets = {records.stream_key(p.ticket): p.ticket for _, p in transit.parcels}
-        for key, _ in stored.get("transit", list(tickets)):
-            del tickets[key]
-        for ticket in tickets.values():
-            self._keyspace.ledger.transit.clear(ticket)
+    def _clear_pops(self, stored: Stored, unconfirmed: PopsSnapshot) -> None:
+        """A checkpoint may lack a pop before a frame clears it."""
+        numbers = {records.stream_key(p.number): p.number for _, p in unconfirmed.pops}
+        for key, _ in stored.get("transit", list(numbers)):
+            del numbers[key]
+        for number in numbers.values():
+            self._keyspace.ledger.unconfirmed_pops.clear(number)
 
 
 def _read_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
@@ -129,7 +129,7 @@ def _read_times(stored: Stored, snapshots: list[GroupSnapshot]) -> None:
     }
     for key, data in stored.get("groups", list(paused)):
         group = paused[key]
-        group.note_pause(records.decode_group(group.stream, 0, data).paused_ms)
+        group.paused_ms = records.decode_group(group.stream, 0, data).paused_ms
     consumers = {
         records.consumer_key(each.group.stream.number, each.number, number): consumer
         for each in snapshots

@@ -28,9 +28,9 @@ from felixresp.engine.groups.consumers.handouts import Consumer, Member
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.packing import ID_BYTES, pack_id, unpack_id
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.payload.packing import ID_BYTES, pack_id, unpack_id
 from felixresp.engine.streams.stream import Stream
+from felixresp.engine.strings.string_value import String
 from felixresp.engine.value import Value
 
 if COMPILED:

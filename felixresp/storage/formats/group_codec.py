@@ -35,7 +35,7 @@ from felixresp.engine.groups.consumers.handouts import Consumer
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter, intern_reason
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
-from felixresp.engine.keys.packing import pack_id, unpack_id
+from felixresp.engine.payload.packing import pack_id, unpack_id
 from felixresp.storage.formats.fields import (
     TARGET,
     Formats,

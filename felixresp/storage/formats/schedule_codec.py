@@ -17,10 +17,10 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.errors import BadPayload
 from felixresp.engine.ids import EntryID
-from felixresp.engine.keys.packing import Layout, Reader, pack_id, unpack_id
-from felixresp.engine.keys.schedule_payload import pack_job, read_job
+from felixresp.engine.payload.packing import Layout, Reader, pack_id, unpack_id
+from felixresp.engine.payload.schedule import pack_job, read_job
+from felixresp.engine.scheduling.schedule import Page
 from felixresp.engine.streams.nodes import Node
-from felixresp.engine.streams.schedule import Page
 from felixresp.storage.formats.fields import TARGET, Formats, Targets
 from felixresp.storage.formats.records import RECORD_VERSION
 

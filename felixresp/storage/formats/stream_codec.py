@@ -23,7 +23,7 @@ from felixresp.engine.changes import (
     UniqueSet,
 )
 from felixresp.engine.ids import EntryID
-from felixresp.engine.keys.packing import pack_id, unpack_id
+from felixresp.engine.payload.packing import pack_id, unpack_id
 from felixresp.engine.streams.producers import History, Tracked
 from felixresp.engine.streams.stream_settings import StreamSettings
 from felixresp.engine.streams.unique import DIGEST_BYTES

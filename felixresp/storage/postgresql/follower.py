@@ -122,8 +122,8 @@ class Follower:
         """What the timers do on a primary."""
         ledger = keyspace.ledger
         keyspace.take()
-        while ledger.upkeep.trash and not self._stopping.is_set():
-            ledger.upkeep.free_part()
+        while ledger.maintenance.trash and not self._stopping.is_set():
+            ledger.maintenance.free_part()
         ledger.cache.shrink(self._settings.cache_max_bytes)
         self.garbage = ledger.garbage
 

@@ -33,7 +33,7 @@ class Recovery:
         if found is not None:
             table.load(keyspace)
             keyspace.ledger.know_number(found.next_number - 1)
-        if not keyspace.ledger.upkeep.following:
+        if not keyspace.ledger.maintenance.following:
             keyspace.ledger.note_loaded()
         self._replay = Replay(keyspace, self._read)
         self._seq = self._state.position.seq

@@ -154,10 +154,10 @@ def test_all_state_goes_to_postgresql_and_back(tool, house, database, tmp_path):
     driver = Stored(house)
     fill(driver)
     before = read(driver)
-    # Their replies never leave, so the elements stay in transit.
+    # Their replies never leave, so the elements stay unconfirmed.
     ask(driver, "BLPOP", "large list", 0)
     ask(driver, "BZPOPMIN", "small zset", 0)
-    assert len(house.keyspace.ledger.transit.parcels()) == 2
+    assert len(house.keyspace.ledger.unconfirmed_pops.values()) == 2
 
     origin = house.directory
     if tool == "restore":

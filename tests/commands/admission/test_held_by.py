@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.engine.groups.stats.overview import EvictedCounts
+from felixresp.engine.groups.stored.eviction import evict
 
 
 @pytest.fixture(autouse=True)
@@ -53,7 +53,7 @@ def test_each_hold_shows_once_the_one_before_is_gone(driver):
 def test_an_evicted_group_and_node_are_not_loaded(driver):
     driver.run("XNACK s g SILENT IDS 1 2-0")
     group = driver.keyspace.stream(0, b"s").groups[b"g"]
-    group.evict(EvictedCounts(group))
+    evict(group)
     driver.chill(b"s")
 
     assert held_by(driver) == "group g id 1-0 state dead"

@@ -32,7 +32,7 @@ def pass_a_second(driver):
         calls += 1
         assert calls < 10_000
         try:
-            driver.keyspace.expire_claims(driver.now_ms)
+            driver.keyspace.run_due_timers(driver.now_ms)
         except NotResident as missing:
             driver.server.load(missing)
     return calls
@@ -126,7 +126,7 @@ def test_one_call_of_the_timer_sweeps_only_a_part(driver):
     driver.run("XREADGROUP GROUP g c COUNT 1 STREAMS s >")
     driver.run("XREADGROUP GROUP g c NOACK STREAMS s >")
 
-    driver.keyspace.expire_claims(driver.now_ms)
+    driver.keyspace.run_due_timers(driver.now_ms)
 
     assert 300 < driver.show("XLEN s") < 600
 
@@ -138,7 +138,7 @@ def test_a_long_finished_front_is_trimmed_in_slices(driver):
         stream.append(number << 64, [b"f", b"v"])
     driver.run("XGROUP SETID s g 6999")
 
-    driver.keyspace.expire_claims(driver.now_ms)
+    driver.keyspace.run_due_timers(driver.now_ms)
 
     assert driver.show("XLEN s") == 1000
     pass_a_second(driver)

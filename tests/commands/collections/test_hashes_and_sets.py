@@ -85,7 +85,7 @@ def test_repeated_picks_are_bounded(driver):
 
 
 def test_sets_stay_right_while_one_command_packs_them_again(driver):
-    driver.keyspace.ledger.upkeep.unpacked.count_max = 1
+    driver.keyspace.ledger.maintenance.unpacked.count_max = 1
     driver.script("SADD a 1 2 3\nSADD b 2 3 4\nSADD c 3 2 5\nSMOVE a b 1")
 
     assert driver.show("SINTERSTORE a a b c") == 2
@@ -93,7 +93,7 @@ def test_sets_stay_right_while_one_command_packs_them_again(driver):
 
 
 def test_a_jobs_hash_of_260_bytes_takes_at_most_600(driver):
-    driver.keyspace.ledger.upkeep.unpacked.count_max = 10
+    driver.keyspace.ledger.maintenance.unpacked.count_max = 10
     fields = [word for n in range(8) for word in (b"field-%d" % n, b"v" * 25)]
     tracemalloc.start()
     for number in range(2000):
@@ -158,14 +158,14 @@ def test_fields_expire_in_slices_and_the_key_with_the_last(driver):
     assert lengths == [700, 400, 100, 1]
     assert [change.event for change in keyspace.take()] == [b"hexpired", b"del"]
     assert keyspace.ledger.counts["expired_subkeys"] == 1000
-    assert not keyspace.ledger.upkeep.expiring
+    assert not keyspace.ledger.maintenance.expiring
 
 
 def test_the_same_expiry_again_takes_no_more_memory(driver):
     for _ in range(500):
         driver.run("HSETEX h EXAT 4000000000 FIELDS 1 a 1")
 
-    assert len(driver.keyspace.ledger.upkeep.expiries) < 100
+    assert len(driver.keyspace.ledger.maintenance.expiries) < 100
 
 
 def test_the_same_expiry_of_a_key_again_takes_no_more_memory(driver):

@@ -119,7 +119,7 @@ def test_the_rows_are_the_pending_entries_asked_for(
 
 def test_a_lapsed_entry_shows_under_its_last_holder(pending: Driver) -> None:
     pending.now_ms += 40_000
-    pending.keyspace.expire_claims(pending.now_ms)
+    pending.keyspace.run_due_timers(pending.now_ms)
 
     assert rows(pending)[0] == ["1-1", "a", 40_001, 1]
     assert pending.show("XPENDING s g")[3] == [["a", "2"], ["b", "1"]]
@@ -291,7 +291,7 @@ def test_autoclaim_lists_deleted_entries_apart(pending: Driver) -> None:
 def test_autoclaim_teaches_the_group_how_long_clients_wait(pending: Driver) -> None:
     pending.script("XAUTOCLAIM s g a 600000 0")
     pending.now_ms += 599_000
-    pending.keyspace.expire_claims(pending.now_ms)
+    pending.keyspace.run_due_timers(pending.now_ms)
 
     ((_, entries),) = pending.show("XREADGROUP GROUP g d STREAMS s >")
     assert [id_ for id_, _ in entries] == ["4-1", "5-1"]

@@ -166,7 +166,7 @@ def test_a_group_that_is_gone_settles_nothing(
 
     assert answers == [0, no_group, no_group]
     driver.now_ms += VISIBILITY_MS
-    driver.keyspace.expire_claims(driver.now_ms)
+    driver.keyspace.run_due_timers(driver.now_ms)
     assert not driver.keyspace.ledger.changes or gone.startswith("RENAME")
 
 

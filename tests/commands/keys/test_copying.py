@@ -149,7 +149,7 @@ def test_claims_of_a_moved_key_lapse_at_their_time(driver: Driver) -> None:
     driver.script("MOVE jobs 5\nSWAPDB 5 6\nSELECT 6")
 
     driver.now_ms += driver.settings.group_visibility_timeout_ms
-    driver.keyspace.expire_claims(driver.now_ms)
+    driver.keyspace.run_due_timers(driver.now_ms)
 
     assert len(stream(driver, b"jobs").groups[b"g"].owed) == 3
 
@@ -191,7 +191,7 @@ def test_a_delay_goes_on_in_a_copy(driver: Driver) -> None:
     group = stream(driver, b"copy").groups[b"g"]
     assert group.next_deadline() == driver.now_ms + 5000
     driver.now_ms += 5000
-    driver.keyspace.expire_claims(driver.now_ms)
+    driver.keyspace.run_due_timers(driver.now_ms)
     assert list(group.owed) == [1 << 64 | 1]
 
 

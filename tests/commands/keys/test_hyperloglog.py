@@ -10,7 +10,7 @@ import pytest
 from conformance import servers, wire
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
-from felixresp.engine.keys import hyperloglog as hll
+from felixresp.engine.strings import hyperloglog as hll
 from felixresp.protocol.encoder import encode
 from felixresp.storage.formats.codec import encode_changes
 from tests.commands.driver import Driver

@@ -119,7 +119,7 @@ class Jobs(Driver):
         ledger = self.keyspace.ledger
         while (due_ms := ledger.next_deadline()) is not None and due_ms <= self.now_ms:
             try:
-                self.keyspace.expire_claims(self.now_ms)
+                self.keyspace.run_due_timers(self.now_ms)
             except NotResident as missing:
                 self.server.load(missing)
         return any(change.WAKES for change in ledger.changes)

@@ -21,7 +21,7 @@ def test_the_timer_reads_past_a_long_lane_in_slices() -> None:
     assert jobs.poll() == [3001]
     jobs.fill([b"a"] * 9000)
     jobs.wait()
-    assert jobs.group.gate.unseen == 0
+    assert jobs.group.limits.unseen == 0
 
 
 def test_at_its_limit_a_group_reads_ahead_only_as_entries_leave() -> None:
@@ -116,17 +116,17 @@ def test_the_timer_does_not_read_ahead_while_writes_are_barred() -> None:
     jobs.add("a")
     jobs.keyspace.ledger.sweeps_keep_entries = True
     jobs.wait()
-    assert jobs.group.gate.unseen == 1
+    assert jobs.group.limits.unseen == 1
     jobs.keyspace.ledger.sweeps_keep_entries = False
     jobs.wait(1000)
-    assert jobs.group.gate.unseen == 0
+    assert jobs.group.limits.unseen == 0
 
 
 def test_many_dropped_lanes_are_freed_in_steps() -> None:
     jobs = Jobs("key-field k")
     jobs.fill([b"%d" % n for n in range(4500)])
     jobs.wait()
-    lanes = jobs.group.gate.lanes
+    lanes = jobs.group.limits.lanes
     jobs.script("DEL s")
 
     assert 0 < lanes.ready < 4500
@@ -187,7 +187,7 @@ def crowded() -> Jobs:
     jobs.wait()
     jobs.fill([b"a"] * 1000 + [b"b"])
     jobs.wait()
-    assert jobs.group.gate.waits_for_memory()
+    assert jobs.group.limits.waits_for_memory()
     return jobs
 
 

@@ -64,9 +64,9 @@ def step(jobs: Jobs, line: str) -> object:
 
 def check_lanes(jobs: Jobs) -> None:
     group = jobs.group
-    over, lanes = group.passed_over, group.gate and group.gate.lanes
+    over, lanes = group.passed_over, group.limits and group.limits.lanes
     assert over.count == sum(mask.bits.bit_count() for mask in over.masks)
-    assert not group.gate or group.gate.expired <= group.pending.keys()
+    assert not group.limits or group.limits.expired <= group.pending.keys()
     if not lanes or lanes.unknown:
         return
     every = list(lanes.by_key.values())

@@ -6,7 +6,7 @@ from zlib import crc32
 
 import pytest
 
-from felixresp.engine.groups.recovery import evict_idle_groups
+from felixresp.engine.groups.stored.eviction import evict_idle_groups
 from tests.storage.harness import JournalHouse, small
 from tests.support.waiting import Deadline
 

@@ -8,8 +8,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from felixresp.engine.keys.due_entries import SLICE, append_due
-from felixresp.engine.streams.cron_times import next_time
+from felixresp.engine.scheduling.cron_times import next_time
+from felixresp.engine.scheduling.due_entries import SLICE, append_due
 from felixresp.system.time_zones import find_zone
 from tests.commands.driver import Driver
 

@@ -10,10 +10,10 @@ import pytest
 
 from felixresp.engine.changes import Appended
 from felixresp.engine.ids import parse_id
-from felixresp.engine.keys.due_entries import SLICE, append_due
-from felixresp.engine.keys.packing import pack_id
+from felixresp.engine.payload.packing import pack_id
+from felixresp.engine.scheduling.due_entries import SLICE, append_due
+from felixresp.engine.scheduling.schedule import schedule_entry
 from felixresp.engine.streams.nodes import decode_fields
-from felixresp.engine.streams.schedule import schedule_entry
 from felixresp.system.time_zones import find_zone
 from tests.commands.driver import WALL_MS, Driver
 
@@ -288,8 +288,8 @@ def test_schedule_and_cron_go_with_the_stream(
 
     driver.script(f"{lines}\nSELECT {db}")
 
-    timetable = driver.keyspace.ledger.timetable
-    assert (timetable.scheduled, timetable.cron_count) == (4, 1)
+    due_queues = driver.keyspace.ledger.due_queues
+    assert (due_queues.scheduled, due_queues.cron_count) == (4, 1)
     driver.pass_time(2)
     driver.pass_time(60_000)
     assert values(driver, key=key) == ["1", "3", "0", "2", "cron"]
@@ -313,7 +313,7 @@ def test_schedule_and_cron_end_with_the_stream(driver: Driver, lines: str) -> No
 
     ledger = driver.keyspace.ledger
     assert b"xadd" not in events(driver)
-    assert (ledger.timetable.scheduled, ledger.timetable.cron_count) == (0, 0)
+    assert (ledger.due_queues.scheduled, ledger.due_queues.cron_count) == (0, 0)
     assert ledger.cache.bytes == 0
 
 
@@ -367,14 +367,16 @@ def test_a_slice_loads_cold_nodes_together_and_only_a_few(driver: Driver) -> Non
     assert [len(missing.nodes) for missing in driver.server.loaded] == [16] * 4
 
 
-def test_times_that_are_entered_again_leave_the_timetable_small(driver: Driver) -> None:
+def test_times_that_are_entered_again_leave_the_due_queues_small(
+    driver: Driver,
+) -> None:
     later(driver, 10**9)
     for _ in range(300):
         later(driver, 1)
         driver.script("XCRON SET s c '0 0 1 1 *' FIELDS f v\nXCRON DEL s c")
         driver.pass_time(1)
-        timetable = driver.keyspace.ledger.timetable
-        assert max(len(timetable.schedules), len(timetable.cron_runs)) < 100
+        due_queues = driver.keyspace.ledger.due_queues
+        assert max(len(due_queues.schedules), len(due_queues.cron_runs)) < 100
 
 
 def test_an_entry_takes_under_50_bytes_beside_the_cache() -> None:

@@ -11,12 +11,12 @@ import pytest
 from felixresp.engine.changes import CronDeleted, CronJob
 from felixresp.engine.errors import NotResident
 from felixresp.engine.ids import MAX_ID
-from felixresp.engine.keys.due_entries import append_due
 from felixresp.engine.keys.footprint import usage_bytes
-from felixresp.engine.keys.payload import write_value
-from felixresp.engine.streams import cron
+from felixresp.engine.payload.dump import write_value
+from felixresp.engine.scheduling import cron
+from felixresp.engine.scheduling.due_entries import append_due
+from felixresp.engine.scheduling.schedule import schedule_entry
 from felixresp.engine.streams.nodes import decode_fields, encode_entry
-from felixresp.engine.streams.schedule import schedule_entry
 from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.system.time_zones import find_zone
 from tests.storage.harness import JournalHouse, small
@@ -95,15 +95,15 @@ def test_a_start_finds_what_was_committed(
             for _ in range(chance.randrange(8)):
                 step(house, chance, added)
         house.commit()
-        before, timetable = house.describe(), house.keyspace.ledger.timetable
+        before, due_queues = house.describe(), house.keyspace.ledger.due_queues
 
         house.crash() if chance.random() < 0.7 else house.stop()
 
         assert house.describe() == before
-        after = house.keyspace.ledger.timetable
+        after = house.keyspace.ledger.due_queues
         assert (after.scheduled, after.cron_count) == (
-            timetable.scheduled,
-            timetable.cron_count,
+            due_queues.scheduled,
+            due_queues.cron_count,
         )
 
 

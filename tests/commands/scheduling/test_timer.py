@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from felixresp.config import Settings
-from felixresp.engine.keys.due_entries import SLICE
+from felixresp.engine.scheduling.due_entries import SLICE
 from felixresp.server.server import Server
 from felixresp.storage.formats.records import node_key
 from felixresp.storage.local.store import JournalStore
@@ -78,7 +78,7 @@ def test_entries_wait_while_writes_are_paused(running: RunningServer) -> None:
     client.call("CLIENT", "UNPAUSE")
 
     running.until(
-        lambda server: not server.partition.keyspace.ledger.timetable.scheduled
+        lambda server: not server.partition.keyspace.ledger.due_queues.scheduled
     )
 
 
@@ -110,7 +110,7 @@ def test_the_next_slice_waits_until_the_last_is_durable() -> None:
 
         def finish_and_count(server: Server) -> int:
             store.finish(1000)
-            return server.partition.keyspace.ledger.timetable.scheduled
+            return server.partition.keyspace.ledger.due_queues.scheduled
 
         client = running.connect()
         for n in range(2 * SLICE):

@@ -72,11 +72,11 @@ def test_the_time_of_an_id_is_the_clocks_not_its_entrys(driver: Driver) -> None:
     assert driver.show("XADD s IDMP shop 1 * f v") == ahead
 
     driver.now_ms += 99_999
-    driver.keyspace.expire_claims(driver.now_ms)
+    driver.keyspace.run_due_timers(driver.now_ms)
     assert driver.show("XADD s IDMP shop 1 * f v") == ahead
 
     driver.now_ms += 1
-    driver.keyspace.expire_claims(driver.now_ms)
+    driver.keyspace.run_due_timers(driver.now_ms)
     assert driver.show("XADD s IDMP shop 1 * f v") != ahead
 
 
@@ -85,7 +85,7 @@ def test_an_id_recorded_late_has_the_time_of_its_entry(driver: Driver) -> None:
     assert counts(driver)["iids-tracked"] == 1
 
     driver.now_ms += 1000
-    driver.keyspace.expire_claims(driver.now_ms)
+    driver.keyspace.run_due_timers(driver.now_ms)
 
     assert counts(driver)["iids-tracked"] == 0
 

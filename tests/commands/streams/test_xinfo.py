@@ -155,7 +155,7 @@ def test_groups_are_listed_in_the_order_of_their_names(grouped: Driver) -> None:
 
 def test_the_lag_counts_what_is_owed_too(grouped: Driver) -> None:
     grouped.now_ms += 30_000
-    grouped.keyspace.expire_claims(grouped.now_ms)
+    grouped.keyspace.run_due_timers(grouped.now_ms)
 
     assert fields(grouped.show("XINFO GROUPS s")[0])["lag"] == 3
 

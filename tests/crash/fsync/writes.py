@@ -15,7 +15,7 @@ from zlib import crc32
 
 from felixresp.commands.command import find
 from felixresp.commands.table import COMMANDS
-from felixresp.engine.keys.payload import VERSION
+from felixresp.engine.payload.dump import VERSION
 
 MODES = ("lease", "redis")
 

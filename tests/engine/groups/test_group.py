@@ -13,6 +13,7 @@ from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import FATAL
+from felixresp.engine.groups.stored.restoring import restore_pending
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.snapshots import GroupSnapshot, PendingRecord
 from tests.scenarios.world import World
@@ -62,7 +63,7 @@ class Stored:
                 group.histories[id_] = tuple(self.histories[id_])
             if not listed:
                 group.dead_letters.redrive([id_])
-        group.restore_pending(self.pending)
+        restore_pending(group, self.pending)
         return group
 
 

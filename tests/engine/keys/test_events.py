@@ -132,7 +132,7 @@ def test_a_dead_letter_has_an_event(keyspace: Keyspace) -> None:
     poll.poll(group, member, 0, count=1)
     keyspace.take()
 
-    keyspace.expire_claims(10)
+    keyspace.run_due_timers(10)
     poll.poll(group, member, 10, count=1)
 
     assert told(keyspace) == ["t xdead 0 s"]

@@ -12,8 +12,8 @@ from felixresp.engine.groups import poll, settle
 from felixresp.engine.groups.consumers import members
 from felixresp.engine.keys.databases import swap
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.string_value import String
 from felixresp.engine.streams.snapshots import StreamSnapshot
+from felixresp.engine.strings.string_value import String
 
 
 def new_keyspace() -> Keyspace:
@@ -471,9 +471,9 @@ def test_due_claims_end_one_group_a_call() -> None:
         poll.poll(group, members.member_named(group, b"a", 0), 0, count=1)
     keyspace.take()
 
-    keyspace.expire_claims(30_000)
+    keyspace.run_due_timers(30_000)
     assert {change.target for change in keyspace.take()} == {groups[0]}
-    keyspace.expire_claims(30_000)
+    keyspace.run_due_timers(30_000)
     assert {change.target for change in keyspace.take()} == {groups[1]}
 
     assert keyspace.ledger.next_deadline() == 86_400_000  # when unused consumers go
@@ -491,7 +491,7 @@ def test_very_many_groups_that_are_due_at_once_take_several_calls() -> None:
     for due_ms in (30_000, 86_400_000):  # The claims' time comes, then the consumers'.
         calls = 0
         while keyspace.ledger.next_deadline() == due_ms:
-            keyspace.expire_claims(due_ms)
+            keyspace.run_due_timers(due_ms)
             calls += 1
         assert calls == 5
 

@@ -6,7 +6,7 @@ from felixresp.config import Settings
 from felixresp.engine.changes import Created
 from felixresp.engine.collections.collection import Collection
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.payload import PAYLOAD_FORMATS, dump, read_value
+from felixresp.engine.payload.dump import PAYLOAD_FORMATS, dump, read_value
 from felixresp.engine.value import Value
 from felixresp.storage.checkpoint.value_rows import decode_value
 from felixresp.storage.formats import records

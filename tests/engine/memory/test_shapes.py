@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from felixresp.engine.groups.recovery import evict_idle_groups
+from felixresp.engine.groups.stored.eviction import evict_idle_groups
 from felixresp.engine.keys.footprint import usage_bytes
 from felixresp.protocol.reply import Error
 from tests.commands.driver import Driver
@@ -62,8 +62,8 @@ class Filled(Jobs):
         assert self.house.store.checkpoint(wait=True)
         self.house.store.release_memory()
         ledger.cache.shrink(0)
-        while ledger.upkeep.trash:
-            ledger.upkeep.free_part()
+        while ledger.maintenance.trash:
+            ledger.maintenance.free_part()
         self.changes = []
 
     def reopen(self, *, crash: bool) -> None:
@@ -98,7 +98,7 @@ def allocated(work) -> int:
 
 @pytest.mark.parametrize("shape", SHAPES)
 def test_the_count_is_near_the_memory_and_goes_with_the_data(data, shape):
-    data.keyspace.ledger.upkeep.unpacked.count_max = (
+    data.keyspace.ledger.maintenance.unpacked.count_max = (
         1  # Their share has a test of its own.
     )
     real = allocated(lambda: (data.fill(shape), data.rest()))

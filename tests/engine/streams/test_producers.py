@@ -59,7 +59,7 @@ def pass_time(keyspace: Keyspace, until_ms: int) -> None:
     while (
         due_ms := keyspace.ledger.next_deadline()
     ) is not None and due_ms <= until_ms:
-        keyspace.expire_claims(due_ms)
+        keyspace.run_due_timers(due_ms)
 
 
 def test_an_entry_that_comes_again_is_found_for_its_producer(stream: Stream) -> None:
@@ -148,7 +148,7 @@ def test_ids_are_looked_through_once_a_second_at_most(
     looks = 0
 
     while (due_ms := stream.ledger.next_deadline()) is not None:
-        keyspace.expire_claims(due_ms)
+        keyspace.run_due_timers(due_ms)
         looks += 1
 
     assert known(stream) == []
@@ -163,7 +163,7 @@ def test_many_whose_time_is_over_go_some_at_a_time(
 
     left = []
     while (due_ms := stream.ledger.next_deadline()) is not None:
-        keyspace.expire_claims(due_ms)
+        keyspace.run_due_timers(due_ms)
         left.append(len(known(stream)))
 
     assert left == [1500, 500, 0]

@@ -8,7 +8,7 @@ from hashlib import sha1
 import pytest
 from redis import Redis
 
-from felixresp.commands.spread import FOR_ALL_SHARDS
+from felixresp.commands.sharding.spread import FOR_ALL_SHARDS
 from felixresp.commands.table import COMMANDS
 from felixresp.router.fanout.plans import PLANS
 from tests.router.fanout.conftest import SHARDS, keys_of_all

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.strings.string_value import String
 from felixresp.storage.base import Recovered
 from felixresp.storage.local.store import JournalStore
 from tests.server.long_scripts.spinning import spinning

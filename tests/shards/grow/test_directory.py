@@ -12,7 +12,7 @@ from felixresp.cli import main
 from felixresp.cli.offline_store import settings_for
 from felixresp.clock import SystemClock
 from felixresp.engine.collections.list_value import ListValue
-from felixresp.engine.transit import send
+from felixresp.engine.unconfirmed_pops import record_pop
 from felixresp.server.pruning import Pruning
 from felixresp.shard_map import OwnShard, ShardMap
 from felixresp.storage.base import StoreError
@@ -108,14 +108,14 @@ def test_grow_dies_before_a_step(tmp_path, monkeypatch, first, step):
     assert not list(tmp_path.glob("*/unfinished"))
 
 
-def test_a_pop_in_transit_returns_to_one_shard(tmp_path):
+def test_an_unconfirmed_pop_returns_to_one_shard(tmp_path):
     with closing(opened(tmp_path)) as house:
         keys = house.keyspace
         for db, key in [(0, TAGS[0].encode()), (0, TAGS[1].encode()), (1, b"whole")]:
             popped = ListValue(keys.ledger, keys.ledger.number(), db, key)
             keys.add(popped)
             keys.edit(popped, 2, [b"job"], b"")
-            send(popped, 1, [b"job"], b"")
+            record_pop(popped, 1, [b"job"], b"")
             keys.edit(popped, 3, [], b"")
         house.commit()
         assert not any(keys.databases)

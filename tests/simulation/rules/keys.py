@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from hypothesis.stateful import rule
 
-from felixresp.engine.keys import payload
 from felixresp.engine.keys.databases import swap
+from felixresp.engine.payload import dump as payload
 from tests.simulation.rules.admin import AdminRules
 
 _BYTES_MAX = 2**40

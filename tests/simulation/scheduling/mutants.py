@@ -12,7 +12,7 @@ BUGS = (
     ),
     (
         "a rebuild forgets the keys in flight",
-        "groups/lanes/gate.py",
+        "groups/lanes/limits.py",
         "lanes.unknown.extend(group.pending)",
         "lanes.unknown.extend(group.owed)",
     ),
@@ -48,15 +48,15 @@ BUGS = (
     ),
     (
         "an entry that is given back uses up the rate",
-        "groups/lanes/gate.py",
+        "groups/lanes/limits.py",
         "self.rate.refund(at_ms, now_ms)",
         "pass",
     ),
     (
         "a failure is taken out of the rates",
         "groups/settle.py",
-        "is_unstarted:\n        gate.refund",
-        "ended:\n        gate.refund",
+        "is_unstarted:\n        limits.refund",
+        "ended:\n        limits.refund",
     ),
     (
         "a load uses up the rate of a key",
@@ -66,21 +66,21 @@ BUGS = (
     ),
     (
         "a rate's window is too short",
-        "groups/lanes/pace.py",
+        "groups/lanes/rate_limits.py",
         "self._window.drop_until(now_ms - self.window_ms)",
         "self._window.drop_until(now_ms - self.window_ms + 150)",
     ),
     (
         "probes without a pause",
-        "groups/lanes/gate.py",
+        "groups/lanes/limits.py",
         "self.breaker.since_ms = self.now_ms",
         "pass",
     ),
     (
         "an opened lane wakes nobody",
         "groups/lanes/lookahead.py",
-        "if group.starved and (not gate.is_shut()",
-        "if not group.starved and (not gate.is_shut()",
+        "if group.starved and (not limits.is_blocked()",
+        "if not group.starved and (not limits.is_blocked()",
     ),
     (
         "an old entry is handed out",
@@ -96,19 +96,19 @@ BUGS = (
     ),
     (
         "a unique value stays with the ticket",
-        "keys/due_entries.py",
+        "scheduling/due_entries.py",
         "unique.follow(stream, fields, ticket, stream.last_id)",
         "pass",
     ),
     (
         "an entry comes due early",
-        "keys/due_entries.py",
+        "scheduling/due_entries.py",
         "schedule.first_due(self._wall_ms)",
         "schedule.first_due(self._wall_ms + 500)",
     ),
     (
         "cron makes up for each missed time",
-        "keys/due_entries.py",
+        "scheduling/due_entries.py",
         "next_time(job.line, zone, wall_ms)",
         "next_time(job.line, zone, min(job.next_ms, wall_ms))",
     ),

@@ -11,7 +11,7 @@ from typing import Any
 
 from felixresp.engine.changes import Change
 from felixresp.engine.errors import NotResident
-from felixresp.engine.keys.due_entries import append_due
+from felixresp.engine.scheduling.due_entries import append_due
 from felixresp.engine.streams.nodes import Slice
 from felixresp.protocol.encoder import encode_parts
 from felixresp.protocol.reply import Encoded
@@ -76,7 +76,7 @@ class Node(Driver):
         )
         self._take_changes()
         if self._deadline_is_due():
-            self.house.run(lambda: keyspace.expire_claims(now_ms))
+            self.house.run(lambda: keyspace.run_due_timers(now_ms))
             self._take_changes()
         return more or self._deadline_is_due()
 

@@ -147,16 +147,19 @@ class Model:
 
     def step(self):
         house, choice = self.house, self.random.random()
-        checkpointer, upkeep = house.store._checkpointer, house.keyspace.ledger.upkeep
-        upkeep.unpacked.count_max = 1
+        checkpointer, maintenance = (
+            house.store._checkpointer,
+            house.keyspace.ledger.maintenance,
+        )
+        maintenance.unpacked.count_max = 1
         if choice < 0.72:
             self.change()
         elif choice < 0.75:
             self.handle_key()
-        elif choice < 0.8 and upkeep.compacting:
-            upkeep.compact_page()
+        elif choice < 0.8 and maintenance.compacting:
+            maintenance.compact_page()
         elif choice < 0.82:
-            upkeep.free_part()
+            maintenance.free_part()
         elif choice < 0.98 and checkpointer.running:
             self.end_checkpoint()
         else:
@@ -298,42 +301,42 @@ def test_dropped_hashes_leave_no_records(database):
 def test_a_large_hash_is_freed_a_page_at_a_time(house, drop):
     value = fill(house, range(5000))
     house.keyspace.set_expiry(value, 5)
-    upkeep = house.keyspace.ledger.upkeep
+    maintenance = house.keyspace.ledger.maintenance
 
     drop(house.keyspace, value)
-    if upkeep.trash == [[value]]:
-        upkeep.free_part()
+    if maintenance.trash == [[value]]:
+        maintenance.free_part()
 
-    sizes = [len(page) for pages in upkeep.trash for page in pages]
+    sizes = [len(page) for pages in maintenance.trash for page in pages]
     assert sum(sizes) == 2 * 5000  # The members, and the delta that was not stored.
     assert max(sizes) < 256
     assert value not in [getattr(o, "value", None) for o in gc.get_referents(value)]
     fill(house, range(5000), key=b"next")
-    assert upkeep.trash == []
+    assert maintenance.trash == []
 
 
 def test_flushed_hashes_are_released_one_at_a_time_and_stay_gone(house):
-    keyspace, upkeep = house.keyspace, house.keyspace.ledger.upkeep
+    keyspace, maintenance = house.keyspace, house.keyspace.ledger.maintenance
     values = [fill(house, range(600), key=key) for key in (b"a", b"b", b"c")]
     edit(house, Hash, b"a", EXPIRE, [b"0", pack_time(5)])
     fill(house, [999], bytes(100_000), b"b")
     save(house)
     edit(house, Hash, b"b", REMOVE, [b"999"])
     save(house)
-    assert upkeep.compacting
+    assert maintenance.compacting
 
     keyspace.flush(0)
     house.commit()
     keyspace.expire_due_fields(10)
-    while upkeep.compacting:
-        upkeep.compact_page()
+    while maintenance.compacting:
+        maintenance.compact_page()
 
     assert keyspace.take() == []
     assert [value.length() for value in values] == [600] * 3
-    assert not upkeep.large
-    assert not upkeep.expiring
-    while upkeep.trash:
-        upkeep.free_part()
+    assert not maintenance.large
+    assert not maintenance.expiring
+    while maintenance.trash:
+        maintenance.free_part()
     assert [value.length() for value in values] == [0] * 3
     save(house)
     house.crash()

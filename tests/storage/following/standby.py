@@ -77,10 +77,10 @@ def contents(house):
             if isinstance(value, ListValue):
                 cold = [c for c in value.elements().chunks if not c.resident]
                 house.store.read(value, cold)
-    parcels = keyspace.ledger.transit.durable.values()
+    pops = keyspace.ledger.unconfirmed_pops.durable.values()
     found = house.describe() | {
-        "in transit": {p.ticket: (p.db, p.key, p.words) for p in parcels},
-        "scheduled": keyspace.ledger.timetable.scheduled,
+        "unconfirmed": {p.number: (p.db, p.key, p.words) for p in pops},
+        "scheduled": keyspace.ledger.due_queues.scheduled,
     }
     keyspace.ledger.cache.shrink(0)
     return found

@@ -177,7 +177,7 @@ def test_what_only_the_checkpoint_knows_is_taken_from_it(house, standby):
     driver = Stored(house)
     driver.call("RPUSH", "list", "a", "b")
     driver.call("BLPOP", "list", 0)
-    house.keyspace.ledger.transit.durable.clear()
+    house.keyspace.ledger.unconfirmed_pops.durable.clear()
     house.poll()
     house.now_ms = 5000
     house.member(b"alice")

@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from felixresp.engine.keys.due_entries import append_due
+from felixresp.engine.changes import PopsCleared
 from felixresp.engine.keys.footprint import usage_bytes
-from felixresp.engine.transit import Cleared
+from felixresp.engine.scheduling.due_entries import append_due
 from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.system.time_zones import find_zone
 from tests.commands.collections.lists.stored import Stored
@@ -105,11 +105,11 @@ class Primary:
         house, driver, keyspace = self.house, self.driver, self.house.keyspace
         driver.wall_ms += 100
         house.now_ms = driver.now_ms = driver.now_ms + 400
-        house.run(lambda: keyspace.expire_claims(house.now_ms))
+        house.run(lambda: keyspace.run_due_timers(house.now_ms))
         append_due(keyspace, driver.wall_ms, driver.server.load, find_zone)
-        for parcel in keyspace.ledger.transit.parcels()[:1]:
-            keyspace.ledger.transit.clear(parcel.ticket)
-            keyspace.ledger.changes.append(Cleared(parcel.target, [parcel.ticket]))
+        for pop in keyspace.ledger.unconfirmed_pops.values()[:1]:
+            keyspace.ledger.unconfirmed_pops.clear(pop.number)
+            keyspace.ledger.changes.append(PopsCleared(pop.target, [pop.number]))
         house.commit()
         house.finish()
 

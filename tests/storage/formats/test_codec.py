@@ -20,12 +20,12 @@ from felixresp.engine.groups.consumers.handouts import Consumer, Member
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import _APPLY, Keyspace
-from felixresp.engine.keys.payload import write_value
-from felixresp.engine.keys.string_value import String
+from felixresp.engine.payload.dump import write_value
 from felixresp.engine.scripts import Function, Script
 from felixresp.engine.streams.producers import History, Tracked
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import StreamSettings
+from felixresp.engine.strings.string_value import String
 from felixresp.storage.formats.codec import (
     FORMATS,
     Decoder,
@@ -92,12 +92,12 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     changes.Swapped: {"first": dbs, "second": dbs},
     changes.ExpirySet: {"expire_ms": st.none() | times},
     changes.Edited: {"op": st.integers(0, 255), "words": st.lists(texts, max_size=5)},
-    changes.Parcel: {
-        "ticket": counts,
+    changes.UnconfirmedPop: {
+        "number": counts,
         "op": st.integers(0, 255),
         "words": st.lists(texts, max_size=5),
     },
-    changes.Cleared: {"tickets": st.lists(counts, max_size=5)},
+    changes.PopsCleared: {"numbers": st.lists(counts, max_size=5)},
     changes.StringSet: {"data": texts},
     changes.StringWritten: {"offset": counts, "data": texts},
     changes.Appended: {
@@ -217,8 +217,8 @@ class Targets:
         fields_of = signature(kind).parameters
         others: dict[type[Change], Any] = {
             changes.Edited: self.hash,
-            changes.Parcel: self.hash,
-            changes.Cleared: self.hash,
+            changes.UnconfirmedPop: self.hash,
+            changes.PopsCleared: self.hash,
             changes.StringSet: self.string,
             changes.StringWritten: self.string,
             changes.Swapped: self.keyspace,
@@ -239,7 +239,7 @@ class Targets:
 def looks(change: Change) -> list[object]:
     """A change as plain data: new objects of the same number look the same."""
     names = list(signature(type(change)).parameters)
-    if isinstance(change, changes.Cleared):
+    if isinstance(change, changes.PopsCleared):
         names.remove("target")  # It is not stored.
     return [type(change), *(_plain(getattr(change, name)) for name in names)]
 

@@ -174,7 +174,7 @@ def test_a_delayed_job_is_cancelled_by_handle_or_by_id(app, echo, worker, partit
 
 
 @pytest.mark.parametrize("run_after", [None, HOUR])
-def test_a_unique_job_is_its_waiting_twin(echo, worker, run_after):
+def test_a_unique_job_is_its_waiting_duplicate(echo, worker, run_after):
     unique = echo.using(unique="order-17", run_after=run_after)
     jobs = [unique.enqueue(1), unique.enqueue(2)]
     worker.run_until_empty()

@@ -150,7 +150,7 @@ def sweep_soon(group: Group, now_ms: int) -> None:
 def begin_sweeps(group: Group, now_ms: int) -> None:
     """Schedule the first sweep and look-ahead of a group loaded from a store or a
     RESTORE payload."""
-    group.start(starting=bool(group.owed))
+    group.starting = bool(group.owed)
     group.look_ahead()
     due_ms = now_ms + group.settings.group_consumer_expiry_ms
     if group.owed:
@@ -162,7 +162,7 @@ def begin_sweeps(group: Group, now_ms: int) -> None:
 def drop_unused(group: Group, now_ms: int) -> None:
     """Delete expired consumers that have no pending entries and no connection, and
     unlearn the visibility timeout that only they needed."""
-    group.start(starting=False)
+    group.starting = False
     expiry_ms = group.settings.group_consumer_expiry_ms
     for consumer in list(group.consumers.values()):
         if not (

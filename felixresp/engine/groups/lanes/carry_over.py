@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from felixresp.engine.groups.lanes.gate import Gate
-from felixresp.engine.groups.lanes.pace import Breaker, KeyRate, Rate
+from felixresp.engine.groups.lanes.limits import DeliveryLimits
+from felixresp.engine.groups.lanes.rate_limits import Breaker, KeyRate, Rate
 from felixresp.engine.streams.stream import Stream
 
 
@@ -15,22 +15,23 @@ class CarriedLimits:
 
     def __init__(self, streams: Iterable[Stream]) -> None:
         self._by_number: dict[int, tuple[Rate, KeyRate, Breaker]] = {}
-        for gate in _gates(streams):
-            command, failures, is_open = gate.breaker_before
-            if command == gate.group.ledger.commands_done:
-                gate.breaker.failures, gate.breaker.is_open = failures, is_open
-            self._by_number[gate.group.number] = gate.rate, gate.key_rate, gate.breaker
+        for limits in _all_limits(streams):
+            command, failures, is_open = limits.breaker_before
+            if command == limits.group.ledger.commands_done:
+                limits.breaker.failures, limits.breaker.is_open = failures, is_open
+            carried = limits.rate, limits.key_rate, limits.breaker
+            self._by_number[limits.group.number] = carried
 
     def restore(self, streams: Iterable[Stream]) -> None:
-        for gate in _gates(streams):
-            if limits := self._by_number.get(gate.group.number):
-                gate.drop_lanes()  # They refer to the rate per key.
-                gate.rate, gate.key_rate, gate.breaker = limits
-                gate.configure(gate.group.settings)  # The script may have set others.
+        for limits in _all_limits(streams):
+            if carried := self._by_number.get(limits.group.number):
+                limits.drop_lanes()  # They refer to the rate per key.
+                limits.rate, limits.key_rate, limits.breaker = carried
+                limits.configure(limits.group.settings)  # The script may have set any.
 
 
-def _gates(streams: Iterable[Stream]) -> Iterator[Gate]:
+def _all_limits(streams: Iterable[Stream]) -> Iterator[DeliveryLimits]:
     for stream in streams:
         for group in stream.groups.values():
-            if group.gate is not None:
-                yield group.gate
+            if group.limits is not None:
+                yield group.limits

@@ -12,8 +12,8 @@ from typing import Final
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.claims import is_spent
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.lanes.gate import SLICES_MAX
 from felixresp.engine.groups.lanes.lanes import Lane, Lanes, Queue
+from felixresp.engine.groups.lanes.limits import SLICES_MAX
 from felixresp.engine.groups.lanes.passed_over import Bits, Mask
 from felixresp.engine.groups.plans import Redelivery
 from felixresp.engine.ids import EntryID

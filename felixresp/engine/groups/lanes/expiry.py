@@ -8,7 +8,7 @@ from typing import Final
 
 from felixresp.engine.changes import Finished, Passed
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.lanes.gate import Gate
+from felixresp.engine.groups.lanes.limits import DeliveryLimits
 from felixresp.engine.groups.lanes.passed_over import count_bits
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import estimate
@@ -22,37 +22,37 @@ def aged_before(group: Group, wall_ms: int) -> EntryID:
     return wall_ms - group.settings.group_max_age_ms << 64
 
 
-def aged_owed(gate: Gate, before: EntryID) -> Iterator[EntryID]:
+def aged_owed(limits: DeliveryLimits, before: EntryID) -> Iterator[EntryID]:
     """Yield the owed entries that are too old. Only leading ones that cannot expire are
     skipped for good, so a caller need not take any."""
-    redriven, is_leading = gate.group.dead_letters.redriven, True
-    for id_ in gate.group.owed_from(gate.aged_until):
+    redriven, is_leading = limits.group.dead_letters.redriven, True
+    for id_ in limits.group.owed_from(limits.aged_until):
         if id_ >= before:
             return
         if id_ not in redriven:
             is_leading = False
             yield id_
         elif is_leading:
-            gate.aged_until = id_ + 1
+            limits.aged_until = id_ + 1
 
 
-def note_expired(gate: Gate, ids: list[EntryID]) -> None:
+def note_expired(limits: DeliveryLimits, ids: list[EntryID]) -> None:
     """Count entries that were just handed out as too old, unless they were before."""
-    _count(gate.group, len(gate.unexpired(ids)))
-    gate.expired.update(ids)
-    gate.follow(ids)  # No lane has chosen them.
+    _count(limits.group, len(limits.unexpired(ids)))
+    limits.expired.update(ids)
+    limits.follow(ids)  # No lane has chosen them.
 
 
-def expire_aged(gate: Gate, wall_ms: int) -> bool:
+def expire_aged(limits: DeliveryLimits, wall_ms: int) -> bool:
     """Return False if some old entries are left for the next call.
 
     Raises NotResident, possibly after some have expired.
     """
-    group = gate.group
+    group = limits.group
     before = aged_before(group, wall_ms)
     if before <= 0:
         return True
-    if not _expire_owed(gate, before):
+    if not _expire_owed(limits, before):
         return False
     masks = group.passed_over.below(group.stream, before, _MASKS_MAX)
     if masks:
@@ -65,11 +65,11 @@ def expire_aged(gate: Gate, wall_ms: int) -> bool:
     return True
 
 
-def _expire_owed(gate: Gate, before: EntryID) -> bool:
-    group = gate.group
-    ids = list(islice(aged_owed(gate, before), _OWED_MAX))
+def _expire_owed(limits: DeliveryLimits, before: EntryID) -> bool:
+    group = limits.group
+    ids = list(islice(aged_owed(limits, before), _OWED_MAX))
     if ids:
-        _count(group, len(gate.unexpired(ids)))
+        _count(group, len(limits.unexpired(ids)))
         group.record(Finished(group, ids))
     return len(ids) < _OWED_MAX
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.fields import PRIORITY_MAX
-from felixresp.engine.groups.lanes.pace import KeyRate
 from felixresp.engine.groups.lanes.passed_over import Mask
+from felixresp.engine.groups.lanes.rate_limits import KeyRate
 from felixresp.engine.groups.lanes.sorted_ids import SortedIDs
 from felixresp.engine.ids import MAX_ID, EntryID
 
@@ -137,7 +137,9 @@ class Lanes:
         if not lane.key:
             return NEVER
         left = self.in_flight_max - lane.in_flight
-        return min(left, self.key_rate.room(lane.key)) if self.key_rate.count else left
+        return (
+            min(left, self.key_rate.capacity(lane.key)) if self.key_rate.count else left
+        )
 
     def available(self) -> int:
         """Estimate how many entries may go now, from the first open lanes."""
@@ -350,7 +352,7 @@ class Lanes:
             self.drop_if_unused(lane)
 
 
-class Remains:
+class DroppedLanes:
     """Lanes that a group has dropped. They are freed in steps, as one of the ledger's
     sweeps: the links between them are reference cycles, and there may be 100,000."""
 

@@ -14,8 +14,8 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import apply_read_ahead
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.fields import key_of, priority_of
-from felixresp.engine.groups.lanes.gate import SLICES_MAX, Gate
 from felixresp.engine.groups.lanes.lanes import ENTRY_BYTES, QUEUE_BYTES, Lanes
+from felixresp.engine.groups.lanes.limits import SLICES_MAX, DeliveryLimits
 from felixresp.engine.groups.lanes.passed_over import Bits
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import evicted_nodes, need
@@ -27,68 +27,68 @@ _SLICE_BYTES: Final = 4 * 1024 * 1024
 
 
 def run_due(group: Group, now_ms: int) -> bool:
-    """Do a slice of the gate's background work, and wake the readers that it lets go
+    """Do a slice of the lanes' background work, and wake the readers that may go
     on. Returns whether there was any. Raises NotResident."""
-    gate = group.gate
-    if gate is None:
+    limits = group.limits
+    if limits is None:
         return False
-    gate.tick(now_ms)
-    has_work = gate.has_work() and not group.ledger.sweeps_keep_entries
+    limits.tick(now_ms)
+    has_work = limits.has_work() and not group.ledger.sweeps_keep_entries
     if has_work:
-        read_ahead(gate)
-    if group.starved and (not gate.is_shut() or gate.waits_for_memory()):
+        read_ahead(limits)
+    if group.starved and (not limits.is_blocked() or limits.waits_for_memory()):
         group.ready()
     return has_work
 
 
-def read_ahead(gate: Gate) -> Lanes:
+def read_ahead(limits: DeliveryLimits) -> Lanes:
     """Read one slice into the lanes, plus what was appended since the last one.
 
     Raises NotResident.
     """
-    group = gate.group
+    group = limits.group
     stream, size = group.stream, group.ledger.lookahead_slice
-    lanes = gate.lanes or gate.build_lanes()
-    left = size + min(max(stream.entries_added - gate.added, 0), SLICES_MAX * size)
-    if gate.needs_sweep(lanes):
+    lanes = limits.lanes or limits.build_lanes()
+    left = size + min(max(stream.entries_added - limits.added, 0), SLICES_MAX * size)
+    if limits.needs_sweep(lanes):
         lanes.sweep(SLICES_MAX * size)
     # All nodes are asked for before the first step, so that a second try does the same.
-    ids = _unknown_ids(gate, lanes, left) if lanes.unknown else []
+    ids = _unknown_ids(limits, lanes, left) if lanes.unknown else []
     left = 0 if len(ids) < len(lanes.unknown) else left - len(ids)
-    free_bytes = gate.free_bytes(lanes)
+    free_bytes = limits.free_bytes(lanes)
     left = min(left, -(-free_bytes // ENTRY_BYTES))
     nodes = _unseen_nodes(group, left) if left > 0 else []
     if nodes:
         stream.first_id()  # For entries-read.
     if ids:
-        _read_pending(gate, lanes, ids)
+        _read_pending(limits, lanes, ids)
     if nodes:
-        reading = _Reading(gate, lanes, left, free_bytes)
+        reading = _Reading(limits, lanes, left, free_bytes)
         if group.passed_over.unseen:
             reading.read_passed_over(nodes)
         if not group.passed_over.unseen:
             reading.read_new(nodes)
-    gate.added = stream.entries_added
+    limits.added = stream.entries_added
     return lanes
 
 
-def _unknown_ids(gate: Gate, lanes: Lanes, count: int) -> list[EntryID]:
+def _unknown_ids(limits: DeliveryLimits, lanes: Lanes, count: int) -> list[EntryID]:
     """The next pending IDs to read into lanes. Raises NotResident."""
-    stream, ids = gate.group.stream, list(islice(lanes.unknown, count))
+    stream, ids = limits.group.stream, list(islice(lanes.unknown, count))
     del ids[fitting(stream, ids, _SLICE_BYTES)[0] :]
     need(stream, ids)
     return ids
 
 
-def _read_pending(gate: Gate, lanes: Lanes, ids: list[EntryID]) -> None:
-    group = gate.group
+def _read_pending(limits: DeliveryLimits, lanes: Lanes, ids: list[EntryID]) -> None:
+    group = limits.group
     for id_ in ids:
         lanes.unknown.popleft()
         if id_ in group.pending and id_ not in lanes.flying and id_ not in lanes.owing:
             entry, key = group.stream.entry(id_), b""
             if entry is not None:
-                key = key_of(entry, gate.key_field)
-                if priority := priority_of(entry, gate.priority_field):
+                key = key_of(entry, limits.key_field)
+                if priority := priority_of(entry, limits.priority_field):
                     lanes.priorities[id_] = priority
             lanes.hold(group, lanes.lane(key), id_)
 
@@ -134,10 +134,12 @@ def _index_above(stream: Stream, id_: EntryID) -> int:
 class _Reading:
     """One slice, which ends after ``left`` entries or when the memory is used up."""
 
-    __slots__ = ("_bytes_max", "_gate", "_lanes", "_left")
+    __slots__ = ("_bytes_max", "_lanes", "_left", "_limits")
 
-    def __init__(self, gate: Gate, lanes: Lanes, left: int, free_bytes: int) -> None:
-        self._gate = gate
+    def __init__(
+        self, limits: DeliveryLimits, lanes: Lanes, left: int, free_bytes: int
+    ) -> None:
+        self._limits = limits
         self._lanes = lanes
         self._left = left
         self._bytes_max = lanes.memory_bytes + free_bytes
@@ -146,8 +148,8 @@ class _Reading:
         return self._left <= 0 or self._lanes.memory_bytes >= self._bytes_max
 
     def read_passed_over(self, nodes: list[Node]) -> None:
-        gate = self._gate
-        stream, over = gate.group.stream, gate.group.passed_over
+        limits = self._limits
+        stream, over = limits.group.stream, limits.group.passed_over
         for node in nodes:
             bits = over.bits_of(node)
             if not bits:
@@ -159,15 +161,15 @@ class _Reading:
                     if self._is_over():
                         return
                     entry = view.entry(position)
-                    priority = priority_of(entry, gate.priority_field)
-                    key = key_of(entry, gate.key_field)
+                    priority = priority_of(entry, limits.priority_field)
+                    key = key_of(entry, limits.key_field)
                     self._lanes.add(key, priority, mask, position)
                     over.see(mask, position)
                     self._left -= 1
 
     def read_new(self, nodes: list[Node]) -> None:
         """Move the head over the next entries, and put the new ones into lanes."""
-        group = self._gate.group
+        group = self._limits.group
         for node in nodes:
             while node.last > group.head:
                 if self._is_over():
@@ -177,7 +179,7 @@ class _Reading:
 
     def _read_node(self, group: Group, node: Node) -> bool:
         """Read from one node; False if it has no live entry above the head."""
-        gate, lanes = self._gate, self._lanes
+        limits, lanes = self._limits, self._lanes
         view, has_taken = group.stream.view(node), group.head < group.out_of_turn
         ids: list[EntryID] = []
         found: list[tuple[bytes, int, int]] = []
@@ -192,8 +194,8 @@ class _Reading:
             if has_taken and not group.is_new(ids[-1]):
                 continue
             entry = view.entry(position)
-            key = key_of(entry, gate.key_field)
-            found.append((key, priority_of(entry, gate.priority_field), position))
+            key = key_of(entry, limits.key_field)
+            found.append((key, priority_of(entry, limits.priority_field), position))
             bits |= 1 << position
             free_bytes -= ENTRY_BYTES + QUEUE_BYTES  # At most.
         if not ids:

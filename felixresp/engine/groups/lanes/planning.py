@@ -1,4 +1,4 @@
-"""Plan the poll of a group that has a gate, or entries that were passed over."""
+"""Plan the poll of a group that has limits, or entries that were passed over."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.choice import Choice
 from felixresp.engine.groups.lanes.expiry import aged_owed, expire_aged
-from felixresp.engine.groups.lanes.gate import Gate
+from felixresp.engine.groups.lanes.limits import DeliveryLimits
 from felixresp.engine.groups.lanes.lookahead import read_ahead
 from felixresp.engine.groups.lanes.passed_over import Bits, count_bits
 from felixresp.engine.groups.plans import (
@@ -27,59 +27,59 @@ from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.nodes import Node, total_bytes
 
 
-def prepare(gate: Gate, now_ms: int, wall_ms: int) -> bool:
+def prepare(limits: DeliveryLimits, now_ms: int, wall_ms: int) -> bool:
     """Finish old entries and read ahead. Returns whether entries may be handed out.
 
     Reads once for each poll, however often that is restarted. Raises NotResident.
     """
-    group = gate.group
-    gate.tick(now_ms)
-    if group.settings.group_max_age_ms and not expire_aged(gate, wall_ms):
+    group = limits.group
+    limits.tick(now_ms)
+    if group.settings.group_max_age_ms and not expire_aged(limits, wall_ms):
         return False
-    if not gate.has_lanes:
+    if not limits.has_lanes:
         return True
-    lanes = gate.lanes
-    if lanes is None or gate.prepared_for != group.ledger.commands_done:
-        lanes = read_ahead(gate)
-        gate.prepared_for = group.ledger.commands_done
+    lanes = limits.lanes
+    if lanes is None or limits.prepared_for != group.ledger.commands_done:
+        lanes = read_ahead(limits)
+        limits.prepared_for = group.ledger.commands_done
     return not lanes.unknown
 
 
 def count_available(group: Group, now_ms: int, wall_ms: int) -> int:
     """About how many new and owed entries may go now. Raises NotResident."""
-    gate = group.gate
-    if gate is None:
+    limits = group.limits
+    if limits is None:
         return len(group.owed) + group.unread
     if not group.paused:
-        prepare(gate, now_ms, wall_ms)
-    lanes = gate.lanes
+        prepare(limits, now_ms, wall_ms)
+    lanes = limits.lanes
     count = len(group.owed) + group.unread if lanes is None else lanes.available()
-    return max(min(count, gate.room()), 1)  # The poll has to run, to set the timer.
+    return max(min(count, limits.capacity()), 1)  # The poll must run to set the timer.
 
 
-def is_shut(gate: Gate, now_ms: int) -> bool:
+def is_blocked(limits: DeliveryLimits, now_ms: int) -> bool:
     """Whether a poll would get nothing. If so, the group wakes its readers once that
     may have changed."""
-    gate.tick(now_ms)
-    if not gate.is_shut():
+    limits.tick(now_ms)
+    if not limits.is_blocked():
         return False
-    gate.group.starve()
-    gate.arm()
+    limits.group.starved = True
+    limits.arm()
     return True
 
 
-class GatedPlan:
+class LimitedPlan:
     """What a poll delivers after the reserved entries: ``again`` and ``new``."""
 
     __slots__ = (
-        "_bytes_left", "_group", "_limit", "_room", "again", "new", "order", "owed"
+        "_bytes_left", "_capacity", "_group", "_limit", "again", "new", "order", "owed",
     )  # fmt: skip
 
     def __init__(self, group: Group, limit: int, bytes_max: int) -> None:
         self._group = group
         self._limit = limit
         self._bytes_left = bytes_max
-        self._room = NEVER  # For owed and new entries; idle claims need none.
+        self._capacity = NEVER  # For owed and new entries; idle claims need none.
         self.again = NO_REDELIVERY
         self.new = NOTHING_NEW
         self.owed = NO_REDELIVERY.ids  # Those of ``again`` that are no idle claims.
@@ -96,36 +96,38 @@ class GatedPlan:
     ) -> None:
         """Plan, and use up turns and rates: the caller must deliver unless this raises
         NotResident."""
-        group, gate = self._group, self._group.gate
+        group, limits = self._group, self._group.limits
         latest_ms = None if min_idle_ms is None else now_ms - min_idle_ms
-        if gate is None:
+        if limits is None:
             self._plan_in_order(held, latest_ms, is_probe=False)
             return
-        is_complete = prepare(gate, now_ms, wall_ms)
-        room = self._room = gate.room() if is_complete else 0
-        if gate.lanes is None:
-            self._plan_in_order(held, latest_ms, is_probe=gate.breaker.is_open)
+        is_complete = prepare(limits, now_ms, wall_ms)
+        capacity = self._capacity = limits.capacity() if is_complete else 0
+        if limits.lanes is None:
+            self._plan_in_order(held, latest_ms, is_probe=limits.breaker.is_open)
         else:
-            choice = Choice(group, gate.lanes, gate.now_ms, no_ack)
-            self._plan_in_lanes(choice, held, latest_ms, gate.breaker.is_open)
+            choice = Choice(group, limits.lanes, limits.now_ms, no_ack)
+            self._plan_in_lanes(choice, held, latest_ms, limits.breaker.is_open)
             is_complete = is_complete and choice.skips_left > 0
-        gate.prepared_for = -1
-        if self._room < room:
-            gate.charge(room - self._room)
-            if group.starved and not gate.is_shut():  # This poll opened more lanes.
+        limits.prepared_for = -1
+        if self._capacity < capacity:
+            limits.charge(capacity - self._capacity)
+            if (
+                group.starved and not limits.is_blocked()
+            ):  # This poll opened more lanes.
                 group.ready()
         elif self._limit > 0:
-            group.starve()
+            group.starved = True
         if not is_complete:
             group.arm_at(now_ms)
 
-    def make_expired(self, gate: Gate, before: EntryID) -> None:
+    def make_expired(self, limits: DeliveryLimits, before: EntryID) -> None:
         """Plan the entries below ``before``, outside lanes and limits in time. Raises
         NotResident."""
         group = self._group
         owed = self.again = plan_redelivery(
             group,
-            aged_owed(gate, before),
+            aged_owed(limits, before),
             self._limit,
             self._bytes_left,
             checks_attempts=False,
@@ -136,7 +138,7 @@ class GatedPlan:
         count = min(count_bits(masks), self._wanted())
         self.new = _plan_passed_over(group, count, self._bytes_left)
         self._use(len(self.new.ids), self.new.entries)
-        if group.head < before and self._has_room_above():
+        if group.head < before and self._has_capacity_above():
             first = plan_new(group, 1, self._bytes_left, joined=False).ids
             if first and first[0] < before:
                 ids = plan_new(
@@ -145,11 +147,11 @@ class GatedPlan:
                 self._plan_above(bisect_left(ids, before))
 
     def _wanted(self) -> int:
-        return min(self._limit, self._room) if self._bytes_left > 0 else 0
+        return min(self._limit, self._capacity) if self._bytes_left > 0 else 0
 
     def _use(self, count: int, entries: list[bytes]) -> None:
         self._limit -= count
-        self._room -= count
+        self._capacity -= count
         self._bytes_left -= total_bytes(entries)
 
     def _add_again(self, more: Redelivery) -> None:
@@ -180,7 +182,7 @@ class GatedPlan:
             choice.take_probe()
         choice.take()
         choice.commit()
-        self._room -= wanted - choice.limit
+        self._capacity -= wanted - choice.limit
         self._add_again(choice.again)
         self.owed = choice.again.ids
         if choice.ids:
@@ -216,10 +218,10 @@ class GatedPlan:
             return
         new = self.new = _plan_passed_over(group, self._wanted(), self._bytes_left)
         self._use(len(new.ids), new.entries)
-        if self._has_room_above():
+        if self._has_capacity_above():
             self._plan_above(self._wanted())
 
-    def _has_room_above(self) -> bool:
+    def _has_capacity_above(self) -> bool:
         return self._wanted() > 0 and self._group.stream.length > self._group.passed
 
     def _plan_above(self, limit: int) -> None:

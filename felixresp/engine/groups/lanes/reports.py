@@ -20,27 +20,27 @@ class LaneCounts(NamedTuple):
 
 
 def count_lanes(group: Group) -> LaneCounts:
-    gate = group.gate
-    if gate is None or not gate.has_lanes:
+    limits = group.limits
+    if limits is None or not limits.has_lanes:
         return LaneCounts(0, 0, 0, 0)
-    lanes = gate.lanes
+    lanes = limits.lanes
     if lanes is None:
-        return LaneCounts(0, 0, 0, gate.unseen)
-    return LaneCounts(len(lanes.by_key), lanes.ready, lanes.blocked, gate.unseen)
+        return LaneCounts(0, 0, 0, limits.unseen)
+    return LaneCounts(len(lanes.by_key), lanes.ready, lanes.blocked, limits.unseen)
 
 
 def held_back_by(group: Group) -> list[bytes]:
-    """The gate's reasons why polls return fewer entries than wait."""
-    gate = group.gate
-    if gate is None:
+    """The limits that make polls return fewer entries than wait."""
+    limits = group.limits
+    if limits is None:
         return []
-    lanes = gate.lanes
-    is_full = lanes is not None and gate.free_bytes(lanes) <= 0
+    lanes = limits.lanes
+    is_full = lanes is not None and limits.free_bytes(lanes) <= 0
     reasons = (
-        (b"keys", gate.waits_for_keys()),
-        (b"rate", not gate.rate.room),
-        (b"breaker", gate.breaker.is_open),
-        (b"lookahead", is_full and gate.unseen),
+        (b"keys", limits.waits_for_keys()),
+        (b"rate", not limits.rate.capacity),
+        (b"breaker", limits.breaker.is_open),
+        (b"lookahead", is_full and limits.unseen),
     )
     return [reason for reason, applies in reasons if applies]
 
@@ -78,14 +78,14 @@ def shown_entries_read(group: Group) -> int | None:
 def key_and_blocker(group: Group, id_: EntryID) -> tuple[bytes, EntryID | None]:
     """The entry's key, and the lowest ID of that key in flight if the entry waits for
     the key's limit. Raises NotResident."""
-    gate = group.gate
-    entry = group.stream.entry(id_) if gate is not None and gate.key_field else None
-    if gate is None or entry is None:
+    limits = group.limits
+    entry = group.stream.entry(id_) if limits is not None and limits.key_field else None
+    if limits is None or entry is None:
         return b"", None
-    key, lanes = value_of(entry, gate.key_field), gate.lanes
+    key, lanes = value_of(entry, limits.key_field), limits.lanes
     if lanes is None or not key or not (id_ in group.owed or group.is_new(id_)):
         return key, None
-    lane = lanes.by_key.get(key_of(entry, gate.key_field))
+    lane = lanes.by_key.get(key_of(entry, limits.key_field))
     if lane is None or lane.in_flight < lanes.in_flight_max:
         return key, None
     return key, min(each for each, of in lanes.flying.items() if of is lane)

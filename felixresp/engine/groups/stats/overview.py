@@ -82,8 +82,8 @@ class GroupStatus:
 
     def __init__(self, group: Group, now_ms: int, ahead_ms: int = 0) -> None:
         self.group = group
-        if group.gate is not None:
-            group.gate.tick(now_ms)
+        if group.limits is not None:
+            group.limits.tick(now_ms)
         counts = group.evicted_counts
         if counts is None:
             letters = group.dead_letters
@@ -132,15 +132,15 @@ class GroupStatus:
 
     def count_deliverable(self) -> int:
         """Estimate how many of the waiting entries more workers could take now."""
-        group, gate = self.group, self.group.gate
+        group, limits = self.group, self.group.limits
         if group.paused or self.state == State.FULL:
             return 0
         count = self.owed if self.state == State.STUCK else self.waiting
         count = min(count, group.settings.group_max_in_flight - group.in_flight)
-        if gate is not None:
-            count, lanes = min(count, gate.room()), gate.lanes
+        if limits is not None:
+            count, lanes = min(count, limits.capacity()), limits.lanes
             if lanes is not None:
-                unseen = gate.unseen if gate.free_bytes(lanes) > 0 else 0
+                unseen = limits.unseen if limits.free_bytes(lanes) > 0 else 0
                 count = min(count, lanes.available() + unseen)
         return max(count, 0)
 
@@ -196,7 +196,7 @@ class GroupStatus:
         if self.dead_letters >= group.settings.group_max_dead_letters:
             return State.FULL
         # A probe in progress or in backoff must not make the state flap.
-        is_open = group.gate is not None and group.gate.breaker.is_open
+        is_open = group.limits is not None and group.limits.breaker.is_open
         if is_open and not group.paused and self.waiting + group.in_flight > 0:
             return State.BREAKER
         if self.waiting <= 0:
@@ -210,17 +210,17 @@ class GroupStatus:
     def _too_slow(self, now_ms: int) -> State | None:
         """UNREAD if there are no workers, OVERDUE if a job blocks one, BEHIND if there
         are too few."""
-        gate = self.group.gate
-        if gate is not None and not gate.rate.room:
+        limits = self.group.limits
+        if limits is not None and not limits.rate.capacity:
             return None  # The entries wait on purpose.
         if self._is_overdue(now_ms):
             return State.OVERDUE
-        if gate is not None and gate.waits_for_keys():
+        if limits is not None and limits.waits_for_keys():
             return None
         if self._has_no_workers(now_ms):
             return State.UNREAD
         # Between two polls a limit is open, yet more workers would not help.
-        if gate is not None and gate.limited_ms > max(now_ms - MINUTE_MS, 0):
+        if limits is not None and limits.limited_ms > max(now_ms - MINUTE_MS, 0):
             return None
         return State.BEHIND if self._is_behind() else None
 
@@ -263,8 +263,8 @@ def blocked_since(group: Group, reason: bytes) -> int:
         return _dead_letter_rate(group).newest_ms
     if reason == b"paused":
         return group.paused_ms
-    if reason == b"breaker" and group.gate is not None:
-        return group.gate.breaker.opened_ms
+    if reason == b"breaker" and group.limits is not None:
+        return group.limits.breaker.opened_ms
     return group.activity.at_limit_since_ms
 
 

@@ -177,8 +177,8 @@ def test_a_queue_that_keeps_emptying_keeps_its_counts_and_leaves_no_record(store
         stored.call("RPOP", "short", 2)
 
     ledger = stored.keyspace.ledger
-    flow = ledger.upkeep.flows.by_key[0, b"short"]
-    assert (flow.pushed, flow.popped, ledger.dropped) == (100, 100, [])
+    rate = ledger.maintenance.list_rates.by_key[0, b"short"]
+    assert (rate.pushed, rate.popped, ledger.dropped) == (100, 100, [])
 
 
 @pytest.mark.parametrize("first", ["LPOP q 12", "LREM q 0 none"])
@@ -209,7 +209,7 @@ def test_a_long_list_is_released_in_slices_and_its_reply_still_sent(stored):
     stored.chill()
 
     assert ledger.cache.bytes > 0
-    while ledger.upkeep.trash:
-        ledger.upkeep.free_part()
+    while ledger.maintenance.trash:
+        ledger.maintenance.free_part()
     assert ledger.cache.bytes == 0
     assert stored.send(reply) == encode(JOBS[100:111], 2)

@@ -22,7 +22,7 @@ class Run:
         self.house, self.stored, self.dice = house, Stored(house), Random(seed)
         self.lists = {key: [] for key in KEYS}
         self.unsent = []  # Replies: their parts, and what they must say.
-        self.in_transit = []  # Blocking pops: parcel, key, whether left, elements.
+        self.unconfirmed = []  # Blocking pops: change, key, whether left, elements.
         self.cold_steps = 0
 
     def check(self, expected, *words):
@@ -59,7 +59,7 @@ class Run:
             count, taken = self.take(model, left)
             end = "LEFT" if left else "RIGHT"
             self.check([key, taken], "BLMPOP", 0, 1, key, end, "COUNT", count)
-            self.in_transit.append((*self.stored.handed, key, left, taken))
+            self.unconfirmed.append((*self.stored.handed, key, left, taken))
 
     def put_back(self, pops):
         for _, key, left, taken in reversed(pops):
@@ -118,7 +118,7 @@ class Run:
         other = self.dice.choice(KEYS)
         if other == key and copies:
             self.check(OK, "FLUSHDB")
-            self.lists, self.in_transit = {key: [] for key in KEYS}, []
+            self.lists, self.unconfirmed = {key: [] for key in KEYS}, []
         elif other != key and model:
             self.lists[other] = list(model)
             if copies:
@@ -132,7 +132,7 @@ class Run:
             parts, expected = self.unsent.pop(0)
             assert self.stored.send(parts) == expected
         if is_gone:
-            pops, self.in_transit = self.in_transit[-2:], self.in_transit[:-2]
+            pops, self.unconfirmed = self.unconfirmed[-2:], self.unconfirmed[:-2]
             self.house.keyspace.return_claims([pop[0] for pop in pops], 0)
             self.put_back(pops)
 
@@ -155,8 +155,8 @@ class Run:
         self.house.finish()
         self.house.stop() if clean else self.house.crash()
         self.house.resume()
-        self.put_back(self.in_transit)
-        self.unsent, self.in_transit = [], []
+        self.put_back(self.unconfirmed)
+        self.unsent, self.unconfirmed = [], []
         for key, model in self.lists.items():
             self.check(model, "LRANGE", key, 0, -1)
         self.house.tick()

@@ -1,0 +1,338 @@
+"""XDLQ: list, redrive and discard the dead letters of a group."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
+
+from felixresp.commands.args import Args, end_id, integer, start_id
+from felixresp.commands.context import Answer, Context, Unfinished
+from felixresp.commands.error_texts import (
+    COUNT_NOT_POSITIVE,
+    INVALID_CURSOR,
+    LIMIT_NEGATIVE,
+    CommandError,
+)
+from felixresp.commands.groups.action_log import log_action
+from felixresp.commands.groups.dlq.xdlq_filters import OPTIONS, Filters
+from felixresp.commands.groups.dlq.xdlq_reasons import SAMPLE, Reasons
+from felixresp.commands.groups.dlq.xdlq_scan import (
+    BATCH,
+    STEP,
+    Need,
+    by_death,
+    by_id,
+    named,
+)
+from felixresp.commands.groups.reason_patterns import REASONS_PER_STEP, Patterns
+from felixresp.commands.incremental import step_by_step
+from felixresp.commands.lookup import existing_group
+from felixresp.commands.row import Row, container, one_key
+from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS, DeadLetter, ids_of
+from felixresp.engine.groups.dlq.dead_letters import discard as discard_letters
+from felixresp.engine.groups.dlq.dead_letters import redrive as redrive_letters
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, InvalidID, format_id, parse_id
+from felixresp.engine.streams.gaps import gone_among
+from felixresp.engine.streams.nodes import decode_fields
+from felixresp.protocol.encoder import encode
+from felixresp.protocol.reply import Entries, Map, Reply, Simple
+
+_ROWS_MAX = 1000  # Most rows that SCAN and REASONS return.
+_SCAN_ROWS = 20
+_SCAN_STEPS = 10  # Most steps per SCAN call, however few rows it found.
+_REASONS_ROWS = 100
+_SCAN_BYTES = 1000  # SCAN truncates each field name and value to this.
+_SCAN_STRINGS = 100  # Most names and values that SCAN shows per entry.
+
+_HELP = (
+    b"XDLQ <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    b"LIST <key> <groupname> [<start> <end>] [COUNT <count>] [<filter> ...]",
+    b"    Show the group's dead letters in ID order.",
+    b"SCAN <key> <groupname> <cursor> [COUNT <count>] [<filter> ...]",
+    b"    Show them with their entries, newest death first, some at a time.",
+    b"REASONS <key> <groupname> [BYPATTERN] [COUNT <count>] [<filter> ...]",
+    b"    Count them by reason and cause, or by the pattern of their reasons.",
+    b"LEN <key> <groupname>",
+    b"    Return how many dead letters the group has.",
+    b"REDRIVE <key> <groupname> <id> [<id> ...]",
+    b"REDRIVE <key> <groupname> ALL [<filter> ...] [LIMIT <count>] [DRYRUN]",
+    b"    Hand the entries out again, with their attempts at 0.",
+    b"DISCARD <key> <groupname> <id> [<id> ...]",
+    b"DISCARD <key> <groupname> ALL [<filter> ...] [LIMIT <count>] [DRYRUN]",
+    b"    Take dead letters off the list; their entries stay in the stream.",
+    b"HELP",
+    b"    Print this help.",
+    b"A filter is one of these:",
+    b"    REASON <prefix>, REASONIS <text>, REASONCONTAINS <text>, PATTERN <pattern>,",
+    b"    CAUSE <attempts|consumer>, SINCE <ms>, UNTIL <ms>, TEXT <text>",
+)
+
+_Action = Callable[[Group, Iterable[EntryID]], int]
+
+
+def list_(ctx: Context, args: Args) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    key, name = args.bytes(), args.bytes()
+    start, end = MIN_ID, MAX_ID
+    if args and (args.peek().upper() not in OPTIONS | {b"COUNT"}):
+        start, end = start_id(args.bytes()), end_id(args.bytes())
+    filters, count = _parse_filters(args)
+    scanner, reply = by_id(filters, start, end), Entries(0, parts := list[bytes]())
+
+    def step(ctx: Context) -> Reply | None:
+        """Encode each batch right away: a long list would be slow to encode at the
+        end."""
+        group = existing_group(ctx, key, name)
+        left = min(count - reply.count, BATCH) if count else BATCH
+        letters = scanner.step(ctx, group, left, Need.PRESENCE)
+        gone = _gone(ctx, group, ids_of(letters))
+        rows = [Map(_row(each, present=each.id not in gone)) for each in letters]
+        parts.append(b"".join([encode(row, ctx.client.resp) for row in rows]))
+        reply.count += len(rows)
+        return reply if scanner.ended or 0 < count == reply.count else None
+
+    return step_by_step(step, ctx)
+
+
+def scan(ctx: Context, args: Args) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    key, name, cursor = args.bytes(), args.bytes(), args.bytes()
+    filters, requested = _parse_filters(args)
+    count = min(requested or _SCAN_ROWS, _ROWS_MAX)
+    scanner, rows, steps = by_death(filters), list[Reply](), 0
+    if cursor != b"0":
+        scanner.scanned, position = _read_cursor(cursor)
+        scanner.position = min(position, scanner.position)
+
+    def step(ctx: Context) -> Reply | None:
+        nonlocal steps
+        steps += 1
+        group = existing_group(ctx, key, name)
+        for letter in scanner.step(ctx, group, count - len(rows), Need.ENTRY):
+            rows.append(_row_with_entry(letter, group.stream.entry(letter.id)))
+        if scanner.ended:
+            return [b"0", scanner.scanned, rows]
+        if len(rows) < count and steps < _SCAN_STEPS:
+            return None
+        return [_cursor(scanner.scanned, scanner.position), scanner.scanned, rows]
+
+    return step_by_step(step, ctx)
+
+
+def reasons(ctx: Context, args: Args) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    key, name = args.bytes(), args.bytes()
+    if args and args.peek().upper() == b"BYPATTERN":
+        args.bytes()
+        return _patterns(ctx, key, name, *_parse_filters(args))
+    filters, count = _parse_filters(args)
+    sample = existing_group(ctx, key, name).dead_letters.by_death.sample(SAMPLE)
+    found, scanner = Reasons(sample), by_death(filters)
+
+    def step(ctx: Context) -> Reply | None:
+        found.add(scanner.step(ctx, existing_group(ctx, key, name), STEP))
+        if not scanner.ended:
+            return None
+        return found.rows(min(count or _REASONS_ROWS, _ROWS_MAX))
+
+    return step_by_step(step, ctx)
+
+
+def _patterns(
+    ctx: Context, key: bytes, name: bytes, filters: Filters, count: int
+) -> Answer | Unfinished:
+    index = existing_group(ctx, key, name).dead_letters.by_death
+    found = Patterns(letter.reason for letter in index.sample(REASONS_PER_STEP))
+    scanner = by_death(filters)
+    scanner.reads_reasons = True
+
+    def step(ctx: Context) -> Reply | None:
+        letters = scanner.step(ctx, existing_group(ctx, key, name), STEP)
+        found.add((each.id, each.reason, each.cause, each.dead_ms) for each in letters)
+        if not scanner.ended:
+            return None
+        return found.rows(min(count or _REASONS_ROWS, _ROWS_MAX))
+
+    return step_by_step(step, ctx)
+
+
+def len_(ctx: Context, args: Args) -> Reply:
+    return len(existing_group(ctx, args.bytes(), args.bytes()).dead_letters.listed)
+
+
+def redrive(ctx: Context, args: Args) -> Answer | Unfinished:
+    return _for_letters(ctx, args, redrive_letters, Need.PRESENCE)
+
+
+def discard(ctx: Context, args: Args) -> Answer | Unfinished:
+    return _for_letters(ctx, args, discard_letters, Need.NONE)
+
+
+def help_(_ctx: Context, _args: Args) -> Reply:
+    return [Simple(line) for line in _HELP]
+
+
+def _parse_filters(args: Args) -> tuple[Filters, int]:
+    """Parse the filters and COUNT, which is 0 if absent."""
+    filters, count = Filters(), 0
+    while args:
+        option = args.token()
+        if option == b"COUNT" and args:
+            count = args.int(error=COUNT_NOT_POSITIVE)
+            if count <= 0:
+                raise CommandError(COUNT_NOT_POSITIVE)
+        else:
+            filters.read(option, args)
+    return filters, count
+
+
+def _cursor(scanned: int, position: tuple[int, EntryID]) -> bytes:
+    """Encode a SCAN cursor: the number of letters scanned, and the last one's key."""
+    return b"%d-%d-%b" % (scanned, position[0], format_id(position[1]))
+
+
+def _read_cursor(text: bytes) -> tuple[int, tuple[int, EntryID]]:
+    if text.count(b"-") != 3:
+        raise CommandError(INVALID_CURSOR)
+    scanned, dead_ms, id_ = text.split(b"-", 2)
+    try:
+        position = integer(dead_ms, INVALID_CURSOR), parse_id(id_)
+    except InvalidID:
+        raise CommandError(INVALID_CURSOR) from None
+    return integer(scanned, INVALID_CURSOR), position
+
+
+def _gone(ctx: Context, group: Group, ids: Sequence[EntryID]) -> Collection[EntryID]:
+    """The IDs whose entries were deleted from the stream."""
+    return ctx.at_once(partial(gone_among, group.stream, ids))
+
+
+def _row(letter: DeadLetter, *, present: bool) -> Sequence[tuple[Reply, Reply]]:
+    return (
+        (b"id", format_id(letter.id)),
+        (b"present", int(present)),
+        (b"attempts", letter.attempts),
+        (b"cause", letter.cause),
+        (b"reason", letter.reason),
+        (b"last-consumer", letter.consumer),
+        (b"first-delivered", letter.first_delivered_ms),
+        (b"dead-at", letter.dead_ms),
+        (b"redriven", letter.redriven),
+    )
+
+
+def _row_with_entry(letter: DeadLetter, entry: bytes | None) -> Reply:
+    row = _row(letter, present=entry is not None)
+    if entry is None:
+        return Map((*row, (b"fields", None), (b"cut", 0)))
+    fields = decode_fields(entry)
+    truncated = [text[:_SCAN_BYTES] for text in fields[:_SCAN_STRINGS]]
+    return Map((*row, (b"fields", truncated), (b"cut", int(truncated != fields))))
+
+
+def _for_letters(
+    ctx: Context, args: Args, action: _Action, needed: Need
+) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    key, name = args.bytes(), args.bytes()
+    if args.peek().upper() != b"ALL":
+        ids = [args.id() for _ in range(args.remaining())]
+        scanner, filters, limit, dry_run = named(ids), Filters(), 0, False
+    else:
+        filters, limit, dry_run = _parse_all(args)
+        scanner = by_id(filters)
+    listed = existing_group(ctx, key, name).dead_letters
+    if filters.until_ms > listed.rate.newest_ms:
+        filters.until_ms = TOO_LATE_MS  # Excludes nothing, so skip the comparison.
+    began_ms, done = ctx.now_ms, 0
+    latest = {letter.id for letter in listed.died_since(began_ms)}
+
+    def step(ctx: Context) -> Reply | None:
+        """Process one batch, ignoring letters that arrived after the command began."""
+        nonlocal done
+        group = existing_group(ctx, key, name)
+        letters = scanner.step(ctx, group, STEP if dry_run else BATCH, needed)
+        if group.dead_letters.rate.newest_ms >= began_ms:
+            letters = [
+                letter
+                for letter in letters
+                if letter.dead_ms < began_ms or letter.id in latest
+            ]
+        ids = ids_of(letters)
+        if needed is Need.PRESENCE and (gone := _gone(ctx, group, ids)):
+            ids = [id_ for id_ in ids if id_ not in gone]
+        if limit:
+            ids = ids[: limit - done]
+        done += len(ids) if dry_run else ctx.at_once(partial(action, group, ids))
+        if not (scanner.ended or 0 < limit <= done):
+            return None
+        if done and not dry_run:
+            verb = "redrove" if action is redrive_letters else "discarded"
+            log_action(ctx, f"{verb} {done} of the dead letters of", key, name)
+        return done
+
+    return step_by_step(step, ctx)
+
+
+def _parse_all(args: Args) -> tuple[Filters, int, bool]:
+    """Parse ALL and its options. Returns the filters, LIMIT and DRYRUN."""
+    args.bytes()
+    filters, limit, dry_run = Filters(), 0, False
+    while args:
+        option = args.token()
+        if option == b"LIMIT" and args:
+            limit = args.int()
+            if limit < 0:
+                raise CommandError(LIMIT_NEGATIVE)
+        elif option == b"DRYRUN":
+            dry_run = True
+        else:
+            filters.read(option, args)
+    return filters, limit, dry_run
+
+
+ROWS: tuple[Row, ...] = (
+    container("XDLQ", "stream", "0.1.0",
+              "Commands on dead letters: entries a group gave up on."),
+    Row("XDLQ|DISCARD key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
+        " [REASONCONTAINS text] [PATTERN pattern]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>",
+        discard, -5, "write @stream @manage", one_key("RW delete", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of dead letters",
+        "Takes dead letters off the list for good."),
+    Row("XDLQ|HELP",
+        help_, 2, "loading stale @stream", None,
+        "stream", "0.1.0", "O(1)", "What XDLQ can do."),
+    Row("XDLQ|LEN key group",
+        len_, 4, "readonly @stream @consume", one_key("RO", at=2),
+        "stream", "0.1.0", "O(1)", "How many dead letters a group has."),
+    Row("XDLQ|LIST key group [start end] [COUNT count] [REASON prefix]"
+        " [REASONIS text] [REASONCONTAINS text] [PATTERN pattern]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
+        list_, -4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of dead letters",
+        "A group's dead letters, with their causes."),
+    Row("XDLQ|REASONS key group [BYPATTERN] [COUNT count] [REASON prefix]"
+        " [REASONIS text] [REASONCONTAINS text] [PATTERN pattern]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
+        reasons, -4, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of dead letters",
+        "Counts a group's dead letters by why they died."),
+    Row("XDLQ|REDRIVE key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
+        " [REASONCONTAINS text] [PATTERN pattern]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>",
+        redrive, -5, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of dead letters",
+        "Puts dead letters back in play."),
+    Row("XDLQ|SCAN key group cursor [COUNT count] [REASON prefix] [REASONIS text]"
+        " [REASONCONTAINS text] [PATTERN pattern]"
+        " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
+        scan, -5, "readonly @stream @consume", one_key("RO access", at=2),
+        "stream", "0.1.0", "O(N) where N is the number of letters looked at",
+        "Goes over a group's dead letters and their entries, newest death first."),
+)  # fmt: skip

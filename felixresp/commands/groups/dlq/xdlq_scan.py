@@ -1,0 +1,172 @@
+"""Scan a dead-letter queue of any size incrementally.
+
+Each step bounds the letters that it visits and the bytes that it reads, so other
+clients wait a few milliseconds at most. Letters may be added and removed between steps;
+one that is present throughout is visited exactly once.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from enum import Enum, auto
+from functools import partial
+from itertools import islice
+from operator import attrgetter
+from typing import Any
+
+from felixresp.commands.context import Context
+from felixresp.commands.groups.dlq.xdlq_filters import Filters
+from felixresp.commands.groups.reason_patterns import REASONS_PER_STEP
+from felixresp.engine.groups.dlq.dead_letters import (
+    TOO_LATE_MS,
+    DeadLetter,
+    DeadLetters,
+    ids_of,
+)
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
+from felixresp.engine.streams.cache import need
+from felixresp.engine.streams.gaps import fitting, fitting_to_ask
+from felixresp.engine.streams.nodes import Node
+from felixresp.engine.streams.stream import Stream
+
+STEP = 4000  # Most letters scanned per step.
+BATCH = 1000  # Most letters returned or changed per step.
+_STEP_BYTES = 256 * 1024  # Approximate bytes of entries read per step.
+_NO_FILTERS = Filters()
+_Position = Any  # An ID, or (dead_ms, ID).
+
+
+class Need(Enum):
+    """What the caller needs to know about each letter's entry."""
+
+    NONE = auto()
+    PRESENCE = auto()  # Whether it still exists; only for scans in ID order.
+    ENTRY = auto()  # Its fields, so the step loads it into memory.
+
+
+class Scan:
+    """A scan in progress: its position, and how to fetch the next letters."""
+
+    def __init__(
+        self,
+        filters: Filters,
+        position: _Position,
+        position_of: Callable[[DeadLetter], _Position],
+        fetch: Callable[[DeadLetters, _Position], Sequence[DeadLetter]],
+    ) -> None:
+        self.position = position  # Everything up to here was scanned.
+        self.scanned = 0
+        self.ended = False
+        self.reads_reasons = filters.reads_reasons  # Then a step takes few of them.
+        self._filters = filters
+        self._position_of = position_of
+        self._fetch = fetch  # Returns letters after a position; none only at the end.
+
+    def step(
+        self, ctx: Context, group: Group, limit: int = BATCH, needed: Need = Need.NONE
+    ) -> Sequence[DeadLetter]:
+        """Return up to ``limit`` more letters that pass the filters, possibly none.
+        Returns no more than can be read for ``needed`` within one step."""
+        letters, filters, stream = group.dead_letters, self._filters, group.stream
+        batch = self._next(letters, limit)
+        found = filters.pick(batch)
+        if filters.text is None:
+            found = found[:limit]
+        else:
+            needed = Need.ENTRY
+        fits = len(found)
+        if needed is Need.PRESENCE:
+            fits = fitting_to_ask(stream, ids_of(found), _STEP_BYTES)
+        elif needed is Need.ENTRY:
+            fits, nodes = fitting(stream, ids_of(found), _STEP_BYTES)
+            ctx.at_once(partial(need, stream, [node.first for node in nodes]))
+        if fits < len(found):
+            found = found[:fits]
+            batch = _up_to(found[-1], batch)
+        if filters.text is not None:
+            found = list(islice(_with_text(found, filters, stream, nodes), limit))
+        if len(found) == limit:
+            batch = _up_to(found[-1], batch)
+        if batch:
+            self.scanned += len(batch)
+            self.position = self._position_of(batch[-1])
+        self.ended = not self._fetch(letters, self.position)
+        return found
+
+    def _next(self, letters: DeadLetters, limit: int) -> Sequence[DeadLetter]:
+        """Fetch about as many letters as one step is likely to get through."""
+        count = STEP
+        if self._filters.text is not None:
+            count = min(count, BATCH)
+        elif self._filters == _NO_FILTERS:
+            count = min(count, limit)
+        batch, position = list[DeadLetter](), self.position
+        while len(batch) < count and (more := self._fetch(letters, position)):
+            batch += more
+            position = self._position_of(more[-1])
+        return _few_reasons(batch[:count]) if self.reads_reasons else batch[:count]
+
+
+def by_id(filters: Filters, start: EntryID = MIN_ID, end: EntryID = MAX_ID) -> Scan:
+    """Scan in ascending ID order."""
+    return Scan(
+        filters,
+        start - 1,
+        attrgetter("id"),
+        lambda letters, position: letters.by_id.above(position, end),
+    )
+
+
+def by_death(filters: Filters) -> Scan:
+    """Scan newest first, visiting only the time range of SINCE and UNTIL."""
+    end = filters.since_ms, MIN_ID
+    return Scan(
+        replace(filters, since_ms=0, until_ms=TOO_LATE_MS),
+        (filters.until_ms, MIN_ID),
+        attrgetter("dead_ms", "id"),
+        lambda letters, position: letters.by_death.below(position, end),
+    )
+
+
+def named(ids: Sequence[EntryID]) -> Scan:
+    """Scan the letters with these IDs."""
+    order = sorted(set(ids))
+
+    def fetch(letters: DeadLetters, position: EntryID) -> Sequence[DeadLetter]:
+        rest = range(bisect_right(order, position), len(order))
+        listed = letters.listed
+        present = (listed[order[at]] for at in rest if order[at] in listed)
+        return list(islice(present, STEP))
+
+    return Scan(Filters(), MIN_ID - 1, attrgetter("id"), fetch)
+
+
+def _few_reasons(letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
+    """The first letters, up to a step's worth of distinct reasons."""
+    reasons: set[bytes] = set()
+    for count, letter in enumerate(letters, 1):
+        reasons.add(letter.reason)
+        if len(reasons) == REASONS_PER_STEP:
+            return letters[:count]
+    return letters
+
+
+def _with_text(
+    letters: Sequence[DeadLetter], filters: Filters, stream: Stream, nodes: list[Node]
+) -> Iterator[DeadLetter]:
+    """Yield the letters whose entries contain TEXT. A quick search of each node's
+    payload rules out most of them."""
+    likely = [node for node in nodes if filters.may_find(node.payload)]
+    for letter in letters if likely else ():
+        is_likely = any(node.first <= letter.id <= node.last for node in likely)
+        if is_likely and filters.finds(stream.entry(letter.id)):
+            yield letter
+
+
+def _up_to(last: DeadLetter, letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
+    if last is letters[-1]:
+        return letters
+    return letters[: next(at for at, each in enumerate(letters, 1) if each is last)]

@@ -1,0 +1,339 @@
+"""What decides when a group's entries go out: lanes, rates, the breaker, an age limit.
+
+Only a group with one of these settings has such limits. Nothing here is stored. The
+lanes are built by lookahead.py, and planning.py applies the limits to a poll.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING, Final
+
+from felixresp.config import Settings
+from felixresp.engine.due import NEVER
+from felixresp.engine.groups.lanes.lanes import DroppedLanes, Lanes
+from felixresp.engine.groups.lanes.rate_limits import Breaker, KeyRate, Rate
+from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+
+_FLOOR_BYTES: Final = 4096  # Each group may use this much, whatever the others use.
+_SOON_MS: Final = 5  # Busy workers read ahead in their polls before the timer does.
+_RETRY_MS: Final = 1000  # While writes are barred, or other groups use the memory.
+_GAP_MS: Final = 10  # Between the retries of all groups for which no reader waits.
+SLICES_MAX: Final = 10  # Cheap steps do up to this many slices of work at once.
+
+
+def needs_limits(settings: Settings) -> bool:
+    return bool(
+        settings.group_key_field
+        or settings.group_priority_field
+        or settings.group_max_age_ms
+        or settings.group_rate != "none"
+        or settings.group_breaker != "none"
+    )
+
+
+class DeliveryLimits:
+    """One group's lanes and limits. ``lanes`` is None until they are first needed."""
+
+    __slots__ = (
+        "_charged_ms", "_lane_bytes", "_rates", "_shape", "_window_bytes", "added",
+        "aged_until", "breaker", "breaker_before", "expired", "group", "has_lanes",
+        "key_field", "key_rate", "lanes", "limited_ms", "now_ms", "prepared_for",
+        "priority_field", "rate",
+    )  # fmt: skip
+
+    def __init__(self, group: Group) -> None:
+        self.group = group
+        self.key_field = self.priority_field = b""
+        self.has_lanes = False
+        self.lanes: Lanes | None = None
+        self._shape = ("", "", 0, "")  # The settings that the lanes were built for.
+        self.rate = Rate()
+        self.key_rate = KeyRate()
+        self.breaker = Breaker()
+        # The last command that changed the breaker, and its failures and state before.
+        self.breaker_before = -1, 0, False
+        self._rates = ("", "")  # The settings of both rates.
+        # When a poll handed out each claimed entry that counts for a limit in time.
+        self._charged_ms: dict[EntryID, int] = {}
+        self.now_ms = 0  # The latest time that it was told.
+        self.limited_ms = 0  # When a poll last took all that the rate or keys allowed.
+        self.added = 0  # The stream's entries_added at the last look-ahead.
+        self.aged_until: EntryID = MIN_ID  # No owed entry below this can expire.
+        # Pending entries that a poll handed out as too old. The breaker ignores them.
+        self.expired: set[EntryID] = set()
+        self.prepared_for = -1  # The command whose poll has read ahead.
+        self._lane_bytes = self._window_bytes = 0  # As counted in the ledger.
+
+    def configure(self, settings: Settings) -> None:
+        key, priority = settings.group_key_field, settings.group_priority_field
+        self.key_field = key.encode("utf-8", "surrogateescape")
+        self.priority_field = priority.encode("utf-8", "surrogateescape")
+        self.has_lanes = bool(key or priority)
+        key_rate = settings.group_key_rate if key else "none"
+        self.rate.configure(settings.group_rate)
+        self.key_rate.configure(key_rate)
+        self.breaker.configure(settings.group_breaker)
+        if not self.breaker.count:
+            self.close_breaker()
+        if (settings.group_rate, key_rate) != self._rates:
+            self._rates = settings.group_rate, key_rate
+            self._charged_ms.clear()
+        shape = key, priority, settings.group_key_max_in_flight, key_rate
+        if shape != self._shape:
+            self._shape = shape
+            self.drop_lanes()
+
+    # --- lanes and their memory
+
+    def build_lanes(self) -> Lanes:
+        group = self.group
+        lanes = Lanes(group.settings.group_key_max_in_flight, self.key_rate)
+        lanes.unknown.extend(group.pending)
+        group.passed_over.rewind()
+        group.ledger.lookahead_groups += 1
+        self.lanes, self.added = lanes, group.stream.entries_added
+        return lanes
+
+    def drop_lanes(self) -> None:
+        self._charged_ms.clear()
+        if self.lanes is not None:
+            DroppedLanes(self.lanes, self.group.ledger).free_some(self.now_ms)
+            self.lanes = None
+            self.group.ledger.lookahead_groups -= 1
+            self.count_memory()
+
+    def count_memory(self) -> int:
+        """Return the memory of the lanes and of their rates' windows, and update the
+        server's totals."""
+        lanes, ledger = self.lanes, self.group.ledger
+        size = windows = 0
+        if lanes is not None:
+            size = lanes.memory_bytes
+            windows = self.key_rate.memory_bytes + self.rate.memory_bytes
+        ledger.lookahead_bytes += size + windows - self._lane_bytes - self._window_bytes
+        ledger.window_bytes += windows - self._window_bytes
+        self._lane_bytes, self._window_bytes = size, windows
+        return size + windows
+
+    def free_bytes(self, lanes: Lanes) -> int:
+        """The memory that the lanes may still take.
+
+        The last quarter of the server's is for groups below an equal share. Windows do
+        not count: only time shrinks them, so the group would stop for that long.
+        """
+        self.count_memory()
+        size, ledger = lanes.memory_bytes, self.group.ledger
+        total = ledger.lookahead_bytes - ledger.window_bytes
+        total_max = ledger.settings.lookahead_max_bytes
+        share = total_max // ledger.lookahead_groups
+        shared = max(total_max // 4 * 3 - total, min(share - size, total_max - total))
+        own = self.group.settings.group_max_lookahead_bytes - size
+        return min(own, max(shared, _FLOOR_BYTES - size))
+
+    def waits_for_memory(self) -> bool:
+        """Whether the look-ahead could go on if other groups used less memory."""
+        lanes, own_max = self.lanes, self.group.settings.group_max_lookahead_bytes
+        if lanes is None or not self.unseen or lanes.memory_bytes >= own_max:
+            return False
+        return self.free_bytes(lanes) <= 0
+
+    @property
+    def unseen(self) -> int:
+        """The entries that are still to be read into lanes."""
+        group = self.group
+        over = group.passed_over
+        masked = over.count if self.lanes is None else over.unseen
+        return masked + group.stream.length - group.passed
+
+    def needs_sweep(self, lanes: Lanes) -> bool:
+        """Whether dropping the stale hints is worth a pass over all lanes."""
+        if lanes.is_sweeping:
+            return True
+        over = self.group.passed_over
+        stale = lanes.hints - over.count + over.unseen
+        if stale <= 0:
+            return False
+        size = lanes.hints + len(lanes.by_key)
+        is_small = size <= self.group.ledger.lookahead_slice
+        return is_small or stale * (4 if self.free_bytes(lanes) > 0 else 16) > size
+
+    def has_work(self) -> bool:
+        """Whether the look-ahead could go on now."""
+        lanes = self.lanes
+        if lanes is None:
+            return self.has_lanes and self.group.resident
+        if lanes.unknown or self.needs_sweep(lanes):
+            return True
+        return self.unseen > 0 and self.free_bytes(lanes) > 0
+
+    # --- what the group tells its limits
+
+    def follow(self, ids: Collection[EntryID]) -> None:
+        """Note that these pending entries changed state, or were finished."""
+        if self._charged_ms:
+            for id_ in ids:
+                self._charged_ms.pop(id_, None)
+        if self.expired:
+            pending = self.group.pending
+            self.expired.difference_update([id_ for id_ in ids if id_ not in pending])
+        lanes = self.lanes
+        if lanes is not None:
+            lanes.follow(self.group, ids)
+            if lanes.unknown:
+                self.look_soon()
+
+    def note_owed(self, ids: list[EntryID]) -> None:
+        redriven = self.group.dead_letters.redriven
+        for id_ in ids:
+            if id_ < self.aged_until and id_ not in redriven:
+                self.aged_until = id_
+        self.follow(ids)
+
+    def refund(self, ids: Sequence[EntryID]) -> None:
+        """Take claimed entries that were never started out of the limits in time."""
+        lanes, now_ms = self.lanes, self.now_ms
+        for id_ in ids:
+            at_ms = self._charged_ms.pop(id_, None)
+            if at_ms is None:
+                continue
+            self.rate.refund(at_ms, now_ms)
+            self.breaker.refund(id_)
+            if lanes is not None and (lane := lanes.flying[id_]).key:
+                self.key_rate.refund(lane.key, at_ms, now_ms)
+                lanes.place(lane)
+            if self.group.starved:
+                self.group.ready()
+
+    def return_turns(self, ids: Sequence[EntryID]) -> None:
+        """Let the keys of entries that were given back go next. Otherwise a worker that
+        gives back every other entry could starve one of two keys."""
+        lanes = self.lanes
+        if lanes is not None:
+            for id_ in reversed(ids):
+                if (lane := lanes.owing.get(id_)) is not None:
+                    lanes.move_to_front(lane)
+
+    def unexpired(self, ids: list[EntryID]) -> list[EntryID]:
+        """Those of the pending entries whose outcome counts for the breaker."""
+        expired = self.expired
+        return [id_ for id_ in ids if id_ not in expired] if expired else ids
+
+    def _remember_breaker(self) -> None:
+        command, breaker = self.group.ledger.commands_done, self.breaker
+        if self.breaker_before[0] != command:
+            self.breaker_before = command, breaker.failures, breaker.is_open
+
+    def note_failures(self, count: int, now_ms: int) -> None:
+        self._remember_breaker()
+        breaker = self.breaker
+        if breaker.fail(count, now_ms):
+            self.group.ledger.notices.append(
+                f"{self.group}: its circuit breaker is open after {breaker.failures}"
+                f" failures in a row: one entry goes out every {breaker.pause_ms} ms"
+                f" until one is acknowledged"
+            )
+
+    def close_breaker(self) -> None:
+        if self.breaker.failures:
+            self._remember_breaker()
+        if self.breaker.reset():
+            self.group.ledger.notices.append(
+                f"{self.group}: its circuit breaker is closed again"
+            )
+            if self.group.starved:
+                self.group.ready()
+
+    # --- time
+
+    def tick(self, now_ms: int) -> None:
+        """Let past hand-outs leave the rates' windows, which opens lanes."""
+        self.now_ms = max(self.now_ms, now_ms)
+        if self.rate.count:
+            self.rate.tick(now_ms)
+        key_rate, lanes = self.key_rate, self.lanes
+        left = SLICES_MAX * max(self.group.ledger.lookahead_slice, 100)
+        while left and key_rate.next_ms <= now_ms:
+            left -= 1
+            key = key_rate.slide_next(now_ms)
+            if lanes is not None and (lane := lanes.by_key.get(key)) is not None:
+                lanes.place(lane)
+
+    def capacity(self) -> int:
+        """How many entries the rate and the breaker let go."""
+        return min(self.rate.capacity, self.breaker.capacity(self.now_ms))
+
+    def charge(self, count: int) -> None:
+        """Count what a poll handed out."""
+        if self.rate.count:
+            self.rate.charge(count, self.now_ms)
+        if self.breaker.is_open:
+            self.breaker.since_ms = self.now_ms
+            self.breaker.probe = 0  # Until note_claims(); NOACK has none.
+        if self.waits_for_keys() or not self.rate.capacity:
+            self.limited_ms = self.now_ms
+
+    def note_claims(self, owed: list[EntryID], new: list[EntryID]) -> None:
+        """Remember the entries of the last charge, once they are claimed."""
+        if self.expired:  # The limit was raised, or the clock set back.
+            self.expired.difference_update(owed)
+        breaker = self.breaker
+        if (owed or new) and (
+            self.rate.count or self.key_rate.count or breaker.is_open
+        ):
+            ids = owed + new
+            self._charged_ms.update(dict.fromkeys(ids, self.now_ms))
+            if breaker.is_open:
+                breaker.probe = ids[0]
+
+    def waits_for_keys(self) -> bool:
+        """Whether entries wait in lanes, and all their keys are at a limit."""
+        lanes = self.lanes
+        return lanes is not None and lanes.blocked > 0 and not lanes.ready
+
+    def is_blocked(self) -> bool:
+        """Whether no new or owed entry may go, however far a poll reads ahead."""
+        if not self.capacity():
+            return True
+        lanes = self.lanes
+        if lanes is None or lanes.ready or self.has_work():
+            return False
+        # Only a poll finishes old entries, which makes room for unseen ones.
+        return not (self.group.settings.group_max_age_ms and self.unseen)
+
+    def look_soon(self) -> None:
+        """Have the group's timer go on with the look-ahead."""
+        if self.has_lanes:
+            self.group.arm_at(self.now_ms + _SOON_MS)
+
+    def arm(self, *, is_urgent: bool = False) -> None:
+        """Set the group's timer for the next look-ahead, and for when refused polls
+        may get something."""
+        group, due_ms = self.group, self.key_rate.last_ms
+        if group.starved:
+            due_ms = self.key_rate.next_ms
+            if not self.rate.capacity:
+                due_ms = min(due_ms, self.rate.next_ms)
+            if not self.breaker.capacity(self.now_ms):
+                due_ms = min(due_ms, self.breaker.probe_ms)
+        if self.has_work():
+            delay_ms = 0 if is_urgent else _SOON_MS
+            if group.ledger.sweeps_keep_entries:
+                spread_ms = (
+                    0 if group.starved else _GAP_MS * len(group.ledger.deadlines)
+                )
+                delay_ms = max(_RETRY_MS, spread_ms)
+            due_ms = min(due_ms, self.now_ms + delay_ms)
+        elif self.lanes is not None:
+            self.count_memory()
+            if not self.unseen:
+                group.stream.heads_max = MAX_ID  # The next XADD calls look_soon().
+            elif group.starved and self.waits_for_memory():
+                # run_due() wakes the readers, and only one that is left asks again.
+                due_ms = min(due_ms, self.now_ms + _RETRY_MS)
+        if due_ms != NEVER:
+            group.arm_at(due_ms)

@@ -1,0 +1,77 @@
+"""Evict idle groups from memory.
+
+An evicted group keeps what commands on its stream need (head, counts, entries finished
+above the head); its consumers, pending entries and dead letters are only in the store.
+A group is evicted only once all its changes are stored.
+"""
+
+from __future__ import annotations
+
+from felixresp.engine.groups.dlq.dead_letters import DeadLetters
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stats.overview import EvictedCounts
+from felixresp.engine.groups.stored.dirty import DirtyRecords
+from felixresp.engine.streams.stream import Stream
+
+_IDLE_MS_MIN = 600_000
+_RECORDS_MAX = 2000  # Reloading a larger group would stall all clients.
+
+
+def evict_idle_groups(stream: Stream, now_ms: int) -> None:
+    """Evict long-idle groups. The store must have everything up to the last snapshot.
+
+    For a group that was used since the last call, the idle period starts now.
+    """
+    for group in stream.groups.values():
+        if group.used:
+            group.used, group.idle_since_ms = False, now_ms
+        elif _may_evict(group, now_ms):
+            evict(group)
+            stream.ledger.resized[group] = None
+            stream.ledger.counts["groups_evicted"] += 1
+
+
+def _is_idle(group: Group) -> bool:
+    """Whether the group has no claims, no delays and no connected consumers."""
+    return not group.in_flight and not any(
+        consumer.is_connected for consumer in group.consumers.values()
+    )
+
+
+def _may_evict(group: Group, now_ms: int) -> bool:
+    idle_ms = max(_IDLE_MS_MIN, 2 * group.visibility_ms)
+    records = len(group.pending) + len(group.dead_letters.listed) + len(group.consumers)
+    return (
+        group.resident
+        and not group.changed
+        and now_ms >= group.idle_since_ms + idle_ms
+        and _is_idle(group)
+        and records <= _RECORDS_MAX
+    )
+
+
+def evict(group: Group) -> None:
+    """Free everything that the store holds in separate records."""
+    group.resident, group.evicted_counts = False, EvictedCounts(group)
+    group.drop_lanes()
+    group.consumers = {}
+    group.pending, group.tallies, group.histories = {}, {}, {}
+    group.dead_letters = DeadLetters()
+    group.skips = {}
+    group.idle_order = group.vanished = None
+    group.clear_all_owed()
+    group.deadlines, group.delays = [], []
+    group.dirty = DirtyRecords(set())
+    group.reorder()
+
+
+def mark_resident(group: Group) -> None:
+    """Mark the group resident after its records were reloaded.
+
+    A group is evicted only if all its pending entries are owed. A record may still
+    say delayed, because the end of a delay is not stored.
+    """
+    group.owe(list(group.delayed))
+    group.resident = group.used = True
+    group.evicted_counts = None
+    group.look_ahead()

@@ -1,0 +1,117 @@
+"""Restore a group from the records of a checkpoint or a DUMP payload."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby, repeat
+
+from felixresp.engine.groups.consumers.handouts import Attempt, Consumer, HandOut
+from felixresp.engine.groups.dlq.dead_letters import DeadLetter
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stored.dirty import all_dirty
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.snapshots import DELAYED, OWED, Claim, PendingRecord
+
+
+def restore_group(  # noqa: PLR0913 - the fields of the stored record
+    group: Group,
+    head: EntryID,
+    cursor: EntryID,
+    entries_read: int | None,
+    ahead: Iterable[EntryID],
+    own: dict[str, str],
+    *,
+    paused: bool,
+    learned_visibility_ms: int,
+    passed: int = 0,
+    next_consumer: int = 1,
+    new_from: EntryID = 0,
+    paused_ms: int = 0,
+) -> None:
+    """Restore the group's own record. Restore its consumers next, then its dead
+    letters, then its pending entries."""
+    group.head, group.cursor, group.entries_read = head, cursor, entries_read
+    group.ahead = set(ahead)
+    group.configure(own)
+    group.paused, group.learned_visibility_ms = paused, learned_visibility_ms
+    group.passed, group.next_consumer = passed, next_consumer
+    group.new_from, group.paused_ms = new_from, paused_ms
+    group.changed = False
+
+
+def restore_mask(group: Group, first: EntryID, bits: int) -> None:
+    """Restore the next node's passed-over entries. Raises ValueError or
+    LookupError if they do not fit the stream."""
+    stream, masks = group.stream, group.passed_over.masks
+    node = stream.nodes[stream.node_index(first)]
+    is_next = node.first == first and not (masks and masks[-1].first >= first)
+    if not (is_next and bits) or bits & node.dead or bits >> node.count:
+        raise ValueError(first)
+    group.pass_over(node, bits)
+
+
+def restore_consumer(group: Group, consumer: Consumer) -> None:
+    group.consumers[consumer.name] = consumer
+    group.next_consumer = max(group.next_consumer, consumer.number + 1)
+
+
+def restore_letter(
+    group: Group, letter: DeadLetter, history: Sequence[Attempt], *, listed: bool
+) -> None:
+    group.dead_letters.restore(letter, listed=listed)
+    if history:
+        last = history[-1]
+        if last.reason == letter.reason:  # Keep one copy of a traceback, not two.
+            last = last._replace(reason=letter.reason)
+        group.histories[letter.id] = (*history[:-1], last)
+
+
+def restore_pending(
+    group: Group, records: dict[EntryID, PendingRecord], *, stored: bool = True
+) -> None:
+    """Restore the PEL. ``stored`` says whether the store has these records.
+
+    Consecutive entries often have the same record, and are restored in bulk.
+    """
+    group.dead_letters.build_indexes()
+    consumers = {c.number: c for c in group.consumers.values()}
+    shared: dict[Claim, HandOut] = {}
+    owed: list[EntryID] = []
+    for record, run in groupby(sorted(records), records.__getitem__):
+        ids, claim = list(run), record.claim
+        if claim not in shared:
+            shared[claim] = _restore_handout(group, claim, consumers)
+        handout = shared[claim]
+        handout.ids += ids
+        handout.live += len(ids)
+        group.pending.update(zip(ids, repeat(handout)))
+        if record.tally != (1, 1, claim.began_ms):
+            group.tallies.update(zip(ids, repeat(record.tally)))
+        if record.history:
+            group.histories.update(zip(ids, repeat(tuple(record.history))))
+        if record.state == DELAYED:
+            group.delayed.update(zip(ids, repeat(record.until_ms)))
+        elif record.state == OWED:
+            owed += ids
+    group.owe(owed)
+    group.reorder()
+    if stored:
+        group.dirty.stored = set(records)
+    top = (*records, *group.dead_letters.listed, *group.ahead, 0)
+    group.out_of_turn = max(top)
+
+
+def _restore_handout(
+    group: Group, claim: Claim, consumers: Mapping[int, Consumer]
+) -> HandOut:
+    consumer = consumers.get(claim.consumer)
+    member = consumer.member(claim.user) if consumer else None
+    handout = HandOut(group, member, [], claim.handed_ms, claim.began_ms)
+    handout.deadline_ms, handout.nonce = claim.deadline_ms, claim.nonce
+    return handout
+
+
+def store_all(group: Group) -> None:
+    """Mark every record dirty, for a group that no checkpoint contains yet."""
+    group.changed = True
+    group.dirty = all_dirty(group)

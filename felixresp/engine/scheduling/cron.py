@@ -1,0 +1,104 @@
+"""A stream's cron schedules, each of which appends an entry at its times."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.changes import CronAdvanced, CronDeleted, CronJob, CronSet
+from felixresp.engine.due import NEVER
+
+if TYPE_CHECKING:
+    from felixresp.engine.streams.stream import Stream
+
+JOBS_MAX: Final = 1000  # Per stream.
+JOB_BYTES_MAX: Final = 64 * 1024
+# A clock that is further before the last run or SET was wrong then, or is now.
+SET_BACK_MS: Final = 3 * 3600 * 1000
+CRON_CHANGES: Final = CronSet, CronDeleted, CronAdvanced
+
+
+class Cron:
+    """The cron schedules of one stream."""
+
+    __slots__ = ("_changed", "jobs", "stream")
+
+    def __init__(self, stream: Stream) -> None:
+        self.stream = stream
+        self.jobs: dict[bytes, CronJob] = {}
+        self._changed: set[bytes] = set()  # Dirty since the last snapshot.
+
+    def next_ms(self) -> int:
+        """Return the time of the next run; NEVER if there is none."""
+        return min((job.next_ms for job in self.jobs.values()), default=NEVER)
+
+    def apply(self, change: CronSet | CronDeleted | CronAdvanced) -> None:
+        """Apply a change, live or in recovery."""
+        self.stream.touch()
+        if isinstance(change, CronDeleted):
+            del self.jobs[change.name]
+            self.stream.ledger.due_queues.cron_count -= 1
+            self._changed.add(change.name)
+            return
+        if isinstance(change, CronSet):
+            job = change.job
+        else:
+            job = self.jobs[change.name]
+            job = job._replace(next_ms=change.next_ms, since_ms=change.since_ms)
+        self.put(job)
+        self._changed.add(job.name)
+
+    def put(self, job: CronJob) -> None:
+        """Add or replace a schedule, and queue its next run."""
+        due_queues = self.stream.ledger.due_queues
+        due_queues.cron_count += job.name not in self.jobs
+        self.jobs[job.name] = job
+        if job.next_ms != NEVER:
+            due_queues.cron_runs.push(job.next_ms, (self, job))
+        due_queues.cron_marks.push(-job.since_ms, (self, job))
+
+    def attach(self) -> None:
+        """Take in ``jobs``, which a DUMP payload has filled."""
+        jobs, self.jobs = self.jobs, {}
+        for job in jobs.values():
+            self.put(job)
+        self._changed.update(jobs)
+
+    def detach(self) -> None:
+        """Release everything, as the stream was removed."""
+        self.stream.ledger.due_queues.cron_count -= len(self.jobs)
+        self.jobs.clear()
+
+    def snapshot(self) -> dict[bytes, CronJob | None]:
+        """Return the schedules that changed since the last snapshot; None: deleted."""
+        changed, self._changed = self._changed, set()
+        return {name: self.jobs.get(name) for name in changed}
+
+    def take_back(self, unstored: dict[bytes, CronJob | None]) -> None:
+        self._changed.update(unstored)
+
+
+def cron_of(stream: Stream) -> Cron:
+    """Return the stream's cron schedules, which are made on first use."""
+    if stream.cron is None:
+        stream.cron = Cron(stream)
+    return stream.cron
+
+
+def record(change: CronSet | CronDeleted | CronAdvanced) -> None:
+    cron_of(change.target).apply(change)
+    change.target.ledger.changes.append(change)
+
+
+def set_job(stream: Stream, job: CronJob) -> int:
+    """XCRON SET: return the next time, which the same line and zone keep."""
+    old = cron_of(stream).jobs.get(job.name)
+    if (
+        old is not None
+        and (old.line, old.zone) == (job.line, job.zone)
+        and old.next_ms != NEVER
+        and old.since_ms - job.since_ms <= SET_BACK_MS
+    ):
+        since_ms = max(old.since_ms, job.since_ms)
+        job = job._replace(next_ms=old.next_ms, since_ms=since_ms)
+    record(CronSet(stream, job))
+    return job.next_ms

@@ -1,0 +1,184 @@
+"""Append what is due: scheduled entries and cron runs, one bounded slice at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import tzinfo
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.changes import CronAdvanced, CronJob
+from felixresp.engine.due import NEVER
+from felixresp.engine.errors import NotResident
+from felixresp.engine.ids import MAX_ID
+from felixresp.engine.scheduling.cron import SET_BACK_MS, record
+from felixresp.engine.scheduling.cron_lines import BadCronLine
+from felixresp.engine.scheduling.cron_times import next_time
+from felixresp.engine.scheduling.schedule import Schedule
+from felixresp.engine.streams import unique
+from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.streams.stream import Stream
+
+if TYPE_CHECKING:
+    from felixresp.engine.keys.keyspace import Keyspace
+
+# A slice's budget, of which a small entry costs 1: some milliseconds of work.
+SLICE: Final = 250
+_COST_BYTES: Final = 1024  # An entry costs 1 more for each of these.
+_LINE_COST: Final = 10  # Computing the next time of a cron line.
+_LOAD_COST: Final = 60
+_LINES_MAX: Final = 2000  # Cron lines whose next time is cached.
+_SOON_MS: Final = 10_000  # A node with an entry due so soon is not worth compacting.
+_RETRY_MS: Final = 60_000  # For a stream that has used up its IDs.
+
+
+def append_due(
+    keyspace: Keyspace,
+    wall_ms: int,
+    load: Callable[[NotResident], None],
+    find_zone: Callable[[bytes], tzinfo | None],
+    budget: int = SLICE,
+) -> bool:
+    """Run one slice; return True if more is due. ``load`` loads what is missing."""
+    due_queues = keyspace.ledger.due_queues
+    one = _Slice(keyspace, wall_ms, load, find_zone)
+    one.run_cron((budget + 1) // 2)
+    one.run_schedules(budget)
+    one.run_cron(budget)
+    return (
+        due_queues.schedules.first(wall_ms) is not None
+        or due_queues.cron_runs.first(wall_ms) is not None
+        or due_queues.cron_marks.first(_set_back_mark(wall_ms)) is not None
+    )
+
+
+def is_due(keyspace: Keyspace, wall_ms: int) -> bool:
+    """Tell cheaply whether append_due() may have work."""
+    due_queues = keyspace.ledger.due_queues
+    set_back = due_queues.cron_marks.soonest_ms <= _set_back_mark(wall_ms)
+    return set_back or due_queues.soonest_ms() <= wall_ms
+
+
+def _set_back_mark(wall_ms: int) -> int:
+    return -(wall_ms + SET_BACK_MS + 1)
+
+
+class _Slice:
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        wall_ms: int,
+        load: Callable[[NotResident], None],
+        find_zone: Callable[[bytes], tzinfo | None],
+    ) -> None:
+        self._keyspace = keyspace
+        self._due_queues = keyspace.ledger.due_queues
+        self._wall_ms = wall_ms
+        self._load = load
+        self._find_zone = find_zone
+        self._spent = 0
+
+    # --- scheduled entries
+
+    def run_schedules(self, budget: int) -> None:
+        """Share the budget, so that one stream's backlog delays no other stream."""
+        queue, due = self._due_queues.schedules, list[Schedule]()
+        while len(due) < budget and (armed := queue.pop(self._wall_ms)) is not None:
+            armed[0].armed_ms = NEVER
+            due.append(armed[0])
+        try:
+            # Latest first: a backlog gets what the punctual ones leave.
+            for left in range(len(due), 0, -1):
+                if self._spent < budget:
+                    share = max((budget - self._spent) // left, 1)
+                    self._drain(due[left - 1], self._spent + share)
+        finally:  # A load may fail.
+            for schedule in due:
+                due_ms = schedule.next_ms()
+                if schedule.stream.last_id == MAX_ID:
+                    due_ms = max(due_ms, self._wall_ms + _RETRY_MS)
+                schedule.arm(due_ms)
+
+    def _drain(self, schedule: Schedule, spent_max: int) -> None:
+        stream = schedule.stream
+        if not self._exists(stream):
+            return
+        while stream.last_id != MAX_ID:
+            try:
+                found = schedule.first_due(self._wall_ms)
+                if found is None:
+                    return
+                page, position, ticket, entry = found
+                fields = decode_fields(entry)
+                stream.append_next(self._wall_ms, fields)
+            except NotResident as missing:
+                self._load(missing)
+                self._spent += _LOAD_COST
+                continue  # Use it now: the cache may evict it before the next slice.
+            schedule.remove(page, bytes((position,)))
+            if page.due_ms > self._wall_ms + _SOON_MS:
+                schedule.compact(page)
+            unique.follow(stream, fields, ticket, stream.last_id)
+            self._spent += 1 + len(entry) // _COST_BYTES
+            if self._spent >= spent_max:
+                return
+
+    # --- cron
+
+    def run_cron(self, budget: int) -> None:
+        due_queues, wall_ms = self._due_queues, self._wall_ms
+        while self._spent < budget:
+            set_back = due_queues.cron_marks.first(_set_back_mark(wall_ms))
+            entered = set_back or due_queues.cron_runs.first(wall_ms)
+            if entered is None:
+                return
+            self._spent += 1
+            stream, job = entered[0].stream, entered[1]
+            if self._exists(stream):
+                if set_back is None:
+                    self._append_run(stream, job)
+                record(CronAdvanced(stream, job.name, self._next(stream, job), wall_ms))
+
+    def _append_run(self, stream: Stream, job: CronJob) -> None:
+        fields = decode_fields(job.entry)
+        if job.stamp:
+            fields += job.stamp, b"%d" % job.next_ms
+        digest = unique.digest_of(stream.settings, fields)
+        self._spent += len(job.entry) // _COST_BYTES
+        while stream.last_id != MAX_ID:
+            try:
+                if not unique.waiting_duplicate(stream, digest, self._wall_ms):
+                    stream.append_next(self._wall_ms, fields)
+                    unique.note(stream, digest, stream.last_id, self._wall_ms)
+            except NotResident as missing:
+                self._load(missing)
+                self._spent += _LOAD_COST
+            else:
+                return
+
+    def _next(self, stream: Stream, job: CronJob) -> int:
+        """Return the next time. A RESTORE or another server may have brought a line or
+        a zone that is not known here."""
+        known, wall_ms = self._due_queues.next_times, self._wall_ms
+        since_ms, next_ms = known.get((job.line, job.zone), (0, 0))
+        if since_ms <= wall_ms < next_ms:
+            return next_ms
+        self._spent += _LINE_COST
+        zone, reason = self._find_zone(job.zone), "unknown time zone"
+        if zone is not None:
+            try:
+                next_ms = next_time(job.line, zone, wall_ms)
+            except BadCronLine as error:
+                reason = str(error)
+            else:
+                if len(known) >= _LINES_MAX:
+                    known.clear()
+                known[job.line, job.zone] = wall_ms, next_ms
+                return next_ms
+        name, key = (text[:200].decode("latin-1") for text in (job.name, stream.key))
+        line = f"cron schedule {name!r} of {key!r} has no next time: {reason}"
+        self._keyspace.ledger.notices.append(line)
+        return NEVER
+
+    def _exists(self, stream: Stream) -> bool:
+        """The lookup removes an expired stream, and with it all that is scheduled."""
+        return self._keyspace.is_current(stream)
