@@ -8,6 +8,7 @@ import subprocess
 import sys
 from typing import Any
 
+from tests.support import fork_server
 from tests.support.repository import ROOT
 from tests.support.screen import Screen
 
@@ -26,14 +27,7 @@ class Calls:
         }
 
     def __call__(self, *words: str | bytes) -> Done:
-        return subprocess.run(
-            [sys.executable, "-m", "felixresp", *words],
-            env=self.environment,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        return fork_server.run(*words, env=self.environment)
 
     def lines(self, *words: str | bytes) -> list[str]:
         """What a call that went well prints."""

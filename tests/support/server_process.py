@@ -13,7 +13,6 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Sequence
@@ -22,6 +21,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Self
 
+from tests.support.fork_server import FELIXRESP, Forked
 from tests.support.needs import require
 
 HOST = "127.0.0.1"
@@ -42,23 +42,29 @@ class DidNotStart(Exception):
 class ServerProcess:
     """One running server. Ends it when the ``with`` block is left."""
 
-    def __init__(self, command: Sequence[str], ready: re.Pattern[str]) -> None:
+    forks = False  # pytest sets it. Benchmarks must measure an ordinary process.
+
+    def __init__(
+        self, command: Sequence[str], ready: re.Pattern[str], *, fork: bool = True
+    ) -> None:
+        """``fork`` allows a quick start of felixresp: see fork_server.py."""
         self.lines: list[str] = []
         self.port = 0
         began = time.monotonic()
-        self.process = subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            env=environment(),
-            text=True,
-            errors="replace",
-        )
-        assert self.process.stdout is not None
+        ours, theirs = os.pipe()
+        output = open(ours, errors="replace")  # noqa: SIM115  # The thread closes it.
+        env = environment()
+        with open(os.devnull) as nothing, open(theirs, "w") as pipe:
+            if fork and self.forks and tuple(command[:3]) == FELIXRESP:
+                stdio = nothing.fileno(), theirs, theirs
+                self.process = Forked(command[3:], env, stdio)
+            else:
+                self.process = subprocess.Popen(
+                    command, stdin=nothing, stdout=pipe, stderr=pipe, env=env
+                )
         self._ready: queue.SimpleQueue[re.Match[str] | None] = queue.SimpleQueue()
         self._reader = threading.Thread(
-            target=self._read, args=(self.process.stdout, ready), daemon=True
+            target=self._read, args=(output, ready), daemon=True
         )
         self._reader.start()
         self._wait_until_ready(command)
@@ -72,13 +78,14 @@ class ServerProcess:
         port: int = 0,
         wrapper: Sequence[str] = (),
         file: Path | None = None,
+        fork: bool = True,
     ) -> Self:
         """felixresp on ``directory``, with the settings in ``file``; ``wrapper`` goes
         before it (strace -D ...)."""
-        command = [*wrapper, sys.executable, "-m", "felixresp"]
+        command = [*wrapper, *FELIXRESP]
         command += [] if file is None else [str(file)]
         command += ["--port", str(port), "--dir", str(directory), *flags]
-        return cls(command, _READY)
+        return cls(command, _READY, fork=fork)
 
     @classmethod
     def start_redis(

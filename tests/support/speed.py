@@ -1,0 +1,71 @@
+"""A pytest plugin that keeps the run short. CONTRIBUTING.md has the rules for tests."""
+
+from __future__ import annotations
+
+import gc
+import os
+import shutil
+import sys
+import tempfile
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from tests.support.repository import ROOT
+from tests.support.server_process import SETTINGS, ServerProcess
+
+_IN_MEMORY = "/dev/shm"
+_FREE_BYTES_MIN = 4 << 30
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    # The tests start thousands of servers. Each would zero 128 MiB ahead of its
+    # journal, import everything anew, and compile it too where no bytecode is written.
+    SETTINGS["FELIX_JOURNAL_SEGMENT_BYTES"] = "1mb"
+    ServerProcess.forks = True
+    sys.dont_write_bytecode = False
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    if "TMPDIR" not in os.environ and _has_room_in_memory():
+        # An fsync is free there, and a killed process leaves what it would on a disk.
+        folder = tempfile.tempdir = tempfile.mkdtemp(dir=_IN_MEMORY)
+        os.environ["TMPDIR"] = folder
+        Path(folder).chmod(0o1777)  # PostgreSQL runs as another user.
+        config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
+
+
+def _has_room_in_memory() -> bool:
+    if not os.access(_IN_MEMORY, os.W_OK):
+        return False
+    found = os.statvfs(_IN_MEMORY)
+    is_large = found.f_bavail * found.f_frsize >= _FREE_BYTES_MIN
+    return is_large and not found.f_flag & os.ST_NOEXEC
+
+
+@pytest.hookimpl(optionalhook=True, tryfirst=True)
+def pytest_xdist_auto_num_workers() -> int:
+    """Many tests wait more than they compute."""
+    return min(3 * (os.cpu_count() or 1), 16)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session: pytest.Session):
+    gc.disable()
+    if worker := getattr(session.config, "workerinput", None):
+        _compile_a_share(session.config, worker)
+    try:
+        return (yield)
+    finally:
+        gc.freeze()  # Or each full collection would visit all tests and modules.
+        gc.enable()
+
+
+def _compile_a_share(config: pytest.Config, worker: dict) -> None:
+    """In a fresh checkout every worker would rewrite the asserts of every file."""
+    if config.args_source == config.ArgsSource.TESTPATHS:
+        files = sorted((ROOT / "tests").rglob("test_*.py"))
+        number = int(worker["workerid"].removeprefix("gw"))
+        for file in files[number :: worker["workercount"]]:
+            with suppress(Exception, pytest.skip.Exception):  # Collection reports it.
+                import_module(".".join(file.relative_to(ROOT).with_suffix("").parts))
