@@ -8,9 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.sessions import DOCUMENTS
-from tests.support.repository import ROOT
-
-PAGES = [*DOCUMENTS, *sorted(ROOT.glob("*.md"))]
+from tests.support.repository import DOCS
 
 
 def _anchors(page: Path) -> set[str]:
@@ -20,7 +18,7 @@ def _anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w -]", "", name.lower()).replace(" ", "-") for name in headings}
 
 
-@pytest.mark.parametrize("document", PAGES, ids=lambda path: path.name)
+@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
 def test_every_link_leads_to_a_place_that_exists(document: Path) -> None:
     links = re.findall(r"\]\(([^)#:]*)(?:#([^)]+))?\)", document.read_text())
     lost = []
@@ -30,3 +28,10 @@ def test_every_link_leads_to_a_place_that_exists(document: Path) -> None:
             lost.append(f"{name}#{anchor}" if anchor else name)
 
     assert lost == []
+
+
+def test_the_first_page_of_the_manual_links_to_every_other() -> None:
+    first = DOCS / "README.md"
+    linked = {DOCS / name for name in re.findall(r"\]\(([^)#]+)", first.read_text())}
+
+    assert set(DOCS.rglob("*.md")) - linked == {first}
