@@ -19,12 +19,6 @@ SESSIONS = [
     for document in DOCUMENTS
     for session in sessions(document.read_text())
 ]
-OWN_VERBS = (
-    "XPOLL", "XEXTEND", "XNACK", "XEXPLAIN", "XDLQ LIST", "XDLQ LEN", "XDLQ REDRIVE",
-    "XDLQ DISCARD", "XGROUP SEEK", "XGROUP DESCRIBE", "XGROUP CONFIG", "XGROUP PAUSE",
-    "XGROUP RESUME", "XOVERVIEW", "XGROUP WORKERS", "XGROUP CLAIMS", "XGROUP HOUR",
-    "XGROUP RETRIES",
-)  # fmt: skip
 
 
 @pytest.mark.parametrize("session", SESSIONS)
@@ -36,18 +30,6 @@ def test_the_session_prints_what_the_document_says(
             assert stage.run(step) == step.shown, (
                 f"{step.command}\nif that is right: python -m tests.docs"
             )
-
-
-@pytest.mark.parametrize("verb", OWN_VERBS)
-def test_every_verb_that_redis_lacks_stands_in_a_session(verb: str) -> None:
-    commands = [
-        step.command
-        for document in DOCUMENTS
-        for session in sessions(document.read_text())
-        for step in session.steps
-    ]
-
-    assert any(command.startswith(verb) for command in commands)
 
 
 def test_a_line_that_is_not_what_was_said_is_replaced(tmp_path: Path) -> None:

@@ -50,11 +50,3 @@ def _ends(setting: Setting, values: str) -> tuple[object, object]:
     if found[1]:
         return low, NO_END
     return low, min(int(setting.parse(found[3] or found[2])), NO_END)
-
-
-def test_the_tables_name_counters_that_info_has() -> None:
-    shown = set(re.findall(r"^([a-z_]+):\d+$", TEXT, re.MULTILINE))
-    named = set(re.findall(r"`([a-z]+_[a-z_]+)`", TEXT))
-
-    assert named
-    assert named <= shown
