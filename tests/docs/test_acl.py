@@ -79,11 +79,11 @@ def mail(admin):
 
 def test_each_user_of_the_manual_has_a_test():
     assert [rule[:2] for rule in RULES if rule.user] == [
-        *(("acl", user) for user in ("worker", "producer", "operator", "worker")),
+        *(("acl", user) for user in ("worker", "producer", "operator")),
         ("backup", "keeper"),
+        *(("dashboard", user) for user in ("viewer", "ops", "prometheus")),
+        *(("job-format", user) for user in ("worker", "producer", "sender")),
         ("settings", "alice"),
-        *(("tasks-protocol", user) for user in ("worker", "producer", "sender")),
-        *(("web", user) for user in ("viewer", "ops", "prometheus")),
     ]
 
 

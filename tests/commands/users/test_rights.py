@@ -339,12 +339,12 @@ def test_the_docs_put_each_command_into_its_category(driver: Driver) -> None:
     lines = PAGE.read_text().splitlines()
     for category in ("consume", "manage"):
         [row] = [line for line in lines if line.startswith(f"| `@{category}` |")]
-        named = re.findall(r"X[A-Z]+(?: [A-Z]+(?: and [A-Z]+|, [A-Z]+(?= and))*)?", row)
-        assert named
-        for words in named:
-            container, *inner = re.findall("[A-Z]+", words)
-            names = [f"{container}|{name}" for name in inner] or [container]
-            assert {n.lower() for n in names} <= set(driver.show(f"ACL CAT {category}"))
+        named = set()
+        for container, inner in re.findall(r"\b(X[A-Z]+)(.*?)(?=, X| \|)", row):
+            names = [f"{container}|{name}" for name in re.findall("[A-Z]+", inner)]
+            named |= {name.lower() for name in names or [container]}
+
+        assert named == set(driver.show(f"ACL CAT {category}"))
 
 
 def pairs(flat: list[Any]) -> dict[str, Any]:
