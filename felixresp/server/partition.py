@@ -4,9 +4,6 @@ A Partition opens and reopens the store, loads evicted data, saves checkpoints, 
 changes to the committer, and expires claims and keys. It knows nothing about clients:
 the server sets callbacks on it, as on a store.
 
-A store may also spread keys by slot over numbered partitions, which the committer
-fills. Those are subdivisions of one Partition's data.
-
 A node that cannot be read is logged as an error and counted, and its entries are
 removed from the stream, so that readers continue with the next ones. A client whose
 reply already announced those entries is disconnected.
@@ -219,11 +216,9 @@ class Partition:
         gc.collect()
 
     def _on_failure(self, failure: Failure) -> None:
-        """Reload everything after the store lost batches for some partitions: later
-        changes in memory may depend on them."""
-        verb = "may not have been" if failure.unknown else "were not"
-        partitions = ", ".join(map(str, failure.partitions))
-        log_line(f"changes of {partitions} {verb} written", "error")
+        """Reload everything after the store lost batches: later changes in memory may
+        depend on them."""
+        log_line(f"changes of 0 {failure.value}", "error")
         self._reopen()
         self.on_reopen(True)
 

@@ -1,9 +1,7 @@
 """The storage interface: what the server needs from any store.
 
-The unit of ownership is a partition; every batch names its partition and the epoch
-under which the writer owns it. Changes in a batch are absolute and replayable.
-``submit`` may complete within the call (the journal), later (the tests' memory store,
-deferred), or never (``Failure``).
+Changes in a batch are absolute and replayable. ``submit`` may complete within the call
+(the journal), later (PostgreSQL), or never (``Failure``).
 """
 
 from __future__ import annotations
@@ -11,6 +9,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from enum import Enum
 from functools import partial
 from typing import Protocol
 
@@ -75,25 +74,21 @@ class TakenOver(StoreError):
 
 
 class Batch:
-    """Durable changes of one partition, in order, ending on a command boundary.
+    """Durable changes, in order, ending on a command boundary.
 
     ``encoded`` holds leading changes that are already encoded; ``changes`` follow them.
     One that ``is_large`` is encoded in pieces.
     """
 
-    __slots__ = "changes", "encoded", "epoch", "is_large", "partition"
+    __slots__ = "changes", "encoded", "is_large"
 
     def __init__(
         self,
-        partition: int,
-        epoch: int,
         changes: Sequence[Change],
         encoded: Sequence[bytes] = (),
         is_large: bool = False,
     ) -> None:
         self.is_large = is_large
-        self.partition = partition
-        self.epoch = epoch
         self.changes = changes
         self.encoded = encoded
 
@@ -110,12 +105,11 @@ class Recovered:
     torn_bytes: int = 0  # Size of the torn write at the journal's end.
 
 
-@dataclass(slots=True)
-class Failure:
-    """Partitions whose batches did not become durable, or may not have."""
+class Failure(Enum):
+    """What became of the batches that are not durable yet, in the log's words."""
 
-    partitions: Sequence[int]
-    unknown: bool  # False means fenced: nothing was written.
+    NOT_WRITTEN = "were not written"
+    IN_DOUBT = "may not have been written"
 
 
 class Rewrites:
@@ -158,7 +152,6 @@ def new_keyspace(settings: Settings) -> Keyspace:
 class Store(Protocol):
     """A durable store. Every call is made on the server's event loop thread."""
 
-    partitions: int  # Number of partitions; 1 for the local store.
     statistics: Statistics
     place: str  # Location of the data, for the startup log line.
     on_durable: Callable[[int], None]  # Called with the highest durable seq.
@@ -171,21 +164,16 @@ class Store(Protocol):
         """
         ...
 
-    def acquire(self, partition: int) -> int:
-        """Take ownership of the partition and return the epoch."""
-        ...
+    def begin(self, batch: Batch) -> bool:
+        """Start writing the batch while the server does other work.
 
-    def begin(self, batches: Sequence[Batch]) -> bool:
-        """Start writing the batches while the server does other work.
-
-        They get their own sequence number, and the next ``submit``, with or without new
-        batches, completes them. Returns False if they were not accepted, for any
-        reason.
+        It gets its own sequence number, and the next ``submit``, with or without a new
+        batch, completes it. Returns False if it was not accepted, for any reason.
         """
         ...
 
-    def submit(self, batches: Sequence[Batch]) -> int:
-        """Make the batches durable and return their sequence number (1, 2, ...).
+    def submit(self, batch: Batch | None) -> int:
+        """Make the batch durable and return the newest sequence number (1, 2, ...).
 
         An I/O error that leaves the journal in doubt raises OSError: the process must
         then exit without sending a reply.

@@ -44,16 +44,10 @@ def _late(_: Path) -> MemoryStore:
     return MemoryStore(Settings(), deferred=Deferred(ticks=2))
 
 
-def _out_of_step(_: Path) -> MemoryStore:
-    """A batch of a low partition often finishes after a later one of a high one."""
-    return MemoryStore(Settings(), partitions=8, deferred=Deferred(1, spread=4))
-
-
 STORES: dict[str, Callable[[Path], JournalStore | MemoryStore]] = {
     "journal": _journal,
     "memory": _memory,
     "memory late": _late,
-    "memory out of step": _out_of_step,
 }
 
 

@@ -187,7 +187,7 @@ def test_it_ends_where_it_may_not_go_on(
 def test_who_rests_on_lost_changes_hears_nothing(running: RunningServer) -> None:
     client, _ = hold(running)
 
-    running.look(lambda server: server.partition.store.fence(0))
+    running.look(lambda server: server.partition.store.fence())
 
     with pytest.raises(Lost):
         client.read()

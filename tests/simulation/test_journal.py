@@ -60,11 +60,10 @@ class JournalMachine(GroupMachine):
         self.store = JournalStore(directory, self.settings, self._disk)
         found = self.store.open(self.keyspace)
         same(Promise.CLAIMS_KEPT, found.clean, clean)
-        self._epoch = self.store.acquire(0)
 
     def commit(self) -> None:
         if self.lazy:
-            self.store.submit([Batch(0, self._epoch, self.lazy)])
+            self.store.submit(Batch(self.lazy))
         super().commit()
         self.written.clear()
 

@@ -40,11 +40,10 @@ class MemoryMachine(GroupMachine):
     def _start(self) -> None:
         self.keyspace = self.new_keyspace()
         self.store.open(self.keyspace)
-        self._epoch = self.store.acquire(0)
 
     def commit(self) -> None:
         self.submitted.append((self._seq + 1, copy.deepcopy(self.model)))
-        self._seq = self.store.submit([Batch(0, self._epoch, self.lazy)])
+        self._seq = self.store.submit(Batch(self.lazy))
         self.lazy = []
         if self._seq == 1:  # the stream and its groups: they outlive every crash
             self.store.finish(ALL)
@@ -63,15 +62,15 @@ class MemoryMachine(GroupMachine):
     def fail(self, how: str) -> None:
         """The server drops its memory: the same as a crash of it."""
         if how == "fenced":
-            self.store.fence(0)
+            self.store.fence()
         elif not self.submitted:
             return
         else:
-            self.store.make_unknown(0, kept=how == "kept")
+            self.store.make_unknown(kept=how == "kept")
             if how == "kept":
                 _, self.durable = self.submitted[0]
             self.store.finish()
-        assert self.failures.pop().unknown == (how != "fenced")
+        assert (self.failures.pop() is Failure.IN_DOUBT) == (how != "fenced")
         self.crash(lazy_too=False)
 
 

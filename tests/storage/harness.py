@@ -30,7 +30,7 @@ from felixresp.engine.payload.dump import is_payload
 from felixresp.engine.streams import producers, trimming
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim, trim
-from felixresp.storage.base import Batch, Recovered
+from felixresp.storage.base import Batch, Failure, Recovered
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.segments import READY_MIN
 from felixresp.storage.local.store import JournalStore
@@ -75,16 +75,13 @@ class House:
         self.settings = settings
         self.now_ms = self.committed_ms = 0
         self.durable: list[int] = []
-        self.failures: list[tuple[list[int], bool]] = []
+        self.failures: list[Failure] = []
 
     def open(self, keyspace: Keyspace | None = None) -> Recovered:
         self.keyspace = keyspace or Keyspace(self.settings)
         self.store.on_durable = self.durable.append
-        self.store.on_failure = lambda failure: self.failures.append(
-            (list(failure.partitions), failure.unknown)
-        )
+        self.store.on_failure = self.failures.append
         self.found = self.store.open(self.keyspace)
-        self.epoch = self.store.acquire(0)
         return self.found
 
     def resume(self) -> None:
@@ -105,7 +102,7 @@ class House:
         """What was submitted becomes durable."""
 
     def commit(self) -> int:
-        seq = self.store.submit([Batch(0, self.epoch, self.keyspace.take())])
+        seq = self.store.submit(Batch(self.keyspace.take()))
         self.store.after_commit()
         self.keyspace.ledger.handed.clear()
         self.committed_ms = self.now_ms

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from felixresp.engine.groups import settle
-from felixresp.storage.base import Batch
 from tests.storage.harness import House, JournalHouse, MemoryHouse, small
 from tests.storage.postgresql.harness import PostgresHouse
 from tests.support.memory_store import Deferred
@@ -196,32 +195,6 @@ def test_an_entry_in_delay_is_owed_when_its_time_comes_after_a_restart(
 
     assert early == []
     assert house.poll(2) == [first]
-
-
-def test_each_owner_has_a_higher_epoch_than_the_one_before(house: House) -> None:
-    before = house.epoch
-
-    house.crash()
-
-    assert house.epoch > before
-    assert house.store.acquire(0) > house.epoch
-
-
-def test_a_batch_under_an_old_epoch_is_refused(house: House) -> None:
-    house.append()
-    house.commit()
-    house.finish()
-    before = house.describe()
-    old = house.epoch
-    house.epoch = house.store.acquire(0)
-    house.append()
-
-    house.store.submit([Batch(0, old, house.keyspace.take())])
-
-    assert house.failures == [([0], False)]
-    house.finish()
-    house.crash()
-    assert house.describe() == before
 
 
 def test_a_store_has_room(house: House) -> None:

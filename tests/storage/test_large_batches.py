@@ -47,7 +47,7 @@ def commit_large(house: House) -> None:
         keyspace.edit(value, PUT, [member], b"")
     keyspace.edit(value, REMOVE, MEMBERS[1:], b"")
     house.append(100)
-    house.store.submit([Batch(0, house.epoch, keyspace.take(), is_large=True)])
+    house.store.submit(Batch(keyspace.take(), is_large=True))
 
 
 @pytest.mark.parametrize("saved", [False, True])

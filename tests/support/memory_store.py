@@ -1,14 +1,14 @@
 """A store without a disk, for tests: it keeps the batches, encoded.
 
 ``open`` replays them, so handing the same store a new keyspace is a crash and a
-restart. Deferred, a batch finishes when the test says so, or some ticks later,
-out of step over partitions; then it may also turn out fenced or unknown.
+restart. Deferred, a batch finishes when the test says so, or some ticks later;
+then it may also turn out fenced or in doubt.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -23,16 +23,13 @@ from felixresp.storage.formats.codec import Decoder, encode_changes
 
 @dataclass(frozen=True, slots=True)
 class Deferred:
-    """A batch of partition p finishes ``ticks + p % spread`` ticks later;
-    never by itself with ``ticks`` 0."""
+    """A batch finishes ``ticks`` ticks later; never by itself with ``ticks`` 0."""
 
     ticks: int = 0
-    spread: int = 1
 
 
 class _Waiting(NamedTuple):
     seq: int
-    partition: int
     changes: bytes
     due_tick: int
 
@@ -40,33 +37,23 @@ class _Waiting(NamedTuple):
 class MemoryStore:
     """Implements storage.base.Store."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        partitions: int = 1,
-        deferred: Deferred | None = None,
-    ) -> None:
-        self.partitions = partitions
+    def __init__(self, settings: Settings, deferred: Deferred | None = None) -> None:
         self.on_durable: Callable[[int], None] = lambda _: None
         self.on_failure: Callable[[Failure], None] = lambda _: None
         self.statistics = Statistics()
         self.place = "memory"
         self._settings = settings
         self._deferred = deferred
-        self._kept: list[tuple[int, bytes]] = []  # partition, changes
-        self._epochs = [0] * partitions
+        self._kept: list[bytes] = []
         self._waiting: deque[_Waiting] = deque()
-        self._unfinished: dict[int, int] = {}  # seq: batches on their way
-        self._seq = self._durable = 0
-        self._ticks = 0
-        self._doubtful: dict[int, bool] = {}  # partition: kept all the same
+        self._seq = self._ticks = 0
+        self._refuses = False
+        self._kept_in_doubt: bool | None = None
 
     def open(self, keyspace: Keyspace) -> Recovered:
         """What was not finished is lost."""
         self._waiting.clear()
-        self._unfinished.clear()
-        self._doubtful.clear()
-        self._durable = self._seq
+        self._refuses, self._kept_in_doubt = False, None
         replayed = self.replay(keyspace)
         streams = [
             value
@@ -84,28 +71,21 @@ class MemoryStore:
             clean=False,
         )
 
-    def acquire(self, partition: int) -> int:
-        self._epochs[partition] += 1
-        return self._epochs[partition]
-
-    def begin(self, batches: Sequence[Batch]) -> bool:  # noqa: ARG002
+    def begin(self, batch: Batch) -> bool:  # noqa: ARG002
         """There is no disk to wait for."""
         return False
 
-    def submit(self, batches: Sequence[Batch]) -> int:
-        stale = [b.partition for b in batches if b.epoch != self._epochs[b.partition]]
-        if stale:
-            self.on_failure(Failure(stale, unknown=False))
+    def submit(self, batch: Batch | None) -> int:
+        assert batch is not None
+        if self._refuses:
+            self.fence()
             return self._seq
         self._seq += 1
-        self._unfinished[self._seq] = len(batches)
-        for batch in batches:
-            due_tick = self._due_tick(batch.partition)
-            data = encode_changes(batch.changes, batch.encoded)
-            waiting = _Waiting(self._seq, batch.partition, data, due_tick)
-            self._waiting.append(waiting)
+        data = encode_changes(batch.changes, batch.encoded)
+        due_tick = self._ticks + (self._deferred or Deferred()).ticks
+        self._waiting.append(_Waiting(self._seq, data, due_tick))
         if self._deferred is None:
-            self.finish(len(batches))
+            self.finish()
         return self._seq
 
     def after_commit(self) -> None:
@@ -132,8 +112,7 @@ class MemoryStore:
     def tick(self, now_ms: int, *, all_submitted: bool = False) -> int | None:  # noqa: ARG002
         self._ticks += 1
         if self._deferred is not None and self._deferred.ticks:
-            due = [w for w in self._waiting if w.due_tick <= self._ticks]
-            self._finish(due)
+            self.finish(sum(w.due_tick <= self._ticks for w in self._waiting))
         return 1 if self._waiting else None
 
     @property
@@ -168,64 +147,35 @@ class MemoryStore:
         """Apply what is durable by now; how many changes that were."""
         decoder = Decoder(keyspace)
         replayed = 0
-        for _, changes in self._kept:
+        for changes in self._kept:
             for change in decoder.changes(changes):
                 keyspace.apply(change)
                 replayed += 1
         return replayed
 
-    def finish(self, count: int = 1, partition: int | None = None) -> None:
-        """The oldest ``count`` batches, of that partition if one is named, are
-        durable, or fail as was asked."""
-        waiting = [w for w in self._waiting if partition in {None, w.partition}]
-        self._finish(waiting[:count])
+    def finish(self, count: int = 1) -> None:
+        """The oldest ``count`` batches are durable, or fail as was asked."""
+        done = [self._waiting.popleft() for _ in range(min(count, len(self._waiting)))]
+        if not done:
+            return
+        if self._kept_in_doubt is None:
+            self._kept += [batch.changes for batch in done]
+            self.on_durable(done[-1].seq)
+            return
+        if self._kept_in_doubt:
+            self._kept.append(done[0].changes)
+        self._waiting.clear()
+        self.on_failure(Failure.IN_DOUBT)
 
-    def fence(self, partition: int) -> None:
-        """Another writer owns the partition: what waits of it is not kept."""
-        self._epochs[partition] += 1
-        self._fail(partition, kept=False, unknown=False)
+    def fence(self) -> None:
+        """Another writer has taken over: what waits is not kept."""
+        self._waiting.clear()
+        self.on_failure(Failure.NOT_WRITTEN)
 
-    def make_unknown(self, partition: int, *, kept: bool) -> None:
-        """The partition's next batch to finish may have been written, or not."""
-        self._doubtful[partition] = kept
+    def refuse_next(self) -> None:
+        """The next batch fails within ``submit``, as on a full disk."""
+        self._refuses = True
 
-    # ---
-
-    def _due_tick(self, partition: int) -> int:
-        deferred = self._deferred or Deferred()
-        return self._ticks + deferred.ticks + partition % deferred.spread
-
-    def _finish(self, waiting: Iterable[_Waiting]) -> None:
-        for batch in waiting:
-            if batch not in self._waiting:
-                continue  # a failure before it took it along
-            kept = self._doubtful.pop(batch.partition, None)
-            if kept is not None:
-                self._fail(batch.partition, kept=kept, unknown=True)
-                continue
-            self._waiting.remove(batch)
-            self._keep(batch)
-            self._unfinished[batch.seq] -= 1
-        self._report()
-
-    def _fail(self, partition: int, *, kept: bool, unknown: bool) -> None:
-        """All that waits of the partition ends here; in doubt, one was kept."""
-        mine = [batch for batch in self._waiting if batch.partition == partition]
-        for batch in mine:
-            self._waiting.remove(batch)
-        if kept and mine:
-            self._keep(mine[0])
-        self.on_failure(Failure([partition], unknown=unknown))
-
-    def _keep(self, batch: _Waiting) -> None:
-        self._kept.append((batch.partition, batch.changes))
-        self.statistics.commits += 1
-
-    def _report(self) -> None:
-        """Numbers become durable in order."""
-        before = self._durable
-        while self._unfinished.get(self._durable + 1) == 0:
-            del self._unfinished[self._durable + 1]
-            self._durable += 1
-        if self._durable > before:
-            self.on_durable(self._durable)
+    def make_unknown(self, *, kept: bool) -> None:
+        """The next batch to finish may have been written, or not."""
+        self._kept_in_doubt = kept

@@ -1,7 +1,7 @@
 """The tables and their format.
 
-Every table of the data has the partition first. There is one, number 0. Statements name
-no schema: each connection's search_path has that of its shard.
+The tables of the data begin with a column ``partition``, which is 0 for the data.
+Statements name no schema: each connection's search_path has that of its shard.
 """
 
 from __future__ import annotations

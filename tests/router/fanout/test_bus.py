@@ -167,7 +167,7 @@ def test_a_message_leaves_once_the_changes_before_it_are_durable(mesh):
 def test_a_message_is_lost_with_the_changes_before_it(mesh):
     listener, server, store = held_message(mesh)
 
-    server.look(lambda _: (store.fence(0), store.finish()))
+    server.look(lambda _: (store.fence(), store.finish()))
     server.until(lambda server: not server.bus._held.messages)
     server.connect().call("PUBLISH", "news", "later")
 

@@ -38,8 +38,8 @@ class ProcessSite:
 
 
 class MemorySite:
-    def __init__(self, partitions: int = 1, deferred: Deferred | None = None) -> None:
-        self._store = MemoryStore(Settings(), partitions, deferred)
+    def __init__(self, deferred: Deferred | None = None) -> None:
+        self._store = MemoryStore(Settings(), deferred)
 
     def start(self, **settings: Value) -> RunningServer:
         return RunningServer(self._store, **settings)
@@ -49,5 +49,4 @@ SITES: dict[str, Callable[[Path], Site]] = {
     "process": ProcessSite,
     "memory": lambda _: MemorySite(),
     "memory late": lambda _: MemorySite(deferred=Deferred(ticks=3)),
-    "memory out of step": lambda _: MemorySite(8, Deferred(ticks=1, spread=4)),
 }

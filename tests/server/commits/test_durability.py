@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from threading import get_ident
@@ -160,9 +160,10 @@ def test_changes_are_encoded_as_they_come_and_committed_in_order() -> None:
     """However many there are, also when none is left to encode at the commit."""
 
     class Store(MemoryStore):
-        def submit(self, batches: Sequence[Batch]) -> int:
-            left.extend(len(batch.changes) for batch in batches)
-            return super().submit(batches)
+        def submit(self, batch: Batch | None) -> int:
+            assert batch is not None
+            left.append(len(batch.changes))
+            return super().submit(batch)
 
     left: list[int] = []
     store, counts = Store(Settings()), [*range(60, 70), 1000]

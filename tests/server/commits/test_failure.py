@@ -23,16 +23,16 @@ Fail = Callable[[MemoryStore], None]
 
 
 def fence(store: MemoryStore) -> None:
-    store.fence(0)
+    store.fence()
 
 
 def lose(store: MemoryStore) -> None:
-    store.make_unknown(0, kept=False)
+    store.make_unknown(kept=False)
     store.finish()
 
 
 def keep(store: MemoryStore) -> None:
-    store.make_unknown(0, kept=True)
+    store.make_unknown(kept=True)
     store.finish()
 
 
@@ -42,7 +42,7 @@ def depose(running: RunningServer, store: MemoryStore) -> None:
     def take_over(server: Server) -> None:
         server.partition.committer.commit()
         store.finish(ALL)
-        store.acquire(0)
+        store.refuse_next()
 
     running.look(take_over)
 
@@ -190,7 +190,7 @@ def test_waitaof_that_met_the_loss_is_not_answered(store: MemoryStore) -> None:
         assert writer.call("SET", "on its way", "v") == b"OK"
         running.look(lambda server: server.partition.committer.commit())
         assert writer.call("SET", "k", "v") == b"OK"
-        running.look(lambda _: store.acquire(0))
+        running.look(lambda _: store.refuse_next())
 
         writer.send("WAITAOF", 1, 0, 0)
 
@@ -263,24 +263,3 @@ def test_a_pipeline_that_met_the_loss_ends_there(
     with suppress(ConnectionResetError):
         assert read_to_end(client) == b""
     assert setup.call("GET", "k") == b"v"
-
-
-def test_with_several_partitions_all_that_waits_is_dropped() -> None:
-    """The numbers that replies wait for span the partitions."""
-    store = MemoryStore(Settings(), partitions=4, deferred=Deferred())
-    with RunningServer(store) as running:
-        clients = [running.connect() for _ in range(8)]
-        for at, client in enumerate(clients):
-            send(running, client, "SET", f"k{at}", "v")
-
-        running.look(lambda _: store.finish(partition=1))
-        running.look(lambda _: store.fence(0))
-
-        for client in clients:
-            with pytest.raises(Lost):
-                client.read()
-        again = running.connect()
-        send(running, again, "SET", "k0", "new")
-        running.look(lambda _: store.finish(ALL))
-        assert again.read() == b"OK"
-        assert again.call("GET", "k0") == b"new"

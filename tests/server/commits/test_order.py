@@ -1,4 +1,4 @@
-"""Pipelines over stores that finish in step, late, and out of step."""
+"""Pipelines over stores that finish at once, or late."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from pathlib import Path
 
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.engine.slots import hash_slot
 from felixresp.server.server import Server
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import STORES, Peer, RunningServer
@@ -21,14 +20,8 @@ ROUNDS = 60
 Word = bytes | str | int
 
 
-def key_of(partition: int, partitions: int) -> bytes:
-    """A key that the store keeps in that partition."""
-    keys = (b"k%d" % number for number in range(10_000))
-    return next(k for k in keys if hash_slot(k) * partitions // 16384 == partition)
-
-
 def round_of(client: int, number: int) -> list[Sequence[Word]]:
-    """Writes to keys of several partitions, reads of them, and an error."""
+    """Writes to several keys, reads of them, and an error."""
     own, other = f"own:{client}", f"other:{client}:{number % 5}"
     return [
         ("SET", own, number),
@@ -105,7 +98,7 @@ def test_waiters_on_many_keys_get_every_entry_once_and_in_order(
 
 
 def test_what_was_answered_is_durable() -> None:
-    store = MemoryStore(Settings(), partitions=8, deferred=Deferred(1, spread=5))
+    store = MemoryStore(Settings(), deferred=Deferred(ticks=2))
     keys = [b"k%d" % number for number in range(16)]
     with RunningServer(store) as running:
         clients = {key: running.connect() for key in keys}
@@ -116,25 +109,6 @@ def test_what_was_answered_is_durable() -> None:
             for key, client in clients.items():
                 assert client.read() == b"OK"
                 assert running.look(partial(durable, store, key)) == number
-
-
-def test_a_commit_that_overtook_another_waits_for_it() -> None:
-    store = MemoryStore(Settings(), partitions=2, deferred=Deferred())
-    with RunningServer(store) as running:
-        first, second = running.connect(), running.connect()
-        done = running.look(lambda server: server.statistics.total)
-        first.send("SET", key_of(0, 2), "v")
-        running.until_processed(done + 1)
-        second.send("SET", key_of(1, 2), "v")
-        running.until_processed(done + 2)
-
-        running.look(lambda _: store.finish(partition=1))
-        running.look(lambda _: None)
-        early = first.has_reply(), second.has_reply()
-        running.look(lambda _: store.finish(partition=0))
-
-        assert early == (False, False)
-        assert (first.read(), second.read()) == (b"OK", b"OK")
 
 
 def test_a_store_opened_after_a_stop_holds_the_state_that_was_live(

@@ -117,7 +117,7 @@ def test_nothing_leaves_before_it_is_durable_and_a_loss_closes() -> None:
         running.look(lambda server: server.partition.committer.commit())
         assert not client.has_reply()
 
-        running.look(lambda _: store.fence(0))
+        running.look(lambda _: store.fence())
 
         with pytest.raises(Lost):
             client.read()

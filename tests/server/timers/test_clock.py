@@ -185,9 +185,9 @@ def test_a_commit_amid_a_pipeline_is_no_time_of_the_next_command() -> None:
     class Slow(MemoryStore):
         took_ns = 0
 
-        def submit(self, batches):
+        def submit(self, batch):
             self.took_ns += HOUR_MS * 10**6
-            return super().submit(batches)
+            return super().submit(batch)
 
     store = Slow(Settings())
     clock = SystemClock(lambda: store.took_ns)

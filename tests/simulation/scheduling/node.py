@@ -86,7 +86,7 @@ class Node(Driver):
 
     def commit(self) -> None:
         if self.lazy:
-            self.house.store.submit([Batch(0, self.house.epoch, self.lazy)])
+            self.house.store.submit(Batch(self.lazy))
         self.lazy, self.committed = [], True
 
     def continue_checkpoint(self) -> None:

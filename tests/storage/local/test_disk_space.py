@@ -134,7 +134,7 @@ def test_a_change_that_no_disk_of_this_size_takes_is_undone(
     house.store.on_failure = lambda _: house.open() and None
 
     house.append(1, size=40 * MiB)
-    house.store.submit([Batch(0, house.epoch, house.keyspace.take(), (), is_large)])
+    house.store.submit(Batch(house.keyspace.take(), (), is_large))
 
     assert house.describe() == before
     assert "no room" in house.keyspace.ledger.notices[0]

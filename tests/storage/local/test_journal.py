@@ -647,10 +647,8 @@ def test_a_kill_at_any_step_loses_nothing_that_was_answered(
     disk.directory = house.directory
     for _ in range(14):
         house.append(2)
-        batches = [Batch(0, house.epoch, house.keyspace.take())]
-        if begun and house.store.begin(batches):
-            batches = []
-        house.store.submit(batches)
+        batch = Batch(house.keyspace.take())
+        house.store.submit(None if begun and house.store.begin(batch) else batch)
         states.append(house.describe())
         disk.commits += 1
         wait_until(lambda: house.store._checkpointer._checkpoint is None, house)

@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import asyncpg
 import pytest
 
+from felixresp.storage.base import Failure
 from felixresp.storage.formats import records
 from felixresp.storage.postgresql import large_frames
 from tests.storage.harness import small
@@ -98,7 +99,7 @@ def test_commits_that_postgresql_lost_are_noticed(house: PostgresHouse) -> None:
 
     house.add(1)
 
-    assert house.failures == [([0], True)]
+    assert house.failures == [Failure.IN_DOUBT]
 
 
 def test_no_commit_follows_one_that_failed_unexpectedly(
@@ -111,7 +112,7 @@ def test_no_commit_follows_one_that_failed_unexpectedly(
         house.add(1)
     house.add(1)
 
-    assert (house.durable, house.failures) == ([1], [([0], True)])
+    assert (house.durable, house.failures) == ([1], [Failure.IN_DOUBT])
     house.crash()
     assert house.stream().length == 1
 
@@ -174,7 +175,7 @@ def test_a_commit_notices_that_postgresql_lost_a_checkpoint(
 
     house.add(1)
 
-    assert house.failures == [([0], True)]
+    assert house.failures == [Failure.IN_DOUBT]
     house.open()
     house.add(2)
     assert house.store.checkpoint(wait=True)
@@ -190,7 +191,7 @@ def test_who_lost_the_data_with_a_checkpoint_is_fenced(house: PostgresHouse) -> 
 
     house.add(1)
 
-    assert house.failures == [([0], False)]
+    assert house.failures == [Failure.NOT_WRITTEN]
 
 
 def test_a_checkpoint_of_what_was_undone_is_not_written(
@@ -219,6 +220,6 @@ def test_a_checkpoint_of_what_was_undone_is_not_written(
     checkpoint._thread.join()
     house.crash()
 
-    assert house.failures == [([0], True)]
+    assert house.failures == [Failure.IN_DOUBT]
     assert house.stream().length == 3
     assert house.keyspace.get(0, b"too large") is None
