@@ -141,13 +141,7 @@ NUMKEYS_NEGATIVE = b"ERR Number of keys can't be negative"
 BAD_SCRIPT_FLUSH = b"ERR SCRIPT FLUSH only support SYNC|ASYNC option"
 BAD_FUNCTION_FLUSH = b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option"
 NO_LIBRARY_NAME = b"ERR library name argument was not given"
-SCRIPT_ARGUMENT_MISSING = (
-    b"ERR Lua redis lib command arguments must be strings or integers"
-)
 SCRIPT_IS_READ_ONLY = b"ERR Write commands are not allowed from read-only scripts."
-LUA_ADDS_TEXT = b"attempt to perform arithmetic on field '?' (a string value)"
-LUA_COMPARES_NIL = b"attempt to compare nil with number"
-LUA_COMPARES_WITH_NIL = b"attempt to compare number with nil"
 
 # --- the server
 CLUSTER_DISABLED = b"ERR This instance has cluster support disabled"
@@ -481,10 +475,6 @@ def unknown_argument(arg: bytes) -> CommandError:
 def acl_failure(refusal: bytes) -> bytes:
     """``refusal`` is the error that the command would return outside a script."""
     return b"ERR ACL failure in script: %b" % refusal.partition(b" ")[2]
-
-
-def lua_failure(text: bytes, line: int) -> bytes:
-    return b"ERR user_script:%d: %b" % (line, text)
 
 
 def unsupported_option(arg: bytes) -> CommandError:

@@ -30,6 +30,7 @@ REPLY_TOO_DEEP = b"ERR reached lua stack limit"
 BAD_DEBUG_MODE = b"ERR Use SCRIPT DEBUG YES/SYNC/NO"
 
 # --- the redis library
+BAD_CALL_ARGUMENT = b"ERR Lua redis lib command arguments must be strings or integers"
 NO_COMMAND_GIVEN = b"ERR Please specify at least one argument for this redis lib call"
 UNKNOWN_COMMAND = b"ERR Unknown Redis command called from script"
 WRONG_ARITY = b"ERR Wrong number of args calling Redis command from script"

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
+import re
 
 import pytest
 from redis.lock import Lock
 
-from felixresp.commands.scripts.lock_scripts import SCRIPTS
-from felixresp.engine.scripts import LOADED, Script
+from felixresp.engine.scripts import sha1_of
 from felixresp.protocol.reply import OK
 from tests.commands.driver import WALL_MS, Driver
 
@@ -20,17 +19,24 @@ EXTEND_8 = b"f335028e570b0f7f958d558097d9857b8dd9b09b"
 REACQUIRE_8 = b"86adac77e1e4eac7090cbbe12386ad98a2b4124c"
 
 TEXTS = [
-    Lock.LUA_RELEASE_SCRIPT,
-    Lock.LUA_EXTEND_SCRIPT,
-    Lock.LUA_REACQUIRE_SCRIPT,
+    text.encode()
+    for text in (
+        Lock.LUA_RELEASE_SCRIPT,
+        Lock.LUA_EXTEND_SCRIPT,
+        Lock.LUA_REACQUIRE_SCRIPT,
+        # Before redis-py 8 they did not check that the time is positive.
+        re.sub(r" +if tonumber.*\n.*\n.*\n", "", Lock.LUA_EXTEND_SCRIPT),
+        re.sub(r" +if tonumber.*\n    (.*\n).*\n", r"\1", Lock.LUA_REACQUIRE_SCRIPT),
+    )
 ]
 
 
 @pytest.fixture
 def driver(driver: Driver) -> Driver:
-    """Every script is loaded, and a lock is held for 10 s."""
-    for sha1 in SCRIPTS:
-        driver.keyspace.scripts.restore(Script(LOADED, sha1, b""))
+    """Scripts are turned off, those of Lock are loaded, and a lock is held for 10 s."""
+    driver.settings.enable_scripts = "no"
+    for text in TEXTS:
+        assert driver.run([b"SCRIPT", b"LOAD", text]) == sha1_of(text)
     driver.run("SET lock token PX 10000")
     return driver
 
@@ -40,12 +46,12 @@ def evalsha(sha1: bytes, *arguments: str, key: str = "lock") -> list[bytes]:
 
 
 @pytest.mark.parametrize("text", TEXTS)
-def test_the_scripts_of_the_installed_redis_py_are_served(text: str) -> None:
+def test_the_scripts_of_redis_py_are_served(text: bytes) -> None:
     driver = Driver()
-    sha1 = hashlib.sha1(text.encode()).hexdigest().encode()
+    sha1 = sha1_of(text)
     assert driver.run([b"SCRIPT", b"EXISTS", sha1]) == [0]
 
-    assert driver.run([b"SCRIPT", b"LOAD", text.encode()]) == sha1
+    assert driver.run([b"SCRIPT", b"LOAD", text]) == sha1
     assert driver.run([b"SCRIPT", b"EXISTS", sha1, b"x"]) == [1, 0]
     assert driver.run(evalsha(sha1, "token", "1000", "0")) == 0
 
@@ -59,6 +65,18 @@ def test_eval_loads_its_script_too() -> None:
     assert driver.run(evalsha(RELEASE, "token")) == 0
     assert driver.run("SCRIPT FLUSH") == OK
     assert driver.error(evalsha(RELEASE, "token")).startswith("NOSCRIPT ")
+
+
+def test_a_library_named_like_a_lock_script_is_not_exempt(driver: Driver) -> None:
+    code = b"redis.register_function('%b', function() return 1 end)" % RELEASE
+    load = [b"FUNCTION", b"LOAD", b"REPLACE", b"#!lua name=%b\n%b" % (RELEASE, code)]
+    driver.settings.enable_scripts = "yes"
+    assert driver.run(load) == RELEASE
+
+    driver.settings.enable_scripts = "no"
+
+    assert "--enable-scripts no" in driver.error(load)
+    assert "--enable-scripts no" in driver.error([b"FCALL", RELEASE, b"0"])
 
 
 def test_a_lock_is_released_by_its_token(driver: Driver) -> None:
