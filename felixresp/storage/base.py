@@ -135,12 +135,9 @@ class Statistics:
     """The store's counters."""
 
     def __init__(self) -> None:
-        self.commits = 0
         self.checkpoints = 0
-        self.checkpoint_failures = 0
         self.checkpoint_began_ms = -1  # Start of the running background checkpoint.
         self.checkpoint_took_ms = -1  # Duration of the last background checkpoint.
-        self.segments_late = 0  # Times that the file grew as no segment was ready.
         self.rewrites = Rewrites()
 
 

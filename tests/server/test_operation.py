@@ -168,7 +168,7 @@ def test_claims_that_a_crash_ended_are_written_down_without_a_command(
         # else a checkpoint would overtake them
         running.until(lambda server: not server.partition.keyspace.ledger.changes)
         running.until(lambda server: server.partition.committer.idle)
-        assert store.statistics.commits == 1
+        assert running.server.partition.committer.durable == 1
 
 
 def test_save_is_done_when_it_answers(tmp_path: Path) -> None:
@@ -473,8 +473,8 @@ def test_waitaof_makes_lazy_writes_durable(tmp_path: Path) -> None:
         client = running.connect()
         client.call("SET", "a", 1)
 
-        def commits(_: Server) -> int:
-            return store.statistics.commits
+        def commits(server: Server) -> int:
+            return server.partition.committer.durable
 
         before = running.look(commits)
 

@@ -414,11 +414,11 @@ def test_a_failed_checkpoint_is_tried_again_and_loses_nothing(
         patch.setattr("felixresp.storage.formats.records.encode_node", fail)
         begin(house)
         deadline = Deadline()
-        while not (statistics.checkpoints or statistics.checkpoint_failures):
+        while not (statistics.checkpoints or house.store.trouble()):
             deadline.check()
             house.tick()
             sleep(0.0005)
-    failures = statistics.checkpoint_failures
+    assert not statistics.checkpoints
     house.append(5)
     house.commit()
     before = house.describe()
@@ -429,7 +429,6 @@ def test_a_failed_checkpoint_is_tried_again_and_loses_nothing(
         house.tick(1000)
         sleep(0.0005)
 
-    assert failures == 1
     house.crash()
     assert house.describe() == before
     house.store.close()

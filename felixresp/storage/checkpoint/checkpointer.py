@@ -319,7 +319,6 @@ class Checkpointer:
 
     def _fail(self, checkpoint: Checkpoint) -> None:
         """Record a failed checkpoint and schedule a retry."""
-        self._statistics.checkpoint_failures += 1
         self.failing = str(checkpoint.failure)
         self._requested, self._retry_ms = True, self._now_ms + _RETRY_MS
         with suppress(StoreError):  # If so, the retry fails too and reports why.

@@ -428,10 +428,11 @@ def test_changes_reach_the_journal_soon_without_being_waited_for(
     with RunningServer(store, **settings) as running:
         client = running.connect()
         syncs = running.look(lambda _: disk.syncs[get_ident()])
-        commits = store.statistics.commits
+        committer = running.server.partition.committer
+        durable = committer.durable
 
         client.call("SET", "k", "v")
-        running.until(lambda _: store.statistics.commits > commits)
+        running.until(lambda _: committer.durable > durable)
 
         synced = running.look(lambda _: disk.syncs[get_ident()]) > syncs
     assert synced == (durability != "none")

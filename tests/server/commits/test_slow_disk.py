@@ -35,7 +35,8 @@ def test_clients_of_one_turn_do_not_wait_for_a_commit_each(tmp_path: Path) -> No
 
     with RunningServer(store) as running:
         clients = [running.connect() for _ in range(CLIENTS)]
-        before = store.statistics.commits
+        committer = running.server.partition.committer
+        before = committer.durable
         with running.stopped():
             clients[0].send("XADD", "s", "*", "f", "v")
             clients[0].send("DEBUG", "SLEEP", str(COMMIT_S))  # a turn that takes long
@@ -45,7 +46,7 @@ def test_clients_of_one_turn_do_not_wait_for_a_commit_each(tmp_path: Path) -> No
         for client in clients:
             client.read()
 
-        assert store.statistics.commits - before < CLIENTS / 2
+        assert committer.durable - before < CLIENTS / 2
 
 
 def test_a_slow_commit_does_not_put_off_the_end_of_a_wait(tmp_path: Path) -> None:

@@ -67,7 +67,8 @@ def fill(house: JournalHouse) -> int:
             add(house)
             taken += 100 * KiB
         for _ in range(3):
-            house.store.checkpoint(wait=True)
+            assert not house.store._checkpointer.failing
+            assert house.store.checkpoint(wait=True)
             house.tick(1000)
         if not house.store.writable():
             return taken
@@ -79,7 +80,6 @@ def test_a_small_disk_is_used_with_default_settings(tmp_path: Path) -> None:
     taken = fill(house)
 
     assert taken > 0.6 * disk.size_bytes
-    assert not house.store.statistics.checkpoint_failures
     house.store.close()
 
 

@@ -402,7 +402,8 @@ def test_a_file_grows_where_no_segment_is_ready(tmp_path: Path) -> None:
     commit(house, 300)
     before = house.describe()
 
-    assert house.store.statistics.segments_late == 1
+    (segment,) = {path for path, _, _ in written(house)}
+    assert segment.stat().st_size > house.settings.journal_segment_bytes
     house.crash()
     assert house.describe() == before
     house.store.close()
