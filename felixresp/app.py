@@ -147,7 +147,7 @@ def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:
 
 def _garbage(server: Server) -> int:
     closed = server.connections_received - len(server.connections())
-    return server.partition.keyspace.ledger.garbage + closed * _CONNECTION_OBJECTS
+    return server.dataset.keyspace.ledger.garbage + closed * _CONNECTION_OBJECTS
 
 
 def _on_sighup(settings: Settings, certificates: Certificates | None) -> None:
@@ -259,9 +259,9 @@ def _ready_line(server: Server, took_ms: int) -> str:
         slots = f"{shard.first_slot} to {shard.last_slot}"
         ready = f"serving the slots {slots} on {settings.bind}:{server.port}"
     return (
-        f"{ready}, data in {server.partition.store.place},"
+        f"{ready}, data in {server.dataset.store.place},"
         f" durability {settings.durability};"
-        f" {_recovery(server.partition.recovered)} in {took_ms / 1000:.2f} s"
+        f" {_recovery(server.dataset.recovered)} in {took_ms / 1000:.2f} s"
     )
 
 

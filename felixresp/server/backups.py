@@ -27,15 +27,15 @@ from felixresp.storage.local.store import JournalStore
 from felixresp.system.out_of_memory import describe_error
 
 if TYPE_CHECKING:
-    from felixresp.server.partition import Partition
+    from felixresp.server.dataset import Dataset
 
 _IDLE_TIMEOUT_MS = 60_000
 _GROWTH_BYTES = 1024 * MiB
 
 
 class Backups:
-    def __init__(self, partition: Partition) -> None:
-        self._partition = partition
+    def __init__(self, dataset: Dataset) -> None:
+        self._dataset = dataset
         self._client_id = 0  # The client that is making a backup; 0 for none.
         self._pieces: Iterator[bytes] | None = None
         self._resources = ExitStack()
@@ -45,7 +45,7 @@ class Backups:
     @property
     def _image(self) -> CheckpointFile | None:
         """The local checkpoint; None for a shared store, which has its own backups."""
-        store = self._partition.store
+        store = self._dataset.store
         return store.image if isinstance(store, JournalStore) else None
 
     def begin(self, client_id: int, now_ms: int) -> None:
@@ -65,8 +65,8 @@ class Backups:
             raise CommandError(self._abort_error or BACKUP_NOT_BEGUN)
         self._read_ms = now_ms
         if self._pieces is None:
-            if self._partition.save_requested:
-                if trouble := self._partition.store.trouble():
+            if self._dataset.save_requested:
+                if trouble := self._dataset.store.trouble():
                     raise CommandError(save_failed(trouble))
                 return None
             try:

@@ -80,17 +80,17 @@ def _complete(effect: After, server: Server, connection: Connection) -> Reply:
     """Run one effect; return a reply that replaces the command's, if any."""
     match effect.effect:
         case Commit():
-            committer = server.partition.committer
+            committer = server.dataset.committer
             committer.commit()
             # PostgreSQL confirms later, and so does a full disk.
             connection.output.wait_for(committer.submitted)
         case TimedReply() as timed:
             return _reply_in_time(timed, server, connection)
         case Save():
-            return server.partition.save()
+            return server.dataset.save()
         case Reload():
             server.unblocker.serve()  # Earlier changes of the same EXEC come first.
-            return server.partition.reload()
+            return server.dataset.reload()
         case Sleep(seconds):
             server.clock.sleep(seconds)
         case ShareUsers(reply) if server.bus and not connection.replies_to_skip:
@@ -102,7 +102,7 @@ def _complete(effect: After, server: Server, connection: Connection) -> Reply:
 
 
 def _reply_in_time(timed: TimedReply, server: Server, connection: Connection) -> Reply:
-    committer = server.partition.committer
+    committer = server.dataset.committer
     if timed.commit:
         committer.commit()
     seq = max(committer.watermark, committer.submitted if timed.commit else 0)
@@ -142,8 +142,8 @@ def apply(effect: Effect, server: Server, connection: Connection) -> None:
             end_pause(server)
         case Checkpoint():
             if isinstance(effect, Rewrite):
-                server.partition.store.statistics.rewrites.scheduled = True
-            server.partition.begin_save()
+                server.dataset.store.statistics.rewrites.scheduled = True
+            server.dataset.begin_save()
 
 
 def _kill(effect: Kill, server: Server, killer: Connection) -> None:

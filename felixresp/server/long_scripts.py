@@ -49,8 +49,8 @@ class LongScripts:
         if now_ms >= self._alive_at_ms:  # A script that gets here can be killed.
             self._alive_at_ms = now_ms + _ALIVE_MS
             notify_alive()
-            if isinstance(server.partition.store, SharedStore):
-                server.partition.store.show_life()
+            if isinstance(server.dataset.store, SharedStore):
+                server.dataset.store.show_life()
         run = server.scripting.running
         is_busy = 0 < server.settings.busy_reply_threshold <= took_ms
         if run is None or not (is_busy or took_ms >= _LONG_MS):
@@ -90,8 +90,8 @@ class LongScripts:
         """Neither a claim nor a client times out because nobody was served."""
         server = self._server
         now_ms = server.clock.now_ms()
-        prolong_claims(server.partition.keyspace.streams(), began_ms, lost_ms)
-        server.partition.take_changes(now_ms)
+        prolong_claims(server.dataset.keyspace.streams(), began_ms, lost_ms)
+        server.dataset.take_changes(now_ms)
         for connection in server.connections():
             connection.active_ms = min(connection.active_ms + lost_ms, now_ms)
 
@@ -103,23 +103,23 @@ class LongScripts:
         server.channels.outbox.clear()
         begin_pause(server, Pause(NEVER, everything=True))
         began_ms = self._stall[0] if self._stall else server.now_ms
-        server.partition.begin_undo(began_ms)
+        server.dataset.begin_undo(began_ms)
         asyncio.get_running_loop().call_soon(self._finish_undo, earlier_pause, began_ms)
 
     def _finish_undo(self, earlier_pause: Pause | None, began_ms: int) -> None:
         server = self._server
-        partition, committer = server.partition, server.partition.committer
-        if partition.undoing:
+        dataset, committer = server.dataset, server.dataset.committer
+        if dataset.undoing:
             committer.pop_grace.end_all()
             committer.commit()
             if committer.durable < committer.open_seq - 1:
-                partition.tick_soon()
+                dataset.tick_soon()
                 loop = asyncio.get_running_loop()
                 loop.call_later(_POLL_S, self._finish_undo, earlier_pause, began_ms)
                 return
             for connection in server.connections():  # These lead to the old data.
                 connection.attachment, connection.last_claims = None, ()
-            partition.finish_undo()
+            dataset.finish_undo()
             self._give_back_time(began_ms, server.clock.now_ms() - began_ms)
         # The timer ends the pause, once it has checked the lease.
         server.pause = earlier_pause or Pause(server.clock.now_ms(), everything=True)

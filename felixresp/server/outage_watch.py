@@ -36,8 +36,8 @@ class OutageWatch:
         """The first second or so of each outage counts as ordinary time. So a dead
         worker's claim ends even if every commit is slow."""
         server = self._server
-        partition, space = server.partition, server.space
-        committer, ledger = partition.committer, partition.keyspace.ledger
+        dataset, space = server.dataset, server.space
+        committer, ledger = dataset.committer, dataset.keyspace.ledger
         outages, alive_ms = ledger.outages, max(self._alive_ms, last_read_ms)
         waits = committer.durable < committer.watermark
         is_blocked = (
@@ -56,4 +56,4 @@ class OutageWatch:
         self._stuck_seq = committer.durable if waits else -1
         if ledger.graced and not is_blocked:
             count_down_grace(ledger, now_ms)
-            partition.take_changes(now_ms)
+            dataset.take_changes(now_ms)

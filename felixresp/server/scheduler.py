@@ -28,13 +28,13 @@ class Scheduler:
             return NEVER
         if self._resume_ms != NEVER:
             return self._resume_ms
-        due_ms = server.partition.keyspace.ledger.due_queues.soonest_ms()
+        due_ms = server.dataset.keyspace.ledger.due_queues.soonest_ms()
         return due_ms - server.wall_ms + server.now_ms
 
     def run(self) -> None:
         server = self._server
-        partition, now_ms = server.partition, server.now_ms
-        committer, keyspace = partition.committer, partition.keyspace
+        dataset, now_ms = server.dataset, server.now_ms
+        committer, keyspace = dataset.committer, dataset.keyspace
         self._resume_ms = NEVER
         if server.pause or server.space.full or not is_due(keyspace, server.wall_ms):
             return
@@ -45,8 +45,8 @@ class Scheduler:
             return
         self._seq = 0
         try:
-            if append_due(keyspace, server.wall_ms, partition.load, find_zone):
+            if append_due(keyspace, server.wall_ms, dataset.load, find_zone):
                 self._seq, self._resume_ms = committer.open_seq, now_ms
         finally:  # A load may fail after some entries were appended.
-            partition.take_changes(now_ms)
+            dataset.take_changes(now_ms)
             server.unblocker.serve()

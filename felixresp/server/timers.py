@@ -49,11 +49,11 @@ class Timers:
         self._scheduler = Scheduler(server)
         self._sample_ms = next_minute(started_ms)
         self._upkeep_ms = started_ms
-        partition = server.partition
+        dataset = server.dataset
         self._heap = HeapTrimmer(
             started_ms,
-            lambda: partition.keyspace.ledger.cache.bytes,
-            partition.store.release_memory,
+            lambda: dataset.keyspace.ledger.cache.bytes,
+            dataset.store.release_memory,
         )
         now_ms = server.clock.now_ms
         self.timer = Timer(loop, turn, now_ms, self.soonest_ms, self._on_timer)
@@ -73,9 +73,9 @@ class Timers:
         if server.owner_lease is not None and server.owner_lease.in_doubt():
             return
         server.read_clocks()
-        now_ms, partition = server.now_ms, server.partition
+        now_ms, dataset = server.now_ms, server.dataset
         # Submit the changes from startup before a checkpoint can begin.
-        partition.take_changes(now_ms)
+        dataset.take_changes(now_ms)
         next_timeout_ms = self._next_timeout_ms()
         if next_timeout_ms <= now_ms:
             caught_up_ms = server.catch_up(now_ms)
@@ -83,33 +83,33 @@ class Timers:
                 next_timeout_ms <= caught_up_ms
             ):  # Otherwise the timer fires again at once.
                 self._expire(caught_up_ms)
-        lazy_due_ms = partition.committer.lazy_due_ms
+        lazy_due_ms = dataset.committer.lazy_due_ms
         if lazy_due_ms is not None and lazy_due_ms <= now_ms:
-            partition.committer.commit()
-        if partition.tick_due_ms <= now_ms:
-            partition.tick(now_ms)
+            dataset.committer.commit()
+        if dataset.tick_due_ms <= now_ms:
+            dataset.tick(now_ms)
             server.check_disk_space()
-        partition.note_checkpoints()
+        dataset.note_checkpoints()
         self._empty_trash()
-        partition.backups.enforce_limits(now_ms)
+        dataset.backups.enforce_limits(now_ms)
         if server.pause and server.pause.until_ms <= now_ms:
             end_pause(server)
-        if self._eviction_ms <= now_ms and partition.evict_groups(now_ms):
+        if self._eviction_ms <= now_ms and dataset.evict_groups(now_ms):
             self._eviction_ms = now_ms + _EVICTION_MS
         if self._sample_ms <= now_ms:
-            ledger = partition.keyspace.ledger
+            ledger = dataset.keyspace.ledger
             self._sample_ms = self._rate_sampler.run(ledger, now_ms)
         self._upkeep_ms = min(
             self._eviction_ms, self._sample_ms, server.outage_watch.due_ms
         )
-        if not partition.store.saving:
+        if not dataset.store.saving:
             self._upkeep_ms = min(self._upkeep_ms, self._heap.check(now_ms))
         self._scheduler.run()
 
     def _empty_trash(self) -> None:
         """Free a slice of the collections that were dropped."""
         maintenance, clock = (
-            self._server.partition.keyspace.ledger.maintenance,
+            self._server.dataset.keyspace.ledger.maintenance,
             self._server.clock,
         )
         until_ns = clock.ns() + _FREEING_NS if maintenance.trash else 0
@@ -120,13 +120,13 @@ class Timers:
     def _expire(self, now_ms: int) -> None:
         """Expire claims, waits and idle clients. All input from before ``now_ms`` has
         been served."""
-        server, partition = self._server, self._server.partition
-        deadline_ms = partition.keyspace.ledger.next_deadline()
+        server, dataset = self._server, self._server.dataset
+        deadline_ms = dataset.keyspace.ledger.next_deadline()
         if deadline_ms is not None and deadline_ms <= now_ms:
             is_barred = server.space.full and server.space.exhausted
             is_barred = is_barred or server.pause is not None
-            partition.keyspace.ledger.sweeps_keep_entries = is_barred
-            partition.run_due_timers(now_ms)
+            dataset.keyspace.ledger.sweeps_keep_entries = is_barred
+            dataset.run_due_timers(now_ms)
             server.unblocker.serve()
         server.unblocker.serve_claims(now_ms)
         while waiter := server.waiters.pop_due(now_ms):
@@ -141,11 +141,11 @@ class Timers:
         server = self._server
         if server.owner_lease is not None and server.owner_lease.recheck_ms:
             return server.owner_lease.recheck_ms
-        partition, waiters = server.partition, server.waiters
-        keyspace = partition.keyspace
+        dataset, waiters = server.dataset, server.waiters
+        keyspace = dataset.keyspace
         if keyspace.ledger.maintenance.trash:
             return 0
-        soonest_ms = min(self._upkeep_ms, partition.tick_due_ms)
+        soonest_ms = min(self._upkeep_ms, dataset.tick_due_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.deadlines.soonest_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.sweeps.soonest_ms)
         soonest_ms = min(soonest_ms, waiters.deadlines.soonest_ms)
@@ -156,7 +156,7 @@ class Timers:
             soonest_ms = min(soonest_ms, expiry_ms - server.wall_ms + server.now_ms)
         if keyspace.ledger.due_queues.soonest_ms() != NEVER:
             soonest_ms = min(soonest_ms, self._scheduler.soonest_ms())
-        lazy_due_ms = partition.committer.lazy_due_ms
+        lazy_due_ms = dataset.committer.lazy_due_ms
         if lazy_due_ms is not None:
             soonest_ms = min(soonest_ms, lazy_due_ms)
         if server.pause is not None:
@@ -168,7 +168,7 @@ class Timers:
     def _next_timeout_ms(self) -> int:
         """The earliest time at which a claim, a wait or an idle client may time out.
         The process may have stalled past it, so pending input must be served first."""
-        ledger, waiters = self._server.partition.keyspace.ledger, self._server.waiters
+        ledger, waiters = self._server.dataset.keyspace.ledger, self._server.waiters
         return min(
             ledger.deadlines.soonest_ms,
             ledger.sweeps.soonest_ms,

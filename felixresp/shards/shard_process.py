@@ -53,7 +53,7 @@ async def _serve(child: Child, shard: OwnShard) -> None:
     folder = None if settings.store else _folder(Path(settings.dir), shard)
 
     def on_ready(server: Server) -> None:
-        if folder and shard.narrowed and server.partition.save() is None:
+        if folder and shard.narrowed and server.dataset.save() is None:
             with suppress(OSError, Misplaced):  # Then the next start does it.
                 set_narrowed(folder, narrowed=False)
         _Reporter(child, server, shard).report()
@@ -111,11 +111,11 @@ class _Reporter:
             self._cross_slot_requests = shard.cross_slot_requests
             self._cross_slot_s = server.clock.wall_ms() // 1000
         report = Report(
-            sum(map(server.partition.keyspace.size, range(server.settings.databases))),
+            sum(map(server.dataset.keyspace.size, range(server.settings.databases))),
             round(rate),
             self._cross_slot_s,
             self._digest(),
-            shard.last_slot - shard.first_slot + 1 if server.partition.pruned else 0,
+            shard.last_slot - shard.first_slot + 1 if server.dataset.pruned else 0,
         )
         self._child.tell(f"REPORT={json.dumps(report)}")
         asyncio.get_running_loop().call_later(_REPORT_S, self.report)

@@ -21,7 +21,7 @@ from felixresp.cli import main
 from felixresp.commands.error_texts import CommandError
 from felixresp.server import backups
 from felixresp.server.backups import Backups
-from felixresp.server.partition import Partition
+from felixresp.server.dataset import Dataset
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
 from tests.storage.harness import JournalHouse, small
@@ -212,8 +212,8 @@ def test_a_slow_client_is_cut_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The store cannot use its pages again until then."""
-    partition: Any = SimpleNamespace(store=house.store, save_requested=False)
-    made = Backups(cast(Partition, partition))
+    dataset: Any = SimpleNamespace(store=house.store, save_requested=False)
+    made = Backups(cast(Dataset, dataset))
     monkeypatch.setattr("felixresp.storage.checkpoint.backup_file._CHUNK_BYTES", 1)
 
     made.begin(7, 1000)

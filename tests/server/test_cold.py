@@ -29,7 +29,7 @@ def chilled(running: RunningServer, client: Peer) -> None:
         client.call("XADD", "s", f"{number}-0", "f", VALUE)
 
     def stored_nodes(server: Server) -> int:
-        stream = server.partition.keyspace.stream(0, b"s")
+        stream = server.dataset.keyspace.stream(0, b"s")
         assert stream is not None
         return sum(node.stored for node in stream.nodes)
 
@@ -37,11 +37,11 @@ def chilled(running: RunningServer, client: Peer) -> None:
 
 
 def evict(server: Server) -> None:
-    server.partition.keyspace.ledger.cache.shrink(0)
+    server.dataset.keyspace.ledger.cache.shrink(0)
 
 
 def group_of(server: Server) -> Group:
-    stream = server.partition.keyspace.stream(0, b"s")
+    stream = server.dataset.keyspace.stream(0, b"s")
     assert stream is not None
     return stream.groups[b"g"]
 
@@ -78,9 +78,9 @@ def test_a_store_that_rested_reads_and_saves_as_before(
     with RunningServer(JournalStore(tmp_path, Settings(**SMALL)), **SMALL) as running:
         client = running.connect()
         chilled(running, client)
-        running.until(lambda server: not server.partition.store.saving)
+        running.until(lambda server: not server.dataset.store.saving)
 
-        running.look(lambda server: server.partition.store.release_memory())
+        running.look(lambda server: server.dataset.store.release_memory())
         running.look(evict)
 
         assert len(client.call("XRANGE", "s", "-", "+")) == ENTRIES
@@ -88,7 +88,7 @@ def test_a_store_that_rested_reads_and_saves_as_before(
 
         with monkeypatch.context() as patch:
             patch.setattr(lmdb, "open", refuse)
-            running.look(lambda server: server.partition.store.release_memory())
+            running.look(lambda server: server.dataset.store.release_memory())
         with suppress(Refused):  # This one finds the database closed, and opens it.
             client.call("SAVE")
         assert client.call("SAVE") == b"OK"
@@ -99,12 +99,12 @@ def test_a_store_that_rested_reads_and_saves_as_before(
 
 def damage(server: Server, number: int) -> int:
     """Flip a bit of the node that holds the entry, evict it; its live entries."""
-    stream = server.partition.keyspace.stream(0, b"s")
+    stream = server.dataset.keyspace.stream(0, b"s")
     assert stream is not None
     node = next(n for n in stream.nodes if n.first >> 64 <= number <= n.last >> 64)
     assert node.stored
-    assert isinstance(server.partition.store, JournalStore)
-    database = server.partition.store._database
+    assert isinstance(server.dataset.store, JournalStore)
+    database = server.dataset.store._database
     key = node_key(stream.number, node.first)
     with database._env.begin(write=True) as txn:
         data = bytearray(txn.get(key, db=database._dbs["payloads"]) or b"")
@@ -204,6 +204,6 @@ def test_entries_are_added_behind_a_last_node_that_cannot_be_read(
 
 
 def pins(server: Server) -> int:
-    stream = server.partition.keyspace.stream(0, b"s")
+    stream = server.dataset.keyspace.stream(0, b"s")
     assert stream is not None
     return sum(node.pins for node in stream.nodes)

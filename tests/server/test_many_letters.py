@@ -154,7 +154,7 @@ def test_who_is_gone_leaves_the_rest_on_the_list(running: RunningServer) -> None
 
 def test_a_stop_leaves_the_rest_on_the_list(running: RunningServer) -> None:
     def left(server: Server) -> int:
-        stream = server.partition.keyspace.stream(0, b"s")
+        stream = server.dataset.keyspace.stream(0, b"s")
         assert stream is not None
         return len(stream.groups[b"g"].dead_letters.listed)
 
@@ -187,7 +187,7 @@ def test_it_ends_where_it_may_not_go_on(
 def test_who_rests_on_lost_changes_hears_nothing(running: RunningServer) -> None:
     client, _ = hold(running)
 
-    running.look(lambda server: server.partition.store.fence())
+    running.look(lambda server: server.dataset.store.fence())
 
     with pytest.raises(Lost):
         client.read()

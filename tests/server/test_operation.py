@@ -143,7 +143,7 @@ def test_a_claim_before_a_reload_that_failed_is_not_doubled_by_a_crash(
 
         monkeypatch.undo()
         assert entry_ids(reader.read()) == [b"1-1"]
-        running.until(lambda server: not server.partition.store.saving)
+        running.until(lambda server: not server.dataset.store.saving)
         copy_directory(data, left)
 
     with RunningServer(JournalStore(left, Settings())) as running:
@@ -166,9 +166,9 @@ def test_claims_that_a_crash_ended_are_written_down_without_a_command(
     store = JournalStore(left, Settings())
     with RunningServer(store) as running:
         # else a checkpoint would overtake them
-        running.until(lambda server: not server.partition.keyspace.ledger.changes)
-        running.until(lambda server: server.partition.committer.idle)
-        assert running.server.partition.committer.durable == 1
+        running.until(lambda server: not server.dataset.keyspace.ledger.changes)
+        running.until(lambda server: server.dataset.committer.idle)
+        assert running.server.dataset.committer.durable == 1
 
 
 def test_save_is_done_when_it_answers(tmp_path: Path) -> None:
@@ -180,7 +180,7 @@ def test_save_is_done_when_it_answers(tmp_path: Path) -> None:
         assert client.call("SAVE") == b"OK"
 
         assert info(client, "persistence")["rdb_changes_since_last_save"] == "0"
-        store = running.look(lambda server: server.partition.store)
+        store = running.look(lambda server: server.dataset.store)
         assert store.statistics.checkpoints == 1
 
 
@@ -196,7 +196,7 @@ def test_bgsave_is_done_soon(tmp_path: Path) -> None:
         ]
 
         running.until(
-            lambda server: not server.saving and not server.partition.store.saving
+            lambda server: not server.saving and not server.dataset.store.saving
         )
         assert info(client, "persistence")["rdb_changes_since_last_save"] == "0"
         assert info(client, "persistence")["rdb_bgsave_in_progress"] == "0"
@@ -281,11 +281,11 @@ def test_no_key_is_deleted_in_a_pause_because_it_expired(
 
 
 def expire_now(server: Server, key: bytes) -> None:
-    keyspace = server.partition.keyspace
+    keyspace = server.dataset.keyspace
     value = keyspace.get(0, key)
     assert value is not None
     keyspace.set_expiry(value, server.clock.wall_ms() - 1)
-    server.partition.take_changes(server.now_ms)
+    server.dataset.take_changes(server.now_ms)
 
 
 def test_who_is_held_back_counts_as_blocked(running: RunningServer) -> None:
@@ -391,7 +391,7 @@ def test_entries_that_are_not_sent_keep_nothing_in_memory(
     running.until_processed(done + 2)
 
     def pins(server: Server) -> int:
-        stream = server.partition.keyspace.stream(0, b"s")
+        stream = server.dataset.keyspace.stream(0, b"s")
         assert stream is not None
         return sum(node.pins for node in stream.nodes)
 
@@ -474,7 +474,7 @@ def test_waitaof_makes_lazy_writes_durable(tmp_path: Path) -> None:
         client.call("SET", "a", 1)
 
         def commits(server: Server) -> int:
-            return server.partition.committer.durable
+            return server.dataset.committer.durable
 
         before = running.look(commits)
 

@@ -56,7 +56,7 @@ def test_an_event_waits_until_its_change_is_durable(
 
     writer.send("SET", "k", "v")
     slow_disk.until_processed(done + 1)
-    assert slow_disk.look(lambda server: server.partition.committer.watermark)
+    assert slow_disk.look(lambda server: server.dataset.committer.watermark)
     assert not client.has_reply()
     slow_disk.look(lambda _: store.finish(ALL))
 

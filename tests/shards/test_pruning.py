@@ -121,10 +121,10 @@ def test_a_serving_shard_shows_nothing_of_the_keys_that_it_has_yet_to_drop(
     running._store._join()  # As standing by does.
 
     def expire_both(server):
-        keyspace = server.partition.keyspace
+        keyspace = server.dataset.keyspace
         for key in (b"a", b"b"):
             keyspace.set_expiry(keyspace.databases[0][key], 1)
-        server.partition.take_changes(server.now_ms)
+        server.dataset.take_changes(server.now_ms)
 
     with running:
         client, listener = running.connect(), running.connect()
@@ -137,10 +137,10 @@ def test_a_serving_shard_shows_nothing_of_the_keys_that_it_has_yet_to_drop(
         running.look(expire_both)
         assert [listener.read()[-1] for _ in range(2)] == [b"b", b"b"]
         assert client.call("DBSIZE") == len(OWN)
-        assert not running.look(lambda server: server.partition.pruned)
+        assert not running.look(lambda server: server.dataset.pruned)
 
         allowed.append(True)
-        running.until(lambda server: server.partition.pruned)
+        running.until(lambda server: server.dataset.pruned)
 
         client.call("SET", "b", 1)
         assert listener.read()[-1] == b"b"

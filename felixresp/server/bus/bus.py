@@ -71,12 +71,12 @@ class Bus:
         self._news = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
         self._held = _Held(self._release)
-        partition = server.partition
-        self._forgets = not isinstance(partition.store, SharedStore)
+        dataset = server.dataset
+        self._forgets = not isinstance(dataset.store, SharedStore)
         self._output = Output(
             Transport(self._held),
-            partition.committer,
-            partition.read_slice,
+            dataset.committer,
+            dataset.read_slice,
             lambda: None,
         )
         server.pushes.to_other_shards = self._send

@@ -33,17 +33,17 @@ def take_settings(server: Server, shard: OwnShard, dumped: bytes) -> None:
 
 
 def _set(server: Server, name: str, text: str) -> None:
-    settings, partition = server.settings, server.partition
+    settings, dataset = server.settings, server.dataset
     if name == "requirepass":  # The password itself comes with the users.
         settings.set(name, text)
         settings.changed.add(name)
         return
     client = Client(0, server.users.default, server.clock.now_ms())
-    ctx = Context(partition.keyspace, settings, server, client, server.space)
+    ctx = Context(dataset.keyspace, settings, server, client, server.space)
     now_ms = server.read_clock(ctx)
     try:
         set_(ctx, Args([name.encode(), text.encode("utf-8", "surrogateescape")], 0))
     except CommandError as error:
         reason = error.text.decode(errors="replace")
         log_line(f"a setting of the other shards is not in effect here: {reason}")
-    partition.take_changes(now_ms)
+    dataset.take_changes(now_ms)

@@ -242,14 +242,14 @@ class Sockets:
                 if transport is not None:
                     transport.abort()
         if all_read and len(events) < _EVENTS_MAX and not server.ready_queue:
-            server.partition.keyspace.ledger.caught_up_ms = polled_ms
+            server.dataset.keyspace.ledger.caught_up_ms = polled_ms
         return asyncio_ready
 
     def _extend_group_commit(self) -> None:
         """Poll again without blocking, so that requests that just arrived share this
         fsync instead of waiting for it and then for their own."""
         server = self._server
-        committer = server.partition.committer
+        committer = server.dataset.committer
         for _ in range(_EXTRA_POLLS_MAX):
             if not committer.can_extend or server.ready_queue or server.turn_overdue:
                 return

@@ -81,16 +81,16 @@ def report(server: Server, link: Connection) -> bytes:
 def _give_back(server: Server, link: Connection) -> bool:
     """Undo all deliveries of the last reply, or none: only a lease can be undone."""
     claims, link.last_claims = link.last_claims, ()
-    partition = server.partition
+    dataset = server.dataset
     if not claims or not all(
         isinstance(claim, HandOut)
         and claim.group.mode.leases
-        and claim.group.ledger is partition.keyspace.ledger  # Not loaded again since.
+        and claim.group.ledger is dataset.keyspace.ledger  # Not loaded again since.
         for claim in claims
     ):
         return False
-    partition.keyspace.return_claims(claims, server.now_ms)
-    partition.take_changes(server.now_ms)
+    dataset.keyspace.return_claims(claims, server.now_ms)
+    dataset.take_changes(server.now_ms)
     server.unblocker.serve()
     return True
 

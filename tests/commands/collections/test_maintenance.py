@@ -11,9 +11,9 @@ def test_the_timer_expires_fields_and_empties_the_trash(tmp_path):
         client.call("HSETEX", "brief", "PX", 20, "FIELDS", 2, "a", 1, "b", 2)
         client.call("DEL", "s")
 
-        running.until(lambda server: server.partition.keyspace.size(0) == 1)
+        running.until(lambda server: server.dataset.keyspace.size(0) == 1)
         running.until(
-            lambda server: not server.partition.keyspace.ledger.maintenance.trash
+            lambda server: not server.dataset.keyspace.ledger.maintenance.trash
         )
 
         info = client.call("INFO", "stats", "keyspace")

@@ -78,7 +78,7 @@ def test_entries_wait_while_writes_are_paused(running: RunningServer) -> None:
     client.call("CLIENT", "UNPAUSE")
 
     running.until(
-        lambda server: not server.partition.keyspace.ledger.due_queues.scheduled
+        lambda server: not server.dataset.keyspace.ledger.due_queues.scheduled
     )
 
 
@@ -110,7 +110,7 @@ def test_the_next_slice_waits_until_the_last_is_durable() -> None:
 
         def finish_and_count(server: Server) -> int:
             store.finish(1000)
-            return server.partition.keyspace.ledger.due_queues.scheduled
+            return server.dataset.keyspace.ledger.due_queues.scheduled
 
         client = running.connect()
         for n in range(2 * SLICE):
@@ -139,7 +139,7 @@ def test_an_unreadable_node_is_skipped_and_the_rest_comes(
     running: RunningServer, capfd: pytest.CaptureFixture[str]
 ) -> None:
     def damage(server: Server) -> None:
-        keyspace, store = server.partition.keyspace, server.partition.store
+        keyspace, store = server.dataset.keyspace, server.dataset.store
         stream = keyspace.stream(0, b"s")
         assert stream
         assert stream.schedule

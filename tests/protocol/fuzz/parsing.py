@@ -97,8 +97,8 @@ class Answers:
     async def _ask(self, pieces: Sequence[bytes]) -> bytes:
         """Everything that a new client is sent, from an empty server."""
         transport, connection = Memory(), Connection(self._server)
-        self._server.partition.keyspace.flush(None)
-        self._server.partition.take_changes(self._server.clock.now_ms())
+        self._server.dataset.keyspace.flush(None)
+        self._server.dataset.take_changes(self._server.clock.now_ms())
         connection.connection_made(transport)
         for piece in pieces:
             if transport.closed:

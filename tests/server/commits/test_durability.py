@@ -12,7 +12,7 @@ import pytest
 
 from felixresp.config import Settings, Value
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.server.partition import TICK_MS
+from felixresp.server.dataset import TICK_MS
 from felixresp.server.server import Server
 from felixresp.storage.base import Batch
 from felixresp.storage.local.disk import Disk
@@ -116,7 +116,7 @@ def test_a_client_killed_before_its_reply_left_gives_its_claims_back(
     running.until(lambda server: len(server.clients()) == 2)
     alive.send("XREADGROUP", "GROUP", "g", "alive", "STREAMS", "s", ">")
     setup.send("XPENDING", "s", "g", "-", "+", 10)
-    running.until(lambda server: not server.partition.committer.idle)
+    running.until(lambda server: not server.dataset.committer.idle)
     running.look(lambda _: store.finish(ALL))
 
     assert entry_ids(alive.read()) == [b"1-1"]
@@ -133,7 +133,7 @@ def test_with_an_interval_replies_do_not_wait() -> None:
 
         assert client.call("SET", "k", "v") == b"OK"
         assert client.call("GET", "k") == b"v"
-        running.look(lambda server: server.partition.committer.commit())
+        running.look(lambda server: server.dataset.committer.commit())
         running.look(lambda _: store.finish(ALL))
 
 
@@ -143,7 +143,7 @@ def test_replies_stop_while_the_store_does_not_keep_the_interval(
     with RunningServer(store, durability="interval 20") as running:
         client = running.connect()
         assert client.call("SET", "k", "1") == b"OK"
-        running.until(lambda server: server.partition.committer.watermark)
+        running.until(lambda server: server.dataset.committer.watermark)
         done = running.look(lambda server: server.statistics.total)
 
         client.send("SET", "k", "2")
@@ -152,7 +152,7 @@ def test_replies_stop_while_the_store_does_not_keep_the_interval(
         assert not client.has_reply()
         running.look(lambda _: store.finish(ALL))
         assert client.read() == b"OK"
-        running.until(lambda server: server.partition.committer.submitted == 2)
+        running.until(lambda server: server.dataset.committer.submitted == 2)
         running.look(lambda _: store.finish(ALL))
 
 
@@ -241,7 +241,7 @@ def test_waitaof_waits_for_changes_that_no_reply_did(
         assert [client.read() for _ in range(3)] == [b"OK", 1, b"1-1"]
         client.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
         if under_way:
-            running.look(lambda server: server.partition.committer.commit())
+            running.look(lambda server: server.dataset.committer.commit())
         done = running.look(lambda server: server.statistics.total)
 
         client.send("WAITAOF", 1, 0, 0)
@@ -310,7 +310,7 @@ def test_with_durability_none_replies_do_not_wait() -> None:
 
         assert client.call("XADD", "s", "1-1", "f", "v") == b"1-1"
         assert entry_ids(waiter.read()) == [b"1-1"]
-        running.until(lambda server: server.partition.committer.open_seq > 1)
+        running.until(lambda server: server.dataset.committer.open_seq > 1)
         running.look(lambda _: store.finish(ALL))
 
 
@@ -387,7 +387,7 @@ def test_the_disk_writes_the_entry_that_woke_a_reader(
             ("start", (blocked_at_start, False)),
             ("sync", (0, False)),
         ]
-        running.until(lambda server: server.partition.committer.idle)  # the claim too
+        running.until(lambda server: server.dataset.committer.idle)  # the claim too
 
     keyspace = Keyspace(Settings())
     again = JournalStore(tmp_path, Settings())
@@ -428,7 +428,7 @@ def test_changes_reach_the_journal_soon_without_being_waited_for(
     with RunningServer(store, **settings) as running:
         client = running.connect()
         syncs = running.look(lambda _: disk.syncs[get_ident()])
-        committer = running.server.partition.committer
+        committer = running.server.dataset.committer
         durable = committer.durable
 
         client.call("SET", "k", "v")
@@ -443,7 +443,7 @@ def test_a_checkpoint_that_a_commit_began_goes_on_at_once(tmp_path: Path) -> Non
     store = JournalStore(tmp_path, Settings(**settings))
 
     def next_tick_ms(server: Server) -> int:
-        due_ms = server.partition.tick_due_ms
+        due_ms = server.dataset.tick_due_ms
         return 0 if due_ms is None else due_ms - server.clock.now_ms()
 
     with RunningServer(store, **settings) as running:

@@ -40,7 +40,7 @@ def depose(running: RunningServer, store: MemoryStore) -> None:
     """The next change is the first to be refused: none is left from before."""
 
     def take_over(server: Server) -> None:
-        server.partition.committer.commit()
+        server.dataset.committer.commit()
         store.finish(ALL)
         store.refuse_next()
 
@@ -143,7 +143,7 @@ def test_claims_in_lost_replies_are_owed(
         lost.read()
     again = running.connect()
     send(running, again, *reading)
-    running.look(lambda server: server.partition.committer.commit())
+    running.look(lambda server: server.dataset.committer.commit())
     running.look(lambda _: store.finish(ALL))
     expected = [b"1-1", b"2-1"] if fail is keep else [b"1-1"]
     assert entry_ids(again.read()) == expected
@@ -175,7 +175,7 @@ def test_where_replies_do_not_wait_everybody_is_closed(
     with RunningServer(store, durability="interval 60000") as running:
         writer = running.connect()
         assert writer.call("SET", "k", "v") == b"OK"
-        running.look(lambda server: server.partition.committer.commit())
+        running.look(lambda server: server.dataset.committer.commit())
 
         running.look(lambda _: fail(store))
 
@@ -188,7 +188,7 @@ def test_waitaof_that_met_the_loss_is_not_answered(store: MemoryStore) -> None:
     with RunningServer(store, durability="interval 60000") as running:
         writer = running.connect()
         assert writer.call("SET", "on its way", "v") == b"OK"
-        running.look(lambda server: server.partition.committer.commit())
+        running.look(lambda server: server.dataset.committer.commit())
         assert writer.call("SET", "k", "v") == b"OK"
         running.look(lambda _: store.refuse_next())
 

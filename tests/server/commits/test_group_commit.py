@@ -39,7 +39,7 @@ class Scene:
         return last + 1
 
     def last_commit(self) -> int:
-        return self.running.look(lambda server: server.partition.committer.durable)
+        return self.running.look(lambda server: server.dataset.committer.durable)
 
 
 @pytest.fixture
@@ -93,7 +93,7 @@ def test_who_ends_its_input_behind_a_poll_gets_its_entries(scene: Scene) -> None
 
 def test_who_sends_without_end_does_not_put_the_commit_off(scene: Scene) -> None:
     def come() -> None:
-        seen.append(scene.running.server.partition.committer.durable)
+        seen.append(scene.running.server.dataset.committer.durable)
         if len(seen) < 100:
             chatty.send("DEBUG", "SLEEP", 1)
 

@@ -124,7 +124,7 @@ def test_a_store_opened_after_a_stop_holds_the_state_that_was_live(
             client.call("XREADGROUP", "GROUP", "g", "c", *reading)
             client.call("XACK", stream, "g", "1-1", "3-1", "4-1")
             client.call("XDEL", stream, "2-1", "6-1")
-        live = running.look(lambda server: describe(server.partition.keyspace))
+        live = running.look(lambda server: describe(server.dataset.keyspace))
 
     again = store
     if isinstance(store, JournalStore):

@@ -35,7 +35,7 @@ def test_clients_of_one_turn_do_not_wait_for_a_commit_each(tmp_path: Path) -> No
 
     with RunningServer(store) as running:
         clients = [running.connect() for _ in range(CLIENTS)]
-        committer = running.server.partition.committer
+        committer = running.server.dataset.committer
         before = committer.durable
         with running.stopped():
             clients[0].send("XADD", "s", "*", "f", "v")
@@ -56,7 +56,7 @@ def test_a_slow_commit_does_not_put_off_the_end_of_a_wait(tmp_path: Path) -> Non
 
         def ends_on_time() -> bool:
             writes.call("SET", "k", "v")
-            running.until(lambda s: s.partition.tick_due_ms > s.clock.now_ms() + 600)
+            running.until(lambda s: s.dataset.tick_due_ms > s.clock.now_ms() + 600)
             began_s = time.monotonic()
             waits.send("XREAD", "BLOCK", 500, "STREAMS", "s", "$")
             running.until(lambda s: s.waiters.count or waits.has_reply())

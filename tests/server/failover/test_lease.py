@@ -37,7 +37,7 @@ def test_in_doubt_it_looks_now_and_then_whatever_is_due() -> None:
 
     def begin(server: Server) -> None:
         server.owner_lease = OwnerLease(server, doubt)
-        server.partition.tick_soon()
+        server.dataset.tick_soon()
 
     with RunningServer(MemoryStore(Settings())) as running:
         running.look(begin)

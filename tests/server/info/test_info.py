@@ -489,12 +489,12 @@ def test_the_time_of_a_save_is_told(tmp_path: Path) -> None:
 
         def begin(server: Server) -> None:
             """It is seen to run; then seven seconds pass."""
-            server.partition.begin_save()
-            server.partition.store.tick(clock.now_ms())
+            server.dataset.begin_save()
+            server.dataset.store.tick(clock.now_ms())
             clock.ns = lambda: ns() + 7 * 10**9
 
         running.look(begin)
-        running.until(lambda server: not server.partition.store.saving)
+        running.until(lambda server: not server.dataset.store.saving)
 
         assert list(shown(client, names).values()) == ["7", "-1", "1"]
 

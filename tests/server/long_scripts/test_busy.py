@@ -110,12 +110,12 @@ def test_clients_that_came_and_went_do_not_fill_maxclients() -> None:
                         client.recv(1)
                 until(lambda: len(running.server.connections()) == 1)
             until(lambda: not running.server.ready_queue)
-        assert not running.look(lambda s: s.partition.keyspace.watches.versions)
+        assert not running.look(lambda s: s.dataset.keyspace.watches.versions)
 
 
 def test_a_standby_is_greeted_while_a_commit_waits(running: RunningServer) -> None:
     running.look(lambda server: setattr(server, "_secret", "s"))
-    committer = running.server.partition.committer
+    committer = running.server.dataset.committer
     with spinning(running):
         committer.watermark += 1
         relay = running.connect_raw()

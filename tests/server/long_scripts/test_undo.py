@@ -93,10 +93,10 @@ class CountingStore:
 
 
 def test_the_old_data_is_freed_before_the_new_is_loaded(running: RunningServer) -> None:
-    partition = running.server.partition
+    dataset = running.server.dataset
     with_group(running, "rate", "9 1000").call_many([["SET", "old", 1], ["SAVE"]])
-    store = CountingStore(partition.store)  # type: ignore[arg-type]
-    running.look(lambda _: setattr(partition, "store", store))
+    store = CountingStore(dataset.store)  # type: ignore[arg-type]
+    running.look(lambda _: setattr(dataset, "store", store))
     gc.freeze()  # As a server does with its data.
 
     with spinning(running, "redis.call('append', 'old', 1)"):

@@ -80,7 +80,7 @@ def test_a_poll_is_of_the_member_that_it_names_now(
 ) -> None:
     def owns_the_newest(server: Server) -> bool:
         (client,) = server.connections()
-        stream = server.partition.keyspace.stream(client.db, b"s")
+        stream = server.dataset.keyspace.stream(client.db, b"s")
         group = stream.groups[b"g"]
         member = group.consumers[b"c"].members[client.user.name]
         owner = group.pending[stream.last_id].member
@@ -106,6 +106,6 @@ def test_a_connection_keeps_no_group_that_is_gone(running: RunningServer) -> Non
 
     call(client, "XGROUP DESTROY s gone", "SAVE")
     # What was due for the group goes when it is looked at.
-    running.look(lambda server: server.partition.keyspace.ledger.next_deadline())
+    running.look(lambda server: server.dataset.keyspace.ledger.next_deadline())
 
     assert not running.look(is_there)

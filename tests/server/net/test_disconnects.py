@@ -81,7 +81,7 @@ def live(port: int, dice: random.Random) -> None:
 
 
 def left_behind(server: Server) -> dict[str, int]:
-    keyspace = server.partition.keyspace
+    keyspace = server.dataset.keyspace
     channels, waiters = server.channels, server.waiters
     values = [value for database in keyspace.databases for value in database.values()]
     nodes = [node for v in values if isinstance(v, Stream) for node in v.nodes]
@@ -119,11 +119,11 @@ def test_clients_that_vanish_leave_nothing_but_what_they_wrote(
             live(running.port, dice)
 
     def crash(server: Server) -> tuple[int, object]:
-        server.partition.committer.commit()
-        load_all(store, server.partition.keyspace)
+        server.dataset.committer.commit()
+        load_all(store, server.dataset.keyspace)
         copy_directory(tmp_path / "data", copy)
         now_ms = server.clock.now_ms()
-        return now_ms, describe(server.partition.keyspace, now_ms)["keys"]
+        return now_ms, describe(server.dataset.keyspace, now_ms)["keys"]
 
     with RunningServer(store, notify_keyspace_events="KEA", **SETTINGS) as running:
         threads = [threading.Thread(target=clients, args=(n,)) for n in range(CLIENTS)]

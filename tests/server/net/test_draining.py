@@ -73,10 +73,10 @@ def running(store: JournalStore | MemoryStore) -> Iterator[RunningServer]:
 
 def cold(server: Server) -> bool:
     """All but the newest entries are on disk, and as little in memory as may be."""
-    stream = server.partition.keyspace.stream(0, b"s")
+    stream = server.dataset.keyspace.stream(0, b"s")
     assert stream is not None
     stored = sum(node.stored or not node.resident for node in stream.nodes)
-    server.partition.keyspace.ledger.cache.shrink(0)
+    server.dataset.keyspace.ledger.cache.shrink(0)
     return stored >= len(stream.nodes) - 1
 
 
@@ -87,7 +87,7 @@ def more_checkpoints(store: JournalStore, done: int, _: Server) -> bool:
 def held_bytes(server: Server) -> int:
     """What the replies and the cache hold in memory."""
     outputs = sum(c.output.size_bytes() for c in server.connections())
-    return outputs + server.partition.keyspace.ledger.cache.bytes
+    return outputs + server.dataset.keyspace.ledger.cache.bytes
 
 
 def slow_reader(running: RunningServer) -> socket.socket:
@@ -169,7 +169,7 @@ def test_a_reader_that_goes_away_leaves_nothing_pinned(running: RunningServer) -
     slow_reader(running).close()
 
     def pins(server: Server) -> int:
-        stream = server.partition.keyspace.stream(0, b"s")
+        stream = server.dataset.keyspace.stream(0, b"s")
         assert stream is not None
         return sum(node.pins for node in stream.nodes)
 
@@ -196,7 +196,7 @@ def test_what_waits_to_be_read_counts_against_the_limit(running: RunningServer) 
     running.connect().call("PING")
 
     def most_pins(server: Server) -> int:
-        stream = server.partition.keyspace.stream(0, b"s")
+        stream = server.dataset.keyspace.stream(0, b"s")
         assert stream is not None
         return max(node.pins for node in stream.nodes)
 

@@ -143,7 +143,7 @@ def test_who_does_not_read_a_large_value_has_no_copy_of_it() -> None:
         running.until_processed(done + 2)
 
         def held(server: Server) -> tuple[int, set[int]]:
-            string = server.partition.keyspace.string(0, b"k")
+            string = server.dataset.keyspace.string(0, b"k")
             assert string is not None
             output = server.connections()[-1].output
             parts = [part for held in output._queue for part in held.parts]

@@ -114,7 +114,7 @@ def test_nothing_leaves_before_it_is_durable_and_a_loss_closes() -> None:
         done = running.look(lambda server: server.statistics.total)
         client.send("SET", "k", "v")
         running.until_processed(done + 1)
-        running.look(lambda server: server.partition.committer.commit())
+        running.look(lambda server: server.dataset.committer.commit())
         assert not client.has_reply()
 
         running.look(lambda _: store.fence())

@@ -67,7 +67,7 @@ def test_a_jump_ends_no_claim_and_no_wait(
     jump.to(hours * HOUR_MS, client)
 
     client.call("SET", "other", "v", "PX", 1)
-    running.until(lambda server: server.partition.keyspace.size(0) == 1)
+    running.until(lambda server: server.dataset.keyspace.size(0) == 1)
     assert not waiter.has_reply()
     ((_, holder, idle_ms, _),) = client.call("XPENDING", "s", "g", "-", "+", 10)
     assert holder == b"alice"
@@ -176,7 +176,7 @@ def test_what_happened_is_counted_when_a_minute_is_over(running: RunningServer) 
     running.server.clock.ns = lambda: time.monotonic_ns() + minute_ns
     client.call("XREAD", "BLOCK", 1, "STREAMS", "none", "$")  # This ends by the timer.
 
-    running.until(lambda server: not server.partition.keyspace.ledger.rates.moved)
+    running.until(lambda server: not server.dataset.keyspace.ledger.rates.moved)
     overview = client.call("XOVERVIEW", "HOUR")
     assert sum(overview[overview.index(b"added-hour") + 1]) == 1
 
@@ -233,10 +233,10 @@ def test_what_one_client_took_is_no_time_of_the_next() -> None:
 def test_many_idle_groups_leave_memory_some_at_a_time(tmp_path: Path) -> None:
     def look(server, now_ms):
         """How many have left after each step."""
-        partition, left, done = server.partition, [], False
+        dataset, left, done = server.dataset, [], False
         while not done:
-            done = partition.evict_groups(now_ms)
-            left.append(partition.keyspace.ledger.counts["groups_evicted"])
+            done = dataset.evict_groups(now_ms)
+            left.append(dataset.keyspace.ledger.counts["groups_evicted"])
         return left
 
     with RunningServer(JournalStore(tmp_path, Settings())) as running:

@@ -89,8 +89,8 @@ def test_what_followed_the_correction_keeps_its_time(tmp_path, hours, end):
         expect_deadlines(client)
         expect_deadlines(client, "copy")
         now_ms = int(client.call("TIME")[0]) * 1000
-        stream = running.look(lambda server: server.partition.keyspace.get(0, b"s"))
-        once = running.look(lambda server: server.partition.keyspace.get(0, b"once"))
+        stream = running.look(lambda server: server.dataset.keyspace.get(0, b"s"))
+        once = running.look(lambda server: server.dataset.keyspace.get(0, b"once"))
         group = stream.groups[b"g"]
         (letter,) = group.dead_letters.listed.values()
         (tracked,) = once.producers.history().tracked

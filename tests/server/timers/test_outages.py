@@ -64,7 +64,7 @@ class Queue:
     def hold_commits(self, ms):
         self.store._deferred = Deferred()
         self.client.send("SET", "k", "v")
-        self.running.until(lambda server: not server.partition.committer.idle)
+        self.running.until(lambda server: not server.dataset.committer.idle)
         self.run(ms)
         self.store._deferred = None
         self.running.look(lambda _: self.store.finish(1000))
@@ -73,7 +73,7 @@ class Queue:
     def fill_disk(self, ms):
         self.store.writable, self.store.exhausted = lambda: False, lambda: True
         self.running.look(lambda server: server.check_disk_space())
-        committer = self.running.server.partition.committer
+        committer = self.running.server.dataset.committer
         awaited = committer.watermark
         self.run(ms)
         assert committer.watermark == awaited  # Or else reads would wait for room.

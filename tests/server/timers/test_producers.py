@@ -10,7 +10,7 @@ from tests.support.memory_store import MemoryStore
 
 def test_an_id_is_given_up_while_nobody_asks() -> None:
     def remembered(server: Server) -> tuple[int, int]:
-        stream = server.partition.keyspace.stream(0, b"s")
+        stream = server.dataset.keyspace.stream(0, b"s")
         assert stream is not None
         assert stream.producers is not None
         return stream.producers.added, stream.producers.iids

@@ -23,8 +23,8 @@ def held_store():
 
 def finish(running):
     def everything(server):
-        server.partition.committer.commit()
-        server.partition.store.finish(1000)
+        server.dataset.committer.commit()
+        server.dataset.store.finish(1000)
 
     running.look(everything)
 
@@ -35,7 +35,7 @@ def listed(keyspace, key=b"q", db=0):
 
 
 def now_listed(running, key=b"q", db=0):
-    return running.look(lambda server: listed(server.partition.keyspace, key, db))
+    return running.look(lambda server: listed(server.dataset.keyspace, key, db))
 
 
 def recovered(store):
@@ -49,10 +49,10 @@ def pop_unanswered(running, *commands):
     """Return a worker that has popped a, b and e, and whose replies are held."""
     producer, worker = running.connect(), running.connect()
     producer.send("RPUSH", "q", "a", "b", "c", "d", "e")
-    running.until(lambda server: server.partition.keyspace.get(0, b"q"))
+    running.until(lambda server: server.dataset.keyspace.get(0, b"q"))
     worker.send("BLMPOP", 0, 1, "q", "LEFT", "COUNT", 2)
     worker.send("BRPOP", "q", 0)
-    running.until(lambda server: listed(server.partition.keyspace) == [b"c", b"d"])
+    running.until(lambda server: listed(server.dataset.keyspace) == [b"c", b"d"])
     done = running.look(lambda server: server.statistics.total)
     for command in commands:
         producer.send(*command.split())
@@ -125,7 +125,7 @@ def test_a_crash_puts_a_member_back_with_its_score_expiry_and_database(tmp_path,
 def test_pops_do_not_overwrite_another_type(running):
     leave(running, pop_unanswered(running, "SET q text"))
 
-    assert running.look(lambda s: s.partition.keyspace.string(0, b"q").data) == b"text"
+    assert running.look(lambda s: s.dataset.keyspace.string(0, b"q").data) == b"text"
 
 
 def test_a_pop_that_goes_back_wakes_the_next_worker(running):
@@ -148,16 +148,16 @@ def test_a_crash_undoes_durable_pops_until_they_are_known_to_have_left(
     worker = pop_unanswered(running)
 
     def crash_after_the_commit(server):
-        server.partition.committer.commit()
+        server.dataset.committer.commit()
         running.store.finish(1000)
         return recovered(running.store)
 
     assert running.look(crash_after_the_commit) == expected.split()
     assert [worker.read(), worker.read()] == [[b"q", [b"a", b"b"]], [b"q", b"e"]]
     running.until(
-        lambda server: not server.partition.keyspace.ledger.unconfirmed_pops.values()
+        lambda server: not server.dataset.keyspace.ledger.unconfirmed_pops.values()
     )
-    running.until(lambda server: not server.partition.committer.gathered_bytes)
+    running.until(lambda server: not server.dataset.committer.gathered_bytes)
     running.look(lambda _: running.store.finish(1000))
     assert recovered(running.store) == [b"c", b"d"]
 
@@ -168,7 +168,7 @@ def test_a_sent_pop_stays_unconfirmed_until_its_receiver_goes_on():
         producer, worker = running.connect(), running.connect()
         # As if the timer were set, and never fired.
         running.look(
-            lambda s: setattr(s.partition.committer.pop_grace, "_is_timed", True)
+            lambda s: setattr(s.dataset.committer.pop_grace, "_is_timed", True)
         )
         producer.call("RPUSH", "q", "a")
 
@@ -188,7 +188,7 @@ def test_a_reply_is_unconfirmed_until_the_socket_has_all_of_it(reads):
         worker.sendall(b"BLPOP q 0\r\n")
         assert worker.recv(1) == b"*"
         assert running.look(
-            lambda s: s.partition.keyspace.ledger.unconfirmed_pops.values()
+            lambda s: s.dataset.keyspace.ledger.unconfirmed_pops.values()
         )
         if reads:
             worker.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2**20)
@@ -198,7 +198,7 @@ def test_a_reply_is_unconfirmed_until_the_socket_has_all_of_it(reads):
 
         assert producer.call("LLEN", "q") == (not reads)
         assert not running.look(
-            lambda s: s.partition.keyspace.ledger.unconfirmed_pops.values()
+            lambda s: s.dataset.keyspace.ledger.unconfirmed_pops.values()
         )
 
 
@@ -211,7 +211,7 @@ def test_pops_that_no_reply_reports_leave_nothing_unconfirmed():
 
         assert client.call("LRANGE", "q", 0, -1) == [b"b", b"c"]
         assert not running.look(
-            lambda s: s.partition.keyspace.ledger.unconfirmed_pops.values()
+            lambda s: s.dataset.keyspace.ledger.unconfirmed_pops.values()
         )
 
 

@@ -1,6 +1,6 @@
 """A keyspace with its store and committer, and the operations on it as a whole.
 
-A Partition opens and reopens the store, loads evicted data, saves checkpoints, passes
+A Dataset opens and reopens the store, loads evicted data, saves checkpoints, passes
 changes to the committer, and expires claims and keys. It knows nothing about clients:
 the server sets callbacks on it, as on a store.
 
@@ -68,7 +68,7 @@ class _Undo:
         self.limits = CarriedLimits(keyspace.streams())
 
 
-class Partition:
+class Dataset:
     """The data of one server, with three callbacks.
 
     ``on_changes`` gets the changes of a command or an expiry once the committer has
