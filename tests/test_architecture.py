@@ -18,7 +18,7 @@ PACKAGE = ROOT / "felixresp"
 SOURCES = sorted(PACKAGE.rglob("*.py"))
 FUNCTION_LINES_MAX = 70
 HOMES = {
-    "asyncpg": ("postgresql",),
+    "asyncpg": ("connection",),
     "cronsim": ("scheduling",),
     "hiredis": ("protocol",),
     "jinja2": ("web",),

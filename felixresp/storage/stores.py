@@ -24,7 +24,7 @@ from felixresp.storage.local.store import JournalStore
 from felixresp.storage.survey import StoredMap
 
 if TYPE_CHECKING:
-    from felixresp.storage.postgresql.connecting import Address
+    from felixresp.storage.postgresql.connection.connecting import Address
 
 _POSTGRESQL = ("postgresql", "postgres")  # URL schemes.
 _URL = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
@@ -69,7 +69,7 @@ def open_map(settings: Settings) -> StoredMap:
     if not settings.store:
         return ShardFile(_directory(settings))
     address = postgresql_address(settings)
-    from felixresp.storage.postgresql.shard_table import ShardTable  # noqa: PLC0415
+    from felixresp.storage.postgresql.shards.shard_table import ShardTable  # noqa: PLC0415
 
     return ShardTable(address.of_shard(0))
 
@@ -111,7 +111,7 @@ def postgresql_address(settings: Settings) -> Address:
         raise StoreError(_MISTYPED)
     try:
         # An optional dependency, and slow to import.
-        from felixresp.storage.postgresql.connecting import Address  # noqa: PLC0415
+        from felixresp.storage.postgresql.connection.connecting import Address  # noqa: PLC0415
     except ImportError:
         msg = "a store in PostgreSQL needs asyncpg: pip install asyncpg"
         raise StoreError(msg) from None

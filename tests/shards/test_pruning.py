@@ -13,8 +13,8 @@ from felixresp.engine.scheduling.due_entries import append_due
 from felixresp.engine.slots import hash_slot
 from felixresp.server.pruning import Pruning
 from felixresp.shard_map import OwnShard, ShardMap, even_shards
-from felixresp.storage.postgresql.connecting import Address
-from felixresp.storage.postgresql.link import Link
+from felixresp.storage.postgresql.connection.connecting import Address
+from felixresp.storage.postgresql.connection.link import Link
 from felixresp.storage.postgresql.store import PostgresStore
 from felixresp.system.time_zones import find_zone
 from tests.commands.driver import Driver
@@ -157,7 +157,9 @@ def test_many_deletions_are_stored_in_short_statements(database, monkeypatch):
         return await real(link, statement, *args, **options)
 
     rows = []
-    monkeypatch.setattr("felixresp.storage.postgresql.record_table._WRITE_ROWS", 1000)
+    monkeypatch.setattr(
+        "felixresp.storage.postgresql.checkpoint.record_table._WRITE_ROWS", 1000
+    )
     monkeypatch.setattr(Link, "execute", execute)
     with closing(PostgresHouse(database, small())) as house:
         house.open()

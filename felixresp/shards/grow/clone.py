@@ -14,8 +14,8 @@ from felixresp.shard_map import Shard
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.image import open_record
 from felixresp.storage.formats import records
-from felixresp.storage.postgresql.link import Link
-from felixresp.storage.postgresql.shard_table import make_shard_tables
+from felixresp.storage.postgresql.connection.link import Link
+from felixresp.storage.postgresql.shards.shard_table import make_shard_tables
 
 _ROWS: Final = 2000  # A batch ends at this many rows, or after this many bytes.
 _BYTES: Final = 2 * MiB

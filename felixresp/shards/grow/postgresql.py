@@ -16,9 +16,17 @@ from felixresp.shards.grow.clone import Outdated
 from felixresp.shards.grow.refusals import check_growth
 from felixresp.shards.grow.split import Split, connect
 from felixresp.storage.base import StoreError
-from felixresp.storage.postgresql.connecting import TROUBLE, Address, Denied, DiskFull
+from felixresp.storage.postgresql.connection.connecting import (
+    TROUBLE,
+    Address,
+    Denied,
+    DiskFull,
+)
 from felixresp.storage.postgresql.schema import is_outdated
-from felixresp.storage.postgresql.shard_table import ShardTable, check_connections
+from felixresp.storage.postgresql.shards.shard_table import (
+    ShardTable,
+    check_connections,
+)
 from felixresp.storage.survey import Survey
 
 _ATTEMPTS: Final = 5  # For each split.

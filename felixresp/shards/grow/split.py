@@ -15,13 +15,16 @@ from felixresp.clock import seconds
 from felixresp.shard_map import Shard
 from felixresp.shards.grow.clone import Clone, Outdated
 from felixresp.storage.base import StoreError
-from felixresp.storage.postgresql import split_locks
-from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.connection.connecting import Address
+from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.failover import read_owner
-from felixresp.storage.postgresql.link import Link, Links
 from felixresp.storage.postgresql.schema import SHARDED_FORMAT, read_secret
-from felixresp.storage.postgresql.shard_identity import check_schema, read_expected
-from felixresp.storage.postgresql.split_locks import SPLITTER
+from felixresp.storage.postgresql.shards import split_locks
+from felixresp.storage.postgresql.shards.shard_identity import (
+    check_schema,
+    read_expected,
+)
+from felixresp.storage.postgresql.shards.split_locks import SPLITTER
 
 _SILENCE_S: Final = 15.0
 _POLL_S: Final = 0.04

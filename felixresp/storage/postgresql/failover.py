@@ -19,10 +19,10 @@ from itertools import count
 from typing import Any, Final, NamedTuple
 
 from felixresp.clock import boot_seconds
-from felixresp.storage.postgresql.connecting import MISCONFIGURED
-from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.connection.connecting import MISCONFIGURED
+from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.schema import begin_upgrade, is_outdated, read_secret
-from felixresp.storage.postgresql.split_locks import HAND_OVER, SPLITTER, is_free
+from felixresp.storage.postgresql.shards.split_locks import HAND_OVER, SPLITTER, is_free
 from felixresp.storage.shared import Owner, Peer
 
 _LOG = logging.getLogger(__name__)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.config import MiB
-from felixresp.storage.postgresql.link import Link
+from felixresp.storage.postgresql.connection.link import Link
 
 PIECE_BYTES: Final = 8 * MiB
 LARGE_BYTES: Final = 8 * PIECE_BYTES

@@ -13,8 +13,8 @@ from itertools import cycle
 from typing import Final
 
 from felixresp.config import MiB
-from felixresp.storage.postgresql.connecting import TROUBLE, DiskFull
-from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.connection.connecting import TROUBLE, DiskFull
+from felixresp.storage.postgresql.connection.link import Link, Links
 
 _RESERVE_BYTES: Final = MiB  # Once for small frames, and once for those in TOAST.
 _ROW_BYTES: Final = 512

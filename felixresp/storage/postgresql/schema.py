@@ -11,7 +11,7 @@ from secrets import token_hex
 from felixresp.storage.base import Misplaced, Sharded, StoreError
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
-from felixresp.storage.postgresql.link import Link
+from felixresp.storage.postgresql.connection.link import Link
 
 FORMAT = 2
 SHARDED_FORMAT = 3  # The same tables, in a store of several shards.

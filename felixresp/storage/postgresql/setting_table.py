@@ -15,8 +15,12 @@ from secrets import token_bytes
 from typing import Any, Final
 
 from felixresp.storage.base import StoreError
-from felixresp.storage.postgresql.connecting import TROUBLE, DiskFull, TooLarge
-from felixresp.storage.postgresql.link import Link, Links, Unconfirmed
+from felixresp.storage.postgresql.connection.connecting import (
+    TROUBLE,
+    DiskFull,
+    TooLarge,
+)
+from felixresp.storage.postgresql.connection.link import Link, Links, Unconfirmed
 from felixresp.storage.shared import SharedSettings
 
 _KEEP_S: Final = 1.0  # All clients wait meanwhile.

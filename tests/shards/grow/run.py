@@ -25,7 +25,7 @@ from asyncpg import PostgresError
 from redis.exceptions import RedisError
 
 from felixresp.shard_map import parent_of
-from felixresp.storage.postgresql.connecting import schema_of
+from felixresp.storage.postgresql.connection.connecting import schema_of
 from tests.crash.load import Broken
 from tests.shards.grow import data
 from tests.shards.nodes import Node

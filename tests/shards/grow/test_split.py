@@ -13,8 +13,8 @@ from felixresp.shards.grow.clone import Clone, Outdated
 from felixresp.shards.grow.postgresql import place_of
 from felixresp.shards.grow.split import Split
 from felixresp.storage.base import Sharded, StoreError
-from felixresp.storage.postgresql.connecting import Address
-from felixresp.storage.postgresql.shard_table import ShardTable
+from felixresp.storage.postgresql.connection.connecting import Address
+from felixresp.storage.postgresql.shards.shard_table import ShardTable
 from felixresp.storage.postgresql.store import PostgresStore
 from tests.shards.grow.data import TAGS
 from tests.storage.harness import small

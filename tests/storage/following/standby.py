@@ -2,11 +2,11 @@
 
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.keys.keyspace import Keyspace
-from felixresp.storage.postgresql.connecting import Address
-from felixresp.storage.postgresql.following import Following
-from felixresp.storage.postgresql.io_thread import IOThread
-from felixresp.storage.postgresql.link import Links
-from felixresp.storage.postgresql.snapshot import Snapshot
+from felixresp.storage.postgresql.connection.connecting import Address
+from felixresp.storage.postgresql.connection.io_thread import IOThread
+from felixresp.storage.postgresql.connection.link import Links
+from felixresp.storage.postgresql.standby.following import Following
+from felixresp.storage.postgresql.standby.snapshot import Snapshot
 from tests.support.postgresql import ALONE, execute, query
 from tests.support.waiting import until
 

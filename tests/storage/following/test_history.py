@@ -7,7 +7,7 @@ import pytest
 from felixresp.cli.offline_store import fill
 from felixresp.engine.streams import producers
 from felixresp.storage.base import Corrupt
-from felixresp.storage.postgresql.following import Diverged
+from felixresp.storage.postgresql.standby.following import Diverged
 from tests.commands.collections.lists.stored import Stored
 from tests.shards.grow.test_directory import filled, opened
 from tests.storage.following.standby import Standby, contents, left_behind

@@ -8,8 +8,8 @@ from typing import TypeVar
 
 from felixresp.config import Settings
 from felixresp.storage.base import Recovered
-from felixresp.storage.postgresql.connecting import Address
-from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.connection.connecting import Address
+from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.store import PostgresStore
 from tests.server.running import WAIT_S
 from tests.storage.harness import House

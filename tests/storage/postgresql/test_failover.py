@@ -8,9 +8,9 @@ from collections.abc import Callable
 import pytest
 
 from felixresp.clock import boot_seconds
-from felixresp.storage.postgresql.connecting import Address
+from felixresp.storage.postgresql.connection.connecting import Address
+from felixresp.storage.postgresql.connection.link import Links
 from felixresp.storage.postgresql.failover import Ownership, Progress
-from felixresp.storage.postgresql.link import Links
 from felixresp.storage.postgresql.schema import make_tables
 from felixresp.storage.shared import Owner
 from tests.server.running import WAIT_S

@@ -15,7 +15,7 @@ import pytest
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import StoreError
-from felixresp.storage.postgresql.connecting import (
+from felixresp.storage.postgresql.connection.connecting import (
     ALLOWED,
     Address,
     count_standbys,

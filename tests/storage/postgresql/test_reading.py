@@ -9,7 +9,7 @@ import pytest
 from felixresp.engine.streams.nodes import Node
 from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import NoAnswer, StoreError
-from felixresp.storage.postgresql import record_table
+from felixresp.storage.postgresql.checkpoint import record_table
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHouse
 from tests.storage.postgresql.proxy import Proxy

@@ -7,9 +7,10 @@ import time
 
 import pytest
 
-from felixresp.storage.postgresql import commits, link
-from felixresp.storage.postgresql.connecting import Address
-from felixresp.storage.postgresql.link import Links
+from felixresp.storage.postgresql import commits
+from felixresp.storage.postgresql.connection import link
+from felixresp.storage.postgresql.connection.connecting import Address
+from felixresp.storage.postgresql.connection.link import Links
 from tests.storage.harness import small
 from tests.storage.postgresql.harness import PostgresHouse
 from tests.storage.postgresql.messages import Message

@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from felixresp.storage.postgresql.connecting import TROUBLE
+from felixresp.storage.postgresql.connection.connecting import TROUBLE
 from tests.storage.postgresql.harness import on_link
 from tests.support.certificates import Authority
 from tests.support.needs import needs

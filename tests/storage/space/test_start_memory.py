@@ -20,7 +20,7 @@ from felixresp.engine.collections.hash_value import Hash
 from felixresp.storage import replay
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint import checkpoint
-from felixresp.storage.postgresql import record_reads
+from felixresp.storage.postgresql.checkpoint import record_reads
 from tests.storage.harness import House, JournalHouse, small
 from tests.storage.local.test_journal import reopened
 from tests.storage.postgresql.harness import PostgresHouse

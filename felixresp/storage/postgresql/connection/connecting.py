@@ -18,7 +18,7 @@ import asyncpg
 from felixresp.storage.base import StoreError
 
 if TYPE_CHECKING:
-    from felixresp.storage.postgresql.link import Link
+    from felixresp.storage.postgresql.connection.link import Link
 
 # Whatever a connection that fails, or a server that is in trouble, raises.
 TROUBLE: Final = (

@@ -24,7 +24,7 @@ from typing import Any, Final, TypeVar
 
 from felixresp.clock import boot_seconds
 from felixresp.config import MiB
-from felixresp.storage.postgresql.connecting import TROUBLE, Address, Denied
+from felixresp.storage.postgresql.connection.connecting import TROUBLE, Address, Denied
 
 _LOG = logging.getLogger(__name__)
 _TICK_S: Final = 0.2

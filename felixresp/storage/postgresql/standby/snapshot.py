@@ -7,11 +7,11 @@ from typing import Any, Final, NamedTuple
 
 from felixresp.storage.base import NoAnswer
 from felixresp.storage.formats.records import State
-from felixresp.storage.postgresql.connecting import TROUBLE
-from felixresp.storage.postgresql.io_thread import IOThread
-from felixresp.storage.postgresql.link import Link, Links
-from felixresp.storage.postgresql.record_reads import STATE, Records
-from felixresp.storage.postgresql.recovery import NO_CHECKPOINT
+from felixresp.storage.postgresql.checkpoint.record_reads import STATE, Records
+from felixresp.storage.postgresql.checkpoint.recovery import NO_CHECKPOINT
+from felixresp.storage.postgresql.connection.connecting import TROUBLE
+from felixresp.storage.postgresql.connection.io_thread import IOThread
+from felixresp.storage.postgresql.connection.link import Link, Links
 
 _SILENCE_S: Final = 1.0
 _SESSION: Final = {

@@ -23,18 +23,23 @@ from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.image import Reader, WriteFailed, open_record
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
-from felixresp.storage.postgresql.connecting import (
+from felixresp.storage.postgresql.checkpoint.record_reads import (
+    GET,
+    STATE,
+    Records,
+    end_of,
+)
+from felixresp.storage.postgresql.checkpoint.table_size import SIZE, TableSize
+from felixresp.storage.postgresql.connection.connecting import (
     IDLE_TRANSACTION_S,
     TROUBLE,
     DiskFull,
 )
+from felixresp.storage.postgresql.connection.io_thread import IOThread
+from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.failover import read_owner
-from felixresp.storage.postgresql.io_thread import IOThread
-from felixresp.storage.postgresql.link import Link, Links
-from felixresp.storage.postgresql.record_reads import GET, STATE, Records, end_of
 from felixresp.storage.postgresql.reserve import Reserve
-from felixresp.storage.postgresql.split_locks import KEEP_FRAMES, is_free
-from felixresp.storage.postgresql.table_size import SIZE, TableSize
+from felixresp.storage.postgresql.shards.split_locks import KEEP_FRAMES, is_free
 from felixresp.system.out_of_memory import describe_error
 
 LOST_CHECKPOINT: Final = "PostgreSQL lost a checkpoint it had confirmed"

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.shard_map import Shard, key_slot
 from felixresp.storage.base import Misplaced
-from felixresp.storage.postgresql.connecting import schema_of
-from felixresp.storage.postgresql.link import Link
+from felixresp.storage.postgresql.connection.connecting import schema_of
+from felixresp.storage.postgresql.connection.link import Link
 
 _SAMPLE: Final = 32  # Keys of each database.
 _TABLES: Final = ["cluster", "partition", "node", "frame", "record", "setting"]

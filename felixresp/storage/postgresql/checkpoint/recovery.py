@@ -12,8 +12,8 @@ from felixresp.storage.base import Corrupt, Recovered
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import Position
 from felixresp.storage.formats.records import State
+from felixresp.storage.postgresql.checkpoint.record_reads import Records
 from felixresp.storage.postgresql.commits import CHECKPOINT_MARK, frame_key
-from felixresp.storage.postgresql.record_reads import Records
 from felixresp.storage.replay import Damaged, Replay
 
 NO_CHECKPOINT: Final = State(Position(1, 0, 0), 1, 0, clean=True)

@@ -18,10 +18,10 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.checkpoint.shadow import Shadow
 from felixresp.storage.formats.records import CHECK_BYTES
+from felixresp.storage.postgresql.checkpoint.record_reads import Records
+from felixresp.storage.postgresql.checkpoint.recovery import NO_CHECKPOINT, Recovery
 from felixresp.storage.postgresql.commits import CHECKPOINT_MARK
-from felixresp.storage.postgresql.record_reads import Records
-from felixresp.storage.postgresql.recovery import NO_CHECKPOINT, Recovery
-from felixresp.storage.postgresql.snapshot import Head, Snapshot
+from felixresp.storage.postgresql.standby.snapshot import Head, Snapshot
 from felixresp.storage.replay import Damaged
 
 

@@ -13,13 +13,13 @@ from felixresp.clock import SystemClock, boot_seconds
 from felixresp.config import SETTINGS, Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import new_keyspace
+from felixresp.storage.postgresql.checkpoint.record_reads import Records
+from felixresp.storage.postgresql.checkpoint.recovery import Recovery
+from felixresp.storage.postgresql.connection.io_thread import IOThread
+from felixresp.storage.postgresql.connection.link import Links
 from felixresp.storage.postgresql.failover import Progress
-from felixresp.storage.postgresql.following import Diverged, Following
-from felixresp.storage.postgresql.io_thread import IOThread
-from felixresp.storage.postgresql.link import Links
-from felixresp.storage.postgresql.record_reads import Records
-from felixresp.storage.postgresql.recovery import Recovery
-from felixresp.storage.postgresql.snapshot import Snapshot
+from felixresp.storage.postgresql.standby.following import Diverged, Following
+from felixresp.storage.postgresql.standby.snapshot import Snapshot
 from felixresp.system.out_of_memory import describe_error
 
 _LOG = logging.getLogger(__name__)

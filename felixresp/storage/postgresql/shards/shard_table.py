@@ -10,13 +10,13 @@ from typing import Any, Final
 
 from felixresp.shard_map import Process, Shard, even_shards
 from felixresp.storage.base import Misplaced, StoreError, Unfinished
-from felixresp.storage.postgresql.connecting import (
+from felixresp.storage.postgresql.connection.connecting import (
     MISCONFIGURED,
     TROUBLE,
     Address,
     schema_of,
 )
-from felixresp.storage.postgresql.link import Link, Links
+from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.schema import (
     FORMAT,
     SHARDED_FORMAT,
@@ -24,13 +24,13 @@ from felixresp.storage.postgresql.schema import (
     read_secret,
     tables_sql,
 )
-from felixresp.storage.postgresql.shard_identity import (
+from felixresp.storage.postgresql.shards.shard_identity import (
     Expected,
     check_schema,
     read_expected,
     write_identity,
 )
-from felixresp.storage.postgresql.split_locks import SPLITTING, is_free
+from felixresp.storage.postgresql.shards.split_locks import SPLITTING, is_free
 from felixresp.storage.shared import Slots
 from felixresp.storage.survey import Machine, Report, Running, Survey
 

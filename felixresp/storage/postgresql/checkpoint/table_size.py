@@ -7,8 +7,8 @@ from math import inf
 from typing import Final
 
 from felixresp.clock import boot_seconds
-from felixresp.storage.postgresql.connecting import TROUBLE
-from felixresp.storage.postgresql.link import Links
+from felixresp.storage.postgresql.connection.connecting import TROUBLE
+from felixresp.storage.postgresql.connection.link import Links
 
 # With their indexes and TOAST tables. The other tables have a few rows.
 SIZE: Final = """
