@@ -118,7 +118,7 @@ def fill(
 
 def checkpoint(store: CheckpointedStore) -> None:
     if not store.checkpoint(wait=True):
-        raise StoreError(store.trouble())
+        raise StoreError(store.write_error())
 
 
 def _has_garbage(store: CheckpointedStore) -> bool:

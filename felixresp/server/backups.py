@@ -66,8 +66,8 @@ class Backups:
         self._read_ms = now_ms
         if self._pieces is None:
             if self._dataset.save_requested:
-                if trouble := self._dataset.store.trouble():
-                    raise CommandError(save_failed(trouble))
+                if error := self._dataset.store.write_error():
+                    raise CommandError(save_failed(error))
                 return None
             try:
                 self._pieces = self._begin_reading()

@@ -52,7 +52,7 @@ def serve(server: Server, run: ScriptRun, caller: Client, *, is_busy: bool) -> N
                 _answer(server, run, connection, connection.requests.pop())
             else:
                 break
-    _forget_visitors(server)
+    _forget_closed(server)
 
 
 def _answer(
@@ -103,7 +103,7 @@ def _refuse(connection: Connection, request: list[bytes], text: bytes) -> Error:
     return Error(text)
 
 
-def _forget_visitors(server: Server) -> None:
+def _forget_closed(server: Server) -> None:
     """Clients that came and went would otherwise fill maxclients and the descriptors.
     The server's cached time is frozen during the script."""
     for connection in server.connections():
@@ -115,4 +115,4 @@ def _forget_visitors(server: Server) -> None:
         ):
             end_multi(connection.context)
             if transport.finish_now():
-                server.forget_newcomer(connection)
+                server.forget_short_lived(connection)

@@ -402,14 +402,14 @@ class Dataset:
         self.committer.commit()
         done = self.store.checkpoint(wait=True)
         self.note_checkpoints()
-        return None if done else Error(save_failed(self.store.trouble()))
+        return None if done else Error(save_failed(self.store.write_error()))
 
     def reload(self) -> Error | None:
         """DEBUG RELOAD: like a clean stop and start. Watched keys that exist count as
         modified."""
         failed = self.save()
         if failed or not self.store.writable():
-            return failed or Error(save_failed(self.store.trouble()))
+            return failed or Error(save_failed(self.store.write_error()))
         # The checkpoint includes the batches still in flight to PostgreSQL.
         self.committer.note_durable(self.committer.submitted)
         before = self.keyspace

@@ -39,7 +39,7 @@ class LongScripts:
         self._server = server
         self._serve_at_ms = self._alive_at_ms = 0
         self._logged_ns = 0  # When the script began that was logged last.
-        # While claims are owed the time of a long script: when it began, and when the
+        # Until claims are extended by a long script's time: when it began, and when the
         # last one of this turn did.
         self._stall: tuple[int, int] | None = None
 
@@ -50,7 +50,7 @@ class LongScripts:
             self._alive_at_ms = now_ms + _ALIVE_MS
             notify_alive()
             if isinstance(server.dataset.store, SharedStore):
-                server.dataset.store.show_life()
+                server.dataset.store.keep_alive()
         run = server.scripting.running
         is_busy = 0 < server.settings.busy_reply_threshold <= took_ms
         if run is None or not (is_busy or took_ms >= _LONG_MS):
@@ -84,9 +84,9 @@ class LongScripts:
     def _end_stall(self) -> None:
         assert self._stall is not None
         (first_ms, last_ms), self._stall = self._stall, None
-        self._give_back_time(last_ms, self._server.clock.now_ms() - first_ms)
+        self._postpone_deadlines(last_ms, self._server.clock.now_ms() - first_ms)
 
-    def _give_back_time(self, began_ms: int, lost_ms: int) -> None:
+    def _postpone_deadlines(self, began_ms: int, lost_ms: int) -> None:
         """Neither a claim nor a client times out because nobody was served."""
         server = self._server
         now_ms = server.clock.now_ms()
@@ -120,7 +120,7 @@ class LongScripts:
             for connection in server.connections():  # These lead to the old data.
                 connection.attachment, connection.last_claims = None, ()
             dataset.finish_undo()
-            self._give_back_time(began_ms, server.clock.now_ms() - began_ms)
+            self._postpone_deadlines(began_ms, server.clock.now_ms() - began_ms)
         # The timer ends the pause, once it has checked the lease.
         server.pause = earlier_pause or Pause(server.clock.now_ms(), everything=True)
         server.timers.timer.touch()

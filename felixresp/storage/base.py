@@ -211,7 +211,7 @@ class Store(Protocol):
         """
         ...
 
-    def trouble(self) -> str:
+    def write_error(self) -> str:
         """Return why the store is not writable, for the log; empty if it is."""
         ...
 
@@ -254,7 +254,7 @@ class Store(Protocol):
         """Take a checkpoint, now or over the following ticks.
 
         Every change must have been submitted. Returns False if it was not possible;
-        trouble() says why.
+        write_error() says why.
         """
         ...
 

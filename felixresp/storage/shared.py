@@ -50,7 +50,7 @@ class Slots(NamedTuple):
 
 class SharedStore(ABC):
     slots: Slots | None = None  # Of a shard, as read when the store was last opened.
-    may_own: Callable[[], bool] | None = None  # While False, it stays a standby.
+    may_take_over: Callable[[], bool] | None = None  # While False, it stays a standby.
     port: int  # Where this server listens; 0 for a tool.
     node: str  # This server's ID: 40 hex digits.
 
@@ -75,7 +75,7 @@ class SharedStore(ABC):
         """A standby's total of released objects; see ``GCTuner``."""
 
     @abstractmethod
-    def show_life(self) -> None:
+    def keep_alive(self) -> None:
         """Keep the heartbeats going although the event loop is blocked."""
 
     @abstractmethod

@@ -16,7 +16,7 @@ class Machine(NamedTuple):
 
 
 class Running(NamedTuple):
-    """A shard's owner, or one of its standbys."""
+    """A shard's primary, or one of its standbys."""
 
     process: Process
     owns: bool
@@ -25,7 +25,7 @@ class Running(NamedTuple):
 
 
 class Report(NamedTuple):
-    """An owner's latest figures."""
+    """A primary's latest figures."""
 
     keys: int
     rate: int  # Commands per second.
@@ -39,7 +39,7 @@ class Survey(NamedTuple):
     running: Mapping[int, Sequence[Running]]  # By shard.
     machines: Mapping[Machine, bool]  # Whether each is alive.
     clones: Sequence[Shard]  # Those that a split is making; they have no slots yet.
-    cloned: Sequence[int]  # Their owners are to stop, so that the split can end.
+    cloned: Sequence[int]  # Their primaries are to stop, so that the split can end.
 
 
 class StoredMap(Protocol):

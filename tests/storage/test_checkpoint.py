@@ -230,7 +230,7 @@ def test_commits_go_on_while_a_checkpoint_is_late_and_in_time_are_refused(
     house.tick(3000)
     assert not house.store.writable()
     assert not house.store.exhausted()
-    assert "journal-max-bytes" in house.store.trouble()
+    assert "journal-max-bytes" in house.store.write_error()
 
     disk_goes_on.set()
     end(house)
@@ -414,7 +414,7 @@ def test_a_failed_checkpoint_is_tried_again_and_loses_nothing(
         patch.setattr("felixresp.storage.formats.records.encode_node", fail)
         begin(house)
         deadline = Deadline()
-        while not (statistics.checkpoints or house.store.trouble()):
+        while not (statistics.checkpoints or house.store.write_error()):
             deadline.check()
             house.tick()
             sleep(0.0005)
@@ -494,7 +494,7 @@ def test_a_store_whose_last_checkpoint_failed_can_be_opened_again(
     with monkeypatch.context() as patch:
         patch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
         assert not house.store.checkpoint(wait=True)
-        assert "No space left" in house.store.trouble()
+        assert "No space left" in house.store.write_error()
         house.store.close()
 
     house.open()
@@ -570,7 +570,7 @@ def test_a_database_that_lmdb_gave_up_is_opened_anew(
     if read_before:  # The store did not see yet that it failed.
         house.describe()
     house.tick()
-    assert "cannot write" in house.store.trouble()
+    assert "cannot write" in house.store.write_error()
     before = house.describe()
     end(house)
 

@@ -106,7 +106,7 @@ class MemoryStore:
     def exhausted(self) -> bool:
         return False
 
-    def trouble(self) -> str:
+    def write_error(self) -> str:
         return ""
 
     def tick(self, now_ms: int, *, all_submitted: bool = False) -> int | None:  # noqa: ARG002

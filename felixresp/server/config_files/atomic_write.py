@@ -28,12 +28,12 @@ _NOT_COPIED = "security.ima", "security.evm"
 def replace_file(path: Path, data: bytes, mode: int) -> None:
     """Replace the content durably, under all of the file's hard links. A new file gets
     ``mode``. Raises OSError."""
-    with _in_turn(path), replacing(path, ".new", mode, follow_hard_links=True) as file:
+    with _locked(path), replacing(path, ".new", mode, follow_hard_links=True) as file:
         file.write(data)
 
 
 @contextmanager
-def _in_turn(path: Path) -> Iterator[None]:
+def _locked(path: Path) -> Iterator[None]:
     """A node's shards save the same file at once, through the same temporary file."""
     with ExitStack() as stack:
         with suppress(OSError):  # The folder may be unreadable, or have no locks.

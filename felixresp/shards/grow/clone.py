@@ -59,8 +59,8 @@ class Outdated(Exception):
 
 
 class Clone:
-    """The coroutines raise Outdated, StoreError or one of TROUBLE. The caller keeps the
-    source's frames from being deleted."""
+    """The coroutines raise Outdated, StoreError or one of PG_ERRORS. The caller keeps
+    the source's frames from being deleted."""
 
     def __init__(self, source: Link, target: Link) -> None:
         self.copied_bytes = 0

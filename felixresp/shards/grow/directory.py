@@ -28,10 +28,10 @@ from felixresp.storage.local.shard_file import (
     MapFile,
     ShardFile,
     check_unmapped,
+    finish_map_change,
     has_map,
     new_store_id,
     read_map,
-    settle_folders,
     shard_directory,
     shard_folder,
     write_barrier,
@@ -58,7 +58,7 @@ async def grow(
             held.callback(Lock(directory, Disk()).release)
         else:
             check_unmapped(directory)
-        found = settle_folders(directory) if sharded else read_map(directory)
+        found = finish_map_change(directory) if sharded else read_map(directory)
         old, shards = found.shards, even_shards(count)
         check_growth(old, reports, count, force=force)
         if len(old) < count:
@@ -73,7 +73,7 @@ async def grow(
             for heir in new:
                 write_identity(shard_folder(directory, heir.id), grown.identity(heir))
             write_map(directory, grown)
-            settle_folders(directory)
+            finish_map_change(directory)
     if has_map(directory):
         _clean_up(directory, shards)
 
@@ -104,7 +104,7 @@ def _hand_down(
             except WriteFailed as failure:
                 raise StoreError(str(failure)) from None
             if not store.checkpoint(wait=True):
-                raise StoreError(store.trouble())
+                raise StoreError(store.write_error())
         say(
             f"copied {len(own)} keys of the slots {heir.first_slot}-{heir.last_slot} to"
             f" shard {heir.id}"

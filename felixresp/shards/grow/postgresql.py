@@ -17,7 +17,7 @@ from felixresp.shards.grow.refusals import check_growth
 from felixresp.shards.grow.split import Split, connect
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.connecting import (
-    TROUBLE,
+    PG_ERRORS,
     Address,
     Denied,
     DiskFull,
@@ -111,9 +111,9 @@ async def _check_places(
                 await link.address.check(link)
                 await check_connections(link, count, nodes)
                 outdated = not place and await is_outdated(link)
-            except TROUBLE as trouble:
-                msg = f"cannot use {link.address.shown}: {_text(trouble)}"
-                raise StoreError(msg) from trouble
+            except PG_ERRORS as error:
+                msg = f"cannot use {link.address.shown}: {_text(error)}"
+                raise StoreError(msg) from error
         if outdated:
             msg = "the tables are those of an earlier release; start a node first"
             raise StoreError(msg)
@@ -132,11 +132,11 @@ async def _split(
             try:
                 await split.run()
                 break
-            except (Outdated, *TROUBLE) as trouble:
-                failure = f"splitting shard {parent.id} failed: {_text(trouble)}"
-                if not attempts_left or isinstance(trouble, Denied | DiskFull):
+            except (Outdated, *PG_ERRORS) as error:
+                failure = f"splitting shard {parent.id} failed: {_text(error)}"
+                if not attempts_left or isinstance(error, Denied | DiskFull):
                     msg = f"{failure}; nothing is lost: run this again to go on"
-                    raise StoreError(msg) from trouble
+                    raise StoreError(msg) from error
         await asyncio.sleep(_RETRY_S)
         with suppress(StoreError):
             if len((await table.survey()).shards) > new.id:  # The commit went through.

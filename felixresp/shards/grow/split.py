@@ -17,7 +17,7 @@ from felixresp.shards.grow.clone import Clone, Outdated
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.link import Link, Links
-from felixresp.storage.postgresql.failover import read_owner
+from felixresp.storage.postgresql.failover import read_primary
 from felixresp.storage.postgresql.schema import SHARDED_FORMAT, read_secret
 from felixresp.storage.postgresql.shards import split_locks
 from felixresp.storage.postgresql.shards.shard_identity import (
@@ -88,7 +88,7 @@ def connect(address: Address) -> Link:
 
 class Split:
     """``parent`` gives the slots of ``new`` away. The steps raise Outdated, StoreError
-    or one of TROUBLE; none may follow one that has failed."""
+    or one of PG_ERRORS; none may follow one that has failed."""
 
     def __init__(self, address: Address, parent: Shard, new: Shard) -> None:
         self._parent, self._new = parent, new
@@ -150,7 +150,7 @@ class Split:
         deadline_s, asked = seconds() + self._patience_s, None
         while True:
             behind = await self.clone.copy_frames()
-            owner, _, _ = await read_owner(self._source)
+            owner, _, _ = await read_primary(self._source)
             wanted = await self._wanted()
             if owner == SPLITTER or (owner is None and not wanted):
                 if (epoch := await self._finish_clone()) is not None:
@@ -189,7 +189,7 @@ class Split:
         """Wait until both halves have their owner and their standby."""
         deadline_s = seconds() + self._patience_s
         while wanted := await self._wanted():
-            owners = [await read_owner(link) for link in (self._source, self._target)]
+            owners = [await read_primary(link) for link in (self._source, self._target)]
             if all(owner for owner, _, _ in owners) and not await self._lagging(wanted):
                 return
             if seconds() > deadline_s:
@@ -208,7 +208,7 @@ class Split:
             (self._parent.id, self._source),
             (self._new.id, self._target),
         ):
-            owner, _, _ = await read_owner(link)
+            owner, _, _ = await read_primary(link)
             rows = await link.fetch(_PROCESSES)
             if sum(ready or node == owner for node, ready in rows) < max(wanted, 1):
                 found.append(id_)

@@ -54,7 +54,7 @@ class Journal(Protocol):
         ...
 
     @property
-    def short(self) -> bool:
+    def low_on_space(self) -> bool:
         """Whether space is low; a checkpoint frees some."""
         ...
 
@@ -213,18 +213,18 @@ class Checkpointer:
 
     def _wait(self, now_ms: int, *, all_submitted: bool) -> int | None:
         """While no checkpoint is running, start one if it is due."""
-        short = self._journal.short
-        if not (short or self.failing or self.due) and self._compact():
+        low_on_space = self._journal.low_on_space
+        if not (low_on_space or self.failing or self.due) and self._compact():
             return 0
         unstored = self.tail_bytes or self._compacted_bytes
         if not (unstored or self._garbage_left or self._requested):
-            return _RETRY_MS if short or self._journal.behind else None
+            return _RETRY_MS if low_on_space or self._journal.behind else None
         if self._due_ms is None:
             wait_ms = 0 if self._garbage_left else self._limits.checkpoint_seconds
             self._due_ms = now_ms + wait_ms * 1000
         # An idle server would take half a minute for each 4 MiB of a compaction.
         hasten = self._compacted_bytes > 0 and (self.eager or not self.tail_bytes)
-        if hasten or (short and self.tail_bytes):
+        if hasten or (low_on_space and self.tail_bytes):
             self._due_ms = now_ms
         if all_submitted and self.due:
             self.begin()

@@ -25,7 +25,7 @@ class DiskSpace:
     """Free space, as of the last ``check``."""
 
     def __init__(self, directory: Path, disk: Disk, settings: Settings) -> None:
-        self.short = False  # Space is low: new data is refused.
+        self.is_low = False  # New data is refused.
         self.database_bytes = 0  # Free pages inside the database file.
         self._burst_bytes = 0  # Recent excess growth between checks; it decays.
         self._directory = directory
@@ -37,7 +37,7 @@ class DiskSpace:
         self.segment_bytes = min(settings.journal_segment_bytes, part)
 
     def check(self, tail_bytes: int, grown_bytes: int) -> None:
-        """Measure the free space and update ``short``.
+        """Measure the free space and update ``is_low``.
 
         ``tail_bytes`` of the journal are not checkpointed, and it grew by
         ``grown_bytes`` since the last check. Large values cause bursts of growth; allow
@@ -48,9 +48,9 @@ class DiskSpace:
         self.bytes = self._disk.free_bytes(self._directory) + self.database_bytes
         needed = _COPIES * (tail_bytes + self._burst_bytes) + _RESERVED_BYTES
         needed += self._burst_bytes  # The burst goes to the journal first.
-        if self.short:  # Hysteresis, or the log would repeat at the threshold.
+        if self.is_low:  # Hysteresis, or the log would repeat at the threshold.
             needed += _RESERVED_BYTES
-        self.short = self.bytes < needed
+        self.is_low = self.bytes < needed
 
     def has(self, size_bytes: int) -> bool:
         """Tell whether the journal may preallocate ``size_bytes``."""

@@ -28,7 +28,7 @@ from felixresp.storage.formats.frames import (
 from felixresp.storage.local.sync_marker import OR_THE_DATABASE, first_missing
 
 
-class Found(NamedTuple):
+class LocatedFrame(NamedTuple):
     """A frame in its segment's ``data``, which is valid until the next one is read. A
     copy of the payload might not fit into memory."""
 
@@ -52,7 +52,7 @@ class JournalReader:
         self._directory = directory
         self._clean = clean
 
-    def __iter__(self) -> Iterator[Found]:
+    def __iter__(self) -> Iterator[LocatedFrame]:
         """Raises Corrupt, or StoreError for an unknown version."""
         first = self.end.segment
         numbers = [n for n in segment_numbers(self._directory) if n >= first]
@@ -122,7 +122,7 @@ class _Scan:
         self.torn_bytes = 0
         self._path = segment_path(directory, start.segment)
 
-    def frames(self) -> Iterator[Found]:
+    def frames(self) -> Iterator[LocatedFrame]:
         seq, number, offset = self.end
         with self._path.open("rb") as file, _map(file.fileno(), self._path) as data:
             salt = read_salt(data, self._path, number)
@@ -132,7 +132,7 @@ class _Scan:
                     break
                 seq += 1
                 end = Position(seq, number, frame.end)
-                yield Found(data, frame.length, self._path, offset, end)
+                yield LocatedFrame(data, frame.length, self._path, offset, end)
                 offset = frame.end
             self.end = Position(seq, number, offset)
             self.torn_bytes = torn_length(data, offset, seq)

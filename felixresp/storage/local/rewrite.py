@@ -154,10 +154,10 @@ class Rewriter:
     def interrupt(self) -> None:
         """End the copy, if there is one. It begins again as soon as it can."""
         if self._copy is not None:
-            self._discard(needs_space=self._space.short)
+            self._discard(needs_space=self._space.is_low)
             self._rewrites.began_ms, self._rewrites.scheduled = -1, True
 
-    def give_way(self, *, needs_space: bool) -> bool:
+    def abort_copy(self, *, needs_space: bool) -> bool:
         """Fail the copy for the journal's sake; tell whether there was one."""
         if self._copy is None:
             return False

@@ -143,7 +143,7 @@ def check_folder(directory: Path, found: MapFile, shard: Shard) -> None:
         raise StoreError(msg) from None
 
 
-def settle_folders(directory: Path) -> MapFile:
+def finish_map_change(directory: Path) -> MapFile:
     """Finish a pending change, and check all folders against the map. The caller has
     locked the directory. Raises StoreError, OSError."""
     found = read_map(directory)
@@ -248,7 +248,7 @@ class ShardFile:
                     directory, MapFile(even_shards(count), new_store_id(), CREATE)
                 )
             # It may have to load all data, and systemd's watchdog needs the loop.
-            await asyncio.to_thread(settle_folders, directory)
+            await asyncio.to_thread(finish_map_change, directory)
         except OSError as error:
             msg = f"cannot use {error.filename or directory}: {error.strerror}"
             raise StoreError(msg) from None
@@ -267,8 +267,8 @@ class ShardFile:
     async def survey(self) -> Survey:
         shards = self._shards = self._shards or read_shards(self._directory)
         if self._here is None:
-            owners = {shard.id: self._owners(shard.id) for shard in shards}
-            return Survey(shards, owners, {}, (), ())
+            primaries = {shard.id: self._primaries(shard.id) for shard in shards}
+            return Survey(shards, primaries, {}, (), ())
         running = {
             id_: [
                 Running(Process(f"{id_:040}", "", self._here.port + id_), True, False)
@@ -277,7 +277,7 @@ class ShardFile:
         }
         return Survey(shards, running, {self._here: True}, (), ())
 
-    def _owners(self, shard: int) -> list[Running]:
+    def _primaries(self, shard: int) -> list[Running]:
         """For a tool: the process that has locked the shard, by its ID."""
         pid = lock_holder(shard_directory(self._directory, shard))
         return [Running(Process(str(pid), "", 0), True, False)] if pid else []

@@ -1,10 +1,10 @@
 """Failover and leader election: one server, the primary, owns the data.
 
-Writes are fenced by an epoch that every commit checks. Reads are safe by the owner's
-lease, which each heartbeat renews. A heartbeat is a synchronous commit, so an owner
+Writes are fenced by an epoch that every commit checks. Reads are safe by the primary's
+lease, which each heartbeat renews. A heartbeat is a synchronous commit, so a primary
 that is left with a demoted PostgreSQL loses its lease too.
 
-No clock is compared with another machine's: a standby takes over when the owner's
+No clock is compared with another machine's: a standby takes over when the primary's
 heartbeat stalls while its own keep committing. So an outage of PostgreSQL causes no
 failover.
 """
@@ -26,7 +26,7 @@ from felixresp.storage.postgresql.shards.split_locks import HAND_OVER, SPLITTER,
 from felixresp.storage.shared import Owner, Peer
 
 _LOG = logging.getLogger(__name__)
-_TTL_S: Final = 2.0  # An owner without a heartbeat for this long counts as dead.
+_TTL_S: Final = 2.0  # A primary without a heartbeat for this long counts as dead.
 _BEAT_S: Final = _TTL_S / 5
 _LEASE_S: Final = 0.75 * _TTL_S
 _LATE_S: Final = 0.4 * _TTL_S  # From then on a failover is likely.
@@ -55,12 +55,12 @@ select id, beat, host, port, redirect_port, sentinel_port, leaving, ready,
     seen > now() - interval '3 s'
 from node order by id
 """
-# An owner that is about to stop says so, and serves on until a standby is ready.
+# A primary that is about to stop says so, and serves on until a standby is ready.
 _RETIRE: Final = "update node set leaving = true where id = $1"
 _GET_READY: Final = "update node set ready = $2 where id = $1"
 _KEEP_FROM: Final = "update node set keep_from = $2 where id = $1"
-_OWNER: Final = "select node, epoch, seq from partition where id = 0"
-# Deleting the owner's row races with its heartbeat: one of the two fails. The lock
+_PRIMARY: Final = "select node, epoch, seq from partition where id = 0"
+# Deleting the primary's row races with its heartbeat: one of the two fails. The lock
 # waits for every commit and checkpoint that has checked the old epoch.
 _TAKE: Final = """
 with deposed as (delete from node where id = $2 and beat = $3 returning id),
@@ -84,15 +84,15 @@ _LEAVE: Final = "delete from node where id = $1"
 _DISMISS_OTHERS: Final = "delete from node where id <> $1"
 
 
-class Owned(NamedTuple):
+class Takeover(NamedTuple):
     epoch: int
     seq: int  # The newest frame under any epoch before.
-    clean: bool  # The last owner stopped, and all that it had done was written.
-    ctid: object  # Where the partition's row is now.
+    clean: bool  # The last primary stopped, and all that it had done was written.
+    ctid: object  # Where the row of the table ``partition`` is now.
 
 
 class Progress(NamedTuple):
-    """How far a standby has followed the owner."""
+    """How far a standby has followed the primary."""
 
     ready: bool = False  # It could serve at once.
     keep_from: int = 0  # The oldest frame that it needs.
@@ -110,28 +110,28 @@ class _Node(NamedTuple):
     recent: bool
 
 
-async def take(
-    link: Link, node: str, owner: str | None, beat: int | None = None
-) -> Owned | None:
-    """Own the data under the next epoch. None unless ``owner`` still has it, and its
+async def take_over(
+    link: Link, node: str, primary: str | None, beat: int | None = None
+) -> Takeover | None:
+    """Own the data under the next epoch. None unless ``primary`` still has it, and its
     heartbeat is still ``beat``. Older tables are upgraded in the same transaction."""
     if upgrading := await is_outdated(link):
         await begin_upgrade(link)
-    rows = await link.fetch(_TAKE, node, owner, beat)
+    rows = await link.fetch(_TAKE, node, primary, beat)
     if upgrading:
         if rows:
             await link.execute(_DISMISS_OTHERS, node)
         await link.execute("commit" if rows else "rollback")
-    return Owned(*rows[0]) if rows else None
+    return Takeover(*rows[0]) if rows else None
 
 
-async def read_owner(link: Link) -> tuple[str | None, int, int]:
-    """The owner's ID, its epoch and its newest frame."""
-    rows = await link.fetch(_OWNER)
+async def read_primary(link: Link) -> tuple[str | None, int, int]:
+    """The primary's ID, its epoch and its newest frame."""
+    rows = await link.fetch(_PRIMARY)
     return tuple(rows[0]) if rows else (None, 0, 0)
 
 
-class Ownership:
+class Election:
     """All of it runs on the I/O thread.
 
     ``can_serve`` is asked before each heartbeat: a server that hangs must not keep the
@@ -147,7 +147,7 @@ class Ownership:
         on_doubt: Callable[[], object],
     ) -> None:
         self.secret = ""
-        self.may_own: Callable[[], bool] = lambda: True
+        self.may_take_over: Callable[[], bool] = lambda: True
         # Raises StoreError for data that must not be taken over.
         self.check: Callable[[Link], Awaitable[None]] | None = None
         self.lease_until_s = 0.0
@@ -162,7 +162,7 @@ class Ownership:
         # Rows that were there when we joined. They may come from a dump, and describe
         # servers of another database: each is ignored until its heartbeat changes.
         self._inherited: set[tuple[str, int]] = set()
-        self._owning = self._warned = False
+        self._is_primary = self._warned = False
         self._heartbeat: asyncio.Task[None] | None = None
         self._beat = self._table_oid = 0
         self._keep_from = 0  # As this server's row has it; -1 if unknown.
@@ -176,20 +176,20 @@ class Ownership:
         self,
         follow: Callable[[Owner | None], None],
         expect: Callable[[bool], Progress],
-    ) -> Owned:
-        """Stand by until this server owns the data. ``follow`` is told the live owner;
-        ``expect`` whether a failover is near, and returns this server's progress.
-        Raises StoreError for data that this release cannot read."""
-        self._owning = False
+    ) -> Takeover:
+        """Stand by until this server owns the data. ``follow`` is told the live
+        primary; ``expect`` whether a failover is near, and returns this server's
+        progress. Raises StoreError for data that this release cannot read."""
+        self._is_primary = False
         with self._links.temporary(_SILENCE_S) as link:
-            owned = await link.retry(partial(self._watch, link, follow, expect))
-        self._owning = True
-        return owned
+            takeover = await link.retry(partial(self._watch, link, follow, expect))
+        self._is_primary = True
+        return takeover
 
     async def is_current(self, epoch: int) -> bool:
         """Whether this server still owns the data under that epoch."""
         with self._links.temporary(_SILENCE_S) as link:
-            found = await link.retry(partial(read_owner, link), _SILENCE_S)
+            found = await link.retry(partial(read_primary, link), _SILENCE_S)
         return found[:2] == (self._node, epoch)
 
     async def retire(self) -> None:
@@ -207,9 +207,9 @@ class Ownership:
 
     async def leave(self, *, clean: bool) -> None:
         """If this server owns the data, a standby may take over at once; ``clean`` as
-        Owned has it. Raises one of TROUBLE."""
+        Takeover has it. Raises one of PG_ERRORS."""
 
-        async def give_back() -> None:
+        async def release() -> None:
             if await is_outdated(link):  # Then this server was only a standby.
                 await link.execute(_LEAVE, self._node)
             else:
@@ -217,16 +217,16 @@ class Ownership:
 
         self._stop_heartbeat()
         with self._links.temporary(_SILENCE_S / 2) as link:
-            await link.retry(give_back, _SILENCE_S, MISCONFIGURED)
+            await link.retry(release, _SILENCE_S, MISCONFIGURED)
 
     async def _watch(
         self,
         link: Link,
         follow: Callable[[Owner | None], None],
         expect: Callable[[bool], Progress],
-    ) -> Owned:
+    ) -> Takeover:
         now_s = asyncio.get_running_loop().time
-        owner_id: str | None = None
+        primary_id: str | None = None
         last: Any = None
         since_s = polled_s = now_s()
         while True:
@@ -237,33 +237,33 @@ class Ownership:
                 await self._join(link, nodes)
                 continue
             # Read rarely: under a long transaction that row has a version per commit.
-            if owner_id not in nodes:
-                owner_id, _, _ = await read_owner(link)
-            owner = nodes.get(owner_id or "")
-            seen = owner_id, owner.beat if owner else None
+            if primary_id not in nodes:
+                primary_id, _, _ = await read_primary(link)
+            primary = nodes.get(primary_id or "")
+            seen = primary_id, primary.beat if primary else None
             has_lease = boot_seconds() <= self.lease_until_s
             if seen != last or now_s() - polled_s > _GAP_S or not has_lease:
                 since_s = now_s()
-            follow(self._address_of(owner, moved=last not in (None, seen)))
+            follow(self._address_of(primary, moved=last not in (None, seen)))
             last, polled_s = seen, now_s()
             silent_s = polled_s - since_s
-            progress = expect(not owner or owner.leaving or silent_s > _LATE_S)
-            patience_s = 0.0 if owner_id is None else _TTL_S
-            others = [n for n in self._live_others(nodes) if n.id != owner_id]
+            progress = expect(not primary or primary.leaving or silent_s > _LATE_S)
+            patience_s = 0.0 if primary_id is None else _TTL_S
+            others = [n for n in self._live_others(nodes) if n.id != primary_id]
             if not progress.ready and any(other.ready for other in others):
                 patience_s += _YIELD_S
-            is_due = owner_id == self._node or silent_s >= patience_s
-            if has_lease and is_due and self.may_own():
+            is_due = primary_id == self._node or silent_s >= patience_s
+            if has_lease and is_due and self.may_take_over():
                 if self.check is not None:
                     await self.check(link)
                 await self._links.terminate_orphans(link, _LEASE_S)
-                beat = None if owner_id == self._node else seen[1]
-                if owned := await take(link, self._node, owner_id, beat):
-                    self.peers = [peer for peer in self.peers if peer.id != owner_id]
+                beat = None if primary_id == self._node else seen[1]
+                if takeover := await take_over(link, self._node, primary_id, beat):
+                    self.peers = [peer for peer in self.peers if peer.id != primary_id]
                     if link.address.shard is None:  # A split may have ended just now.
                         await read_secret(link)
-                    return owned
-                owner_id = None
+                    return takeover
+                primary_id = None
             else:
                 await self._publish(link, progress, nodes[self._node])
                 link.succeeded()
@@ -278,7 +278,7 @@ class Ownership:
             self._keep_from = progress.keep_from
 
     async def _join(self, link: Link, nodes: dict[str, _Node]) -> None:
-        """Only a standby may: a deposed owner would get a lease again."""
+        """Only a standby may: a deposed primary would get a lease again."""
         self._stop_heartbeat()
         self._keep_from = -1
         self._inherited = {(node.id, node.beat) for node in nodes.values()}
@@ -287,14 +287,14 @@ class Ownership:
         self._here, self.lease_until_s = Owner(*row), sent_s + _LEASE_S
         self._heartbeat = asyncio.create_task(self._keep_beating())
 
-    def _address_of(self, owner: _Node | None, *, moved: bool) -> Owner | None:
+    def _address_of(self, primary: _Node | None, *, moved: bool) -> Owner | None:
         """Where to relay clients to."""
-        if owner is None or (owner.id, owner.beat) in self._inherited:
+        if primary is None or (primary.id, primary.beat) in self._inherited:
             return None
-        address = Owner(owner.host, owner.port)
+        address = Owner(primary.host, primary.port)
         if address != self._here:
             return address
-        if moved and owner.id != self._node and not self._warned:
+        if moved and primary.id != self._node and not self._warned:
             self._warned = True
             _LOG.warning(
                 "another server owns the data, and has this one's address, %s:%s: give"
@@ -343,16 +343,16 @@ class Ownership:
             link.renew_others()
         if not self._can_serve():
             return
-        owning, sent_s = self._owning, boot_seconds()
+        was_primary, sent_s = self._is_primary, boot_seconds()
         rows = await link.fetch(_BEAT, self._node)
         if not rows:
-            if owning:
+            if was_primary:
                 self._on_loss()
             return
         ((beat, table_oid),) = rows
         restored = beat <= self._beat or table_oid != self._table_oid
         self._table_oid = table_oid
-        if owning and (reconnected or restored):
+        if was_primary and (reconnected or restored):
             self._on_doubt()
         self._beat, self.lease_until_s = beat, sent_s + _LEASE_S
         await self._read_nodes(link)

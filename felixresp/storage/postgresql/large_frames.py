@@ -36,7 +36,7 @@ _INSERT: Final = "insert into pg_temp.piece values ($1, $2, $3)"
 
 async def send_pieces(link: Link, frames: list[bytes]) -> bool:
     """Fill the table that FROM_TABLE reads, unless the user may not create it. Raises
-    one of TROUBLE, which closes the connection and so drops the table."""
+    one of PG_ERRORS, which closes the connection and so drops the table."""
     if not (await link.fetch(_MAY_CREATE))[0][0]:
         return False
     await link.execute(_CREATE)

@@ -13,7 +13,7 @@ from itertools import cycle
 from typing import Final
 
 from felixresp.config import MiB
-from felixresp.storage.postgresql.connection.connecting import TROUBLE, DiskFull
+from felixresp.storage.postgresql.connection.connecting import PG_ERRORS, DiskFull
 from felixresp.storage.postgresql.connection.link import Link, Links
 
 _RESERVE_BYTES: Final = MiB  # Once for small frames, and once for those in TOAST.
@@ -66,7 +66,7 @@ class Reserve:
         await self.restore()
 
     async def release(self) -> None:
-        """Make room for a commit that did not fit. Raises one of TROUBLE."""
+        """Make room for a commit that did not fit. Raises one of PG_ERRORS."""
         self.full = True
         try:
             with self._links.temporary(_SILENCE_S) as link, suppress(DiskFull):
@@ -77,7 +77,7 @@ class Reserve:
 
     async def _restore(self) -> None:
         for probe in cycle(_PROBES):
-            with self._links.temporary(_VACUUM_S) as link, suppress(*TROUBLE):
+            with self._links.temporary(_VACUUM_S) as link, suppress(*PG_ERRORS):
                 try:
                     if await self._fill(link, probe):
                         return

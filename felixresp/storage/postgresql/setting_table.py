@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.connecting import (
-    TROUBLE,
+    PG_ERRORS,
     DiskFull,
     TooLarge,
 )
@@ -63,11 +63,11 @@ class SettingTable:
         self._link.close()
 
     async def read(self) -> Mapping[bytes, SharedSettings]:
-        """Raises one of TROUBLE."""
+        """Raises one of PG_ERRORS."""
         rows = await self._link.retry(self._read, _READ_S)
         self._number = max((number for number, *_ in rows), default=0)
         self._rows = {
-            name: SharedSettings(self._show(started), self._show(value))
+            name: SharedSettings(self._unmask(started), self._unmask(value))
             for _, name, started, value in rows
         }
         return self._rows.copy()
@@ -85,16 +85,16 @@ class SettingTable:
             raise StoreError(silent)
         try:
             put = partial(self._put, changed)
-            is_owner = await self._link.retry(put, _KEEP_S, _REFUSALS)
+            is_primary = await self._link.retry(put, _KEEP_S, _REFUSALS)
         except _REFUSALS as refusal:  # Nothing was written, so nothing is undone.
             msg = f"{self._address.shown} refuses it: {refusal.message}"
             raise StoreError(msg) from refusal
-        except TROUBLE as trouble:
+        except PG_ERRORS as error:
             before = {name: self._rows.get(name) for name in changed}
             self._undoing = asyncio.create_task(self._undo(before))
-            msg = f"{silent}: {trouble!r}"
-            raise StoreError(msg) from trouble
-        if not is_owner:
+            msg = f"{silent}: {error!r}"
+            raise StoreError(msg) from error
+        if not is_primary:
             msg = "another server owns the data"
             raise StoreError(msg)
         for name, kept in changed.items():
@@ -110,8 +110,8 @@ class SettingTable:
         """False if this server is deposed: nothing was written."""
         self._number += 1
         names = list(changed)
-        started = [self._hide(kept and kept.started) for kept in changed.values()]
-        values = [self._hide(kept and kept.value) for kept in changed.values()]
+        started = [self._mask(kept and kept.started) for kept in changed.values()]
+        values = [self._mask(kept and kept.value) for kept in changed.values()]
         args = self._node, self._number, names, started, values
         size = sum(len(value or b"") for value in values)
         statement = _PUT.format(durable=self._address.durable_sql)
@@ -121,16 +121,16 @@ class SettingTable:
             raise Unconfirmed(msg)
         return tag != "INSERT 0 0"
 
-    def _hide(self, text: bytes | None) -> bytes | None:
+    def _mask(self, text: bytes | None) -> bytes | None:
         if text is None:
             return None
         salt = token_bytes(_SALT_BYTES)
-        return salt + self._blend(salt, text)
+        return salt + self._xor(salt, text)
 
-    def _show(self, hidden: bytes) -> bytes:
-        return self._blend(hidden[:_SALT_BYTES], hidden[_SALT_BYTES:])
+    def _unmask(self, hidden: bytes) -> bytes:
+        return self._xor(hidden[:_SALT_BYTES], hidden[_SALT_BYTES:])
 
-    def _blend(self, salt: bytes, text: bytes) -> bytes:
+    def _xor(self, salt: bytes, text: bytes) -> bytes:
         """XOR with a key stream: masks and unmasks."""
         key = shake_256(self._secret().encode() + salt).digest(len(text))
         both = int.from_bytes(text) ^ int.from_bytes(key)

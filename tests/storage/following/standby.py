@@ -57,8 +57,8 @@ class Standby:
         house.replace_store()
         store = house.store
         store._join()
-        store._owned = owned = store._own_now()
-        fits = following.catch_up() and following.take_over(store.image, owned.seq)
+        store._takeover = takeover = store._take_over_now()
+        fits = following.catch_up() and following.take_over(store.image, takeover.seq)
         store._begun = following if fits else None
         house.open(following.keyspace if fits else None)
         return fits

@@ -48,7 +48,7 @@ class PostgresHouse(House):
     def finish(self) -> None:
         async def finish() -> None:
             deadline = Deadline()
-            while not self.store._commits.at_rest:
+            while not self.store._commits.idle:
                 deadline.check()
                 await asyncio.sleep(0.001)
 

@@ -10,7 +10,7 @@ import pytest
 from felixresp.clock import boot_seconds
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.link import Links
-from felixresp.storage.postgresql.failover import Ownership, Progress
+from felixresp.storage.postgresql.failover import Election, Progress
 from felixresp.storage.postgresql.schema import make_tables
 from felixresp.storage.shared import Owner
 from tests.server.running import WAIT_S
@@ -36,7 +36,7 @@ class Server:
         self.followed: set[Owner | None] = set()
         self.can_serve = True
         self.deposed = False
-        self.ownership = Ownership(
+        self.ownership = Election(
             Links(Address(url), node),
             lambda: self.can_serve,
             lambda: setattr(self, "deposed", True),

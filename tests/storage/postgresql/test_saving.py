@@ -30,7 +30,7 @@ def test_writes_go_on_until_the_journal_is_full(database: str) -> None:
         house.append()
         house.commit()
     assert not house.store.writable()
-    assert '"record"' in house.store.trouble()
+    assert '"record"' in house.store.write_error()
 
     execute(database, BACK)
     assert house.store.checkpoint(wait=True)

@@ -35,7 +35,7 @@ def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(
         house.store._links._may_terminate = False
         house.open()
         assert house.store.load_settings() == {}
-        pid = house.store._kept._link.backend_pid
+        pid = house.store._setting_table._link.backend_pid
 
         with pytest.raises(StoreError, match="does not answer"):
             house.store.save_settings({b"late": SharedSettings(b"1", b"2")})

@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from felixresp.storage.postgresql.connection.connecting import TROUBLE
+from felixresp.storage.postgresql.connection.connecting import PG_ERRORS
 from tests.storage.postgresql.harness import on_link
 from tests.support.certificates import Authority
 from tests.support.needs import needs
@@ -37,5 +37,5 @@ def test_the_url_says_whom_to_trust(tmp_path: Path) -> None:
             trusting = f"{postgres.url}?sslmode=verify-full&sslrootcert="
 
             assert speaks_tls(trusting + str(authority.file))
-            with pytest.raises(TROUBLE, match="certificate verify failed"):
+            with pytest.raises(PG_ERRORS, match="certificate verify failed"):
                 speaks_tls(trusting + str(other.file))

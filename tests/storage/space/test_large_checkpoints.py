@@ -125,9 +125,9 @@ def test_a_failure_after_some_commits_is_rolled_back_and_tried_again(
 
     after_each_commit(run_out)
     changed.store.checkpoint(wait=False)
-    until(lambda: changed.tick() is None or changed.store.trouble())
+    until(lambda: changed.tick() is None or changed.store.write_error())
 
-    assert "out of memory; raise the memory limit" in changed.store.trouble()
+    assert "out of memory; raise the memory limit" in changed.store.write_error()
     with image.reader() as reader:
         assert list(all_rows(reader)) == stored
     after_each_commit(lambda: None)
@@ -220,9 +220,9 @@ def test_a_thread_that_cannot_start_fails_only_the_checkpoint(
     with monkeypatch.context() as patch:
         patch.setattr(Thread, "start", refuse)
         changed.store.checkpoint(wait=False)
-        until(lambda: changed.tick() is None or changed.store.trouble())
+        until(lambda: changed.tick() is None or changed.store.write_error())
 
-    assert "out of memory" in changed.store.trouble()
+    assert "out of memory" in changed.store.write_error()
     changed.checkpoint()
     assert changed.crash().changes_replayed == 0
     assert changed.describe() == before

@@ -32,12 +32,12 @@ from felixresp.storage.postgresql.checkpoint.record_reads import (
 from felixresp.storage.postgresql.checkpoint.table_size import SIZE, TableSize
 from felixresp.storage.postgresql.connection.connecting import (
     IDLE_TRANSACTION_S,
-    TROUBLE,
+    PG_ERRORS,
     DiskFull,
 )
 from felixresp.storage.postgresql.connection.io_thread import IOThread
 from felixresp.storage.postgresql.connection.link import Link, Links
-from felixresp.storage.postgresql.failover import read_owner
+from felixresp.storage.postgresql.failover import read_primary
 from felixresp.storage.postgresql.reserve import Reserve
 from felixresp.storage.postgresql.shards.split_locks import KEEP_FRAMES, is_free
 from felixresp.system.out_of_memory import describe_error
@@ -145,7 +145,7 @@ class RecordTable(Records):
     def measure(self) -> None:
         self.size.note(self._fetch(SIZE)[0][0])
 
-    async def went_back(self, link: Link) -> bool:
+    async def lost_checkpoint(self, link: Link) -> bool:
         """Whether the checkpoint that was read or written last is gone, as after a
         restore or the promotion of a lagging standby."""
         known_seq = self._known_seq
@@ -160,7 +160,7 @@ class RecordTable(Records):
 
     def _explain_missing(self) -> None:
         """After a restore a missing node is not damage, and must not be written off."""
-        if self._read(self.went_back):
+        if self._read(self.lost_checkpoint):
             self._on_doubt()
             raise NoAnswer(LOST_CHECKPOINT)
 
@@ -169,7 +169,7 @@ class RecordTable(Records):
         """A reader of all records. It has no snapshot, so it raises StoreError at the
         end if another server may have written meanwhile."""
         yield self._reader()
-        if self._read(read_owner)[0] != self._links.node:
+        if self._read(read_primary)[0] != self._links.node:
             msg = (
                 f"a server took over {self.place} while it was read: stop it, and retry"
             )
@@ -183,9 +183,9 @@ class RecordTable(Records):
         budget_s = _LOAD_S if self.loading else _READ_S
         try:
             return self._io.call(self.reads.retry(partial(job, self.reads), budget_s))
-        except TROUBLE as trouble:
-            msg = f"{self.place} does not answer: {trouble!r}"
-            raise NoAnswer(msg) from trouble
+        except PG_ERRORS as error:
+            msg = f"{self.place} does not answer: {error!r}"
+            raise NoAnswer(msg) from error
 
     def renew(self) -> None:
         """Nothing to reopen: each checkpoint has its own connection."""
@@ -247,7 +247,7 @@ class RecordTable(Records):
             writer = _Writer(link, self._io, pause)
             writer.run("begin")
             # The table stays locked against a restore from here on.
-            if call(self.went_back(link)):
+            if call(self.lost_checkpoint(link)):
                 self._on_doubt()
                 raise WriteFailed(LOST_CHECKPOINT)
             yield writer

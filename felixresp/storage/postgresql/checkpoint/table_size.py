@@ -7,7 +7,7 @@ from math import inf
 from typing import Final
 
 from felixresp.clock import boot_seconds
-from felixresp.storage.postgresql.connection.connecting import TROUBLE
+from felixresp.storage.postgresql.connection.connecting import PG_ERRORS
 from felixresp.storage.postgresql.connection.link import Links
 
 # With their indexes and TOAST tables. The other tables have a few rows.
@@ -29,7 +29,7 @@ class TableSize:
     def note(self, size_bytes: int) -> None:
         self.bytes, self._measured_s = size_bytes, boot_seconds()
 
-    def claim_measurement(self) -> bool:
+    def begin_measurement(self) -> bool:
         """Whether the caller is to start ``measure``."""
         if boot_seconds() - self._measured_s < _FRESH_S:
             return False
@@ -39,7 +39,7 @@ class TableSize:
     async def measure(self) -> None:
         size_bytes = self.bytes
         try:
-            with suppress(*TROUBLE), self._links.temporary(_SILENCE_S) as link:
+            with suppress(*PG_ERRORS), self._links.temporary(_SILENCE_S) as link:
                 ((size_bytes,),) = await link.fetch(SIZE)
         finally:
             self.note(size_bytes)

@@ -20,8 +20,8 @@ from felixresp.storage.base import StoreError
 if TYPE_CHECKING:
     from felixresp.storage.postgresql.connection.link import Link
 
-# Whatever a connection that fails, or a server that is in trouble, raises.
-TROUBLE: Final = (
+# Whatever a failing connection or a failing PostgreSQL raises.
+PG_ERRORS: Final = (
     OSError,
     TimeoutError,
     asyncpg.PostgresError,
@@ -130,7 +130,7 @@ class Address:
         return " and ".join(safe) or "true"
 
     async def connect(self, timeout_s: float, settings: Mapping[str, str]) -> Any:
-        """Raises one of TROUBLE, or StoreError for a URL that makes no sense."""
+        """Raises one of PG_ERRORS, or StoreError for a URL that makes no sense."""
         settings = {**_SESSION, "search_path": self.schema, **settings}
         if _SYNCHRONOUS_COMMIT not in self._allowed:
             settings[_SYNCHRONOUS_COMMIT] = "on"

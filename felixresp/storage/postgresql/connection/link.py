@@ -24,7 +24,11 @@ from typing import Any, Final, TypeVar
 
 from felixresp.clock import boot_seconds
 from felixresp.config import MiB
-from felixresp.storage.postgresql.connection.connecting import TROUBLE, Address, Denied
+from felixresp.storage.postgresql.connection.connecting import (
+    PG_ERRORS,
+    Address,
+    Denied,
+)
 
 _LOG = logging.getLogger(__name__)
 _TICK_S: Final = 0.2
@@ -95,10 +99,10 @@ class Links:
             with suppress(ValueError):
                 self.abandoned.remove(name)
 
-    def note_failure(self, link: Link, trouble: Exception) -> None:
+    def note_failure(self, link: Link, error: Exception) -> None:
         """An outage is logged once, however many connections notice it."""
         if not self._failing:
-            _LOG.warning("PostgreSQL does not answer (%r): changes wait", trouble)
+            _LOG.warning("PostgreSQL does not answer (%r): changes wait", error)
         self._failing.add(link)
 
     def note_recovery(self, link: Link) -> None:
@@ -113,7 +117,7 @@ class Links:
 
 class Link:
     """One connection, for one statement at a time. A statement that fails raises one of
-    TROUBLE and closes the connection; only then does the next one open another."""
+    PG_ERRORS and closes the connection; only then does the next one open another."""
 
     def __init__(self, links: Links, silence_s: float, **settings: str) -> None:
         self.address = links.address
@@ -183,12 +187,12 @@ class Link:
                 result = await job()
             except final:
                 raise
-            except TROUBLE as trouble:
+            except PG_ERRORS as error:
                 now_s = boot_seconds()
                 if not self._retrying and now_s - self._last_failure_s > _STUCK_S:
                     self._first_failure_s = now_s
                 self._last_failure_s, self._retrying = now_s, True
-                self._links.note_failure(self, trouble)
+                self._links.note_failure(self, error)
                 if now_s > give_up_s:
                     self._links.forget(self)
                     self.silence_s = max(self._base_s, min(self.silence_s, budget_s))

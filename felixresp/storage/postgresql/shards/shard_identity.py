@@ -2,7 +2,7 @@
 
 The store is known by its secret. The rest is in rows of ``record`` outside partition 0:
 they go wherever the data goes, and release 0.3.0 overlooks them. Its schemas have none
-until a newer server owns them.
+until a newer server is their primary.
 """
 
 from __future__ import annotations
@@ -44,38 +44,38 @@ from pg_database where datname = current_database()
 _SYSTEM: Final = "select system_identifier::text from pg_control_system()"
 
 
-class Expected(NamedTuple):
+class ExpectedShard(NamedTuple):
     """What the map says of a shard."""
 
     shard: int
     secret: str
     slots: range | None  # None while a split is making the shard.
-    epoch: int  # Of its last owner.
+    epoch: int  # Of its last primary.
     database: str  # The map's, if the shard is in another one.
     pruned: int  # As in its last Report.
 
 
-class Found(NamedTuple):
+class StoredIdentity(NamedTuple):
     """What a schema says of itself."""
 
     slots: range | None  # None if it has no identity yet.
     databases: bytes  # The map's and its own, if they differ and are yet to be noted.
 
 
-async def read_expected(map_link: Link, shard: int) -> Expected:
-    """Raises one of TROUBLE."""
+async def read_expected(map_link: Link, shard: int) -> ExpectedShard:
+    """Raises one of PG_ERRORS."""
     for secret, first, last, epoch, is_away, pruned in await map_link.fetch(
         _EXPECTED, shard
     ):
         slots = None if first is None else range(first, last + 1)
         database = await _database(map_link) if is_away else ""
-        return Expected(shard, secret, slots, epoch or 0, database, pruned or 0)
+        return ExpectedShard(shard, secret, slots, epoch or 0, database, pruned or 0)
     msg = "the map's tables lack rows, as during a restore"
     raise OSError(msg)
 
 
-async def check_schema(link: Link, expected: Expected) -> Found:
-    """Raises Misplaced, or one of TROUBLE. ``expected`` must have been read before."""
+async def check_schema(link: Link, expected: ExpectedShard) -> StoredIdentity:
+    """Raises Misplaced, or one of PG_ERRORS. ``expected`` must be read first."""
     schema = schema_of(expected.shard)
     where = f"the schema {schema} in {link.address.shown}"
     ((present,),) = await link.fetch(_PRESENT, schema, _TABLES)
@@ -92,7 +92,7 @@ async def check_schema(link: Link, expected: Expected) -> Found:
         raise Misplaced(msg)
     slots = _check_slots(where, identity, epoch, expected) if identity else None
     if not expected.database:
-        return Found(slots, b"")
+        return StoredIdentity(slots, b"")
     maps, own = expected.database.encode(), (await _database(link)).encode()
     noted_maps, _, noted_own = (noted or b"").partition(b" ")
     if noted_own == own and noted_maps != maps:
@@ -103,10 +103,12 @@ async def check_schema(link: Link, expected: Expected) -> Found:
             f" {schema}.record where partition = -3 and part = 'map'"
         )
         raise Misplaced(msg)
-    return Found(slots, b"" if noted_own == own else maps + b" " + own)
+    return StoredIdentity(slots, b"" if noted_own == own else maps + b" " + own)
 
 
-def _check_slots(where: str, identity: bytes, epoch: int, expected: Expected) -> range:
+def _check_slots(
+    where: str, identity: bytes, epoch: int, expected: ExpectedShard
+) -> range:
     shard, first, last = map(int, identity.split())
     found, mapped = range(first, last + 1), expected.slots
     if shard != expected.shard:
@@ -118,7 +120,7 @@ def _check_slots(where: str, identity: bytes, epoch: int, expected: Expected) ->
     if mapped is None or mapped == found:
         return found
     is_narrowed = mapped[0] in found and mapped[-1] in found
-    if is_narrowed and epoch >= expected.epoch:  # No owner has had newer data.
+    if is_narrowed and epoch >= expected.epoch:  # No primary has had newer data.
         return found
     msg = (
         f"{where} has the slots {first}-{last}, and the map gives it"
@@ -128,9 +130,9 @@ def _check_slots(where: str, identity: bytes, epoch: int, expected: Expected) ->
     raise Misplaced(msg)
 
 
-def check_keys(keyspace: Keyspace, expected: Expected, place: str) -> None:
+def check_keys(keyspace: Keyspace, expected: ExpectedShard, place: str) -> None:
     """For a schema without an identity: raise Misplaced if a sample of its keys has one
-    outside the slots that its owner has last reported."""
+    outside the slots that its primary has last reported."""
     if expected.slots is None or not expected.pruned:
         return
     first = expected.slots[0]  # A split leaves a shard its lower half.
@@ -146,7 +148,7 @@ def check_keys(keyspace: Keyspace, expected: Expected, place: str) -> None:
 
 
 async def write_identity(link: Link, shard: Shard, databases: bytes = b"") -> None:
-    """Raises one of TROUBLE."""
+    """Raises one of PG_ERRORS."""
     statement = _WRITE.format(schema_of(shard.id))
     await link.execute(statement, "shard", b"%d %d %d" % shard[:3])
     if databases:

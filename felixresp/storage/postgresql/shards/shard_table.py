@@ -12,7 +12,7 @@ from felixresp.shard_map import Process, Shard, even_shards
 from felixresp.storage.base import Misplaced, StoreError, Unfinished
 from felixresp.storage.postgresql.connection.connecting import (
     MISCONFIGURED,
-    TROUBLE,
+    PG_ERRORS,
     Address,
     schema_of,
 )
@@ -25,7 +25,7 @@ from felixresp.storage.postgresql.schema import (
     tables_sql,
 )
 from felixresp.storage.postgresql.shards.shard_identity import (
-    Expected,
+    ExpectedShard,
     check_schema,
     read_expected,
     write_identity,
@@ -34,7 +34,7 @@ from felixresp.storage.postgresql.shards.split_locks import SPLITTING, is_free
 from felixresp.storage.shared import Slots
 from felixresp.storage.survey import Machine, Report, Running, Survey
 
-_SHARD_CONNECTIONS: Final = 10  # Four for a standby, and up to six for the owner.
+_SHARD_CONNECTIONS: Final = 10  # Four for a standby, and up to six for the primary.
 _SILENCE_S: Final = 2.0
 _CREATE_S: Final = 10.0
 _START_S: Final = 15.0
@@ -96,8 +96,8 @@ select id, first_slot, last_slot, coalesce(place, ''),
     coalesce(split_place, ''), cloned
 from shard
 """
-# An owner's row in ``node`` goes when it does. So ``partition`` is read rarely: under a
-# long transaction its row has a version per commit.
+# A primary's row in ``node`` goes when it does. So ``partition`` is read rarely: under
+# a long transaction its row has a version per commit.
 _RUNNING: Final = """
 select {id}, id, host, port, port = redirect_port, id is not distinct from owner,
     seen < now() - interval '0.8 s', ready or id is not distinct from owner
@@ -120,10 +120,10 @@ returning first_slot, last_slot, exists(
 """
 
 
-async def claim_slots(links: Links, shard: int, epoch: int) -> Slots:
+async def acquire_slots(links: Links, shard: int, epoch: int) -> Slots:
     """Read the slots of a shard that was just taken. The epoch that this leaves in the
-    map keeps an earlier owner from splitting it. Raises StoreError, or one of
-    TROUBLE."""
+    map keeps an earlier primary from splitting it. Raises StoreError, or one of
+    PG_ERRORS."""
     with links.temporary(_SILENCE_S) as link:
         rows = await link.retry(partial(link.fetch, _CLAIM, shard, epoch), _START_S)
     if not rows:
@@ -278,9 +278,9 @@ class ShardTable:
     def _errors(self) -> Iterator[None]:
         try:
             yield
-        except TROUBLE as trouble:
-            msg = f"cannot use {self.place}: {str(trouble) or repr(trouble)}"
-            raise StoreError(msg) from trouble
+        except PG_ERRORS as error:
+            msg = f"cannot use {self.place}: {str(error) or repr(error)}"
+            raise StoreError(msg) from error
 
 
 class _Place:
@@ -300,7 +300,9 @@ class _Place:
     def _is_reading(self) -> bool:
         return self._reading is not None and not self._reading.done()
 
-    async def read(self, ids: Sequence[int], unchecked: Sequence[Expected]) -> None:
+    async def read(
+        self, ids: Sequence[int], unchecked: Sequence[ExpectedShard]
+    ) -> None:
         # After an error all are checked again: one may have been dropped.
         right, self._right = self._right.intersection(ids), set()
         for expected in unchecked:
@@ -310,16 +312,16 @@ class _Place:
         parts = [
             _RUNNING.format(id=id_, schema=schema_of(id_)) for id_ in sorted(right)
         ]
-        owners = [row[1] for row in self.rows if row[5]]
+        primaries = [row[1] for row in self.rows if row[5]]
         query = "union all".join(parts)
-        self.rows = await self._link.fetch(query, owners) if parts else []
+        self.rows = await self._link.fetch(query, primaries) if parts else []
         self._right = right
 
     async def read_in_background(
-        self, ids: Sequence[int], unchecked: Sequence[Expected]
+        self, ids: Sequence[int], unchecked: Sequence[ExpectedShard]
     ) -> None:
         async def read() -> None:
-            with suppress(*TROUBLE, StoreError):
+            with suppress(*PG_ERRORS, StoreError):
                 await self.read(ids, unchecked)
 
         if not self._is_reading:

@@ -15,9 +15,9 @@ GROWING: Final = f"{_CLASS}, -1"
 SPLITTING: Final = f"{_CLASS}, -2"
 # In a shard's schema: checkpoints delete no frames.
 KEEP_FRAMES: Final = f"{_CLASS}, 'frame'::regclass::oid::int"
-# In a shard's schema: an owner that stops leaves the data to SPLITTER.
+# In a shard's schema: a primary that stops leaves the data to SPLITTER.
 HAND_OVER: Final = f"{_CLASS}, 'partition'::regclass::oid::int"
-# An owner without a heartbeat: standbys wait for it as long as for a dead one.
+# A primary without a heartbeat: standbys wait for it as long as for a dead one.
 SPLITTER: Final = "split"
 
 

@@ -9,7 +9,7 @@ from felixresp.storage.base import NoAnswer
 from felixresp.storage.formats.records import State
 from felixresp.storage.postgresql.checkpoint.record_reads import STATE, Records
 from felixresp.storage.postgresql.checkpoint.recovery import NO_CHECKPOINT
-from felixresp.storage.postgresql.connection.connecting import TROUBLE
+from felixresp.storage.postgresql.connection.connecting import PG_ERRORS
 from felixresp.storage.postgresql.connection.io_thread import IOThread
 from felixresp.storage.postgresql.connection.link import Link, Links
 
@@ -63,8 +63,8 @@ class Snapshot(Records):
         self.end()
         try:
             (row,) = self._io.call(begin())
-        except TROUBLE as trouble:
-            raise self._no_answer(trouble) from trouble
+        except PG_ERRORS as error:
+            raise self._no_answer(error) from error
         self._open = True
         source, state_writer, data, writer, checksum, filler = row
         state = self._state([(STATE, data)] if data else []) or NO_CHECKPOINT
@@ -90,9 +90,9 @@ class Snapshot(Records):
             if not self._open:
                 raise ConnectionResetError
             return self._io.call(self._link.fetch(query, *args))
-        except TROUBLE as trouble:
+        except PG_ERRORS as error:
             self._open = False
-            raise self._no_answer(trouble) from trouble
+            raise self._no_answer(error) from error
 
-    def _no_answer(self, trouble: Exception) -> NoAnswer:
-        return NoAnswer(f"{self.place} does not answer: {trouble!r}")
+    def _no_answer(self, error: Exception) -> NoAnswer:
+        return NoAnswer(f"{self.place} does not answer: {error!r}")

@@ -163,7 +163,7 @@ def test_postgresql_is_read_in_batches_and_the_heartbeats_go_on(database, monkey
         stored.call("RPUSH", "q", *JOBS)
         stored.chill()
         loaded = []
-        house.store.show_life = lambda: loaded.append(len(resident(stored)))
+        house.store.keep_alive = lambda: loaded.append(len(resident(stored)))
 
         assert stored.call("LPOP", "q", 400) == encode(JOBS, 2)
         assert loaded == [40, 80, 100]
