@@ -15,14 +15,12 @@ import pytest
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import StoreError
-from felixresp.storage.postgresql.connection.connecting import (
-    ALLOWED,
-    Address,
-    count_standbys,
-)
+from felixresp.storage.postgresql.connection.connecting import Address, count_standbys
 from tests.storage.postgresql.harness import PostgresHouse, on_link
 from tests.support.postgresql import ALONE, Postgres
 from tests.support.server_process import DidNotStart, ServerProcess
+
+ALLOWED = "fsync", "full_page_writes", "synchronous_commit", "synchronous_standby_names"
 
 
 @contextmanager

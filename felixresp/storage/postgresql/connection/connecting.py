@@ -71,7 +71,6 @@ _UNSAFE = {
         f"set {_STANDBYS}",
     ),
 }
-ALLOWED = ("fsync", "full_page_writes", _SYNCHRONOUS_COMMIT, _STANDBYS)
 _SETTINGS = """
 select name, current_setting(name) from unnest($1::text[]) as name
 union all select 'pid', pg_backend_pid()::text
