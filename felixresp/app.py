@@ -59,7 +59,6 @@ from felixresp.system.systemd import (
     notify_stopping,
     ping_watchdog,
 )
-from felixresp.system.time_slice import shorten_slices
 
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 # Garbage per closed connection: usually none, but an asyncio transport may have a
@@ -91,7 +90,6 @@ async def serve(
     on_ready: Callable[[Server], object] = lambda _: None,
 ) -> None:
     """The body of ``run``, and of a shard's process."""
-    shorten_slices()
     loop = asyncio.get_running_loop()
     ping_watchdog(loop)
     clock = SystemClock()

@@ -14,7 +14,6 @@ from felixresp.server.tls.certificates import Certificates
 from felixresp.shards.child import Child
 from felixresp.system.file_limit import raise_file_limit
 from felixresp.system.systemd import notify_ready, ping_watchdog
-from felixresp.system.time_slice import shorten_slices
 
 _FILES_PER_CLIENT = 65  # Its socket, and a link to each of the most shards.
 
@@ -22,7 +21,6 @@ _FILES_PER_CLIENT = 65  # Its socket, and a link to each of the most shards.
 async def _serve(child: Child) -> None:
     loop, settings = asyncio.get_running_loop(), child.settings
     assert isinstance(loop, Loop)
-    shorten_slices()
     ping_watchdog(loop)
     raise_file_limit(settings.maxclients * _FILES_PER_CLIENT)
     certificates = Certificates(settings) if settings.tls_port else None
