@@ -139,6 +139,25 @@ def test_every_command_is_documented() -> None:
         assert command.row.summary.encode() in encode(describe(command), 2)
 
 
+@pytest.mark.parametrize("name", [c.name for c in COMMANDS.values() if c.subcommands])
+def test_help_lists_every_subcommand_and_ends_with_itself(
+    driver: Driver, name: bytes
+) -> None:
+    title, *lines = driver.show(f"{name.decode()} HELP")
+
+    assert title.startswith(f"{name.decode().upper()} <subcommand>")
+    listed = {line.split()[0].lower().encode() for line in lines[::2]}
+    assert listed == COMMANDS[name].subcommands.keys()
+    assert lines[-2:] == ["HELP", "    Lists the subcommands."]
+
+
+def test_help_shows_a_subcommands_grammar_and_summary(driver: Driver) -> None:
+    assert driver.show("XCRON HELP")[1:3] == [
+        "DEL key name",
+        "    Deletes a cron schedule.",
+    ]
+
+
 def test_a_row_shows_the_grammar_of_its_command() -> None:
     for command in COMMANDS.values():
         if not command.subcommands and command.arity != 1:

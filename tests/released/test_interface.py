@@ -8,6 +8,7 @@ from configparser import ConfigParser
 from pathlib import Path
 
 import felixresp
+from felixresp.commands.table import COMMANDS
 from tests.released.interface import interface
 
 RELEASED = sorted(Path(__file__).parent.glob("*/interface.txt"))
@@ -25,6 +26,22 @@ def test_nothing_that_was_released_is_missing(tmp_path: Path) -> None:
 
     assert released
     assert not missing, "\n".join(["missing:", *missing])
+
+
+def test_an_own_command_names_the_first_release_that_had_it() -> None:
+    first = {
+        line.split()[1].encode(): path.parent.name
+        for path in reversed(RELEASED)
+        for line in path.read_text().splitlines()
+        if line.startswith("command ")
+    }
+    rows = [
+        c.row for top in COMMANDS.values() for c in (top, *top.subcommands.values())
+    ]
+    own = {row.name: row.since for row in rows if row.since.startswith("0.")}
+
+    assert b"xcron" in own
+    assert own == {name: first.get(name, felixresp.__version__) for name in own}
 
 
 def test_the_module_tells_its_version() -> None:

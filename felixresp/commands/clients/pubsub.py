@@ -31,34 +31,17 @@ from felixresp.commands.error_texts import (
     bad_subcommand,
 )
 from felixresp.commands.glob import matcher
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, key_range, one_key
 from felixresp.config import MiB
 from felixresp.engine.slots import hash_slot
-from felixresp.protocol.reply import Push, Replies, Reply, Simple
+from felixresp.protocol.reply import Push, Replies, Reply
 from felixresp.shard_map import DATABASE_SLOTS
 
 # Limits per connection. Every message is matched against every pattern.
 _PATTERNS_MAX = 1000
 _PATTERN_BYTES_MAX = 64 * 1024  # Total length of the patterns.
 _SUBSCRIPTION_BYTES_MAX = 64 * MiB  # Names plus their overhead.
-
-_HELP = (
-    b"PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"CHANNELS [<pattern>]",
-    b"    Return the currently active channels matching a <pattern> (default: '*').",
-    b"NUMPAT",
-    b"    Return number of subscriptions to patterns.",
-    b"NUMSUB [<channel> ...]",
-    b"    Return the number of subscribers for the specified channels, excluding",
-    b"    pattern subscriptions(default: no channels).",
-    b"SHARDCHANNELS [<pattern>]",
-    b"    Return the currently active shard level channels matching a <pattern> "
-    b"(default: '*').",
-    b"SHARDNUMSUB [<shardchannel> ...]",
-    b"    Return the number of subscribers for the specified shard level channel(s)",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 def publish(ctx: Context, args: Args) -> Reply:
@@ -119,10 +102,6 @@ def shardnumsub(ctx: Context, args: Args) -> Reply:
 
 def numpat(ctx: Context, _args: Args) -> Reply:
     return len(ctx.server.channels.names(Kind.PATTERN))
-
-
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
 
 
 def _subscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Answer:
@@ -198,59 +177,57 @@ ROWS: tuple[Row, ...] = (
     Row("PUBLISH channel message",
         publish, 3, "pubsub loading stale fast", None,
         "pubsub", "2.0.0",
-        "O(N + M) where N is the number of its listeners and M that of all patterns",
-        "Sends a message to who listens to a channel."),
+        "O(N + M) where N is the number of subscribers and M that of all patterns",
+        "Publishes a message to a channel's subscribers."),
     Row("PSUBSCRIBE pattern [pattern ...]",
         psubscribe, -2, "denyoom pubsub noscript loading stale", None,
         "pubsub", "2.0.0", "O(N) where N is the number of patterns",
-        "Listens to the channels that match patterns."),
-    container("PUBSUB", "pubsub", "2.8.0", "Facts about channels and their listeners."),
+        "Subscribes to the channels that match patterns."),
+    container("PUBSUB", "pubsub", "2.8.0", "Inspects channels and their subscribers."),
     Row("PUBSUB|CHANNELS [pattern]",
         channels, -2, "pubsub loading stale", None,
         "pubsub", "2.8.0", "O(N) where N is the number of channels",
-        "The channels that someone listens to."),
-    Row("PUBSUB|HELP",
-        help_, 2, "loading stale", None,
-        "pubsub", "6.2.0", "O(1)", "What PUBSUB can do."),
+        "Lists the channels that have subscribers."),
+    help_row("PUBSUB", "pubsub", "6.2.0"),
     Row("PUBSUB|NUMPAT",
         numpat, 2, "pubsub loading stale", None,
-        "pubsub", "2.8.0", "O(1)", "How many patterns are listened to."),
+        "pubsub", "2.8.0", "O(1)", "Counts the patterns that have subscribers."),
     Row("PUBSUB|NUMSUB [channel [channel ...]]",
         numsub, -2, "pubsub loading stale", None,
         "pubsub", "2.8.0", "O(N) where N is the number of channels asked for",
-        "How many listen to each of some channels."),
+        "Counts the subscribers of each given channel."),
     Row("PUBSUB|SHARDCHANNELS [pattern]",
         shardchannels, -2, "pubsub loading stale", None,
         "pubsub", "7.0.0", "O(N) where N is the number of shard channels",
-        "The shard channels that someone listens to."),
+        "Lists the shard channels that have subscribers."),
     Row("PUBSUB|SHARDNUMSUB [shardchannel [shardchannel ...]]",
         shardnumsub, -2, "pubsub loading stale", None,
         "pubsub", "7.0.0", "O(N) where N is the number of channels asked for",
-        "How many listen to each of some shard channels."),
+        "Counts the subscribers of each given shard channel."),
     Row("PUNSUBSCRIBE [pattern [pattern ...]]",
         punsubscribe, -1, "pubsub noscript loading stale", None,
         "pubsub", "2.0.0", "O(N) where N is the number of patterns",
-        "Listens to patterns no more: to some, or to any."),
+        "Unsubscribes from some patterns, or from all."),
     Row("SPUBLISH shardchannel message",
         spublish, 3, "pubsub loading stale fast", one_key("not_key"),
-        "pubsub", "7.0.0", "O(N) where N is the number of its listeners",
-        "Sends a message to who listens to a shard channel."),
+        "pubsub", "7.0.0", "O(N) where N is the number of subscribers",
+        "Publishes a message to a shard channel's subscribers."),
     Row("SSUBSCRIBE shardchannel [shardchannel ...]",
         ssubscribe, -2, "denyoom pubsub noscript loading stale",
         key_range(1, -1, 1, "not_key"),
         "pubsub", "7.0.0", "O(N) where N is the number of channels",
-        "Listens to shard channels."),
+        "Subscribes to shard channels."),
     Row("SUBSCRIBE channel [channel ...]",
         subscribe, -2, "denyoom pubsub noscript loading stale", None,
         "pubsub", "2.0.0", "O(N) where N is the number of channels",
-        "Listens to channels."),
+        "Subscribes to channels."),
     Row("SUNSUBSCRIBE [shardchannel [shardchannel ...]]",
         sunsubscribe, -1, "pubsub noscript loading stale",
         key_range(1, -1, 1, "not_key"),
         "pubsub", "7.0.0", "O(N) where N is the number of channels",
-        "Listens to shard channels no more: to some, or to any."),
+        "Unsubscribes from some shard channels, or from all."),
     Row("UNSUBSCRIBE [channel [channel ...]]",
         unsubscribe, -1, "pubsub noscript loading stale", None,
         "pubsub", "2.0.0", "O(N) where N is the number of channels",
-        "Listens to channels no more: to some, or to any."),
+        "Unsubscribes from some channels, or from all."),
 )  # fmt: skip

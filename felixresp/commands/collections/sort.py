@@ -217,5 +217,5 @@ ROWS: tuple[Row, ...] = (
         sort_ro, -2, "readonly @set @sortedset @list @dangerous",
         Keys(1, 1, 1, ("RO access",), unknown=(_PATTERNS,), search=lambda _: (1,)),
         "generic", "7.0.0", "O(N log N) where N is the number of elements",
-        "Sorts the elements of a list, set or sorted set."),
+        "Like SORT, but read-only."),
 )  # fmt: skip

@@ -24,6 +24,7 @@ from felixresp.commands.glob import matches
 from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.allowed import ON_GROUP, ON_JOBS, allowed
 from felixresp.commands.groups.held_by import held_by, visible_holds
+from felixresp.commands.help import help_row
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
 from felixresp.commands.row import Row, container, one_key
 from felixresp.config import SETTINGS, InvalidSetting, Setting
@@ -46,58 +47,16 @@ from felixresp.engine.groups.lanes.reports import (
     last_delivered,
     shown_cursor,
 )
-from felixresp.engine.groups.modes import LEASE
 from felixresp.engine.groups.stats.overview import GroupStatus, blocked_since
 from felixresp.engine.ids import MIN_ID, EntryID, format_id
 from felixresp.engine.rates import DIGITS
 from felixresp.engine.streams.stream import Stream
-from felixresp.protocol.reply import OK, Map, Reply, Simple
+from felixresp.protocol.reply import OK, Map, Reply
 
 _COMMAND = b"xgroup"
 _CREATE_ARGS_MAX = 8
 _SETID_ARGS_MAX = 7
 
-_HELP = (
-    b"XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"CREATE <key> <groupname> <id|$> [option]",
-    b"    Create a new consumer group. Options are:",
-    b"    * MKSTREAM",
-    b"      Create the empty stream if it does not exist.",
-    b"    * ENTRIESREAD entries_read",
-    b"      Set the group's entries_read counter (internal use).",
-    b"CREATECONSUMER <key> <groupname> <consumer>",
-    b"    Create a new consumer in the specified group.",
-    b"DELCONSUMER <key> <groupname> <consumer>",
-    b"    Remove the specified consumer.",
-    b"DESTROY <key> <groupname>",
-    b"    Remove the specified group.",
-    b"SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
-    b"    Set the current group ID and entries_read counter.",
-    b"HELP",
-    b"    Print this help.",
-)
-_OWN_HELP = (
-    b"CLAIMS <key> <groupname> <consumer> [COUNT <count>]",
-    b"    Show what a consumer holds, first to lapse first.",
-    b"CONFIG GET <key> <groupname> [<pattern> ...]",
-    b"    Show the group's settings.",
-    b"CONFIG SET <key> <groupname> <name> <value> [<name> <value> ...]",
-    b"    Give the group settings of its own.",
-    b"DESCRIBE <key> <groupname>",
-    b"    Show what the group holds, what holds it up, and its settings.",
-    b"HOUR <key> <groupname>",
-    b"    Show how much came in and got done in each of the last 60 minutes.",
-    b"PAUSE <key> <groupname>",
-    b"    Hand out nothing until RESUME; settling goes on.",
-    b"RESUME <key> <groupname>",
-    b"    Hand out again.",
-    b"SEEK <key> <groupname> <EARLIEST|LATEST|id|TIME unix-time-milliseconds>",
-    b"    Start again from there: every claim is void.",
-    b"RETRIES <key> <groupname> [COUNT <count>]",
-    b"    Count the entries that await a retry, by the pattern of their reasons.",
-    b"WORKERS <key> <groupname> [SKIP <count>] [COUNT <count>]",
-    b"    Show the consumers and what they hold, longest held first.",
-)
 _PREFIX = "group-"
 _FOR_NEW_GROUPS = ("group-auto-create",)
 _SETTINGS = {
@@ -181,11 +140,6 @@ def delconsumer(ctx: Context, args: Args) -> Reply:
         return 0
     user = None if ctx.may_manage(key, name) else ctx.user
     return remove_consumer(group, consumer, user, ctx.now_ms)
-
-
-def help_(ctx: Context, _args: Args) -> Reply:
-    own = _OWN_HELP if ctx.settings.group_mode == LEASE.name else ()
-    return [Simple(line) for line in (*_HELP[:-2], *own, *_HELP[-2:])]
 
 
 def _entries_read(args: Args) -> int | None:
@@ -457,45 +411,45 @@ ROWS: tuple[Row, ...] = (
     Row("XEXPLAIN key group [id]",
         xexplain, -3, "readonly @stream @consume", one_key("RO access"),
         "stream", "0.1.0", "O(log N)",
-        "Why a group's cursor stands where it does, or what happened to an entry."),
-    container("XGROUP", "stream", "5.0.0", "Commands on consumer groups."),
+        "Explains what blocks a group's cursor, or an entry's state and attempts."),
+    container("XGROUP", "stream", "5.0.0", "Manages consumer groups."),
     Row("XGROUP|CONFIG <GET | SET> key group [pattern [pattern ...] | name value"
         " [name value ...]]",
         config, -5, "write @stream @manage", one_key("RW update", at=3),
         "stream", "0.1.0", "O(N) where N is the number of settings",
-        "A group's own settings: shows or changes them."),
+        "Reads or changes a group's settings."),
     Row("XGROUP|CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
         create, -5, "write denyoom @stream @manage", one_key("RW insert", at=2),
-        "stream", "5.0.0", "O(log N)", "Creates a group."),
+        "stream", "5.0.0", "O(log N)", "Creates a consumer group."),
     Row("XGROUP|CREATECONSUMER key group consumer",
         createconsumer, 5, "write denyoom @stream @consume",
         one_key("RW insert", at=2),
-        "stream", "6.2.0", "O(1)", "Creates a consumer."),
+        "stream", "6.2.0", "O(1)", "Adds a consumer to a group."),
     Row("XGROUP|DELCONSUMER key group consumer",
         delconsumer, 5, "write @stream @consume", one_key("RW delete", at=2),
         "stream", "5.0.0", "O(N) where N is the number of its claims",
-        "Deletes a consumer; what it held is handed out again."),
+        "Deletes a consumer; in mode `lease` its entries are redelivered."),
     Row("XGROUP|DESCRIBE key group",
         describe, 4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(log N)",
-        "Where a group stands, what it holds and what stands in its way."),
+        "Returns a group's state, counts and settings, and what blocks it."),
     Row("XGROUP|DESTROY key group",
         destroy, 4, "write @stream @manage", one_key("RW delete", at=2),
-        "stream", "5.0.0", "O(1)", "Deletes a group, its claims and dead letters."),
-    Row("XGROUP|HELP",
-        help_, 2, "loading stale @stream", None,
-        "stream", "5.0.0", "O(1)", "What XGROUP can do."),
+        "stream", "5.0.0", "O(1)",
+        "Deletes a group, with its claims and dead letters."),
+    help_row("XGROUP", "stream", "5.0.0", "@stream"),
     Row("XGROUP|PAUSE key group",
         pause, 4, "write @stream @manage", one_key("RW update", at=2),
-        "stream", "0.1.0", "O(1)", "Holds a group's polls back."),
+        "stream", "0.1.0", "O(1)",
+        "Pauses a group's deliveries; acknowledgements still work."),
     Row("XGROUP|RESUME key group",
         resume, 4, "write @stream @manage", one_key("RW update", at=2),
-        "stream", "0.1.0", "O(1)", "Lets a paused group's polls go on."),
+        "stream", "0.1.0", "O(1)", "Resumes a paused group's deliveries."),
     Row("XGROUP|SEEK key group <EARLIEST | LATEST | id | TIME unix-time-milliseconds>",
         seek, -5, "write @stream @manage", one_key("RW update", at=2),
         "stream", "0.1.0", "O(N) where N is the number of pending entries",
-        "Moves a group to an ID or a time; every claim is void."),
+        "Moves a group to an ID or a time, and drops all its claims."),
     Row("XGROUP|SETID key group <id | $> [ENTRIESREAD entries-read]",
         setid, -5, "write @stream @manage", one_key("RW update", at=2),
-        "stream", "5.0.0", "O(log N)", "Moves a group's place in the stream."),
+        "stream", "5.0.0", "O(log N)", "Sets the ID after which a group delivers."),
 )  # fmt: skip

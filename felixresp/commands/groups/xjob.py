@@ -19,6 +19,7 @@ from felixresp.commands.error_texts import (
 from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.paging import read_count
 from felixresp.commands.groups.xjob_scan import ALL, Job, Scan, ScanByDue, ScanByTicket
+from felixresp.commands.help import help_row
 from felixresp.commands.incremental import step_by_step
 from felixresp.commands.row import Row, container, one_key
 from felixresp.commands.streams.entries import xadd
@@ -36,7 +37,7 @@ from felixresp.engine.groups.intervention import (
 from felixresp.engine.ids import MAX_ID, format_id
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
-from felixresp.protocol.reply import Map, Reply, Simple
+from felixresp.protocol.reply import Map, Reply
 
 _ADD = b"xjob|add"
 _STATES = WAITING, SCHEDULED, RUNNING, RETRYING, ALL
@@ -47,23 +48,6 @@ _CALL_WORK = 200 * _TURN_WORK  # After this a call replies, however few jobs it 
 _ROW_WORK = 4096
 _REPLY_BYTES = 4 * 1024 * 1024
 _STRING_BYTES, _STRINGS = 1000, 100  # What SCAN shows of an entry.
-
-_HELP = (
-    b"XJOB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"SCAN <key> <groupname> <state> <cursor> [COUNT <count>] [TEXT <text>]",
-    b"    List the jobs that are WAITING, SCHEDULED, RUNNING or RETRYING, or ALL",
-    b"    entries, some at a time.",
-    b"GET <key> <groupname> <id>",
-    b"    Show one job.",
-    b"RUN <key> <groupname> <id>",
-    b"    End the wait of a job that is scheduled or retrying.",
-    b"CANCEL <key> <groupname> <id>",
-    b"    Delete a job that is scheduled, waiting or retrying.",
-    b"ADD <key> <field> <value> [<field> <value> ...]",
-    b"    Like XADD to an existing stream, with a line in the log.",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 def scan(ctx: Context, args: Args) -> Answer | Unfinished:
@@ -142,10 +126,6 @@ def add(ctx: Context, args: Args) -> Reply:
     return id_
 
 
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
-
-
 def _queue(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group | None]:
     """Look up the stream and the group, with its due claims and delays ended. Any
     name will do for a stream without groups."""
@@ -211,27 +191,27 @@ def _row(
 
 
 ROWS: tuple[Row, ...] = (
-    container("XJOB", "stream", "0.3.0", "Commands of an operator on a queue's jobs."),
+    container("XJOB", "stream", "0.3.0",
+              "Inspects and manages a queue's jobs, for operators."),
     Row("XJOB|ADD key field value [field value ...]",
         add, -5, "write denyoom @stream", one_key("RW update", at=2),
-        "stream", "0.3.0", "O(1)", "Appends an entry, and logs who did.",
+        "stream", "0.3.0", "O(1)",
+        "Enqueues a job in an existing stream, and logs who did.",
         tips="nondeterministic_output"),
     Row("XJOB|CANCEL key group id",
         cancel, 5, "write @stream @manage", one_key("RW delete", at=2),
-        "stream", "0.3.0", "O(log N)", "Deletes a job, unless it is running or over."),
+        "stream", "0.3.0", "O(log N)", "Deletes a scheduled, waiting or retrying job."),
     Row("XJOB|GET key group id",
         get, 5, "readonly @stream @consume", one_key("RO access", at=2),
-        "stream", "0.3.0", "O(log N)", "One job's state and fields."),
-    Row("XJOB|HELP",
-        help_, 2, "loading stale @stream", None,
-        "stream", "0.3.0", "O(1)", "What XJOB can do."),
+        "stream", "0.3.0", "O(log N)", "Returns a job's state and fields."),
+    help_row("XJOB", "stream", "0.3.0", "@stream"),
     Row("XJOB|RUN key group id",
         run, 5, "write @stream @manage", one_key("RW update", at=2),
-        "stream", "0.3.0", "O(log N)", "Ends the wait of a scheduled or retrying job.",
+        "stream", "0.3.0", "O(log N)", "Makes a scheduled or retrying job due now.",
         tips="nondeterministic_output"),
     Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | ALL> cursor"
         " [COUNT count] [TEXT text]",
         scan, -6, "readonly @stream @consume", one_key("RO access", at=2),
-        "stream", "0.3.0", "O(N) where N is the number of jobs looked at",
-        "Goes over a queue's jobs in one state."),
+        "stream", "0.3.0", "O(N) where N is the number of jobs read",
+        "Returns a page of the jobs in one state, and the next cursor."),
 )  # fmt: skip

@@ -397,6 +397,6 @@ ROWS: tuple[Row, ...] = (
     Row("XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
         " [COUNT count] [WORST count] [HOUR] [LISTS]",
         xoverview, -1, "readonly @stream @consume", None,
-        "stream", "0.1.0", "O(N) where N is the number of keys and groups",
-        "Every stream with its groups, those that need a look first."),
+        "stream", "0.2.0", "O(N) where N is the number of keys and groups",
+        "Summarizes the streams and their groups, worst state first."),
 )  # fmt: skip

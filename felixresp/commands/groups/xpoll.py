@@ -198,6 +198,6 @@ ROWS: tuple[Row, ...] = (
     Row("XPOLL key group consumer [COUNT count] [BLOCK ms] [VISIBILITY ms] [RECLAIM]"
         " [EXPIRED]",
         xpoll, -4, "write blocking @stream @consume", one_key("RO access"),
-        "stream", "0.1.0", "O(log N + M) where M is the number of entries handed out",
-        "Claims entries and says of each its attempt, receipt and deadline; can wait."),
+        "stream", "0.1.0", "O(log N + M) where M is the number of entries delivered",
+        "Claims entries, each with its attempt, receipt and deadline; can block."),
 )  # fmt: skip

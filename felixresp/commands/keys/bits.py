@@ -154,16 +154,16 @@ def _combine(operation: _Operation, strings: Sequence[String | None]) -> bytes:
 ROWS: tuple[Row, ...] = (
     Row("BITCOUNT key [start end [BYTE | BIT]]",
         bitcount, -2, "readonly @bitmap", one_key("RO access"),
-        "bitmap", "2.6.0", "O(N) where N is the number of bytes looked at",
-        "How many bits of a string key's value are 1."),
+        "bitmap", "2.6.0", "O(N) where N is the number of bytes read",
+        "Counts the 1 bits in a string."),
     Row("BITOP <AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key"
         " [key ...]",
         bitop, -4, "write denyoom @bitmap",
         key_range(2, -1, 1, "OW update", "RO access"),
         "bitmap", "2.6.0", "O(N) where N is the length of the longest value",
-        "Combines the bits of string keys and stores the result."),
+        "Combines strings bit by bit, and stores the result."),
     Row("BITPOS key bit [start [end [BYTE | BIT]]]",
         bitpos, -3, "readonly @bitmap", one_key("RO access"),
-        "bitmap", "2.8.7", "O(N) where N is the number of bytes looked at",
-        "The place of the first bit that is 1, or 0."),
+        "bitmap", "2.8.7", "O(N) where N is the number of bytes read",
+        "Returns the position of a string's first 1 bit, or first 0 bit."),
 )  # fmt: skip

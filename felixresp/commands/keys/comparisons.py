@@ -82,9 +82,9 @@ ROWS: tuple[Row, ...] = (
         delex, -2, "write fast @string",
         one_key("RW delete variable_flags", use_in=_use_of_delex),
         "string", "8.4.0", "O(N) where N is the length of the value",
-        "Deletes a key, if its value is as expected."),
+        "Deletes a key if its value meets a condition."),
     Row("DIGEST key",
         digest, 2, "readonly fast @string", one_key("RO access"),
         "string", "8.4.0", "O(N) where N is the length of the value",
-        "The digest of a string key's value, which IFDEQ and IFDNE compare."),
+        "Returns a string's digest, which IFDEQ and IFDNE compare."),
 )  # fmt: skip

@@ -182,5 +182,5 @@ ROWS: tuple[Row, ...] = (
         " unix-time-milliseconds | PERSIST] [ENX]",
         increx, -2, "write denyoom fast @string", one_key("RW access update"),
         "string", "8.8.0", "O(1)",
-        "Adds to a number within bounds, and sets its expiry."),
+        "Increments a number within bounds, and sets its expiry."),
 )  # fmt: skip

@@ -140,6 +140,5 @@ ROWS: tuple[Row, ...] = (
     Row("LCS key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
         lcs, -3, "readonly @string", key_range(1, 2, 1, "RO access"),
         "string", "7.0.0", "O(N*M) where N and M are the lengths of the values",
-        "The longest bytes that two string keys have in common, in order but with"
-        " gaps."),
+        "Returns the longest common subsequence of two strings."),
 )  # fmt: skip

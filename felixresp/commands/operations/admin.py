@@ -17,7 +17,7 @@ ones. No subcommand reads other files, crashes the server or loses data.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from felixresp.commands.args import Args, timeout
@@ -53,6 +53,7 @@ from felixresp.commands.error_texts import (
     CommandError,
     bad_subcommand,
 )
+from felixresp.commands.help import help_row
 from felixresp.commands.ports import is_local
 from felixresp.commands.row import Row, container, one_key
 from felixresp.protocol.reply import OK, Error, Reply, Simple, Verbatim
@@ -60,30 +61,6 @@ from felixresp.protocol.reply import OK, Error, Reply, Simple, Verbatim
 _ON_REQUEST = ("commandstats", "latencystats")  # Not in a plain INFO.
 _SHUTDOWN_OPTIONS = frozenset((b"NOSAVE", b"SAVE", b"NOW", b"FORCE"))
 
-_OBJECT_HELP = (
-    b"OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"ENCODING <key>",
-    b"    Return the kind of internal representation used in order to store the value",
-    b"    associated with a <key>.",
-    b"FREQ <key>",
-    b"    Return the access frequency index of the <key>. The returned integer is",
-    b"    proportional to the logarithm of the recent access frequency of the key.",
-    b"IDLETIME <key>",
-    b"    Return the idle time of the <key>, that is the approximated number of",
-    b"    seconds elapsed since the last access to the key.",
-    b"REFCOUNT <key>",
-    b"    Return the number of references of the value associated with the specified",
-    b"    <key>.",
-    b"HELP",
-    b"    Print this help.",
-)
-_MODULE_HELP = (
-    b"MODULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"LIST",
-    b"    Return a list of loaded modules.",
-    b"HELP",
-    b"    Print this help.",
-)
 _SAVING = Simple(b"Background saving started")
 _SAVING_LATER = Simple(b"Background saving scheduled")
 _REWRITING = Simple(b"Background append only file rewriting started")
@@ -91,20 +68,19 @@ _REWRITING_LATER = Simple(b"Background append only file rewriting scheduled")
 _SLEEP_MAX_S = 3600.0
 _RELOAD_OPTIONS = frozenset((b"MERGE", b"NOFLUSH", b"NOSAVE"))
 _DEBUG_HELP = (
-    b"DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"ERROR <string>",
-    b"    Answer with this error.",
+    b"DEBUG <subcommand> [<argument> ...], with one of these subcommands:",
+    b"ERROR text",
+    b"    Returns this error.",
     b"LOADAOF",
-    b"    As RELOAD.",
-    b"RELOAD [option ...]",
-    b"    Store everything, forget it, and load it again; connections stay.",
-    b"    MERGE, NOFLUSH and NOSAVE are taken and change nothing.",
-    b"SET-ACTIVE-EXPIRE <0|1>",
-    b"    With 0 an expired key is deleted only when somebody asks for it.",
-    b"SLEEP <seconds>",
-    b"    Stop the whole server for so long. Decimals allowed.",
+    b"    The same as RELOAD.",
+    b"RELOAD [MERGE] [NOFLUSH] [NOSAVE]",
+    b"    Saves all data and loads it again. The options have no effect.",
+    b"SET-ACTIVE-EXPIRE <0 | 1>",
+    b"    With 0, an expired key is deleted only when it is accessed.",
+    b"SLEEP seconds",
+    b"    Blocks the whole server; fractions of a second are allowed.",
     b"HELP",
-    b"    Print this help.",
+    b"    Lists the subcommands.",
 )
 
 
@@ -161,10 +137,6 @@ def object_refcount(ctx: Context, args: Args) -> Reply:
     return None if ctx.keyspace.read(ctx.client.db, args.bytes()) is None else 1
 
 
-def object_help(_ctx: Context, _args: Args) -> Reply:
-    return _lines(_OBJECT_HELP)
-
-
 def monitor(ctx: Context, _args: Args) -> Answer:
     if ctx.in_multi:
         raise CommandError(MONITOR_IN_MULTI)
@@ -185,16 +157,8 @@ def lolwut(ctx: Context, _args: Args) -> Reply:
     return Verbatim(f"Redis ver. {version}\n".encode())
 
 
-def module_help(_ctx: Context, _args: Args) -> Reply:
-    return _lines(_MODULE_HELP)
-
-
 def module_list(_ctx: Context, _args: Args) -> Reply:
     return []
-
-
-def _lines(text: Sequence[bytes]) -> Reply:
-    return [Simple(line) for line in text]
 
 
 def save(_ctx: Context, _args: Args) -> Answer:
@@ -325,9 +289,9 @@ def failover(_ctx: Context, args: Args) -> Reply:
 ROWS: tuple[Row, ...] = (
     Row("BACKUP <START | READ | SHARDS>",
         backup, 2, "admin noscript no_async_loading", None,
-        "server", "0.1.0",
+        "server", "0.2.0",
         "O(N) where N is the number of changed keys, and O(1) for each piece",
-        "Gives all data of one moment, piece by piece."),
+        "Streams a consistent snapshot of all data, in chunks."),
     Row("BGREWRITEAOF",
         bgrewriteaof, 1, "admin noscript no_async_loading", None,
         "server", "1.0.0", "O(N) where N is the number of changed keys",
@@ -338,87 +302,88 @@ ROWS: tuple[Row, ...] = (
         "Starts a checkpoint."),
     Row("DBSIZE",
         dbsize, 1, "readonly fast @keyspace", None,
-        "server", "1.0.0", "O(1)", "The number of keys in the database.",
+        "server", "1.0.0", "O(1)", "Counts the keys in the database.",
         tips="request_policy:all_shards response_policy:agg_sum"),
     Row("DEBUG <ERROR text | LOADAOF | RELOAD [option"
         " [option ...]] | SET-ACTIVE-EXPIRE active | SLEEP seconds | HELP>",
         debug, -2, "admin noscript loading stale", None,
         "server", "1.0.0", "Depends on the subcommand",
-        "For test suites: RELOAD, SLEEP, SET-ACTIVE-EXPIRE, ERROR."),
+        "Runs RELOAD, SLEEP, SET-ACTIVE-EXPIRE or ERROR, for test suites."),
     Row("FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
         failover, -1, "admin noscript stale", None,
-        "server", "6.2.0", "O(1)", "Refused: there are no replicas."),
+        "server", "6.2.0", "O(1)", "Returns an error: there are no replicas."),
     Row("INFO [section [section ...]]",
         info, -1, "loading stale @dangerous", None,
-        "server", "1.0.0", "O(1)", "Facts and counters of the server.",
+        "server", "1.0.0", "O(1)", "Returns the server's state and counters.",
         tips="nondeterministic_output request_policy:all_shards"
         " response_policy:special"),
     Row("LASTSAVE",
         lastsave, 1, "loading stale fast @admin @dangerous", None,
-        "server", "1.0.0", "O(1)", "The unix time of the last checkpoint.",
+        "server", "1.0.0", "O(1)", "Returns the Unix time of the last checkpoint.",
         tips="nondeterministic_output"),
     Row("LOLWUT [VERSION version]",
         lolwut, -1, "readonly fast", None,
-        "server", "5.0.0", "O(1)", "The version."),
-    container("MODULE", "server", "4.0.0", "Commands on modules; there are none."),
-    Row("MODULE|HELP",
-        module_help, 2, "loading stale", None,
-        "server", "5.0.0", "O(1)", "What MODULE can do."),
+        "server", "5.0.0", "O(1)", "Returns the version."),
+    container("MODULE", "server", "4.0.0",
+              "Exists for compatibility: modules are not supported."),
+    help_row("MODULE", "server", "5.0.0"),
     Row("MODULE|LIST",
         module_list, 2, "admin noscript", None,
-        "server", "4.0.0", "O(1)", "The loaded modules: none.",
+        "server", "4.0.0", "O(1)", "Returns an empty list: modules are not supported.",
         tips="nondeterministic_output_order"),
     Row("MONITOR",
         monitor, 1, "admin noscript loading stale", None,
-        "server", "1.0.0", "O(1)", "Shows every command as it comes."),
-    container("OBJECT", "generic", "2.2.3", "Commands on a key's representation."),
+        "server", "1.0.0", "O(1)", "Streams every command that the server runs."),
+    container("OBJECT", "generic", "2.2.3", "Inspects how a key is stored."),
     Row("OBJECT|ENCODING key",
         object_encoding, 3, "readonly @keyspace", one_key("RO", at=2),
-        "generic", "2.2.3", "O(1)", "How a key's value is encoded.",
+        "generic", "2.2.3", "O(1)", "Returns the name of a value's encoding.",
         tips="nondeterministic_output"),
     Row("OBJECT|FREQ key",
         object_freq, 3, "readonly @keyspace", one_key("RO", at=2),
-        "generic", "4.0.0", "O(1)", "Refused: use of keys is not counted.",
+        "generic", "4.0.0", "O(1)",
+        "Returns an error: accesses to keys are not counted.",
         tips="nondeterministic_output"),
-    Row("OBJECT|HELP",
-        object_help, 2, "loading stale @keyspace", None,
-        "generic", "6.2.0", "O(1)", "What OBJECT can do."),
+    help_row("OBJECT", "generic", "6.2.0", "@keyspace"),
     Row("OBJECT|IDLETIME key",
         object_idletime, 3, "readonly @keyspace", one_key("RO", at=2),
-        "generic", "2.2.3", "O(1)", "The seconds since a key was used last.",
+        "generic", "2.2.3", "O(1)", "Returns the seconds since a key's last access.",
         tips="nondeterministic_output"),
     Row("OBJECT|REFCOUNT key",
         object_refcount, 3, "readonly @keyspace", one_key("RO", at=2),
-        "generic", "2.2.3", "O(1)", "The references to a key's value: always one.",
+        "generic", "2.2.3", "O(1)",
+        "Returns a value's reference count, which is always 1.",
         tips="nondeterministic_output"),
     Row("REPLICAOF <host port | NO ONE>",
         replicaof, 3, "admin noscript stale no_async_loading", None,
-        "server", "5.0.0", "O(1)", "Only NO ONE: this server is nobody's replica."),
+        "server", "5.0.0", "O(1)",
+        "Accepts only NO ONE: this server is never a replica."),
     Row("ROLE",
         role, 1, "noscript loading stale fast @admin @dangerous", None,
-        "server", "2.8.12", "O(1)", "Master, without replicas."),
+        "server", "2.8.12", "O(1)", "Reports a master without replicas."),
     Row("SAVE",
         save, 1, "admin noscript no_async_loading no_multi", None,
         "server", "1.0.0", "O(N) where N is the number of changed keys",
-        "Makes a checkpoint, and answers when it is on disk."),
+        "Writes a checkpoint, and replies when it is durable."),
     Row("SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
         shutdown, -1, "admin noscript loading stale no_multi allow_busy", None,
         "server", "1.0.0", "O(1)", "Stops the server."),
     Row("SLAVEOF",
         replicaof, 3, "admin noscript stale no_async_loading", None,
-        "server", "1.0.0", "O(1)", "As REPLICAOF.",
+        "server", "1.0.0", "O(1)", "The old name of REPLICAOF.",
         deprecated=("5.0.0", "`REPLICAOF`")),
     Row("TIME",
         time, 1, "loading stale fast", None,
-        "server", "2.6.0", "O(1)", "The server's unix time: seconds and microseconds.",
+        "server", "2.6.0", "O(1)",
+        "Returns the server's Unix time, as seconds and microseconds.",
         tips="nondeterministic_output"),
     Row("WAIT numreplicas timeout",
         wait, 3, "blocking @connection", None,
-        "generic", "3.0.0", "O(1)", "How many replicas have it: none, at once.",
+        "generic", "3.0.0", "O(1)", "Returns 0 immediately: there are no replicas.",
         tips="request_policy:all_shards response_policy:agg_min"),
     Row("WAITAOF numlocal numreplicas timeout",
         waitaof, 4, "blocking @connection", None,
         "generic", "7.2.0", "O(1)",
-        "Answers when every change is on disk, or at the timeout.",
+        "Blocks until every change is durable, or until the timeout.",
         tips="request_policy:all_shards response_policy:agg_min"),
 )  # fmt: skip

@@ -24,10 +24,11 @@ from felixresp.commands.error_texts import (
     moved,
     unknown_node,
 )
+from felixresp.commands.help import help_row
 from felixresp.commands.ports import PortKind, own_host
 from felixresp.commands.row import Row, container
 from felixresp.engine.slots import SLOT_COUNT, hash_slot
-from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
+from felixresp.protocol.reply import OK, Map, Reply, Verbatim
 from felixresp.shard_map import OwnShard, Shard
 
 # The state stays ok, as in Redis with cluster-require-full-coverage no. With any other
@@ -46,37 +47,6 @@ cluster_stats_messages_sent:0
 cluster_stats_messages_received:0
 total_cluster_links_buffer_limit_exceeded:0
 """
-_HELP = (
-    b"CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"COUNTKEYSINSLOT <slot>",
-    b"    Return the number of keys in <slot>.",
-    b"GETKEYSINSLOT <slot> <count>",
-    b"    Return key names stored by current node in a slot.",
-    b"INFO",
-    b"    Return information about the cluster.",
-    b"KEYSLOT <key>",
-    b"    Return the hash slot for <key>.",
-    b"MYID",
-    b"    Return the node id.",
-    b"NODES",
-    b"    Return cluster configuration seen by node. Output format:",
-    b"    <id> <ip:port@bus-port[,hostname]> <flags> <master> <pings> <pongs> <epoch>"
-    b" <link> <slot> ...",
-    b"REPLICAS <node-id>",
-    b"    Return <node-id> replicas.",
-    b"SLOTS",
-    b"    Return information about slots range mappings. Each range is made of:",
-    b"    start, end, master and replicas IP addresses, ports and ids",
-    b"SHARDS",
-    b"    Return information about slot range mappings and the nodes associated with"
-    b" them.",
-    b"LINKS",
-    b"    Return information about all network links between this node and its peers.",
-    b"    Output format is an array where each array element is a map containing"
-    b" attributes of a link",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 class Node(NamedTuple):
@@ -282,10 +252,6 @@ def links(ctx: Context, _args: Args) -> Reply:
     return []
 
 
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
-
-
 def readonly(ctx: Context, _args: Args) -> Reply:
     _require_cluster(ctx)
     ctx.client.reads_anywhere = True
@@ -307,73 +273,67 @@ ROWS: tuple[Row, ...] = (
     Row("ASKING",
         asking, 1, "fast @connection", None,
         "cluster", "3.0.0", "O(1)",
-        "At `redirect-port`: changes nothing, for no slot is ever on its way."),
+        "At `redirect-port`: has no effect, as no ASK redirection is ever sent."),
     container("CLUSTER", "cluster", "3.0.0",
-              "Who serves which keys, for clients at `redirect-port`."),
+              "Tells cluster clients at `redirect-port` which server has which slots."),
     Row("CLUSTER|COUNTKEYSINSLOT slot",
         countkeysinslot, 3, "stale", None,
         "cluster", "3.0.0", "O(N) where N is the number of keys",
-        "At `redirect-port`: how many keys have a slot."),
+        "At `redirect-port`: counts the keys in a slot."),
     Row("CLUSTER|GETKEYSINSLOT slot count",
         getkeysinslot, 4, "stale", None,
         "cluster", "3.0.0", "O(N) where N is the number of keys",
-        "At `redirect-port`: some of the keys that have a slot.",
+        "At `redirect-port`: lists keys in a slot.",
         tips="nondeterministic_output"),
-    Row("CLUSTER|HELP",
-        help_, 2, "loading stale", None,
-        "cluster", "5.0.0", "O(1)", "What CLUSTER can do."),
+    help_row("CLUSTER", "cluster", "5.0.0"),
     Row("CLUSTER|INFO",
         info, 2, "loading stale", None,
         "cluster", "3.0.0", "O(1)",
-        "At `redirect-port`: how many slots are served, and how many servers there"
-        " are.",
+        "At `redirect-port`: counts the served slots and the servers.",
         tips="nondeterministic_output"),
     Row("CLUSTER|KEYSLOT key",
         keyslot, 3, "loading stale", None,
         "cluster", "3.0.0", "O(N) where N is the number of bytes of the key",
-        "At `redirect-port`: the slot of a key."),
+        "At `redirect-port`: returns a key's hash slot."),
     Row("CLUSTER|LINKS",
         links, 2, "loading stale", None,
         "cluster", "7.0.0", "O(1)",
-        "At `redirect-port`: the links of Redis's cluster bus: none.",
+        "At `redirect-port`: returns an empty list of cluster bus links.",
         tips="nondeterministic_output"),
     Row("CLUSTER|MYID",
         myid, 2, "loading stale", None,
-        "cluster", "3.0.0", "O(1)",
-        "At `redirect-port`: the ID of the server that the client came to."),
+        "cluster", "3.0.0", "O(1)", "At `redirect-port`: returns this server's ID."),
     Row("CLUSTER|NODES",
         nodes, 2, "loading stale", None,
         "cluster", "3.0.0", "O(N) where N is the number of servers",
-        "At `redirect-port`: a line for each server; the owner is the master, the"
-        " others are its replicas.",
+        "At `redirect-port`: lists primaries as masters, and standbys as replicas.",
         tips="nondeterministic_output"),
     Row("CLUSTER|REPLICAS node-id",
         replicas, 3, "admin loading stale", None,
         "cluster", "5.0.0", "O(N) where N is the number of servers",
-        "At `redirect-port`: a line for each server that stands by.",
+        "At `redirect-port`: lists a primary's standbys.",
         tips="nondeterministic_output"),
     Row("CLUSTER|SHARDS",
         shards, 2, "loading stale", None,
         "cluster", "7.0.0", "O(N) where N is the number of servers",
-        "At `redirect-port`: all servers, the owner first.",
+        "At `redirect-port`: lists each shard's servers, the primary first.",
         tips="nondeterministic_output"),
-    Row("CLUSTER|SLAVES",
+    Row("CLUSTER|SLAVES node-id",
         replicas, 3, "admin loading stale", None,
         "cluster", "3.0.0", "O(N) where N is the number of servers",
-        "At `redirect-port`: a line for each server that stands by.",
+        "At `redirect-port`: the old name of CLUSTER REPLICAS.",
         tips="nondeterministic_output",
         deprecated=("5.0.0", "`CLUSTER REPLICAS`")),
     Row("CLUSTER|SLOTS",
         slots, 2, "loading stale", None,
         "cluster", "3.0.0", "O(N) where N is the number of servers",
-        "At `redirect-port`: where the owner listens, then the others.",
+        "At `redirect-port`: lists the slot ranges, with primary and standbys.",
         tips="nondeterministic_output",
         deprecated=("7.0.0", "`CLUSTER SHARDS`")),
     Row("READONLY",
         readonly, 1, "loading stale fast @connection", None,
         "cluster", "3.0.0", "O(1)",
-        "At `redirect-port`: a server that stands by passes reads on, in place of"
-        " MOVED."),
+        "At `redirect-port`: a standby proxies reads instead of replying MOVED."),
     Row("READWRITE",
         readwrite, 1, "loading stale fast @connection", None,
         "cluster", "3.0.0", "O(1)", "At `redirect-port`: ends READONLY."),

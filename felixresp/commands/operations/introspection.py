@@ -23,33 +23,11 @@ from felixresp.commands.error_texts import (
     CommandError,
 )
 from felixresp.commands.glob import matches
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Flags, Keys, Row
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply, Set, Simple
 
-_HELP = (
-    b"COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"(no subcommand)",
-    b"    Return details about all Redis commands.",
-    b"COUNT",
-    b"    Return the total number of commands in this Redis server.",
-    b"LIST",
-    b"    Return a list of all commands in this Redis server.",
-    b"INFO [<command-name> ...]",
-    b"    Return details about multiple Redis commands.",
-    b"    If no command names are given, documentation details for all",
-    b"    commands are returned.",
-    b"DOCS [<command-name> ...]",
-    b"    Return documentation details about multiple Redis commands.",
-    b"    If no command names are given, documentation details for all",
-    b"    commands are returned.",
-    b"GETKEYS <full-command>",
-    b"    Return the keys from a full Redis command.",
-    b"GETKEYSANDFLAGS <full-command>",
-    b"    Return the keys and the access flags from a full Redis command.",
-    b"HELP",
-    b"    Print this help.",
-)
 _LEXEME = re.compile(r"\[|\]|<|>|\||\.\.\.|[^\s\[\]<>|]+")
 _INTEGERS = frozenset(
     (
@@ -166,9 +144,6 @@ class Introspection:
         if not keys and Flags.NO_MANDATORY_KEYS not in command.flags:
             raise CommandError(INVALID_ARGUMENTS)
         return keys, command.keys.uses_in(request)
-
-    def help_(self, _ctx: Context, _args: Args) -> Reply:
-        return [Simple(line) for line in _HELP]
 
     def _all(self) -> Iterator[Command]:
         for command in self._commands.values():
@@ -407,36 +382,34 @@ def rows(handlers: Introspection) -> Sequence[Row]:
         Row("COMMAND",
             handlers.command, -1, "loading stale @connection", None,
             "server", "2.8.13", "O(N) where N is the number of commands",
-            "Facts about every command.",
+            "Returns the arity, flags and keys of every command.",
             tips="nondeterministic_output_order"),
         Row("COMMAND|COUNT",
             handlers.count, 2, "loading stale @connection", None,
-            "server", "2.8.13", "O(1)", "How many commands there are."),
+            "server", "2.8.13", "O(1)", "Counts the commands."),
         Row("COMMAND|DOCS [command-name [command-name ...]]",
             handlers.docs, -2, "loading stale @connection", None,
             "server", "7.0.0", "O(N) where N is the number of commands",
-            "Documentation of commands.",
+            "Returns the summaries and arguments of commands.",
             tips="nondeterministic_output_order"),
         Row("COMMAND|GETKEYS command [arg [arg ...]]",
             handlers.getkeys, -3, "loading stale @connection", None,
             "server", "2.8.13", "O(N) where N is the number of arguments",
-            "The keys in a command line."),
+            "Returns the keys in a command line."),
         Row("COMMAND|GETKEYSANDFLAGS command [arg [arg ...]]",
             handlers.getkeysandflags, -3, "loading stale @connection", None,
             "server", "7.0.0", "O(N) where N is the number of arguments",
-            "The keys in a command line, and what is done with each."),
-        Row("COMMAND|HELP",
-            handlers.help_, 2, "loading stale @connection", None,
-            "server", "5.0.0", "O(1)", "What COMMAND can do."),
+            "Returns the keys in a command line, with their access flags."),
+        help_row("COMMAND", "server", "5.0.0", "@connection"),
         Row("COMMAND|INFO [command-name [command-name ...]]",
             handlers.info, -2, "loading stale @connection", None,
             "server", "2.8.13", "O(N) where N is the number of commands",
-            "Facts about some commands.",
+            "Returns the arity, flags and keys of the given commands.",
             tips="nondeterministic_output_order"),
         Row("COMMAND|LIST [FILTERBY <MODULE module-name | ACLCAT category | PATTERN"
             " pattern>]",
             handlers.list_, -2, "loading stale @connection", None,
             "server", "7.0.0", "O(N) where N is the number of commands",
-            "The names of commands.",
+            "Lists the command names.",
             tips="nondeterministic_output_order"),
     )  # fmt: skip

@@ -12,35 +12,15 @@ from collections.abc import Iterator, Sequence
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import no_latency_samples
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container
-from felixresp.protocol.reply import Map, Reply, Simple, Verbatim
+from felixresp.protocol.reply import Map, Reply, Verbatim
 
 _SAMPLES_MAX = 160
 _RULE_WIDTH = 80  # The line under LATENCY GRAPH's heading, as in Redis.
 _BAR_WIDTH = 40  # The longest bar of LATENCY GRAPH.
 
 Sample = tuple[int, int]  # Unix time in seconds, and latency in milliseconds.
-
-_HELP = (
-    b"LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"DOCTOR",
-    b"    Return a human readable latency analysis report.",
-    b"GRAPH <event>",
-    b"    Return an ASCII latency graph for the <event> class.",
-    b"HISTORY <event>",
-    b"    Return time-latency samples for the <event> class.",
-    b"LATEST",
-    b"    Return the latest latency samples for all events.",
-    b"RESET [<event> ...]",
-    b"    Reset latency data of one or more <event> classes.",
-    b"    (default: reset all data for all event classes)",
-    b"HISTOGRAM [COMMAND ...]",
-    b"    Return a cumulative distribution of latencies in the format of a histogram "
-    b"for the specified command names.",
-    b"    If no commands are specified then all histograms are replied.",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 class LatencyEvents:
@@ -147,43 +127,38 @@ def doctor(ctx: Context, _args: Args) -> Reply:
     return Verbatim(b"\n".join(lines) + b"\n")
 
 
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
-
-
 ROWS: tuple[Row, ...] = (
-    container("LATENCY", "server", "2.8.13", "Commands on slow events."),
+    container("LATENCY", "server", "2.8.13", "Reports latency spikes."),
     Row("LATENCY|DOCTOR",
         doctor, 2, "admin noscript loading stale", None,
-        "server", "2.8.13", "O(1)", "What was slow, in words.",
+        "server", "2.8.13", "O(1)", "Describes the latency spikes in plain text.",
         tips="nondeterministic_output request_policy:all_nodes"
         " response_policy:special"),
     Row("LATENCY|GRAPH event",
         graph, 3, "admin noscript loading stale", None,
-        "server", "2.8.13", "O(1)", "One event's samples, drawn.",
+        "server", "2.8.13", "O(1)", "Draws an event's latency samples as text.",
         tips="nondeterministic_output request_policy:all_nodes"
         " response_policy:special"),
-    Row("LATENCY|HELP",
-        help_, 2, "loading stale", None,
-        "server", "2.8.13", "O(1)", "What LATENCY can do."),
+    help_row("LATENCY", "server", "2.8.13"),
     Row("LATENCY|HISTOGRAM [command [command ...]]",
         histogram, -2, "admin noscript loading stale", None,
         "server", "7.0.0", "O(N) where N is the number of commands",
-        "How long the calls of commands took.",
+        "Returns the distribution of each command's run time.",
         tips="nondeterministic_output request_policy:all_nodes"
         " response_policy:special"),
     Row("LATENCY|HISTORY event",
         history, 3, "admin noscript loading stale", None,
-        "server", "2.8.13", "O(1)", "The times of one kind of slow event.",
+        "server", "2.8.13", "O(1)", "Returns an event's latency samples.",
         tips="nondeterministic_output request_policy:all_nodes"
         " response_policy:special"),
     Row("LATENCY|LATEST",
         latest, 2, "admin noscript loading stale", None,
-        "server", "2.8.13", "O(1)", "The latest slow event of each kind.",
+        "server", "2.8.13", "O(1)", "Returns each event's newest latency sample.",
         tips="nondeterministic_output request_policy:all_nodes"
         " response_policy:special"),
     Row("LATENCY|RESET [event [event ...]]",
         reset, -2, "admin noscript loading stale", None,
-        "server", "2.8.13", "O(1)", "Forgets slow events.",
+        "server", "2.8.13", "O(1)",
+        "Clears the latency samples of some events, or of all.",
         tips="request_policy:all_nodes response_policy:agg_sum"),
 )  # fmt: skip

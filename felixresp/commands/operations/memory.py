@@ -11,11 +11,12 @@ from collections.abc import Mapping
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import SYNTAX, CommandError
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, one_key
 from felixresp.config import MiB
 from felixresp.engine.keys.databases import Database
 from felixresp.engine.keys.footprint import usage_bytes
-from felixresp.protocol.reply import OK, Map, Reply, Simple, Verbatim
+from felixresp.protocol.reply import OK, Map, Reply, Verbatim
 from felixresp.system import memory
 
 _SAMPLES = 5  # The number of stream nodes measured without SAMPLES.
@@ -25,23 +26,6 @@ _REPORT_BYTES_MIN = 64 * MiB  # MEMORY DOCTOR's thresholds.
 _SYSTEM_SHARE_MAX = 0.8
 _PEAK_RATIO_MAX = 1.5
 _CLIENTS_SHARE_MAX = 0.25
-
-_HELP = (
-    b"MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"DOCTOR",
-    b"    Return memory problems reports.",
-    b"MALLOC-STATS",
-    b"    Return internal statistics report from the memory allocator.",
-    b"PURGE",
-    b"    Attempt to purge dirty pages for reclamation by the allocator.",
-    b"STATS",
-    b"    Return information about the memory usage of the server.",
-    b"USAGE <key> [SAMPLES <count>]",
-    b"    Return memory in bytes used by <key> and its value. Nested values are",
-    b"    sampled up to <count> times (default: 5, 0 means sample all).",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 def index_bytes(database: Database) -> tuple[int, int]:
@@ -147,10 +131,6 @@ def purge(ctx: Context, _args: Args) -> Reply:
     return OK
 
 
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
-
-
 def _numbers(ctx: Context) -> Mapping[str, int]:
     """Return the integer fields of INFO memory."""
     fields = ctx.server.info(ctx.client.port_kind)["Memory"]()
@@ -166,33 +146,30 @@ def _mib(size_bytes: int) -> str:
 
 
 ROWS: tuple[Row, ...] = (
-    container("MEMORY", "server", "4.0.0", "Commands on memory."),
+    container("MEMORY", "server", "4.0.0", "Reports memory use."),
     Row("MEMORY|DOCTOR",
         doctor, 2, "", None,
-        "server", "4.0.0", "O(1)",
-        "What is unusual about the server's memory, in words.",
+        "server", "4.0.0", "O(1)", "Describes memory problems in plain text.",
         tips="nondeterministic_output request_policy:all_shards"
         " response_policy:special"),
-    Row("MEMORY|HELP",
-        help_, 2, "loading stale", None,
-        "server", "4.0.0", "O(1)", "What MEMORY can do."),
+    help_row("MEMORY", "server", "4.0.0"),
     Row("MEMORY|MALLOC-STATS",
         malloc_stats, 2, "", None,
-        "server", "4.0.0", "O(1)", "Says that there are none.",
+        "server", "4.0.0", "O(1)", "Replies that there are no allocator statistics.",
         tips="nondeterministic_output request_policy:all_shards"
         " response_policy:special"),
     Row("MEMORY|PURGE",
         purge, 2, "", None,
-        "server", "4.0.0", "Depends on how much memory is taken",
-        "Gives memory that is no longer needed back to the system.",
+        "server", "4.0.0", "Depends on the memory in use",
+        "Releases unused memory to the operating system.",
         tips="request_policy:all_shards response_policy:all_succeeded"),
     Row("MEMORY|STATS",
         stats, 2, "", None,
-        "server", "4.0.0", "O(1)", "What takes how much of the server's memory.",
+        "server", "4.0.0", "O(1)", "Breaks down the server's memory use.",
         tips="nondeterministic_output request_policy:all_shards"
         " response_policy:special"),
     Row("MEMORY|USAGE key [SAMPLES count]",
         usage, -3, "readonly", one_key("RO", at=2),
         "server", "4.0.0", "O(N) where N is the number of nodes",
-        "An estimate of the memory a key takes."),
+        "Estimates a key's memory use in bytes."),
 )  # fmt: skip

@@ -16,6 +16,7 @@ from felixresp.commands.args import Args
 from felixresp.commands.command import Command, table_of
 from felixresp.commands.context import Answer, Context, Unfinished
 from felixresp.commands.error_texts import NO_AUTH, CommandError
+from felixresp.commands.help import help_reply
 from felixresp.commands.operations.admin import show_sections
 from felixresp.commands.operations.introspection import Introspection, rows
 from felixresp.commands.ports import own_host
@@ -39,25 +40,6 @@ _ALONE = (
     b" and authorize a failover"
 )
 _ENOUGH = b"OK %d usable Sentinels. Quorum and failover authorization can be reached"
-_HELP = (
-    b"SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"CKQUORUM <master-name>",
-    b"    Check if another server could take over.",
-    b"GET-MASTER-ADDR-BY-NAME <master-name>",
-    b"    Return the ip and port number of the master with that name.",
-    b"MASTER <master-name>",
-    b"    Show the state and info of the specified master.",
-    b"MASTERS",
-    b"    Show a list of monitored masters and their state.",
-    b"MYID",
-    b"    Return the ID of the Sentinel instance.",
-    b"REPLICAS <master-name>",
-    b"    Show a list of replicas for this master and their state.",
-    b"SENTINELS <master-name>",
-    b"    Show a list of Sentinel instances for this master and their state.",
-    b"HELP",
-    b"    Print this help.",
-)
 
 _Address = tuple[bytes, int]
 _Fields = Iterator[tuple[bytes, bytes]]
@@ -146,7 +128,7 @@ def get_master_addr_by_name(ctx: Context, args: Args) -> Reply:
 
 
 def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
+    return help_reply("SENTINEL", ROWS[1:])
 
 
 def master(ctx: Context, args: Args) -> Reply:
@@ -236,34 +218,34 @@ def sentinel_commands(plain: Mapping[bytes, Command]) -> Mapping[bytes, Command]
 
 ROWS: tuple[Row, ...] = (
     container("SENTINEL", "sentinel", "2.8.4",
-              "Commands for clients of Redis Sentinel, at sentinel-port."),
+              "Serves clients of Redis Sentinel, at `sentinel-port`."),
     Row("SENTINEL|CKQUORUM master",
         ckquorum, 3, "", None,
-        "sentinel", "2.8.4", "O(1)", "Whether a standby could take over."),
+        "sentinel", "2.8.4", "O(1)", "Checks whether a standby could take over."),
     Row("SENTINEL|GET-MASTER-ADDR-BY-NAME master",
         get_master_addr_by_name, 3, "", None,
-        "sentinel", "2.8.4", "O(1)", "The primary's address and port."),
+        "sentinel", "2.8.4", "O(1)", "Returns the primary's address and port."),
     Row("SENTINEL|HELP",
         help_, 2, "", None,
-        "sentinel", "6.2.0", "O(1)", "What SENTINEL can do."),
+        "sentinel", "6.2.0", "O(1)", "Lists the subcommands."),
     Row("SENTINEL|MASTER master",
         master, 3, "", None,
-        "sentinel", "2.8.4", "O(1)", "The primary's state."),
+        "sentinel", "2.8.4", "O(1)", "Describes the primary."),
     Row("SENTINEL|MASTERS",
         masters, 2, "", None,
-        "sentinel", "2.8.4", "O(1)", "The primary's state, in a list."),
+        "sentinel", "2.8.4", "O(1)", "Describes the primary, in a list of one."),
     Row("SENTINEL|MYID",
         myid, 2, "", None,
-        "sentinel", "6.2.0", "O(1)", "The ID of the server that was asked."),
+        "sentinel", "6.2.0", "O(1)", "Returns this server's ID."),
     Row("SENTINEL|REPLICAS master",
         replicas, 3, "", None,
         "sentinel", "5.0.0", "O(1)",
-        "An empty list: standbys serve no reads of their own."),
+        "Returns an empty list: standbys serve no reads of their own."),
     Row("SENTINEL|SENTINELS master",
         sentinels, 3, "", None,
         "sentinel", "2.8.4", "O(N) where N is the number of servers",
-        "The servers that have a sentinel-port."),
-    Row("SENTINEL|SLAVES",
+        "Lists the servers that have a `sentinel-port`."),
+    Row("SENTINEL|SLAVES master",
         replicas, 3, "", None,
-        "sentinel", "2.8.0", "O(1)", "The same as SENTINEL REPLICAS."),
+        "sentinel", "2.8.0", "O(1)", "The old name of SENTINEL REPLICAS."),
 )  # fmt: skip

@@ -19,11 +19,12 @@ from felixresp.commands.error_texts import (
     config_unknown,
 )
 from felixresp.commands.glob import matches
+from felixresp.commands.help import help_row
 from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Row, container
 from felixresp.commands.sharding.user_changes import new_version, note_common_settings
 from felixresp.config import ALIASES, SETTINGS, InvalidSetting
-from felixresp.protocol.reply import OK, Map, Reply, Simple
+from felixresp.protocol.reply import OK, Map, Reply
 from felixresp.system.file_limit import raise_file_limit
 
 _CONSTANTS = {
@@ -42,20 +43,6 @@ _CONSTANTS = {
 }
 _TLS_LINKS = ("tls-cluster", "tls-replication")  # TLS between servers.
 _FSYNC = {"always": "always", "interval": "everysec", "none": "no"}
-
-_HELP = (
-    b"CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"GET <pattern>",
-    b"    Return parameters matching the glob-like <pattern> and their values.",
-    b"SET <directive> <value>",
-    b"    Set the configuration <directive> to <value>.",
-    b"RESETSTAT",
-    b"    Reset statistics reported by the INFO command.",
-    b"REWRITE",
-    b"    Rewrite the configuration file.",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 def get(ctx: Context, args: Args) -> Reply:
@@ -131,10 +118,6 @@ def rewrite(ctx: Context, _args: Args) -> Reply:
     return OK
 
 
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
-
-
 def _shown(ctx: Context, name: str) -> str:
     """Return a setting's value. ``dir`` is made absolute, because the client does not
     know the server's working directory."""
@@ -180,26 +163,24 @@ def _constants(ctx: Context) -> Mapping[str, str]:
 
 
 ROWS: tuple[Row, ...] = (
-    container("CONFIG", "server", "2.0.0", "Commands on settings."),
+    container("CONFIG", "server", "2.0.0", "Reads and changes settings."),
     Row("CONFIG|GET parameter [parameter ...]",
         get, -3, "admin noscript loading stale", None,
         "server", "2.0.0", "O(N) where N is the number of settings",
-        "The values of settings."),
-    Row("CONFIG|HELP",
-        help_, 2, "loading stale", None,
-        "server", "5.0.0", "O(1)", "What CONFIG can do."),
+        "Returns the settings that match the patterns."),
+    help_row("CONFIG", "server", "5.0.0"),
     Row("CONFIG|RESETSTAT",
         resetstat, 2, "admin noscript loading stale", None,
-        "server", "2.0.0", "O(1)", "Sets the counters of INFO back.",
+        "server", "2.0.0", "O(1)", "Resets the counters of INFO.",
         tips="request_policy:all_nodes response_policy:all_succeeded"),
     Row("CONFIG|REWRITE",
         rewrite, 2, "admin noscript loading stale", None,
         "server", "2.8.0", "O(1)",
-        "Writes what CONFIG SET has changed into the settings file.",
+        "Saves the changes of CONFIG SET in the settings file.",
         tips="request_policy:all_nodes response_policy:all_succeeded"),
     Row("CONFIG|SET parameter value [parameter value ...]",
         set_, -4, "admin noscript loading stale", None,
         "server", "2.0.0", "O(N) where N is the number of settings",
-        "Changes settings: all of the given ones, or none.",
+        "Changes settings atomically.",
         tips="request_policy:all_nodes response_policy:all_succeeded"),
 )  # fmt: skip

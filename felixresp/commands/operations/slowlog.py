@@ -14,28 +14,15 @@ from itertools import islice
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import BAD_SLOWLOG_COUNT, CommandError
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container
 from felixresp.config import Settings
-from felixresp.protocol.reply import OK, Reply, Simple
+from felixresp.protocol.reply import OK, Reply
 
 _ARGS_MAX = 32
 _ARG_BYTES_MAX = 128
 _DEFAULT_COUNT = 10
 
-_HELP = (
-    b"SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"GET [<count>]",
-    b"    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
-    b"    Entries are made of:",
-    b"    id, timestamp, time in microseconds, arguments array, client IP and port,",
-    b"    client name",
-    b"LEN",
-    b"    Return the length of the slowlog.",
-    b"RESET",
-    b"    Reset the slowlog.",
-    b"HELP",
-    b"    Print this help.",
-)
 _REDACTED = b"(redacted)"
 _SECRET_SETTINGS = (  # Includes Redis settings that felixresp lacks.
     b"REQUIREPASS", b"MASTERAUTH", b"MASTERUSER", b"TLS-KEY-FILE-PASS",
@@ -124,10 +111,6 @@ def reset(ctx: Context, _args: Args) -> Reply:
     return OK
 
 
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
-
-
 def _shorten(request: Sequence[bytes]) -> Sequence[bytes]:
     argv = redact(request[:_ARGS_MAX])
     left = len(request) - _ARGS_MAX
@@ -173,22 +156,20 @@ def _hide(argv: list[bytes], first: int, end: int) -> None:
 
 
 ROWS: tuple[Row, ...] = (
-    container("SLOWLOG", "server", "2.2.12", "Commands on slow commands."),
+    container("SLOWLOG", "server", "2.2.12", "Inspects the log of slow commands."),
     Row("SLOWLOG|GET [count]",
         get, -2, "admin loading stale", None,
         "server", "2.2.12", "O(N) where N is the number of entries",
-        "The last slow commands.",
+        "Returns the newest slow commands: 10 by default, all for -1.",
         tips="request_policy:all_nodes nondeterministic_output"),
-    Row("SLOWLOG|HELP",
-        help_, 2, "loading stale", None,
-        "server", "6.2.0", "O(1)", "What SLOWLOG can do."),
+    help_row("SLOWLOG", "server", "6.2.0"),
     Row("SLOWLOG|LEN",
         len_, 2, "admin loading stale", None,
-        "server", "2.2.12", "O(1)", "How many slow commands are recorded.",
+        "server", "2.2.12", "O(1)", "Counts the logged slow commands.",
         tips="request_policy:all_nodes response_policy:agg_sum"
         " nondeterministic_output"),
     Row("SLOWLOG|RESET",
         reset, 2, "admin loading stale", None,
-        "server", "2.2.12", "O(1)", "Forgets slow commands.",
+        "server", "2.2.12", "O(1)", "Clears the log of slow commands.",
         tips="request_policy:all_nodes response_policy:all_succeeded"),
 )  # fmt: skip

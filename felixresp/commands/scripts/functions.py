@@ -15,6 +15,7 @@ from felixresp.commands.error_texts import (
     unknown_argument,
 )
 from felixresp.commands.glob import matches
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, keys_counted
 from felixresp.commands.scripts import texts
 from felixresp.commands.scripts.scripts import (
@@ -33,27 +34,6 @@ from felixresp.protocol.reply import OK, Map, Reply, Set, Simple
 
 _DUMP_MARK = b"felixfn\x01"  # The last byte is the version.
 _RESTORE_MS_MAX = 5000
-_HELP = (
-    b"FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"DELETE <library>",
-    b"    Delete a library and its functions.",
-    b"DUMP",
-    b"    Return all libraries as a payload for FUNCTION RESTORE.",
-    b"FLUSH [ASYNC|SYNC]",
-    b"    Delete all libraries.",
-    b"KILL",
-    b"    End the running function, and undo its writes.",
-    b"LIST [LIBRARYNAME <pattern>] [WITHCODE]",
-    b"    Return the libraries and their functions.",
-    b"LOAD [REPLACE] <code>",
-    b"    Store a library.",
-    b"RESTORE <payload> [FLUSH|APPEND|REPLACE]",
-    b"    Store the libraries of a FUNCTION DUMP.",
-    b"STATS",
-    b"    Return the running function, and the numbers of libraries and functions.",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 def fcall(ctx: Context, args: Args) -> Answer:
@@ -223,10 +203,6 @@ def kill(ctx: Context, _args: Args) -> Reply:
     return kill_running(ctx, is_function=True)
 
 
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
-
-
 _EVERYWHERE = "request_policy:all_shards response_policy:all_succeeded"
 ROWS: tuple[Row, ...] = (
     Row("FCALL function numkeys [key [key ...]] [arg [arg ...]]",
@@ -235,31 +211,32 @@ ROWS: tuple[Row, ...] = (
         note=ANY_USE),
     Row("FCALL_RO function numkeys [key [key ...]] [arg [arg ...]]",
         fcall_ro, -3, f"readonly {RUNS_SCRIPT}", keys_counted(2, "RO access"),
-        "scripting", "7.0.0", "Depends on the function",
-        "Runs a function that does not write.", note=ANY_READ),
-    container("FUNCTION", "scripting", "7.0.0", "Commands on function libraries."),
+        "scripting", "7.0.0", "Depends on the function", "Runs a read-only function.",
+        note=ANY_READ),
+    container("FUNCTION", "scripting", "7.0.0", "Manages function libraries."),
     Row("FUNCTION|DELETE library-name",
         delete, 3, "write noscript @scripting", None,
-        "scripting", "7.0.0", "O(1)", "Deletes a library.", tips=_EVERYWHERE),
+        "scripting", "7.0.0", "O(1)", "Deletes a library and its functions.",
+        tips=_EVERYWHERE),
     Row("FUNCTION|DUMP",
         dump, 2, "noscript @scripting", None,
         "scripting", "7.0.0", "O(N) where N is the size of the libraries",
-        "All libraries, for FUNCTION RESTORE on felixresp."),
+        "Serializes all libraries, for FUNCTION RESTORE on felixresp."),
     Row("FUNCTION|FLUSH [ASYNC | SYNC]",
         flush, -2, "write noscript @scripting", None,
         "scripting", "7.0.0", "O(N) where N is the number of functions",
         "Deletes all libraries.", tips=_EVERYWHERE),
-    Row("FUNCTION|HELP",
-        help_, 2, "loading stale @scripting", None,
-        "scripting", "7.0.0", "O(1)", "What FUNCTION can do."),
+    help_row("FUNCTION", "scripting", "7.0.0", "@scripting"),
     Row("FUNCTION|KILL",
         kill, 2, "noscript allow_busy @scripting", None,
-        "scripting", "7.0.0", "O(1)", "Ends the running function.",
+        "scripting", "7.0.0", "O(1)",
+        "Stops the running function, and undoes its writes.",
         tips="request_policy:all_shards response_policy:one_succeeded"),
     Row("FUNCTION|LIST [LIBRARYNAME library-name-pattern] [WITHCODE]",
         list_, -2, "noscript @scripting", None,
         "scripting", "7.0.0", "O(N) where N is the number of functions",
-        "The libraries and their functions.", tips="nondeterministic_output_order"),
+        "Lists the libraries and their functions.",
+        tips="nondeterministic_output_order"),
     Row("FUNCTION|LOAD [REPLACE] function-code",
         load, -3, "write denyoom noscript @scripting", None,
         "scripting", "7.0.0", "O(N) where N is the length of the code",
@@ -270,7 +247,8 @@ ROWS: tuple[Row, ...] = (
         "Stores the libraries of a FUNCTION DUMP.", tips=_EVERYWHERE),
     Row("FUNCTION|STATS",
         stats, 2, "noscript allow_busy @scripting", None,
-        "scripting", "7.0.0", "O(1)", "The running function, and counts.",
+        "scripting", "7.0.0", "O(1)",
+        "Returns the running function, and counts libraries and functions.",
         tips="nondeterministic_output request_policy:all_shards"
         " response_policy:special"),
 )  # fmt: skip

@@ -17,31 +17,15 @@ from felixresp.commands.error_texts import (
     SYNTAX,
     CommandError,
 )
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, keys_counted
 from felixresp.commands.scripts import texts
 from felixresp.engine.scripts import EVALUATED, LOADED, Script, sha1_of
-from felixresp.protocol.reply import OK, Map, Reply, Simple
+from felixresp.protocol.reply import OK, Map, Reply
 
 _SHA1_BYTES: Final = 40  # In hexadecimal digits.
 _LIST_MAX: Final = 1000
 _LIST_BYTES: Final = 4 * 2**20  # A page ends with the script that reaches this.
-_HELP: Final = (
-    b"SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"DEBUG NO",
-    b"    Do nothing: there is no debugger.",
-    b"EXISTS <sha1> [<sha1> ...]",
-    b"    Return information about the existence of the scripts in the script cache.",
-    b"FLUSH [ASYNC|SYNC]",
-    b"    Flush the script cache.",
-    b"KILL",
-    b"    End the running script, and undo its writes.",
-    b"LIST [<sha1>]",
-    b"    Return a page of the stored scripts, beginning after <sha1>.",
-    b"LOAD <script>",
-    b"    Load a script into the scripts cache without executing it.",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 def eval_(ctx: Context, args: Args) -> Answer:
@@ -168,10 +152,6 @@ def debug(_ctx: Context, args: Args) -> Reply:
     return OK
 
 
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
-
-
 RUNS_SCRIPT = "noscript stale skip_monitor no_mandatory_keys @scripting"
 _WORST = "We cannot tell how the keys will be used so we assume the worst, "
 ANY_USE, ANY_READ = _WORST + "RW and UPDATE", _WORST + "RO and ACCESS"
@@ -186,36 +166,35 @@ ROWS: tuple[Row, ...] = (
     Row("EVALSHA_RO sha1 numkeys [key [key ...]] [arg [arg ...]]",
         evalsha_ro, -3, f"readonly {RUNS_SCRIPT}", keys_counted(2, "RO access"),
         "scripting", "7.0.0", "Depends on the script",
-        "Runs a stored script, which may not write."),
+        "Runs a stored script, read-only."),
     Row("EVAL_RO script numkeys [key [key ...]] [arg [arg ...]]",
         eval_ro, -3, f"readonly {RUNS_SCRIPT}", keys_counted(2, "RO access"),
-        "scripting", "7.0.0", "Depends on the script",
-        "Runs a Lua script, which may not write.", note=ANY_READ),
-    container("SCRIPT", "scripting", "2.6.0", "Commands on scripts."),
+        "scripting", "7.0.0", "Depends on the script", "Runs a read-only Lua script.",
+        note=ANY_READ),
+    container("SCRIPT", "scripting", "2.6.0", "Manages stored scripts."),
     Row("SCRIPT|DEBUG <YES | SYNC | NO>",
         debug, 3, "noscript @scripting", None,
         "scripting", "3.2.0", "O(1)", "Accepts only NO: there is no debugger."),
     Row("SCRIPT|EXISTS sha1 [sha1 ...]",
         exists, -3, "noscript @scripting", None,
         "scripting", "2.6.0", "O(N) where N is the number of scripts",
-        "Whether scripts are stored.",
+        "Checks which of the given scripts are stored.",
         tips="request_policy:all_shards response_policy:agg_logical_and"),
     Row("SCRIPT|FLUSH [ASYNC | SYNC]",
         flush, -2, "noscript @scripting", None,
         "scripting", "2.6.0", "O(N) where N is the number of scripts",
         "Deletes the stored scripts.",
         tips="request_policy:all_nodes response_policy:all_succeeded"),
-    Row("SCRIPT|HELP",
-        help_, 2, "loading stale @scripting", None,
-        "scripting", "5.0.0", "O(1)", "What SCRIPT can do."),
+    help_row("SCRIPT", "scripting", "5.0.0", "@scripting"),
     Row("SCRIPT|KILL",
         kill, 2, "noscript allow_busy @scripting", None,
-        "scripting", "2.6.0", "O(1)", "Ends the running script.",
+        "scripting", "2.6.0", "O(1)",
+        "Stops the running script, and undoes its writes.",
         tips="request_policy:all_shards response_policy:one_succeeded"),
     Row("SCRIPT|LIST [sha1]",
         list_, -2, "admin noscript", None,
         "scripting", "0.3.0", "O(N log N) where N is the number of scripts",
-        "A page of the stored scripts, with their texts."),
+        "Returns a page of the stored scripts with their source, after a SHA1."),
     Row("SCRIPT|LOAD script",
         load, 3, "noscript stale @scripting", None,
         "scripting", "2.6.0", "O(N) where N is the length of the script",

@@ -101,7 +101,7 @@ _OPTIONS: dict[bytes, tuple[Callable[[Args], Any], Callable[[Any], Any]]] = {
 ROWS: tuple[Row, ...] = (
     Row("XCFGGET key",
         xcfgget, 2, "readonly fast @stream", one_key("RO access"),
-        "stream", "0.3.0", "O(1)", "A stream's own settings."),
+        "stream", "0.3.0", "O(1)", "Returns a stream's settings."),
     Row("XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count] [DUE-FIELD name]"
         " [UNIQUE-FIELD name] [RETENTION <LIMITS | ACKED | QUEUE>] [MAX-BACKLOG count]",
         xcfgset, -2, "write fast @stream", one_key("RW update"),

@@ -77,6 +77,5 @@ def xidmprecord(ctx: Context, args: Args) -> Reply:
 ROWS: tuple[Row, ...] = (
     Row("XIDMPRECORD key pid iid id",
         xidmprecord, 5, "write denyoom fast @stream", one_key("RW update"),
-        "stream", "8.6.2", "O(1)",
-        "Remembers an idempotent ID of an entry that is there."),
+        "stream", "8.6.2", "O(1)", "Records an idempotent ID for an existing entry."),
 )  # fmt: skip

@@ -35,6 +35,6 @@ ROWS: tuple[Row, ...] = (
         xackadd, -7, "write denyoom fast @stream @consume",
         key_range(1, 4, 3, "RW update"),
         "stream", "0.3.0", "O(1)",
-        "Finishes an entry and appends another, in one commit.",
+        "Acknowledges an entry and appends another, in one commit.",
         tips="nondeterministic_output"),
 )  # fmt: skip

@@ -13,6 +13,7 @@ from felixresp.commands.error_texts import (
     bad_subcommand,
     no_group_for_key,
 )
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, one_key
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Consumer
@@ -24,7 +25,7 @@ from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.producers import Producers
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.encoder import encode
-from felixresp.protocol.reply import Entries, Map, Reply, Simple
+from felixresp.protocol.reply import Entries, Map, Reply
 
 _FULL_COUNT = 10
 _MANY = 100  # With this many times COUNT pending entries, scanning beats sorting.
@@ -32,17 +33,6 @@ _MANY = 100  # With this many times COUNT pending entries, scanning beats sortin
 _CONSUMER = (
     b"%b\r\n$4\r\nname\r\n$%d\r\n%b\r\n$9\r\nseen-time\r\n:%d\r\n"
     b"$11\r\nactive-time\r\n:%d\r\n$9\r\npel-count\r\n:%d\r\n$7\r\npending\r\n%b"
-)
-_HELP = (
-    b"XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"CONSUMERS <key> <groupname>",
-    b"    Show consumers of <groupname>.",
-    b"GROUPS <key>",
-    b"    Show the stream consumer groups.",
-    b"STREAM <key> [FULL [COUNT <count>]",
-    b"    Show information about the stream.",
-    b"HELP",
-    b"    Print this help.",
 )
 
 _Pair = tuple[Reply, Reply]
@@ -105,10 +95,6 @@ def consumers(ctx: Context, args: Args) -> Reply:
         )
         for consumer in _sorted_consumers(group)
     ]
-
-
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
 
 
 def _stream(ctx: Context, key: bytes) -> Stream:
@@ -251,20 +237,18 @@ def _full_consumer(
 
 
 ROWS: tuple[Row, ...] = (
-    container("XINFO", "stream", "5.0.0", "Facts about streams and groups."),
+    container("XINFO", "stream", "5.0.0", "Inspects streams, groups and consumers."),
     Row("XINFO|CONSUMERS key group",
         consumers, 4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "5.0.0", "O(N) where N is the number of consumers",
-        "Facts about a group's consumers.",
+        "Describes a group's consumers.",
         tips="nondeterministic_output"),
     Row("XINFO|GROUPS key",
         groups, 3, "readonly @stream", one_key("RO access", at=2),
         "stream", "5.0.0", "O(N) where N is the number of groups",
-        "Facts about a stream's groups."),
-    Row("XINFO|HELP",
-        help_, 2, "loading stale @stream", None,
-        "stream", "5.0.0", "O(1)", "What XINFO can do."),
+        "Describes a stream's groups."),
+    help_row("XINFO", "stream", "5.0.0", "@stream"),
     Row("XINFO|STREAM key [FULL [COUNT count]]",
         stream, -3, "readonly @stream", one_key("RO access", at=2),
-        "stream", "5.0.0", "O(1), or O(N) with FULL", "Facts about a stream."),
+        "stream", "5.0.0", "O(1), or O(N) with FULL", "Describes a stream."),
 )  # fmt: skip

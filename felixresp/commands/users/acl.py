@@ -5,6 +5,7 @@ from __future__ import annotations
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Outcome, disconnect
 from felixresp.commands.error_texts import CommandError, bad_subcommand, wrong_arity
+from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container
 from felixresp.commands.sharding.user_changes import for_all_shards
 from felixresp.commands.users.acl_texts import (
@@ -29,7 +30,7 @@ from felixresp.commands.users.rules import (
 )
 from felixresp.commands.users.user import DEFAULT_USER
 from felixresp.commands.users.users import BadUsersFile, LoggedRefusal, is_user_name
-from felixresp.protocol.reply import OK, Map, Reply, Set, Simple
+from felixresp.protocol.reply import OK, Map, Reply, Set
 
 _BITS = 256
 _BITS_MAX = 4096
@@ -40,39 +41,6 @@ _NEEDS = {
     Reason.GROUP: b"access the '%b' group",
     Reason.CHANNEL: b"access the '%b' channel",
 }
-
-_HELP = (
-    b"ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"CAT [<category>]",
-    b"    List all commands that belong to <category>, or all command categories",
-    b"    when no category is specified.",
-    b"DELUSER <username> [<username> ...]",
-    b"    Delete a list of users.",
-    b"DRYRUN <username> <command> [<arg> ...]",
-    b"    Returns whether the user can execute the given command without executing "
-    b"the command.",
-    b"GETUSER <username>",
-    b"    Get the user's details.",
-    b"GENPASS [<bits>]",
-    b"    Generate a secure 256-bit user password. The optional `bits` argument can",
-    b"    be used to specify a different size.",
-    b"LIST",
-    b"    Show users details in config file format.",
-    b"LOAD",
-    b"    Reload users from the ACL file.",
-    b"LOG [<count> | RESET]",
-    b"    Show the ACL log entries.",
-    b"SAVE",
-    b"    Save the current config to the ACL file.",
-    b"SETUSER <username> <attribute> [<attribute> ...]",
-    b"    Create or modify a user with the specified attributes.",
-    b"USERS",
-    b"    List all the registered usernames.",
-    b"WHOAMI",
-    b"    Return the current connection username.",
-    b"HELP",
-    b"    Print this help.",
-)
 
 
 def cat(ctx: Context, args: Args) -> Reply:
@@ -144,10 +112,6 @@ def getuser(ctx: Context, args: Args) -> Reply:
             (b"selectors", others),
         )
     )
-
-
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
 
 
 def list_(ctx: Context, _args: Args) -> Reply:
@@ -258,11 +222,11 @@ def _users_file(ctx: Context) -> bytes:
 
 
 ROWS: tuple[Row, ...] = (
-    container("ACL", "server", "6.0.0", "Users and their rights."),
+    container("ACL", "server", "6.0.0", "Manages users and their permissions."),
     Row("ACL|CAT [category]",
         cat, -2, "noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of commands",
-        "The categories, or the commands of one."),
+        "Lists the ACL categories, or the commands in one."),
     Row("ACL|DELUSER username [username ...]",
         deluser, -3, "admin noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of connections",
@@ -271,44 +235,42 @@ ROWS: tuple[Row, ...] = (
     Row("ACL|DRYRUN username command [arg [arg ...]]",
         dryrun, -4, "admin noscript loading stale", None,
         "server", "7.0.0", "O(1)",
-        "Whether a user may run a command, without running it."),
+        "Checks whether a user may run a command, without running it."),
     Row("ACL|GENPASS [bits]",
         genpass, -2, "noscript loading stale", None,
-        "server", "6.0.0", "O(1)", "A random password."),
+        "server", "6.0.0", "O(1)", "Generates a random password."),
     Row("ACL|GETUSER username",
         getuser, 3, "admin noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of the user's rules",
-        "What a user may do."),
-    Row("ACL|HELP",
-        help_, 2, "loading stale", None,
-        "server", "6.0.0", "O(1)", "What ACL can do."),
+        "Returns a user's permissions."),
+    help_row("ACL", "server", "6.0.0"),
     Row("ACL|LIST",
         list_, 2, "admin noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of users",
-        "Every user, as in the ACL file."),
+        "Lists all users with their rules, as in the ACL file."),
     Row("ACL|LOAD",
         load, 2, "admin noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of users",
-        "Takes the users of the ACL file."),
+        "Replaces all users with those in the ACL file."),
     Row("ACL|LOG [count | RESET]",
         log, -2, "admin noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of entries shown",
-        "What was refused to whom."),
+        "Lists or clears the recent denials and failed authentications."),
     Row("ACL|SAVE",
         save, 2, "admin noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of users",
-        "Writes the ACL file.",
+        "Writes all users to the ACL file.",
         tips="request_policy:all_nodes response_policy:all_succeeded"),
     Row("ACL|SETUSER username [rule [rule ...]]",
         setuser, -3, "admin noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of rules",
-        "Creates or changes a user.",
+        "Creates a user, or changes its rules.",
         tips="request_policy:all_nodes response_policy:all_succeeded"),
     Row("ACL|USERS",
         users, 2, "admin noscript loading stale", None,
         "server", "6.0.0", "O(N) where N is the number of users",
-        "The names of all users."),
+        "Lists the user names."),
     Row("ACL|WHOAMI",
         whoami, 2, "noscript loading stale", None,
-        "server", "6.0.0", "O(1)", "The connection's user."),
+        "server", "6.0.0", "O(1)", "Returns the name of the connection's user."),
 )  # fmt: skip

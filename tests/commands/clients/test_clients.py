@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from felixresp.commands.context import Close, Kill, Outcome
-from felixresp.protocol.reply import OK, Simple, Verbatim
+from felixresp.protocol.reply import OK, Verbatim
 from tests.commands.driver import Driver
 
 
@@ -148,11 +148,3 @@ def test_kill_takes_those_that_pass_every_filter(
     assert isinstance(answer, Outcome)
     assert answer.reply == len(ids)
     assert killed(answer) == ([ids] if ids else [])
-
-
-def test_help_names_what_there_is(driver: Driver) -> None:
-    answer = driver.run("CLIENT HELP")
-
-    assert isinstance(answer, list)
-    assert Simple(b"SETINFO <option> <value>") in answer
-    assert Simple(b"MAINT_NOTIFICATIONS") not in answer

@@ -293,5 +293,5 @@ def test_help_lists_what_is_served_at_every_port(driver: Driver) -> None:
 
     listed = {line.split()[0] for line in lines if not line.startswith(" ")}
     served = {name.decode().upper() for name in COMMANDS[b"cluster"].subcommands}
-    assert listed == {"CLUSTER", *served - {"SLAVES"}}
+    assert listed == {"CLUSTER", *served}
     assert driver.error("CLUSTER INFO").endswith("cluster support disabled")

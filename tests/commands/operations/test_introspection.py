@@ -142,7 +142,7 @@ def test_documentation_is_a_map_of_maps(driver: Driver) -> None:
                 b"strlen",
                 Map(
                     [
-                        (b"summary", b"The length of a string key's value."),
+                        (b"summary", b"Returns a string's length."),
                         (b"since", b"2.2.0"),
                         (b"group", b"string"),
                         (b"complexity", b"O(1)"),

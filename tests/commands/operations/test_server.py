@@ -8,7 +8,7 @@ import resource
 import pytest
 
 from felixresp.commands.context import Outcome, Shutdown
-from felixresp.protocol.reply import OK, Map, Simple, Verbatim
+from felixresp.protocol.reply import OK, Map, Verbatim
 from tests.commands.driver import WALL_MS, Driver
 
 SERVER = b"# Server\r\nredis_version:8.10.0\r\ntcp_port:6379\r\n"
@@ -299,11 +299,3 @@ def test_what_there_is_none_of_is_empty(
     driver: Driver, line: str, answer: object
 ) -> None:
     assert driver.run(line) == answer
-
-
-@pytest.mark.parametrize("command", ["CONFIG", "MEMORY", "OBJECT", "COMMAND"])
-def test_help_ends_with_itself(driver: Driver, command: str) -> None:
-    answer = driver.run(f"{command} HELP")
-
-    assert isinstance(answer, list)
-    assert answer[-2:] == [Simple(b"HELP"), Simple(b"    Print this help.")]

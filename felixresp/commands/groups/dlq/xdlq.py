@@ -25,6 +25,7 @@ from felixresp.commands.groups.dlq.xdlq_scan import (
     named,
 )
 from felixresp.commands.groups.reason_patterns import REASONS_PER_STEP, Patterns
+from felixresp.commands.help import help_row
 from felixresp.commands.incremental import step_by_step
 from felixresp.commands.lookup import existing_group
 from felixresp.commands.row import Row, container, one_key
@@ -36,7 +37,7 @@ from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, InvalidID, format_id, 
 from felixresp.engine.streams.gaps import gone_among
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.protocol.encoder import encode
-from felixresp.protocol.reply import Entries, Map, Reply, Simple
+from felixresp.protocol.reply import Entries, Map, Reply
 
 _ROWS_MAX = 1000  # Most rows that SCAN and REASONS return.
 _SCAN_ROWS = 20
@@ -45,28 +46,6 @@ _REASONS_ROWS = 100
 _SCAN_BYTES = 1000  # SCAN truncates each field name and value to this.
 _SCAN_STRINGS = 100  # Most names and values that SCAN shows per entry.
 
-_HELP = (
-    b"XDLQ <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"LIST <key> <groupname> [<start> <end>] [COUNT <count>] [<filter> ...]",
-    b"    Show the group's dead letters in ID order.",
-    b"SCAN <key> <groupname> <cursor> [COUNT <count>] [<filter> ...]",
-    b"    Show them with their entries, newest death first, some at a time.",
-    b"REASONS <key> <groupname> [BYPATTERN] [COUNT <count>] [<filter> ...]",
-    b"    Count them by reason and cause, or by the pattern of their reasons.",
-    b"LEN <key> <groupname>",
-    b"    Return how many dead letters the group has.",
-    b"REDRIVE <key> <groupname> <id> [<id> ...]",
-    b"REDRIVE <key> <groupname> ALL [<filter> ...] [LIMIT <count>] [DRYRUN]",
-    b"    Hand the entries out again, with their attempts at 0.",
-    b"DISCARD <key> <groupname> <id> [<id> ...]",
-    b"DISCARD <key> <groupname> ALL [<filter> ...] [LIMIT <count>] [DRYRUN]",
-    b"    Take dead letters off the list; their entries stay in the stream.",
-    b"HELP",
-    b"    Print this help.",
-    b"A filter is one of these:",
-    b"    REASON <prefix>, REASONIS <text>, REASONCONTAINS <text>, PATTERN <pattern>,",
-    b"    CAUSE <attempts|consumer>, SINCE <ms>, UNTIL <ms>, TEXT <text>",
-)
 
 _Action = Callable[[Group, Iterable[EntryID]], int]
 
@@ -170,10 +149,6 @@ def redrive(ctx: Context, args: Args) -> Answer | Unfinished:
 
 def discard(ctx: Context, args: Args) -> Answer | Unfinished:
     return _for_letters(ctx, args, discard_letters, Need.NONE)
-
-
-def help_(_ctx: Context, _args: Args) -> Reply:
-    return [Simple(line) for line in _HELP]
 
 
 def _parse_filters(args: Args) -> tuple[Filters, int]:
@@ -297,42 +272,39 @@ def _parse_all(args: Args) -> tuple[Filters, int, bool]:
 
 
 ROWS: tuple[Row, ...] = (
-    container("XDLQ", "stream", "0.1.0",
-              "Commands on dead letters: entries a group gave up on."),
+    container("XDLQ", "stream", "0.1.0", "Manages a group's dead-letter queue."),
     Row("XDLQ|DISCARD key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
         " [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>",
         discard, -5, "write @stream @manage", one_key("RW delete", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
-        "Takes dead letters off the list for good."),
-    Row("XDLQ|HELP",
-        help_, 2, "loading stale @stream", None,
-        "stream", "0.1.0", "O(1)", "What XDLQ can do."),
+        "Removes dead letters from the dead-letter queue, without a retry."),
+    help_row("XDLQ", "stream", "0.1.0", "@stream"),
     Row("XDLQ|LEN key group",
         len_, 4, "readonly @stream @consume", one_key("RO", at=2),
-        "stream", "0.1.0", "O(1)", "How many dead letters a group has."),
+        "stream", "0.1.0", "O(1)", "Counts a group's dead letters."),
     Row("XDLQ|LIST key group [start end] [COUNT count] [REASON prefix]"
         " [REASONIS text] [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
         list_, -4, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
-        "A group's dead letters, with their causes."),
+        "Lists a group's dead letters with their causes, by ID."),
     Row("XDLQ|REASONS key group [BYPATTERN] [COUNT count] [REASON prefix]"
         " [REASONIS text] [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
         reasons, -4, "readonly @stream @consume", one_key("RO access", at=2),
-        "stream", "0.1.0", "O(N) where N is the number of dead letters",
-        "Counts a group's dead letters by why they died."),
+        "stream", "0.2.0", "O(N) where N is the number of dead letters",
+        "Counts a group's dead letters by reason, or by its pattern."),
     Row("XDLQ|REDRIVE key group <id [id ...] | ALL [REASON prefix] [REASONIS text]"
         " [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text] [LIMIT count] [DRYRUN]>",
         redrive, -5, "write @stream @manage", one_key("RW update", at=2),
         "stream", "0.1.0", "O(N) where N is the number of dead letters",
-        "Puts dead letters back in play."),
+        "Moves dead letters back into the queue, with their attempts reset."),
     Row("XDLQ|SCAN key group cursor [COUNT count] [REASON prefix] [REASONIS text]"
         " [REASONCONTAINS text] [PATTERN pattern]"
         " [CAUSE cause] [SINCE ms] [UNTIL ms] [TEXT text]",
         scan, -5, "readonly @stream @consume", one_key("RO access", at=2),
-        "stream", "0.1.0", "O(N) where N is the number of letters looked at",
-        "Goes over a group's dead letters and their entries, newest death first."),
+        "stream", "0.2.0", "O(N) where N is the number of dead letters read",
+        "Returns a page of dead letters with their entries, newest first."),
 )  # fmt: skip
