@@ -134,7 +134,7 @@ def _kill_a_worker(timeline: Timeline, call: Call, alice: int) -> None:
     held, others = ids[: ORDERS // 2], ids[ORDERS // 2 :]
     timeline.check("alice", "received", held)
     timeline.check("bob", "acknowledged", others)
-    timeline.log(f"SIGKILL to alice (pid {alice}) with {len(held)} orders in progress")
+    timeline.log(f"SIGKILL to alice (pid {alice}) with {len(held)} orders running")
     os.kill(alice, signal.SIGKILL)
     timeline.check("bob", "acknowledged", held)
     timeline.log("Her claims expired, and the server redelivered the orders to bob")

@@ -44,7 +44,7 @@ class Group:
     expired: int = 0
     deliverable: int | None = None  # None if the server does not tell.
     consumers: int = 0  # Unlike workers, also those not connected.
-    longest_run: int = 0  # Of the jobs in progress.
+    longest_run: int = 0  # Of the running jobs.
     longest_run_id: bytes = b""
     failing_since: int = 0  # Of a job that keeps failing.
     failing_id: bytes = b""

@@ -167,7 +167,7 @@ def _full(_stream: Stream, group: Group, _now: int) -> str:
 def _stuck(_stream: Stream, group: Group, _now: int) -> str:
     return (
         "Too many jobs were acknowledged out of order. No new jobs are delivered until"
-        f" the oldest unfinished one is done.{_and_waiting(group)}"
+        f" the oldest unfinished one finishes.{_and_waiting(group)}"
     )
 
 
@@ -193,10 +193,10 @@ def _overdue(_stream: Stream, group: Group, _now: int) -> str:
     return f"Job {id_} has been running for {lasted}.{_and_waiting(group)}"
 
 
-def _in_backoff(_stream: Stream, group: Group, _now: int) -> str:
+def _retrying(_stream: Stream, group: Group, _now: int) -> str:
     if not group.delayed:
         return ""
-    return f"{counted(group.delayed, 'job waits', 'jobs wait')} for a retry."
+    return f"{counted(group.delayed, 'job is', 'jobs are')} retrying."
 
 
 def _failing(group: Group, now: int) -> str:
@@ -210,11 +210,11 @@ def _behind(stream: Stream, group: Group, _now: int) -> str:
 
 
 def _cap(_stream: Stream, group: Group, now: int) -> str:
-    held = f"{counted(group.in_work, 'job')} in progress"
+    jobs = f"{counted(group.in_work, 'job')} running"
     if group.delayed:
-        held += f" and {number(group.delayed)} delayed"
+        jobs += f" and {number(group.delayed)} retrying"
     oldest = f" The oldest was enqueued at {timestamp(now - group.oldest, now)}."
-    return f"{held}, the max-in-flight limit.{oldest if group.oldest else ''}"
+    return f"{jobs}, the max-in-flight limit.{oldest if group.oldest else ''}"
 
 
 def _dying(_stream: Stream, group: Group, _now: int) -> str:
@@ -235,7 +235,7 @@ _SENTENCES: Mapping[str, Callable[[Stream, Group, int], str]] = {
     "unread": _unread,
     "nogroup": _no_group,
     "overdue": _overdue,
-    "failing": _in_backoff,
+    "failing": _retrying,
     "behind": _behind,
     "cap": _cap,
     "dying": _dying,
@@ -266,7 +266,5 @@ def _and_waiting(group: Group) -> str:
 def _counts(group: Group) -> str:
     if not (group.waiting or group.in_work or group.delayed):
         return "No jobs are waiting."
-    text = (
-        f"{counted(group.waiting, 'job')} waiting, {number(group.in_work)} in progress"
-    )
-    return f"{text}, {number(group.delayed)} delayed." if group.delayed else f"{text}."
+    text = f"{counted(group.waiting, 'job')} waiting, {number(group.in_work)} running"
+    return f"{text}, {number(group.delayed)} retrying." if group.delayed else f"{text}."

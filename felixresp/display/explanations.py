@@ -26,7 +26,7 @@ _BLOCKS_REDELIVERY = frozenset(("paused", "dead-letters"))  # These stop redeliv
 _NEXT = "The next worker that polls gets the job"
 # The outcomes of an attempt, as XEXPLAIN names them.
 _OUTCOMES: Mapping[str, str] = {
-    "standing": "In progress",
+    "standing": "Running",
     "lapse": "Claim expired",
     "disconnect": "Worker disconnected",
     "silent": "Nacked unprocessed",
@@ -77,8 +77,8 @@ def _without_history(
     if story.state == "new":
         key = f"Its key is “{printable(story.key)}”." if story.key else ""
         why = _waits_for(story, blocked_by) or key
-        return "New", f"The job has not been delivered yet. {why}".rstrip()
-    return "Done", "Acknowledged, discarded or skipped. Its history is not kept."
+        return "Waiting", f"The job has not been delivered yet. {why}".rstrip()
+    return "Finished", "Acknowledged, discarded or skipped. Its history is not kept."
 
 
 def _pending(
@@ -87,16 +87,16 @@ def _pending(
     next_attempt = _attempt(story.attempts + 1, attempts_max)
     if story.state == "delayed":
         until = timestamp(story.until, now)
-        text = f"The job is delayed until {until}. Next is {next_attempt}."
+        text = f"The job's backoff ends at {until}. Next is {next_attempt}."
         reason = quoted(story.history[-1].reason) if story.history else ""
-        return "Delayed", f"{text} The last one failed{reason}." if reason else text
+        return "Retrying", f"{text} The last one failed{reason}." if reason else text
     if story.state == "owed":
         if why := _waits_for(story, blocked_by):
-            return "Awaiting redelivery", f"{why} Next is {next_attempt}."
+            return "Waiting", f"{why} Next is {next_attempt}."
         is_delivering = _BLOCKS_REDELIVERY.isdisjoint(blocked_by)
         when = _NEXT if is_delivering else "The job goes first when delivery resumes"
-        return "Awaiting redelivery", f"{when}: {next_attempt}."
-    return "In progress", _in_progress_text(story, attempts_max, now)
+        return "Waiting", f"{when}: {next_attempt}."
+    return "Running", _running_text(story, attempts_max, now)
 
 
 def _waits_for(story: EntryStory, blocked_by: Sequence[str]) -> str:
@@ -120,10 +120,11 @@ def _dead_letter_text(story: EntryStory, letter: Letter | None, now: int) -> str
     return f"{text} It is not delivered again unless it is redriven."
 
 
-def _in_progress_text(story: EntryStory, attempts_max: int, now: int) -> str:
+def _running_text(story: EntryStory, attempts_max: int, now: int) -> str:
     lasted = story.history[-1].lasted if story.history else 0
     this = _attempt(story.attempts, attempts_max)
-    text = f"{printable(story.consumer)} has held the job for {age(lasted)}: {this}."
+    worker = printable(story.consumer)
+    text = f"{worker} has been running the job for {age(lasted)}: {this}."
     if not story.until:
         return text
     if story.renewed:

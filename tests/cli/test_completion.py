@@ -38,7 +38,7 @@ def script() -> str:
         (["--group-max-att"], ["--group-max-attempts"]),
         (["dead", ""], ["list", "show", "redrive", "discard"]),
         (["dead", "redrive", "--re"], ["--reason", "--reason-contains", "--reason-is"]),
-        (["queues", "--sort", "i"], ["in", "in-progress"]),
+        (["queues", "--sort", "r"], ["running"]),
         (["completion", ""], ["bash", "zsh", "fish"]),
     ],
 )

@@ -53,22 +53,22 @@ SENTENCES = {
     "full": "100,000 dead letters, the limit. Delivery stops until some are redriven or"
     " discarded. 18,442 jobs are waiting.",
     "stuck": "Too many jobs were acknowledged out of order. No new jobs are delivered"
-    " until the oldest unfinished one is done. 18,442 jobs are waiting.",
+    " until the oldest unfinished one finishes. 18,442 jobs are waiting.",
     "breaker": "Too many jobs failed in a row, so only single probes are delivered."
     " Fix the cause: the first acknowledged job closes the breaker."
     " 18,442 jobs are waiting.",
     "unread": "No worker has polled since 02:31:20. 18,442 jobs are waiting.",
     "behind": "42 enqueued and 17 acknowledged per second. 18,442 jobs are waiting.",
-    "cap": "9,990 jobs in progress and 10 delayed, the max-in-flight limit. The oldest"
+    "cap": "9,990 jobs running and 10 retrying, the max-in-flight limit. The oldest"
     " was enqueued at 02:12:20.",
     "dying": "298 dead letters in the last hour.",
     "paused": "18,442 jobs are waiting, the oldest for 41 min.",
     "nogroup": "No consumer group reads this task queue. 18,442 jobs are waiting, the"
     " oldest for 41 min. Start a worker.",
     "overdue": "Job 7-0 has been running for 24 min. 18,442 jobs are waiting.",
-    "failing": "10 jobs wait for a retry.",
-    "runs": "18,442 jobs waiting, 9,990 in progress, 10 delayed.",
-    "idle": "18,442 jobs waiting, 9,990 in progress, 10 delayed.",
+    "failing": "10 jobs are retrying.",
+    "runs": "18,442 jobs waiting, 9,990 running, 10 retrying.",
+    "idle": "18,442 jobs waiting, 9,990 running, 10 retrying.",
 }
 
 
@@ -104,7 +104,7 @@ def test_a_state_of_a_later_server_needs_a_look() -> None:
 
     assert found.badge == badge("upside-down")
     assert found.badge.label == "Upside-down"
-    assert found.sentence == "1 job waiting, 0 in progress."
+    assert found.sentence == "1 job waiting, 0 running."
 
 
 def test_a_pause_needs_a_look_if_entries_wait() -> None:

@@ -25,13 +25,13 @@ DEAD = {"state": "dead", "present": 1, "attempts": 5, "last_reason": b"410 Gone\
         (
             {"state": "new", "present": 1},
             None,
-            "New",
+            "Waiting",
             "The job has not been delivered yet.",
         ),
         (
             {"state": "finished"},
             None,
-            "Done",
+            "Finished",
             "Acknowledged, discarded or skipped. Its history is not kept.",
         ),
         ({"state": "absent"}, None, "Deleted", "The entry is no longer in the stream."),
@@ -44,13 +44,13 @@ DEAD = {"state": "dead", "present": 1, "attempts": 5, "last_reason": b"410 Gone\
         (
             {"state": "delayed", "present": 1, "attempts": 2, "until": NOW + 9000},
             None,
-            "Delayed",
-            "The job is delayed until 02:53:29. Next is attempt 3 of 5.",
+            "Retrying",
+            "The job's backoff ends at 02:53:29. Next is attempt 3 of 5.",
         ),
         (
             {"state": "owed", "present": 1, "attempts": 2},
             None,
-            "Awaiting redelivery",
+            "Waiting",
             "The next worker that polls gets the job: attempt 3 of 5.",
         ),
         (
@@ -112,7 +112,7 @@ def test_work_says_what_follows(attempts_max: int, told: str) -> None:
 
     _, why = entry_state(story, None, attempts_max, NOW)
 
-    assert why == f"hook-3 has held the job for 12 s: {told}"
+    assert why == f"hook-3 has been running the job for 12 s: {told}"
     start = "Oldest unfinished job: 1797907651204-0. "
     assert oldest_unfinished(story, attempts_max, NOW) == start + why
 
@@ -155,7 +155,7 @@ def test_nobody_is_promised_what_a_group_holds_back(
 ) -> None:
     story = EntryStory(id=ID, state="owed", present=1, attempts=2)
 
-    assert entry_state(story, None, 5, NOW, blocked_by) == ("Awaiting redelivery", told)
+    assert entry_state(story, None, 5, NOW, blocked_by) == ("Waiting", told)
     assert oldest_unfinished(story, 5, NOW, blocked_by).endswith(
         f"{ID.decode()}. {told}"
     )
@@ -163,6 +163,6 @@ def test_nobody_is_promised_what_a_group_holds_back(
 
 def test_an_attempt_says_how_it_ended() -> None:
     assert attempt_end(Attempt(ended="fail", reason=b"no disk")) == "Failed: “no disk”"
-    assert attempt_end(AT_WORK) == "In progress"
+    assert attempt_end(AT_WORK) == "Running"
     assert attempt_end(Attempt(ended="seek")) == "Group repositioned"
     assert attempt_end(Attempt(ended="evaporated")) == "Evaporated"

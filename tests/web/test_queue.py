@@ -32,9 +32,9 @@ def test_a_queue_tells_what_its_position_waits_for(
     found = reader.get(f"{PAGE}&group=thumbs")
 
     assert f"Oldest unfinished job: {ids[0]} ." in found.text
-    assert "thumbs-7 has held the job for 0 s: attempt 2 of 5." in found.text
-    assert "1 pending" in found.text
-    assert "1 new" in found.text
+    assert "thumbs-7 has been running the job for 0 s: attempt 2 of 5." in found.text
+    assert "1 running" in found.text
+    assert "1 waiting" in found.text
     assert "2 workers, longest-running job first" in found.text
     held = reader.get(found.links["thumbs-7"].partition("#")[0])
     assert "Jobs claimed by thumbs-7" in held.text
@@ -57,7 +57,7 @@ def test_another_group_can_be_looked_at(reader: Reader, ids: list[str]) -> None:
     other = reader.get(found.links["Show archive"])
 
     assert "No worker has polled yet." in other.text
-    assert "3 new" in other.text
+    assert "3 waiting" in other.text
 
 
 def test_a_group_is_paused_and_resumed(reader: Reader, ids: list[str]) -> None:  # noqa: ARG001
@@ -81,7 +81,7 @@ def test_a_queue_says_first_that_it_is_paused(reader: Reader, redis: Redis) -> N
 def test_an_entry_has_its_history(reader: Reader, ids: list[str]) -> None:
     found = reader.get(f"/entry?key=resize&group=thumbs&id={ids[0]}")
 
-    assert "In progress" in found.text
+    assert "Running" in found.text
     assert "Failed: “no disk”" in found.text
     question = reader.get(found.links["Dead-letter this job…"])
     done = reader.send(question.forms["do"])
@@ -92,7 +92,7 @@ def test_an_entry_has_its_history(reader: Reader, ids: list[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("number", "word"), [(0, "In progress"), (1, "Done"), (2, "New")]
+    ("number", "word"), [(0, "Running"), (1, "Finished"), (2, "Waiting")]
 )
 def test_an_entry_tells_its_state(
     reader: Reader, ids: list[str], number: int, word: str

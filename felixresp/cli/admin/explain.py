@@ -70,7 +70,7 @@ _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
     ),
     "failing": (
         ("See why the job fails", "felixresp explain {0} {job}"),
-        ("Fix the cause; each job is retried when its delay ends", ""),
+        ("Fix the cause; each job is retried when its backoff ends", ""),
     ),
     "behind": (("Start more workers, or check why jobs are slow", ""),),
     "cap": (
@@ -216,13 +216,11 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     described = explained.description
     yield from _state(terminal, explained.stream, explained.group, now)
     yield ""
-    yield f"Done     {finished_part(explained.position, now)}"
-    yield (
-        f"Pending  {number(described.claimed)} in progress,"
-        f" {number(described.delayed)} delayed,"
-        f" {number(described.owed)} awaiting redelivery"
-    )
-    yield f"New      {number(max(described.lag - described.owed, 0))}"
+    again = f" ({number(described.owed)} to redeliver)" if described.owed else ""
+    yield f"Waiting   {number(described.lag)}{again}"
+    yield f"Running   {number(described.claimed)}"
+    yield f"Retrying  {number(described.delayed)}"
+    yield f"Finished  {finished_part(explained.position, now)}"
     if entry := explained.position.waits_for:
         attempts_max = int(described.settings.get("max-attempts", 0))
         text = oldest_unfinished(entry, attempts_max, now, described.blocked_by)

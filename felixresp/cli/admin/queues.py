@@ -42,13 +42,18 @@ _SORTS = {
     "state": "state",
     "name": "key",
     "waiting": "waiting",
-    "in-progress": "in-work",
+    "running": "in-work",
     "oldest": "oldest",
     "in": "added-rate",
     "acked": "finished-rate",
     "dead": "dead-letters",
 }
-_SORT_ALIASES = {"queue": "name", "work": "in-progress", "done": "acked"}
+_SORT_ALIASES = {
+    "queue": "name",
+    "work": "running",
+    "in-progress": "running",
+    "done": "acked",
+}
 _PAGE, _SKIP_MAX = 10_000, 100_000  # The largest COUNT and SKIP of XOVERVIEW.
 _FINDINGS_MAX = 7
 _EVERY_MIN_S, _EVERY_MAX_S = 0.1, 86_400

@@ -27,7 +27,7 @@ _COLUMNS = (
     Column("SHARD"),
     Column("SLOTS", is_name=True),
     Column("DATABASES", is_name=True, drop_order=2),
-    Column("OWNER", is_name=True),
+    Column("PRIMARY", is_name=True),
     Column("STANDBY", is_name=True),
     Column("KEYS"),
     Column("COMMANDS/S", drop_order=1),
@@ -50,7 +50,7 @@ class Listed:
 
 
 def add_parser(commands: Any) -> None:
-    text = "show the slots, owner, standby, keys and rate of each shard"
+    text = "show the slots, primary, standby, keys and rate of each shard"
     parser = commands.add_parser("list", help=text, description=f"S{text[1:]}.")
     parser.add_argument("store", help=STORE_FORMS)
     parser.add_argument("--json", action="store_true", help="print one line of JSON")

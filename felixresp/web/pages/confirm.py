@@ -74,7 +74,7 @@ def _rows(plan: Plan, group: Description, now: int) -> _Rows:
     if plan.do == "pause":
         effect = (
             "No jobs are delivered until the group is resumed. Workers can finish the"
-            " jobs in progress."
+            " jobs that are running."
         )
     return [("Effect", effect), ("Waiting", counted(group.lag, "job"))]
 

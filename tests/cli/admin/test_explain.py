@@ -43,13 +43,10 @@ def test_a_group_says_what_it_waits_for(client: Redis, call: Calls) -> None:
     lines = call.lines("explain", "mail")
 
     assert lines[0].startswith("● Active  mail senders")
-    assert lines[1] == "  1 job waiting, 2 in progress."
-    assert lines[4:6] == [
-        "Pending  2 in progress, 0 delayed, 0 awaiting redelivery",
-        "New      1",
-    ]
-    told = f"Oldest unfinished job: {first.decode()}. w-1 has held the job for "
-    assert lines[7].startswith(told)
+    assert lines[1] == "  1 job waiting, 2 running."
+    assert lines[3:6] == ["Waiting   1", "Running   2", "Retrying  0"]
+    told = f"Oldest unfinished job: {first.decode()}. w-1 has been running the job for "
+    assert lines[8].startswith(told)
     assert [line.split()[:2] for line in lines[10:12]] == [["w-1", "1"], ["w-2", "1"]]
 
 

@@ -27,7 +27,7 @@ def test_every_view_works(tools):
     ):
         assert "1 queue is healthy" in text
     for text in (tools.call("explain s"), tools.page("/queue?key=s").text):
-        assert "1 job waiting, 1 in progress." in text
+        assert "1 job waiting, 1 running." in text
     page = tools.page("/entry?key=s&group=g&id=2-0")
     for text in (tools.call("explain s g 2-0"), page.text):
         assert "The job has not been delivered yet." in text

@@ -92,7 +92,7 @@ def test_an_entry_names_the_one_that_it_waits_behind(tools):
     page = tools.page("/entry?key=s&group=g&id=2-0")
     for text in (tools.call("explain s g 2-0"), page.text):
         assert f"waits behind 1-0, of the same key “{SHOWN}”." in text
-    assert tools.page(page.links["Show that job"]).heading == "In progress"
+    assert tools.page(page.links["Show that job"]).heading == "Running"
     assert json.loads(tools.call("explain s g 2-0 --json"))["story"]["behind"] == "1-0"
     for text in everywhere(tools):
         assert "waiting jobs is at its limit. Each key gets 1 per 1 h." in text

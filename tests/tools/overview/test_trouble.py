@@ -191,7 +191,7 @@ def test_jobs_in_backoff_are_shown_with_their_exception(tools):
 
     for text in (tools.call("queues", 3), tools.page("/").text):
         assert "Jobs failing" in text
-        assert "3 jobs wait for a retry. Job 1-0 has been failing since" in text
+        assert "3 jobs are retrying. Job 1-0 has been failing since" in text
         assert "Its last reason: “KeyError: 7”." in text
     for text in (tools.call("explain mail"), tools.page("/queue?key=mail").text):
         assert "OSError: request * timed out" in text
