@@ -14,7 +14,6 @@ import json
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-ROUTER: Final = b"router"  # The port kind in a link's preamble.
 VERSION: Final = 2
 
 REPORT: Final = b"report"  # Answered by a Report, after all earlier replies.

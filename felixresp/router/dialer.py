@@ -12,10 +12,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from felixresp.commands.ports import PortKind
-from felixresp.protocol.router_link import ROUTER, VERSION, decode_report
+from felixresp.protocol.preamble import GREETING, ROUTER, make_preamble
+from felixresp.protocol.router_link import VERSION, decode_report
 from felixresp.router.link import Link
 from felixresp.router.operation import HOLD_S
-from felixresp.server.failover.relayed_connection import GREETING
 from felixresp.server.net.hosts import own_address
 from felixresp.server.tls.certificates import Certificates
 from felixresp.server.tls.session import TLSSession
@@ -149,8 +149,8 @@ class Dialer:
         kind, last = ROUTER, b"%d:%d-%d %d" % (client.id, *self._slots(link), VERSION)
         if not shard.processes[0].supervised:
             kind, last = PortKind.PLAIN.value.encode(), ROUTER
-        words = client.address, kind, client.local_address, last
-        return b"%b%b\r\n" % (self._router.mark, b" ".join(words))
+        secret = self._router.secret
+        return make_preamble(secret, client.address, kind, client.local_address, last)
 
     async def _connect(self, process: Process, preamble: bytes) -> _Opened:
         """Raises OSError unless a greeting or an error comes: a standby, and a shard

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from felixresp.commands.error_texts import users_not_confirmed
 from felixresp.protocol.encoder import encode
+from felixresp.protocol.preamble import BUS, GREETING, make_preamble
 from felixresp.protocol.reply import Error, Push, Reply
 from felixresp.server.bus.frames import Frame, read_frame
 from felixresp.server.bus.peer_link import (
@@ -22,7 +23,6 @@ from felixresp.server.bus.peer_link import (
 )
 from felixresp.server.bus.settings_sync import dump_settings, take_settings
 from felixresp.server.bus.user_sync import UserSync
-from felixresp.server.failover.relayed_connection import GREETING, bus_preamble
 from felixresp.server.net.hosts import own_address
 from felixresp.server.net.output import Output, Transport
 from felixresp.shard_map import OwnShard, name_shards
@@ -116,7 +116,7 @@ class Bus:
                 self._links[shard.id] = PeerLink(
                     shard.id,
                     self._users,
-                    bus_preamble(own.secret),
+                    make_preamble(own.secret, b"-", BUS, b"-", b"-"),
                     server.certificates,
                     self._on_news,
                 )

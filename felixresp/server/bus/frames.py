@@ -6,13 +6,12 @@ channels are packed into one last word, which 0.3.0 ignores.
 
 from __future__ import annotations
 
-from asyncio import StreamReader
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from felixresp.engine.collections.words import pack_words, unpack_words
 from felixresp.engine.errors import BadPayload
-from felixresp.server.tls.async_stream import TLSStream
+from felixresp.server.net.links import Reader
 
 _LENGTH_BYTES: Final = 4
 _FRAME_BYTES_MAX: Final = 1 << 28
@@ -35,7 +34,7 @@ class Frame(NamedTuple):
         return len(body).to_bytes(_LENGTH_BYTES) + body
 
 
-async def read_frame(stream: StreamReader | TLSStream) -> Frame:
+async def read_frame(stream: Reader) -> Frame:
     """Read a frame, after which the other side waits. Raises OSError."""
     data, size = bytearray(), 0
     while len(data) < _LENGTH_BYTES + size:

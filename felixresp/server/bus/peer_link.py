@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from contextlib import AsyncExitStack
 from typing import Final
 
 from felixresp.commands.channels import is_event_channel
@@ -17,8 +16,7 @@ from felixresp.config import MiB
 from felixresp.log import log_line
 from felixresp.server.bus.frames import Frame, read_frame
 from felixresp.server.bus.user_sync import UserSync
-from felixresp.server.failover.relayed_connection import GREETING
-from felixresp.server.tls.async_stream import TLSStream
+from felixresp.server.net.links import Reader, Refused, open_link
 from felixresp.server.tls.certificates import Certificates
 
 BUFFER_BYTES_MAX: Final = 32 * MiB
@@ -133,7 +131,7 @@ class PeerLink:
                     self.is_absent = True
                 else:
                     await self._connect(*self._address)
-            except OSError as error:  # That includes TimeoutError.
+            except (OSError, Refused) as error:  # That includes TimeoutError.
                 self.is_absent = isinstance(error, ConnectionRefusedError)
             self.users_version, self.has_failed = None, True
             self._on_news(None)
@@ -147,26 +145,19 @@ class PeerLink:
             await asyncio.sleep(_RETRY_S)
 
     async def _connect(self, host: str, port: int) -> None:
-        reader: asyncio.StreamReader | TLSStream
-        writer: asyncio.StreamWriter | TLSStream
-        async with AsyncExitStack() as stack:
-            async with asyncio.timeout(_CONNECT_S):
-                plain = reader, writer = await asyncio.open_connection(host, port)
-                self.is_absent = False
-                stack.callback(plain[1].transport.abort)
-                if self._certificates is not None:
-                    reader = writer = await TLSStream.handshake(
-                        self._certificates, *plain, server_side=False
-                    )
-                writer.write(self._preamble)
-                if await reader.read(len(GREETING)) != GREETING:
-                    raise ConnectionResetError
+        async with asyncio.timeout(_CONNECT_S):
+            connection = await asyncio.open_connection(host, port)
+            self.is_absent = False
+            reader, writer = await open_link(
+                connection, self._preamble, self._certificates
+            )
+        try:
             while True:
                 await self._exchange(reader, writer.write)
+        finally:
+            writer.transport.abort()
 
-    async def _exchange(
-        self, reader: asyncio.StreamReader | TLSStream, write: Callable[[bytes], None]
-    ) -> None:
+    async def _exchange(self, reader: Reader, write: Callable[[bytes], None]) -> None:
         """Wait for a reason to send, send a frame, and take the answer."""
         # Reading begins now, so that no message is written to a closed connection.
         answer = self._loop.create_task(read_frame(reader))

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 from redis.exceptions import ResponseError
 
-from felixresp.commands.ports import PortKind
-from felixresp.server.failover.relayed_connection import make_preamble
+from felixresp.protocol.preamble import make_preamble
 from tests.server.running import STORES, Peer, RunningServer
 from tests.storage.harness import copy_directory
 from tests.support.postgresql import store_flags
@@ -177,7 +176,7 @@ def test_a_proxied_client_is_judged_by_its_own_address(tmp_path: Path) -> None:
     with RunningServer(STORES["memory"](tmp_path)) as running:
         running.look(lambda server: setattr(server, "_secret", "s"))
         sock = running.connect_raw()
-        preamble = make_preamble("s", b"192.0.2.1:9", PortKind.PLAIN, b"here:1", "n")
+        preamble = make_preamble("s", b"192.0.2.1:9", b"plain", b"here:1", b"n")
         sock.sendall(preamble + b'EVAL "return 1" 0\r\n')
         with sock.makefile("rb") as replies:
             assert replies.readline() == b"+\r\n"

@@ -13,10 +13,10 @@ from redis import Redis
 
 from felixresp.config import MiB, Settings
 from felixresp.engine.collections.words import unpack_words
+from felixresp.protocol.preamble import make_mark
 from felixresp.protocol.router_link import DISMISSED
 from felixresp.server.bus import bus, peer_link
 from felixresp.server.bus.frames import Frame
-from felixresp.server.failover.relayed_connection import make_mark
 from felixresp.shard_map import OwnShard, Process, ShardMap, even_shards
 from tests.server.running import RunningServer
 from tests.shards.nodes import key_in

@@ -12,11 +12,10 @@ from typing import Any
 
 import pytest
 
-from felixresp.commands.ports import PortKind
 from felixresp.config import Settings
+from felixresp.protocol.preamble import GREETING, make_preamble
 from felixresp.protocol.probe import PROBE, STANDING_BY
 from felixresp.server.failover.relay import Relay
-from felixresp.server.failover.relayed_connection import GREETING, make_preamble
 from felixresp.storage.shared import Owner
 from felixresp.system.gc_tuning import gc_paused
 from tests.server.running import WAIT_S
@@ -69,7 +68,7 @@ def test_a_client_is_introduced_to_the_owner(secret: str) -> None:
     got, answer = passed_on(PING, secret_at_first=secret)
 
     address = f"{HOST}:PORT".encode()
-    line = make_preamble(SECRET, address, PortKind.PLAIN, address, NODE)
+    line = make_preamble(SECRET, address, b"plain", address, NODE.encode())
     assert re.sub(rb"(?<=\.1:)\d+", b"PORT", got) == line + PING
     assert answer == b"+PONG\r\n"
 
@@ -89,7 +88,7 @@ def test_what_a_full_owner_says_reaches_the_client() -> None:
 def test_a_client_that_another_server_passed_on_turns_to_the_new_owner() -> None:
     """The owner would take the second introduction for a request."""
     line = make_preamble(
-        SECRET, b"10.0.0.1:5000", PortKind.PLAIN, b"10.0.0.2:6379", NODE
+        SECRET, b"10.0.0.1:5000", b"plain", b"10.0.0.2:6379", NODE.encode()
     )
     got, answer = passed_on(line + PING)
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from felixresp.config import Settings
+from felixresp.protocol.preamble import GREETING
 from felixresp.server.failover.relay import Relay
-from felixresp.server.failover.relayed_connection import GREETING
 from felixresp.storage.shared import Owner
 from tests.support.server_process import HOST
 

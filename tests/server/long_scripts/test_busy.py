@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from felixresp.cli.ping import check_ready
-from felixresp.commands.ports import PortKind
 from felixresp.config import Settings
-from felixresp.server.failover.relayed_connection import GREETING, make_preamble
+from felixresp.protocol.preamble import GREETING, make_preamble
 from tests.server.long_scripts.spinning import SPIN, pass_time, spinning
 from tests.server.running import STORES, RunningServer, read_to_end
 from tests.support.memory_store import MemoryStore
@@ -119,7 +118,7 @@ def test_a_standby_is_greeted_while_a_commit_waits(running: RunningServer) -> No
     with spinning(running):
         committer.watermark += 1
         relay = running.connect_raw()
-        relay.sendall(make_preamble("s", b"127.0.0.1:9", PortKind.PLAIN, b"a:1", "n"))
+        relay.sendall(make_preamble("s", b"127.0.0.1:9", b"plain", b"a:1", b"n"))
         assert relay.recv(100) == GREETING
         assert ask(relay, "PING") == [f"-{BUSY}"]
         committer.watermark -= 1

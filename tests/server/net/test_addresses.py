@@ -14,9 +14,9 @@ import pytest
 import redis
 
 from felixresp.app import warn_if_unprotected
-from felixresp.commands.ports import PortKind, port_in
+from felixresp.commands.ports import port_in
 from felixresp.config import InvalidSetting, Settings, Value
-from felixresp.server.failover.relayed_connection import GREETING, make_preamble
+from felixresp.protocol.preamble import GREETING, make_preamble
 from felixresp.server.net import addresses
 from felixresp.server.net.addresses import bind_addresses
 from tests.server.running import RunningServer, read_to_end
@@ -168,7 +168,7 @@ def test_a_path_that_is_too_long_is_named(tmp_path: Path) -> None:
 def ask_from(address: bytes, running: RunningServer) -> bytes:
     """What a client gets that comes from there: a server that stands by can tell."""
     running.look(lambda server: setattr(server, "_secret", SECRET))
-    line = make_preamble(SECRET, address, PortKind.PLAIN, b"10.0.0.2:6379", NODE)
+    line = make_preamble(SECRET, address, b"plain", b"10.0.0.2:6379", NODE.encode())
     with closing(running.connect_raw()) as sock:
         sock.sendall(line + b"PING\r\nQUIT\r\n")
         return read_to_end(sock).removeprefix(GREETING)

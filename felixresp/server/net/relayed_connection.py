@@ -1,47 +1,28 @@
 """The primary's side of a connection that a standby or a router may be proxying.
 
-A proxied connection starts with a preamble line that identifies the client. The line
-carries a secret known only to servers that share the store.
+A proxied connection starts with a preamble (protocol/preamble.py) that identifies the
+client.
 """
 
 from __future__ import annotations
 
 from asyncio import StreamReader
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from felixresp.commands.ports import PortKind
-from felixresp.protocol.router_link import ROUTER, VERSION, WAKE
+from felixresp.protocol.preamble import (
+    BUS,
+    GREETING,
+    PREAMBLE_BYTES_MAX,
+    ROUTER,
+    make_mark,
+)
+from felixresp.protocol.router_link import VERSION, WAKE
 from felixresp.server.net import routed
 from felixresp.server.net.connection import Connection
 
 if TYPE_CHECKING:
     from felixresp.server.server import Server
-
-_MARK: Final = b"\0felixresp "  # No request begins like this.
-_LINE_BYTES_MAX: Final = 256
-_BUS: Final = b"bus"  # The port kind of another shard's link.
-GREETING: Final = b"+\r\n"  # The primary's reply to the preamble.
-
-
-def make_preamble(
-    secret: str, address: bytes, port_kind: PortKind, here: bytes, node: str
-) -> bytes:
-    """The preamble for the client at ``address``. ``port_kind`` and ``here`` describe
-    where it connected to the standby; ``node`` is the standby's ID."""
-    fields = address, port_kind.value.encode(), here, node.encode()
-    return make_mark(secret) + b" ".join(fields) + b"\r\n"
-
-
-def bus_preamble(secret: str) -> bytes:
-    return make_mark(secret) + b"- %b - -\r\n" % _BUS
-
-
-def has_preamble(data: bytes) -> bool:
-    return data.startswith(_MARK)
-
-
-def make_mark(secret: str) -> bytes:
-    return _MARK + secret.encode() + b" "
 
 
 class RelayedConnection(Connection):
@@ -60,7 +41,7 @@ class RelayedConnection(Connection):
             data = self._first + data
             if data[: len(self._mark)] == self._mark[: len(data)]:
                 line, end, rest = data.partition(b"\r\n")
-                if not end and len(data) < _LINE_BYTES_MAX:
+                if not end and len(data) < PREAMBLE_BYTES_MAX:
                     self._first = data
                     return
                 words = line[len(self._mark) :].split(b" ")
@@ -68,7 +49,7 @@ class RelayedConnection(Connection):
                     self.link_version = min(int((*words, b"1")[4]), VERSION)
                     self._become_link(words[0], words[2], words[3])
                     return
-                if words[1] == _BUS and self._server.bus is not None:
+                if words[1] == BUS and self._server.bus is not None:
                     self._to_bus = self._server.bus.accept(self)
                     return
                 self._apply_preamble(*words)

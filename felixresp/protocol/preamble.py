@@ -1,0 +1,36 @@
+"""The line that opens a link to a primary, and the primary's greeting.
+
+A preamble is a mark, with a secret known only to the servers that share the store, and
+then four fields:
+
+    from a    client's address  kind           its local address  last
+    standby   HOST:PORT         its port kind  HOST:PORT          the standby's ID
+    router    HOST:PORT         router         HOST:PORT          ID:FIRST-LAST VERSION
+    shard     -                 bus            -                  -
+
+A router names the client's ID and the slots that it expects; see router_link.py.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+ROUTER: Final = b"router"
+BUS: Final = b"bus"
+GREETING: Final = b"+\r\n"
+PREAMBLE_BYTES_MAX: Final = 256
+_START: Final = b"\0felixresp "  # No request begins like this.
+
+
+def make_mark(secret: str) -> bytes:
+    return _START + secret.encode() + b" "
+
+
+def make_preamble(
+    secret: str, address: bytes, kind: bytes, here: bytes, last: bytes
+) -> bytes:
+    return make_mark(secret) + b" ".join((address, kind, here, last)) + b"\r\n"
+
+
+def has_preamble(data: bytes) -> bool:
+    return data.startswith(_START)

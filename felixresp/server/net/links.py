@@ -1,0 +1,52 @@
+"""Open a link to a primary, for a standby's proxy or for the bus."""
+
+from __future__ import annotations
+
+from asyncio import StreamReader, StreamWriter
+
+from felixresp.protocol.preamble import GREETING
+from felixresp.server.tls.async_stream import TLSStream
+from felixresp.server.tls.certificates import Certificates
+
+Reader = StreamReader | TLSStream
+Writer = StreamWriter | TLSStream
+
+
+class Refused(Exception):
+    """The primary has too many clients."""
+
+    def __init__(self, reply: bytes) -> None:
+        self.reply = reply
+
+
+async def open_link(
+    connection: tuple[StreamReader, StreamWriter],
+    preamble: bytes,
+    certificates: Certificates | None,
+) -> tuple[Reader, Writer]:
+    """Start TLS if it is on here, as all servers have the same settings. Then send the
+    preamble and wait for the greeting.
+
+    Closes the connection and raises Refused or OSError if none comes: a process that is
+    exiting, or is not the primary, may also accept a connection.
+    """
+    reader: Reader = connection[0]
+    writer: Writer = connection[1]
+    try:
+        if certificates is not None:
+            reader = writer = await TLSStream.handshake(
+                certificates, *connection, server_side=False
+            )
+        writer.write(preamble)
+        try:
+            greeting = await reader.readline()
+        except ValueError:  # An endless line: another program has the port.
+            greeting = b""
+        if greeting.startswith(b"-"):
+            raise Refused(greeting)
+        if greeting != GREETING:
+            raise ConnectionResetError
+    except BaseException:
+        writer.close()
+        raise
+    return reader, writer
