@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from argparse import ArgumentParser
 
 
-class CommandModule(Protocol):
+class Command(Protocol):
     def parser(self) -> ArgumentParser: ...
 
     def run(self, argv: Sequence[str], /) -> int:
@@ -18,12 +18,14 @@ class CommandModule(Protocol):
 
 
 class Subcommand(NamedTuple):
-    module: str  # Relative to felixresp.cli.
+    path: str  # MODULE or MODULE:NAME, relative to felixresp.cli.
     help: str
 
-    def load(self) -> CommandModule:
+    def load(self) -> Command:
         """Import the module on demand, so that each command starts quickly."""
-        return cast("CommandModule", import_module(f"felixresp.cli.{self.module}"))
+        place, _, name = self.path.partition(":")
+        module = import_module(f"felixresp.cli.{place}")
+        return cast("Command", getattr(module, name) if name else module)
 
 
 SUBCOMMANDS = {
@@ -31,8 +33,8 @@ SUBCOMMANDS = {
     "queues": Subcommand("admin.queues", "list queues and show which need attention"),
     "explain": Subcommand("admin.explain", "explain what blocks a queue, group or job"),
     "jobs": Subcommand("jobs.command", "list, show, run, cancel or enqueue jobs"),
-    "pause": Subcommand("jobs.pause", "stop delivering a queue's jobs"),
-    "resume": Subcommand("jobs.resume", "deliver a paused queue's jobs again"),
+    "pause": Subcommand("jobs.pausing:PAUSE", "stop delivering a queue's jobs"),
+    "resume": Subcommand("jobs.pausing:RESUME", "deliver a paused queue's jobs again"),
     "dead": Subcommand("admin.dead", "list, show, redrive or discard dead letters"),
     "web": Subcommand("web", "serve the web dashboard and Prometheus metrics"),
     "ping": Subcommand("ping", "check whether a server is ready for clients"),
