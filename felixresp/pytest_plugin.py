@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from felixresp.system.extras import install_hint
 from felixresp.system.support import IS_POSIX
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ _FLAGS = (
     "--checkpoint-bytes=1mb",
 )
 _TIMEOUT_S = 60
-_NO_LIBRARY = "felixresp_client needs redis-py: pip install 'felixresp[tools]'"
+_NO_LIBRARY = f"felixresp_client needs redis-py: {install_hint('tools')}"
 _NO_SERVER = (
     "felixresp's server needs Linux or macOS; on Windows, run the tests in WSL, or"
     " override the fixture felixresp_server with the URL of a server for tests only"

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from felixresp.cli.failures import Parser
 from felixresp.cli.flags import settings_parser
 from felixresp.cli.subcommands import SUBCOMMANDS
+from felixresp.system.extras import install_hint
 
 _SHELLS = ("bash", "zsh", "fish")
 _DESCRIPTION = "Print a tab completion script for felixresp's commands and flags."
@@ -21,7 +22,7 @@ Save the script where your shell looks for completions, then open a new shell:
   felixresp completion zsh > ~/.zfunc/_felixresp       any directory in your fpath
   felixresp completion fish > ~/.config/fish/completions/felixresp.fish
 """
-_NO_LIBRARY = "felixresp: this needs shtab: pip install 'felixresp[tools]'"
+_NO_LIBRARY = f"felixresp: this needs shtab: {install_hint('tools')}"
 
 
 def parser() -> ArgumentParser:

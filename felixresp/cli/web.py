@@ -11,6 +11,7 @@ from felixresp.cli.failures import Parser, fail
 from felixresp.cli.server_argument import DEFAULT, URL_VARIABLE, is_server_url
 from felixresp.client.url import own_url
 from felixresp.redaction import may_hold_password
+from felixresp.system.extras import install_hint
 
 _DESCRIPTION = """\
 Serve the web dashboard for a running felixresp: queues, workers, dead letters,
@@ -21,7 +22,7 @@ examples:
   felixresp web
   felixresp web rediss://10.0.0.5:6379 --public-url https://ops.example/queues
 """
-_NO_LIBRARY = "the dashboard needs more packages: pip install 'felixresp[web]'"
+_NO_LIBRARY = f"the dashboard needs more packages: {install_hint('web')}"
 
 
 def run(argv: Sequence[str]) -> int:

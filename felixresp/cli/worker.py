@@ -9,6 +9,7 @@ from importlib.util import find_spec
 from typing import Any
 
 from felixresp.cli.failures import Parser, fail
+from felixresp.system.extras import install_hint
 from felixresp.system.support import require_posix
 
 _DESCRIPTION = """\
@@ -38,9 +39,9 @@ def run_worker(app: str, args: Mapping[str, Any]) -> int:
     except ImportError as error:
         return fail(error)
     if args["reload"] and not find_spec("watchfiles"):
-        return fail("--reload needs watchfiles: pip install 'felixresp[tasks]'")
+        return fail(f"--reload needs watchfiles: {install_hint('tasks')}")
     if args["http"] and not find_spec("prometheus_client"):
-        return fail("--http needs prometheus_client: pip install 'felixresp[tasks]'")
+        return fail(f"--http needs prometheus_client: {install_hint('tasks')}")
     names = [name for word in args["queues"] for name in word.split(",")]
     options = worker.Options(
         app,

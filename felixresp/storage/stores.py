@@ -22,6 +22,7 @@ from felixresp.storage.local.shard_file import (
 )
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.survey import StoredMap
+from felixresp.system.extras import install_hint
 
 if TYPE_CHECKING:
     from felixresp.storage.postgresql.connection.connecting import Address
@@ -113,6 +114,6 @@ def postgresql_address(settings: Settings) -> Address:
         # An optional dependency, and slow to import.
         from felixresp.storage.postgresql.connection.connecting import Address  # noqa: PLC0415
     except ImportError:
-        msg = "a store in PostgreSQL needs asyncpg: pip install asyncpg"
+        msg = f"a store in PostgreSQL needs asyncpg: {install_hint('postgresql')}"
         raise StoreError(msg) from None
     return Address(settings.store, settings.store_allow.split())

@@ -6,8 +6,10 @@ on the server.
 
 from importlib.util import find_spec
 
+from felixresp.system.extras import install_hint
+
 if not (find_spec("pydantic") and find_spec("redis")):
-    _MSG = "felixresp.tasks needs pydantic and redis-py: pip install 'felixresp[tasks]'"
+    _MSG = f"felixresp.tasks needs pydantic and redis-py: {install_hint('tasks')}"
     raise ImportError(_MSG)
 
 from felixresp.tasks.app import App

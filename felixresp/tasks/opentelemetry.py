@@ -6,10 +6,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from felixresp.system.extras import install_hint
+
 try:
     from opentelemetry import context, propagate, trace
 except ModuleNotFoundError as error:
-    _MSG = "tracing needs OpenTelemetry: pip install 'felixresp[opentelemetry]'"
+    _MSG = f"tracing needs OpenTelemetry: {install_hint('opentelemetry')}"
     raise ImportError(_MSG) from error
 
 from felixresp.tasks.message import Message, current_job

@@ -7,12 +7,14 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
+from felixresp.system.extras import install_hint
+
 try:
     import sentry_sdk
     from sentry_sdk.integrations import logging
     from sentry_sdk.scope import use_isolation_scope, use_scope
 except ModuleNotFoundError as error:
-    _MSG = "this needs the Sentry SDK: pip install 'felixresp[sentry]'"
+    _MSG = f"this needs the Sentry SDK: {install_hint('sentry')}"
     raise ImportError(_MSG) from error
 
 from felixresp.tasks.errors import Retry, TaskTimeout, WorkerLost

@@ -8,11 +8,13 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
+from felixresp.system.extras import install_hint
+
 try:
     from taskiq import AckableMessage, AsyncBroker, BrokerMessage, TaskiqMiddleware
     from taskiq.exceptions import NoResultError, TaskRejectedError
 except ModuleNotFoundError as error:
-    _MSG = "the broker needs taskiq: pip install 'felixresp[taskiq]'"
+    _MSG = f"the broker needs taskiq: {install_hint('taskiq')}"
     raise ImportError(_MSG) from error
 
 from felixresp.tasks.errors import SerializationError, UnknownTask

@@ -17,6 +17,7 @@ from typing import Any
 import hiredis
 
 from felixresp.client.url import ServerUrl
+from felixresp.system.extras import install_hint
 from felixresp.worker.failures import warn
 
 try:
@@ -24,7 +25,7 @@ try:
     from redis.asyncio import connection
     from redis.exceptions import RedisError, ResponseError
 except ModuleNotFoundError as error:
-    _MSG = "felixresp.worker needs redis-py: pip install 'felixresp[tools]'"
+    _MSG = f"felixresp.worker needs redis-py: {install_hint('tools')}"
     raise ImportError(_MSG) from error
 
 __all__ = ["POLL_S", "Client", "RedisError", "ResponseError", "Stopped"]

@@ -61,7 +61,7 @@ def test_without_the_library_it_says_what_to_install(
     assert completion.run(["zsh"]) == 1
 
     assert capsys.readouterr().err == (
-        "felixresp: this needs shtab: pip install 'felixresp[tools]'\n"
+        "felixresp: this needs shtab: pip install '.[tools]' in felixresp's checkout\n"
     )
 
 

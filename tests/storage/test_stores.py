@@ -61,4 +61,4 @@ def test_without_its_driver_postgresql_says_how_to_install_it() -> None:
     ended = subprocess.run(command, check=False, stderr=subprocess.PIPE, text=True)
 
     assert ended.returncode == 1
-    assert "pip install asyncpg" in ended.stderr
+    assert "pip install '.[postgresql]'" in ended.stderr

@@ -32,7 +32,7 @@ def test_without_its_packages_it_says_what_to_install(package: str) -> None:
     done = call(code=f"import sys; sys.modules[{package!r}] = None")
 
     assert done.returncode == 1
-    assert "pip install 'felixresp[web]'" in done.stderr
+    assert "pip install '.[web]'" in done.stderr
     assert "Traceback" not in done.stderr
 
 

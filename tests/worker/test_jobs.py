@@ -255,4 +255,4 @@ def test_a_missing_library_is_named() -> None:
         env=os.environ,
     )
 
-    assert "pip install 'felixresp[tools]'" in done.stderr.splitlines()[-1]
+    assert "pip install '.[tools]'" in done.stderr.splitlines()[-1]
