@@ -1,6 +1,6 @@
 """What a router and a shard say to each other on a link, besides requests and replies.
 
-A link serves one client. The router's own requests are named by the preamble's mark,
+A link serves one client. A router's control requests begin with the preamble's mark,
 which holds the secret, so no client can send one. The shard's own lines begin with a
 null byte, as no reply does.
 
@@ -57,7 +57,7 @@ class Report(NamedTuple):
     """The state of one link at its shard. It is also the reply to the preamble."""
 
     session: Session = Session()
-    signed_in: bool = False
+    authenticated: bool = False
     in_multi: bool = False
     watches: bool = False
     subscribes: bool = False  # To channels or patterns.

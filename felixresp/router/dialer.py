@@ -1,4 +1,4 @@
-"""Open links: connect to a shard's owner, with TLS if it is on, and send the preamble.
+"""Open links: connect to a shard's primary, start TLS if it is on, send the preamble.
 
 While a shard does not answer, one link keeps trying, and the others wait for it.
 """
@@ -35,7 +35,7 @@ class _Opened(NamedTuple):
     greeting: bytes
 
 
-def owner_address(shard: Shard) -> tuple[str, int]:
+def primary_address(shard: Shard) -> tuple[str, int]:
     """Its port is 0 if the shard has no process. A process's ID would not do: the map
     may lag behind a restart."""
     return (
@@ -53,8 +53,8 @@ class Dialer:
         self._retrying: dict[int, asyncio.Event] = {}  # By shard; set when it ends.
 
     async def probe(self, shard: int) -> None:
-        """Return once the shard's owner answers a request, if only with an error. That
-        waits for its commits, as a greeting does not."""
+        """Return once the shard's primary answers a request, if only with an error.
+        That waits for its commits, as a greeting does not."""
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(HOLD_S):
@@ -109,7 +109,7 @@ class Dialer:
                 if shard.processes and (
                     opened := await self._try(shard.id, self._preamble(link, shard))
                 ):
-                    link.address = owner_address(shard)
+                    link.address = primary_address(shard)
                     return opened
                 if link.shard not in self._retrying:
                     mine = self._retrying[link.shard] = asyncio.Event()
@@ -120,7 +120,7 @@ class Dialer:
         return None
 
     async def _try(self, id_: int, opening: bytes) -> _Opened | None:
-        """Wait for a busy owner, but not for one that the map no longer names."""
+        """Wait for a busy primary, but not for one that the map no longer names."""
         router = self._router
         shard, loop = router.shards.map.by_id[id_], router.loop
         if not shard.processes:
@@ -130,7 +130,7 @@ class Dialer:
 
         def check() -> None:
             nonlocal timer
-            if owner_address(router.shards.map.by_id[id_]) == owner_address(shard):
+            if primary_address(router.shards.map.by_id[id_]) == primary_address(shard):
                 timer = loop.call_later(_RETRY_S, check)
             else:
                 timeout.reschedule(0)

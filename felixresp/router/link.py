@@ -22,7 +22,7 @@ from felixresp.protocol.router_link import (
     decode_report,
 )
 from felixresp.router.frames import PUSH, Frames
-from felixresp.router.operation import NO_OWNER, Call
+from felixresp.router.operation import NO_PRIMARY, Call
 from felixresp.router.poller import Peer
 
 if TYPE_CHECKING:
@@ -107,19 +107,19 @@ class Link(Peer):
             out.append(argument)
         out.append(b"\r\n")
 
-    def order(self, *words: bytes) -> None:
-        """Queue a request of the router's own."""
+    def send_control(self, *words: bytes) -> None:
+        """Queue a control request, which is for the shard itself."""
         self.put([self.client.router.mark, *words])
 
     def ask_for_report(self) -> None:
-        self.order(REPORT)
+        self.send_control(REPORT)
         self.report_due, self.unreported = True, False
 
     def adopt(self, session: Session) -> None:
         """Give the shard this session, before the requests that are not sent yet."""
         if session != self.session:
             later, self._out = self._out, []
-            self.order(ADOPT, session.encode())
+            self.send_control(ADOPT, session.encode())
             self._out += later
             self.session = session
 
@@ -181,10 +181,10 @@ class Link(Peer):
         if self.transparent:
             client.write(data)
         else:
-            self._sort(self._cut + data if self._cut else data)
+            self._split_frames(self._cut + data if self._cut else data)
         client.advance()
 
-    def _sort(self, data: bytes) -> None:
+    def _split_frames(self, data: bytes) -> None:
         """Pass frames to the client, except those that are for the router."""
         frames, client = self._frames, self.client
         at = passed = 0
@@ -194,7 +194,7 @@ class Link(Peer):
             at = frames.scan(data, at)
             if self._is_for_router():
                 if start > passed:
-                    client.pass_on(self, data[passed:start], False)
+                    client.forward(self, data[passed:start], False)
                 passed = at
                 self._collected.append(data[start:at])
                 if frames.kind:
@@ -208,7 +208,7 @@ class Link(Peer):
         self._cut = data[at:] if at < size else b""
         if at > passed:
             whole = at - passed == size
-            client.pass_on(self, data if whole else data[passed:at], frames.missing > 0)
+            client.forward(self, data if whole else data[passed:at], frames.missing > 0)
 
     def _is_for_router(self) -> bool:
         kind = self._frames.kind
@@ -261,5 +261,5 @@ class Link(Peer):
         for call in self.calls:
             call.done = call.failed = True
             call.sent = self.ready
-            call.reply = refusal or (_BROKEN if self.ready else NO_OWNER) % self.shard
+            call.reply = refusal or (_BROKEN if self.ready else NO_PRIMARY) % self.shard
         self.calls.clear()

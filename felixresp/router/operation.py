@@ -13,8 +13,8 @@ from typing import Final, Protocol
 from felixresp.engine.slots import hash_slot
 from felixresp.shard_map import DATABASE_SLOTS, ShardMap
 
-HOLD_S: Final = 4.0  # Wait for an owner; most clients time out after 5 s.
-NO_OWNER: Final = b"-TRYAGAIN shard %d has no owner that answers\r\n"
+HOLD_S: Final = 4.0  # Wait for a primary; most clients time out after 5 s.
+NO_PRIMARY: Final = b"-TRYAGAIN shard %d has no owner that answers\r\n"
 
 
 class Call:
@@ -33,9 +33,14 @@ class Call:
         self.reply = b""
 
 
-def no_owner(shard: int) -> Call:
+def no_primary(shard: int) -> Call:
     call = Call(shard)
-    call.done, call.failed, call.sent, call.reply = True, True, False, NO_OWNER % shard
+    call.done, call.failed, call.sent, call.reply = (
+        True,
+        True,
+        False,
+        NO_PRIMARY % shard,
+    )
     return call
 
 

@@ -40,7 +40,7 @@ class Routing:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._db = 0
-        self._regular = False  # Signed in, and each request has one reply or none.
+        self._regular = False  # Authenticated, and each request has one reply or none.
         self._counts = True  # Replies are on.
         self._rechecked = False
         self._scripts = SentScripts()
@@ -61,7 +61,7 @@ class Routing:
         session = self._client.session
         self._db, self._counts = session.db, session.replies_to_skip >= 0
         self._regular = (
-            self._client.signed_in
+            self._client.authenticated
             and session.replies_to_skip <= 0
             and self._streaming_link() is None
         )
@@ -94,15 +94,15 @@ class Routing:
         return self._dispatch_other(route, request)
 
     def _is_probe(self, request: list[bytes]) -> bool:
-        if request[-1] != PROBE_TEXT or self._client.router.alone:
+        if request[-1] != PROBE_TEXT or self._client.router.single_shard:
             return False
         return not self._in_multi and self._streaming_link() is None
 
     def _is_spread(self) -> bool:
-        return not (self._db or self._client.router.alone)
+        return not (self._db or self._client.router.single_shard)
 
     def _slot_of(self, route: Route, request: list[bytes]) -> int:
-        if self._client.router.alone:
+        if self._client.router.single_shard:
             return 0
         # Channels belong to no database. In a transaction the shard passes them on.
         if self._db and (self._in_multi or not route.by_channel):
@@ -118,7 +118,7 @@ class Routing:
         self, shard: int, route: Route | None, request: list[bytes], reported: bool
     ) -> bool:
         client = self._client
-        link = client.turn_to(shard)
+        link = client.switch_to(shard)
         if link is None:
             return False
         if route is not None and route.evaluates and self._is_spread():
@@ -146,7 +146,7 @@ class Routing:
 
     def _expect_answer(self, link: Link, route: Route, request: list[bytes]) -> None:
         """Keep what another shard could answer, in case this one is late."""
-        if self._client.router.alone:
+        if self._client.router.single_shard:
             return
         kept = link.repeatable if link.busy else []
         if (
@@ -166,12 +166,12 @@ class Routing:
     def leave_late_shard(self) -> None:
         """Route the requests under way again, if they need no particular shard."""
         client, link = self._client, self._client.active
-        if link is None or link.repeatable is None or client.speaker is not None:
+        if link is None or link.repeatable is None or client.mid_frame_link is not None:
             return
         if link.shard in client.router.health.late and self._has_other(link):
             client.requests += link.take_back()[::-1]
             if self._in_multi:
-                link.order(DISCARD)
+                link.send_control(DISCARD)
                 link.flush()
                 self._end_transaction()
 
@@ -195,7 +195,7 @@ class Routing:
     def _dispatch_other(self, route: Route | None, request: list[bytes]) -> bool:
         if route is None:
             return self._send_invalid(request)
-        if not (self._client.signed_in or route.command.no_auth):
+        if not (self._client.authenticated or route.command.no_auth):
             return self._send_as_guest(request)
         name = route.name
         if name == b"reset":
@@ -244,7 +244,7 @@ class Routing:
         slot = self._slot_of(route, request)
         if route.by_channel and route.reported:
             return self._subscribe_by_slot(route, request, slot)
-        if (route.planned or slot == SEVERAL_SLOTS) and not client.router.alone:
+        if (route.planned or slot == SEVERAL_SLOTS) and not client.router.single_shard:
             running = Running(client)
             operation = plan(running, route.command, request)
             if operation is not None:
@@ -272,7 +272,7 @@ class Routing:
 
     def _refusal(self, route: Route, request: list[bytes]) -> bytes:
         client = self._client
-        if route.ordinary or client.router.alone:
+        if route.ordinary or client.router.single_shard:
             return b""
         links = client.links.values()
         return spread.refusal(
@@ -301,7 +301,7 @@ class Routing:
                 client.current_shard(), None, request, True
             )
             return not self._rechecked
-        if (link := client.turn_to(client.current_shard())) is not None:
+        if (link := client.switch_to(client.current_shard())) is not None:
             link.ask_for_report()
             self._rechecked = True
         return False
@@ -328,7 +328,7 @@ class Routing:
                 running = Running(client)
                 return client.start(running, self._if_allowed(running, request, parts))
             client.requests[-1:] = parts
-            return client.again()
+            return client.continue_next_turn()
         if slot >= 0:
             return self._send_counted(self._shard_of(slot), route, request)
         shards = self._unsubscribing
@@ -354,11 +354,13 @@ class Routing:
     def _send_counted(self, shard: int, route: Route, request: list[bytes]) -> bool:
         """A reply has the number of the client's shard channels, at all shards."""
         client = self._client
-        link = client.turn_to(shard)
+        link = client.switch_to(shard)
         if link is None:
             return False
         others = [each for each in client.links.values() if each is not link]
-        link.order(ELSEWHERE, b"%d" % sum(o.report.shard_channels for o in others))
+        link.send_control(
+            ELSEWHERE, b"%d" % sum(o.report.shard_channels for o in others)
+        )
         return self._send(shard, route, request, True)
 
     # --- transactions
@@ -390,7 +392,7 @@ class Routing:
     def _first_slot(self) -> int:
         """Look for the transaction's first key among the requests that are parsed."""
         if self._db:
-            return 0 if self._client.router.alone else DATABASE_SLOTS[self._db]
+            return 0 if self._client.router.single_shard else DATABASE_SLOTS[self._db]
         requests = self._client.requests
         for at in range(len(requests) - 1, -1, -1):
             route = find_route(requests[at])
@@ -434,12 +436,12 @@ class Routing:
         old = self.transaction
         assert old is not None
         if shard != old.shard:
-            link = self._client.turn_to(shard)
+            link = self._client.switch_to(shard)
             if link is None:
                 return False
-            old.order(DISCARD)
+            old.send_control(DISCARD)
             old.flush()
-            link.order(RESUME, b"%d" % len(self._keyless))
+            link.send_control(RESUME, b"%d" % len(self._keyless))
             for request in self._keyless:
                 link.put(request)
             self.transaction = link

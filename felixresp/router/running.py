@@ -42,7 +42,7 @@ class Running:
 
     def interrupt(self, call: Call) -> None:
         if not call.done:
-            self._client.links[call.shard].order(WAKE)
+            self._client.links[call.shard].send_control(WAKE)
 
     def abandon(self, call: Call) -> None:
         call.abandoned = True
@@ -113,12 +113,12 @@ class Running:
             except StopIteration as stop:
                 self._operation, self._reply = None, stop.value
             if self._operation is not None and not self._awaited:
-                client.again()
+                client.continue_next_turn()
                 break
         links = list(client.links.values())
         for link in links:
             link.flush()
-        if self._operation is not None or client.speaker is not None:
+        if self._operation is not None or client.mid_frame_link is not None:
             return False
         for link in links:
             if link.calls and not all(call.abandoned for call in link.calls):

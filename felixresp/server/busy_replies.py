@@ -46,7 +46,9 @@ def serve(server: Server, run: ScriptRun, caller: Client, *, is_busy: bool) -> N
             if request[0] == connection.router_mark:
                 if request[1] not in _HARMLESS_ORDERS:
                     break
-                line = routed.obey(server, connection, connection.requests.pop())
+                line = routed.run_control_request(
+                    server, connection, connection.requests.pop()
+                )
                 connection.transport.write(line)
             elif is_busy or request == _PROBE:
                 _answer(server, run, connection, connection.requests.pop())

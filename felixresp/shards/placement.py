@@ -13,8 +13,8 @@ from felixresp.storage.survey import Machine, Running, Survey
 
 
 def nodes_for(shard: int, machines: Mapping[Machine, bool]) -> list[Machine]:
-    """The nodes for the owner and the standby. A dead node keeps its seat, so only its
-    own shards move, and they spread over the others."""
+    """The nodes for the primary and the standby. A dead node keeps its seat, so only
+    its own shards move, and they spread over the others."""
     seats = sorted(machines)
     if not seats:
         return []
@@ -34,11 +34,11 @@ def wanted_here(survey: Survey, here: Machine) -> set[int]:
 def is_spare(survey: Survey, shard: int, here: Machine) -> bool:
     """Whether this node's standby can go: the shard runs on the nodes meant for it."""
     nodes = nodes_for(shard, survey.machines)
-    if shard not in survey.running:  # It waits for a split, or the split was given up.
+    if shard not in survey.running:  # It waits for a split, or the split was aborted.
         return shard not in wanted_here(survey, here)
     alive = _alive(survey, shard)
-    has_other_owner = any(owns for node, owns in alive.items() if node != here)
-    return here not in nodes and set(nodes) <= set(alive) and has_other_owner
+    has_other_primary = any(owns for node, owns in alive.items() if node != here)
+    return here not in nodes and set(nodes) <= set(alive) and has_other_primary
 
 
 def next_handover(survey: Survey, owned: Collection[int], here: Machine) -> int | None:
@@ -81,11 +81,11 @@ def map_of(survey: Survey, here: Machine) -> ShardMap:
 
 
 def _listed(survey: Survey, shard: Shard) -> tuple[Process, ...]:
-    """A silent owner gives way to a standby, which holds requests until it serves:
-    clients would use up their retries on the owner before the takeover."""
+    """A silent primary gives way to a standby, which holds requests until it serves:
+    clients would use up their retries on the primary before the takeover."""
     running: Sequence[Running] = survey.running.get(shard.id, ())
-    owner_is_alive = any(each.owns and not each.silent for each in running)
-    if not owner_is_alive and not all(each.silent for each in running):
+    primary_is_alive = any(each.owns and not each.silent for each in running)
+    if not primary_is_alive and not all(each.silent for each in running):
         running = [each for each in running if not each.silent]
     by_address: dict[tuple[str, int], Process] = {}
     for each in sorted(running, key=lambda r: (r.silent, not r.owns, r.process)):

@@ -93,7 +93,7 @@ def _check_place(shard: OwnShard) -> None:
 
 
 class _Reporter:
-    """Tells the supervisor an owner's figures."""
+    """Tells the supervisor a primary's figures."""
 
     def __init__(self, child: Child, server: Server, shard: OwnShard) -> None:
         self._child = child

@@ -1,4 +1,4 @@
-"""The supervisor's end of one child process: start it, hear it, and notice its end."""
+"""The supervisor's end of one child process: its start, its messages and its exit."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Supervised:
         self.asks_for_shutdown = False
         self.saved: list[str] | None = None  # By CONFIG REWRITE, until they are taken.
         self._wake = wake
-        self._heard = False
+        self._has_reported = False
         self._sent = b""  # The map that it has.
         self._watchdog_s = self._alive_s = inf
         self._channel, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -75,13 +75,13 @@ class Supervised:
                 process_group=0,  # Ctrl-C is for the supervisor, which keeps the order.
             )
         self._channel.setblocking(False)
-        asyncio.get_running_loop().add_reader(self._channel, self._hear)
+        asyncio.get_running_loop().add_reader(self._channel, self._read_messages)
 
     def status(self) -> int | None:
         """The exit status, negative for a signal; None while it runs."""
         status = self._process.poll()
         if status is not None:
-            self._hear()
+            self._read_messages()
             self._close()
             self._file.close()
         return status
@@ -92,7 +92,7 @@ class Supervised:
 
     def hang_up(self) -> None:
         """SIGHUP would end a child that has not set its handlers yet."""
-        if self._heard:
+        if self._has_reported:
             self._process.send_signal(signal.SIGHUP)
 
     def stop(self) -> None:
@@ -114,7 +114,7 @@ class Supervised:
             log_line(f"{self.name} hangs, and is killed", "error")
             self._process.send_signal(signal.SIGKILL)
 
-    def _hear(self) -> None:
+    def _read_messages(self) -> None:
         while self._channel.fileno() >= 0:
             try:
                 message = self._channel.recv(MESSAGE_BYTES_MAX)
@@ -125,7 +125,7 @@ class Supervised:
             if not message:
                 self._close()
                 self._wake()
-            self._alive_s, self._heard = seconds(), True
+            self._alive_s, self._has_reported = seconds(), True
             for line in message.decode().split("\n"):
                 self._note(line)
 

@@ -80,7 +80,7 @@ def test_a_client_in_the_middle_of_a_request_is_not_idle(cluster):
     client = cluster.connect()
     client_id = id_of(client)
     client.send_raw(b"PI")
-    until(lambda: cluster.router.router._clients[client_id]._trickles)
+    until(lambda: cluster.router.router._clients[client_id]._input_unsent)
 
     age(cluster, 0, client_id)
 

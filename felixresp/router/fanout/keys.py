@@ -22,14 +22,14 @@ def _ask_by_key(
 ) -> Steps[tuple[list[int], list[Call]]]:
     """Send each shard its keys. Returns the shard of each key, and the calls."""
     shards = client.shards
-    owners: list[int] = []
+    key_shards: list[int] = []
     parts: dict[int, list[bytes]] = {}
     for key in request[1:]:
-        owners.append(shards.of_key(key))
-        parts.setdefault(owners[-1], request[:1]).append(key)
-        if len(owners) % _KEYS_PER_TURN == 0:
+        key_shards.append(shards.of_key(key))
+        parts.setdefault(key_shards[-1], request[:1]).append(key)
+        if len(key_shards) % _KEYS_PER_TURN == 0:
             yield ()
-    return owners, (yield from ask_each(client, parts))
+    return key_shards, (yield from ask_each(client, parts))
 
 
 def count_keys(client: Caller, request: list[bytes]) -> Operation:
@@ -47,11 +47,11 @@ def delete(client: Caller, request: list[bytes]) -> Operation:
 
 
 def mget(client: Caller, request: list[bytes]) -> Operation:
-    owners, calls = yield from _ask_by_key(client, request)
+    key_shards, calls = yield from _ask_by_key(client, request)
     if (refusal := first_error(client, calls)) is not None:
         return refusal
     values = {call.shard: iter(replies.items(call.reply)) for call in calls}
-    return replies.array([next(values[shard]) for shard in owners])
+    return replies.array([next(values[shard]) for shard in key_shards])
 
 
 def any_key(found: Sequence[bytes]) -> bytes:

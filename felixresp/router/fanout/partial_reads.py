@@ -1,4 +1,4 @@
-"""The parts of one XREAD or XREADGROUP that are under way, and those given up.
+"""The parts of one XREAD or XREADGROUP that are under way, and those abandoned.
 
 A reader does not wait for a late shard when another has entries. What the late one then
 claims is given back. Where that is impossible (NOACK, mode redis, a shard of 0.3.0),
@@ -14,10 +14,10 @@ from felixresp.router.fanout import replies
 from felixresp.router.fanout.asking import Steps
 from felixresp.router.operation import Call, Caller
 
-_NOTE = "given up"
+_NOTE = "abandoned reads"
 
 
-class _GivenUp(NamedTuple):
+class _Abandoned(NamedTuple):
     call: Call
     given_back: Call
 
@@ -34,12 +34,12 @@ class Parts:
         self.are_empty = True  # All answers so far.
         self._client = client
         self._identity = identity
-        self._given_up = cast(
-            "dict[Hashable, _GivenUp]", client.notes.setdefault(_NOTE, {})
+        self._abandoned = cast(
+            "dict[Hashable, _Abandoned]", client.notes.setdefault(_NOTE, {})
         )
 
     def ask(self, shard: int, request: list[bytes], *, interruptible: bool) -> bool:
-        """Send the request, unless the shard owes this client an answer."""
+        """Send the request, unless this client still waits for the shard."""
         client = self._client
         if shard in self.open or client.is_behind(shard):
             return False
@@ -49,13 +49,13 @@ class Parts:
         return True
 
     def _kept(self, shard: int) -> Call | None:
-        if not self._given_up or self._identity is None:
+        if not self._abandoned or self._identity is None:
             return None
-        for key, (call, given_back) in list(self._given_up.items()):
+        for key, (call, given_back) in list(self._abandoned.items()):
             is_back = given_back.failed or given_back.reply == b":1\r\n"
             if is_back or (call.done and not replies.is_streams(call.reply)):
-                del self._given_up[key]
-        found = self._given_up.pop(self._identity(shard), None)
+                del self._abandoned[key]
+        found = self._abandoned.pop(self._identity(shard), None)
         return found and found.call
 
     def collect(self) -> list[Call]:
@@ -80,10 +80,10 @@ class Parts:
             yield (*calls, self._client.tick(calls))
             self.collect()
 
-    def give_up(self, call: Call) -> None:
+    def abandon(self, call: Call) -> None:
         client, was_kept = self._client, call.abandoned
         client.interrupt(call)
         if not client.withdraw(call) and self._identity is not None:
             # The shard's last reply is another one by now.
             given_back = Call(call.shard) if was_kept else client.give_back(call.shard)
-            self._given_up[self._identity(call.shard)] = _GivenUp(call, given_back)
+            self._abandoned[self._identity(call.shard)] = _Abandoned(call, given_back)

@@ -21,7 +21,14 @@ from felixresp.commands.streams.reading import parse
 from felixresp.router.fanout import replies
 from felixresp.router.fanout.asking import Steps, first_error
 from felixresp.router.fanout.partial_reads import Parts
-from felixresp.router.operation import HOLD_S, Call, Caller, Operation, all_of, no_owner
+from felixresp.router.operation import (
+    HOLD_S,
+    Call,
+    Caller,
+    Operation,
+    all_of,
+    no_primary,
+)
 
 _REMOTE_FIRST_EVERY = 8  # Of a client's reads, so that no shard starves.
 _SLICE_MS = 20
@@ -76,7 +83,7 @@ def read_streams(client: Caller, request: list[bytes]) -> Operation:
     except CommandError as error:
         return replies.error(error.text)
     order = _order(client, list(read.streams))
-    # A request for a shard without an owner is held for seconds.
+    # A request for a shard without a primary is held for seconds.
     order.sort(key=lambda id_: not client.shards.map.by_id[id_].processes)
     if len(order) == 1:
         blocks = read.block_ms is not None or read.for_group
@@ -123,13 +130,13 @@ class _Reader:
         found = [call for call in parts.answered.values() if self._has_entries(call)]
         extra = found[1:] if read.has_limit else []
         for call in (*parts.open.values(), *extra):
-            parts.give_up(call)
+            parts.abandon(call)
         calls = [call for call in parts.answered.values() if call not in extra]
-        is_up = [call for call in calls if not _has_no_owner(call)]
+        is_up = [call for call in calls if not _has_no_primary(call)]
         if is_up and (found or (read.block_ms is not None and not read.is_history)):
             return is_up
         return calls + [
-            no_owner(shard) for shard in self._order if shard not in parts.answered
+            no_primary(shard) for shard in self._order if shard not in parts.answered
         ]
 
     def _has_entries(self, call: Call) -> bool:
@@ -152,7 +159,7 @@ class _Reader:
         """A link that broke or was refused ends a wait: the client must hear of it."""
         calls = self._parts.answered.values()
         return not self._is_decided() and all(
-            _has_no_owner(call) for call in calls if call.failed
+            _has_no_primary(call) for call in calls if call.failed
         )
 
     def _left_ms(self) -> int:
@@ -231,14 +238,14 @@ class _Reader:
                     waiting.add(shard)
             calls = list(parts.open.values())
             yield calls if len(calls) == len(self._order) else (*calls, client.tick())
-            # A shard without an owner is tried again.
+            # A shard without a primary is tried again.
             is_over = any(c.shard in waiting and c.sent for c in parts.collect())
         for call in parts.open.values():
             client.interrupt(call)
         yield from parts.wait(self._order, client.is_late)
 
 
-def _has_no_owner(call: Call) -> bool:
+def _has_no_primary(call: Call) -> bool:
     return not call.sent and call.reply.startswith(b"-TRYAGAIN")
 
 

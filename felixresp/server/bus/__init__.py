@@ -1,1 +1,1 @@
-"""The links between the owners of shards, for pub/sub, users and settings."""
+"""The links between the primaries of shards, for pub/sub, users and settings."""

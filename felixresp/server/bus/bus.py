@@ -68,11 +68,11 @@ class Bus:
         self._shard = shard
         self._users = UserSync(server, shard.id)
         self._links: dict[int, PeerLink] = {}
-        self._news = asyncio.Event()
+        self._answered = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
         self._held = _Held(self._release)
         dataset = server.dataset
-        self._forgets = not isinstance(dataset.store, SharedStore)
+        self._loses_settings = not isinstance(dataset.store, SharedStore)
         self._output = Output(
             Transport(self._held),
             dataset.committer,
@@ -87,13 +87,16 @@ class Bus:
         shard answers only after it has done the same, so one answer is enough."""
         self._shard.on_map.append(self._follow_map)
         self._follow_map()
-        links, forgets = self._links.values(), self._forgets
+        links, loses_settings = self._links.values(), self._loses_settings
         await self._until(
             lambda: (
                 any(link.users_version is not None for link in links)
-                or all(link.is_absent if forgets else link.has_failed for link in links)
+                or all(
+                    link.is_absent if loses_settings else link.has_failed
+                    for link in links
+                )
             ),
-            _RESTART_S if forgets else _START_S,
+            _RESTART_S if loses_settings else _START_S,
         )
 
     async def stop(self) -> None:
@@ -118,21 +121,21 @@ class Bus:
                     self._users,
                     make_preamble(own.secret, b"-", BUS, b"-", b"-"),
                     server.certificates,
-                    self._on_news,
+                    self._on_answer,
                 )
             address = None
-            for owner in shard.processes[:1]:
-                address = owner.host or own_address(server.settings.bind), owner.port
+            for first in shard.processes[:1]:
+                address = first.host or own_address(server.settings.bind), first.port
             self._links[shard.id].follow(address)
         server.channels.has_other_shards = bool(self._links)
-        self._note_wishes()
+        self._note_event_interest()
 
-    def _on_news(self, answer: Frame | None) -> None:
+    def _on_answer(self, answer: Frame | None) -> None:
         if answer is not None and answer.settings:
             take_settings(self._server, self._shard, answer.settings)
-        self._news.set()
+        self._answered.set()
 
-    def _note_wishes(self) -> None:
+    def _note_event_interest(self) -> None:
         wanted = any(link.wants_events for link in self._links.values())
         self._server.channels.other_shards_want_events = wanted
 
@@ -140,8 +143,8 @@ class Bus:
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while not holds():
-                    self._news.clear()
-                    await self._news.wait()
+                    self._answered.clear()
+                    await self._answered.wait()
 
     def _keep(self, task: asyncio.Task[None]) -> None:
         self._tasks.add(task)
@@ -161,11 +164,11 @@ class Bus:
         self._server.turn.at_end(self._output.flush)
 
     def _release(self, message: Published) -> None:
-        owner = None
+        target = None
         if is_by_slot(message):
-            owner = self._shard.map.slot_ids[int(message[2])]
+            target = self._shard.map.slot_ids[int(message[2])]
         for id_, link in self._links.items():
-            if owner in (None, id_):
+            if target in (None, id_):
                 link.send(message)
 
     def drop_held(self) -> None:
@@ -231,7 +234,7 @@ class Bus:
         server, transport = self._server, connection.transport
         server.forget(connection)
         transport.write(GREETING)
-        settings = dump_settings(self._shard) if self._forgets else b""
+        settings = dump_settings(self._shard) if self._loses_settings else b""
         try:
             with suppress(OSError):
                 while True:
@@ -240,7 +243,7 @@ class Bus:
                     link = self._links.get(frame.sender)
                     if link is not None and link.wants_events != frame.wants_events:
                         link.wants_events = frame.wants_events
-                        self._note_wishes()
+                        self._note_event_interest()
                     words = iter(frame.messages)
                     for channel, text in zip(words, words, strict=False):
                         server.channels.receive(channel, text)
@@ -256,7 +259,7 @@ class Bus:
             transport.abort()
 
     async def _until_serving(self, reader: asyncio.StreamReader) -> None:
-        """An owner without its lease serves nobody, so it is to count as down."""
+        """A primary without its lease serves nobody, so it is to count as down."""
         lease = self._server.owner_lease
         while lease is not None and lease.recheck_ms and not reader.at_eof():
             await asyncio.sleep(_RECHECK_S)

@@ -1,4 +1,4 @@
-"""The link on which a shard sends to the owner of one other shard.
+"""The link on which a shard sends to the primary of one other shard.
 
 A frame is sent when there is something to say, and once a second anyway. Messages
 that were under way when a link broke are not sent again.
@@ -41,7 +41,7 @@ def size_bytes(message: Published) -> int:
 
 
 class PeerLink:
-    """``on_news`` is called with each answer, and with None after each failure."""
+    """``on_answer`` is called with each answer, and with None after each failure."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class PeerLink:
         users: UserSync,
         preamble: bytes,
         certificates: Certificates | None,
-        on_news: Callable[[Frame | None], None],
+        on_answer: Callable[[Frame | None], None],
     ) -> None:
         self.users_version: int | None = None  # The other shard's, while connected.
         self.has_failed = False
@@ -60,7 +60,7 @@ class PeerLink:
         self._users = users
         self._preamble = preamble
         self._certificates = certificates
-        self._on_news = on_news
+        self._on_answer = on_answer
         self._loop = asyncio.get_running_loop()
         self._address: tuple[str, int] | None = None
         self._waiting: deque[Published] = deque()
@@ -79,7 +79,7 @@ class PeerLink:
 
     @property
     def silent_s(self) -> float:
-        """For how long the other shard has owed an answer."""
+        """For how long an answer of the other shard has been due."""
         return 0.0 if self._asked_s is None else self._loop.time() - self._asked_s
 
     @property
@@ -91,7 +91,7 @@ class PeerLink:
             self._asked_s = self._loop.time()
 
     def follow(self, address: tuple[str, int] | None) -> None:
-        """Connect to the owner's address, or wait for one."""
+        """Connect to the primary's address, or wait for one."""
         if self._task is None or address != self._address:
             self.close()
             self._address = address
@@ -134,7 +134,7 @@ class PeerLink:
             except (OSError, Refused) as error:  # That includes TimeoutError.
                 self.is_absent = isinstance(error, ConnectionRefusedError)
             self.users_version, self.has_failed = None, True
-            self._on_news(None)
+            self._on_answer(None)
             if not self._is_down and self._loop.time() > self._heard_s + _DOWN_S:
                 self._is_down, self._waiting_bytes = True, 0
                 self._waiting.clear()
@@ -189,7 +189,7 @@ class PeerLink:
         self._users.take(frame)
         self.users_version, self._heard_s = frame.users_version, self._loop.time()
         self._asked_s = None
-        self._on_news(frame)
+        self._on_answer(frame)
         if self._is_down:
             self._is_down = False
             log_line(f"shard {self._id} answers again", "info")

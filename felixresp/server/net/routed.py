@@ -1,4 +1,4 @@
-"""A shard's side of a router's link: the router's own requests."""
+"""A shard's side of a router's link: the router's control requests."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ if TYPE_CHECKING:
     from felixresp.server.server import Server
 
 
-def obey(server: Server, link: Connection, request: list[bytes]) -> bytes:
-    """Run a router's own request. Returns a line for the router, or nothing."""
+def run_control_request(
+    server: Server, link: Connection, request: list[bytes]
+) -> bytes:
+    """Run a router's control request. Returns a line for the router, or nothing."""
     match request[1]:
         case router_link.REPORT:
             return report(server, link)
@@ -65,7 +67,7 @@ def report(server: Server, link: Connection) -> bytes:
     )
     return Report(
         session,
-        signed_in=not link.unauthenticated,
+        authenticated=not link.unauthenticated,
         in_multi=link.queued is not None,
         watches=bool(link.watched),
         subscribes=bool(channels or patterns),
@@ -105,7 +107,7 @@ def _permission(link: Connection, request: list[bytes]) -> Reply:
 
 def _adopt(server: Server, link: Connection, session: Session) -> bytes:
     """The user is taken over without a password: as on a single connection, a client
-    stays signed in when its password changes."""
+    stays authenticated when its password changes."""
     users, name = server.users, session.user
     user = users.guest if name is None else users.get(name.encode("latin-1"))
     if user is None:

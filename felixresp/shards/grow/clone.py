@@ -1,4 +1,4 @@
-"""Copy a shard's rows in PostgreSQL into a new shard's tables, while its owner serves.
+"""Copy a shard's rows in PostgreSQL to a new shard's tables while its primary serves.
 
 The copy is one checkpoint and every frame since, so it opens like any store. No row is
 looked into, except for the checkpoint's position. After any error the copy is of no
@@ -70,8 +70,8 @@ class Clone:
         self._last_record = "", b""
 
     async def make_tables(self, shard: Shard, secret: str) -> None:
-        """Replaces what an unfinished split has left: tables that never had an
-        owner."""
+        """Replaces what an unfinished split has left: tables that never had a
+        primary."""
         target = self._target
         await target.execute("begin")
         if await target.fetch(_HAS_TABLES):
@@ -116,12 +116,12 @@ class Clone:
         return len(rows) == _ROWS or size >= _BYTES
 
     async def finish(self, seq: int, *, clean: bool) -> None:
-        """Copy the rest of a source that has no owner, and ``seq`` as its last
+        """Copy the rest of a source that has no primary, and ``seq`` as its last
         frame."""
         await self._target.execute("begin")
         while await self.copy_frames():
             pass
-        # A checkpoint may cover frames that its owner never got to write.
+        # A checkpoint may cover frames that its primary never got to write.
         if self._next_seq < max(seq + 1, await self._checkpoint_seq()):
             raise self._lacks_frames()
         if rows := await self._source.fetch(_SETTINGS):

@@ -64,14 +64,14 @@ async def grow(
         if len(old) < count:
             new, old_map = shards[len(old) if sharded else 0 :], ShardMap(old)
             for parent in old:
-                heirs = [s for s in new if old_map.shard_at(s.first_slot) == parent]
+                dests = [s for s in new if old_map.shard_at(s.first_slot) == parent]
                 with ExitStack() as reading:
                     store, keys = _open(shard_directory(directory, parent.id))
                     (reading if sharded else held).callback(store.close)
-                    _hand_down(store, keys, directory, heirs, say)
+                    _copy_keys(store, keys, directory, dests, say)
             grown = MapFile(shards, found.store or new_store_id(), SPLIT)
-            for heir in new:
-                write_identity(shard_folder(directory, heir.id), grown.identity(heir))
+            for dest in new:
+                write_identity(shard_folder(directory, dest.id), grown.identity(dest))
             write_map(directory, grown)
             finish_map_change(directory)
     if has_map(directory):
@@ -85,18 +85,18 @@ def _open(folder: Path) -> tuple[JournalStore, Keyspace]:
     return store, keys
 
 
-def _hand_down(
+def _copy_keys(
     source: JournalStore,
     keys: Keyspace,
     directory: Path,
-    heirs: Sequence[Shard],
+    dests: Sequence[Shard],
     say: Callable[[str], None],
 ) -> None:
     values = [value for database in keys.databases for value in database.values()]
     slots = [(key_slot(v.db, v.key), stream_key(v.number)) for v in values]
-    for heir in heirs:
-        own = {at for slot, at in slots if heir.first_slot <= slot <= heir.last_slot}
-        store, empty = _open(_new_folder(directory, heir.id))
+    for dest in dests:
+        own = {at for slot, at in slots if dest.first_slot <= slot <= dest.last_slot}
+        store, empty = _open(_new_folder(directory, dest.id))
         with closing(store), source.image.reader() as records:
             empty.ledger.know_number(keys.ledger.next_number - 1)
             try:
@@ -106,8 +106,8 @@ def _hand_down(
             if not store.checkpoint(wait=True):
                 raise StoreError(store.write_error())
         say(
-            f"copied {len(own)} keys of the slots {heir.first_slot}-{heir.last_slot} to"
-            f" shard {heir.id}"
+            f"copied {len(own)} keys of the slots {dest.first_slot}-{dest.last_slot} to"
+            f" shard {dest.id}"
         )
 
 

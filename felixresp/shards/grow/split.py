@@ -1,7 +1,7 @@
 """Split one shard in PostgreSQL while its nodes serve.
 
 The shard is cloned, and the new shard's processes follow the clone as standbys. Then
-the owner stops and leaves the data to this process, which copies the last frames and
+the primary stops and leaves the data to this process, which copies the last frames and
 changes the map. That commit is the split: whatever dies before it, nothing has
 happened. Afterwards each half drops the keys of the other when it opens.
 """
@@ -59,7 +59,7 @@ select epoch, seq, stopped_cleanly from partition
 where id = 0 and coalesce(node, '{SPLITTER}') = '{SPLITTER}' for update
 """
 _RELEASE: Final = "update partition set node = null where id = 0; commit"
-# The lock may be gone with its connection. But then a later owner has either left its
+# The lock may be gone with its connection. But then a later primary has either left its
 # epoch in the map, or will read the new slots. A server without --shards leaves none.
 _SPLIT: Final = f"""
 with halved as (
@@ -145,7 +145,7 @@ class Split:
         )
 
     async def take_over(self) -> int:
-        """Have the owner stopped, and complete the clone. Returns the owner's epoch.
+        """Have the primary stopped, and complete the clone. Returns its epoch.
         Nobody takes the shard over until ``release``."""
         deadline_s, asked = seconds() + self._patience_s, None
         while True:
@@ -186,7 +186,7 @@ class Split:
         await self._source.execute("select pg_advisory_unlock_all()")
 
     async def settle(self) -> None:
-        """Wait until both halves have their owner and their standby."""
+        """Wait until both halves have their primary and their standby."""
         deadline_s = seconds() + self._patience_s
         while wanted := await self._wanted():
             owners = [await read_primary(link) for link in (self._source, self._target)]

@@ -47,7 +47,7 @@ def test_a_group_says_what_it_waits_for(client: Redis, call: Calls) -> None:
     assert lines[3:6] == ["Waiting   1", "Running   2", "Retrying  0"]
     told = f"Oldest unfinished job: {first.decode()}. w-1 has been running the job for "
     assert lines[8].startswith(told)
-    assert [line.split()[:2] for line in lines[10:12]] == [["w-1", "1"], ["w-2", "1"]]
+    assert [line.split()[:2] for line in lines[11:13]] == [["w-1", "1"], ["w-2", "1"]]
 
 
 def test_the_advice_can_be_typed(client: Redis, call: Calls) -> None:

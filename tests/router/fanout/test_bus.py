@@ -217,13 +217,13 @@ def users_of(server):
 def test_all_shards_have_a_change_of_users_at_its_reply(shards):
     admin = shards[0].connect()
     assert admin.call("ACL", "SETUSER", "ann", "on", ">pw", "+@all", "(~a*)") == b"OK"
-    signed_in = subscriber(shards[3], "AUTH", "ann", "pw")
+    authenticated = subscriber(shards[3], "AUTH", "ann", "pw")
     assert {users_of(server) for server in shards} == {users_of(shards[0])}
 
     assert admin.call_many([("ACL", "DELUSER", "ann"), ("PING",)]) == [1, b"PONG"]
 
     with pytest.raises(Lost):
-        signed_in.call("PING")
+        authenticated.call("PING")
     assert not any(b"ann" in users_of(server) for server in shards)
 
 
