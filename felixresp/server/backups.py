@@ -11,14 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
-from felixresp.commands.error_texts import (
-    BACKUP_ELSEWHERE,
-    BACKUP_NOT_BEGUN,
-    BACKUP_RUNNING,
-    CommandError,
-    backup_ended,
-    save_failed,
-)
+from felixresp.commands.error_texts import CommandError, save_failed
 from felixresp.config import MiB
 from felixresp.storage.base import NoAnswer
 from felixresp.storage.checkpoint.backup_file import write_chunks
@@ -31,6 +24,13 @@ if TYPE_CHECKING:
 
 _IDLE_TIMEOUT_MS = 60_000
 _GROWTH_BYTES = 1024 * MiB
+
+_BACKUP_RUNNING = b"ERR Another client makes a backup: wait until it is done"
+_BACKUP_NOT_BEGUN = b"ERR There is no backup to read: begin with BACKUP START"
+_BACKUP_ELSEWHERE = (
+    b"ERR The data is in PostgreSQL: back it up there, with"
+    b" pg_dump --schema='felixresp*'"
+)
 
 
 class Backups:
@@ -53,16 +53,16 @@ class Backups:
         returns."""
         abandoned = now_ms - self._read_ms > _IDLE_TIMEOUT_MS
         if self._client_id not in (0, client_id) and not abandoned:
-            raise CommandError(BACKUP_RUNNING)
+            raise CommandError(_BACKUP_RUNNING)
         if self._image is None:
-            raise CommandError(BACKUP_ELSEWHERE)
+            raise CommandError(_BACKUP_ELSEWHERE)
         self.end(self._client_id)
         self._client_id, self._read_ms = client_id, now_ms
 
     def read(self, client_id: int, now_ms: int) -> bytes | None:
         """The next chunk: empty at the end, None while the checkpoint is running."""
         if self._client_id != client_id:
-            raise CommandError(self._abort_error or BACKUP_NOT_BEGUN)
+            raise CommandError(self._abort_error or _BACKUP_NOT_BEGUN)
         self._read_ms = now_ms
         if self._pieces is None:
             if self._dataset.save_requested:
@@ -107,4 +107,9 @@ class Backups:
 
     def _abort(self, reason: str) -> None:
         self.end(self._client_id)
-        self._abort_error = backup_ended(reason)
+        self._abort_error = _backup_ended(reason)
+
+
+def _backup_ended(reason: str) -> bytes:
+    text = reason.encode("utf-8", "surrogateescape")
+    return b"ERR The backup was ended (" + text + b"): begin again with BACKUP START"

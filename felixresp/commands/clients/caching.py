@@ -6,21 +6,7 @@ from collections.abc import Sequence
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    BCAST_OR_NOT,
-    BCAST_WITH_CHOICE,
-    CACHING_WITHOUT_TRACKING,
-    NO_WITHOUT_OPTOUT,
-    NOBODY_TO_REDIRECT_TO,
-    OPTIN_OR_OPTOUT,
-    OPTIN_WITH_OPTOUT,
-    PREFIX_WITHOUT_BCAST,
-    REDIRECTED_TWICE,
-    SYNTAX,
-    YES_WITHOUT_OPTIN,
-    CommandError,
-    prefixes_overlap,
-)
+from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.row import Row
 from felixresp.commands.sharding.slot_checks import check_redirect
 from felixresp.commands.tracking import Tracking
@@ -28,6 +14,30 @@ from felixresp.protocol.reply import OK, Map, Reply, Set
 
 _OPTIONS = (b"BCAST", b"OPTIN", b"OPTOUT", b"NOLOOP")
 _CHOICES = {b"OPTIN", b"OPTOUT"}
+
+_CACHING_WITHOUT_TRACKING = (
+    b"ERR CLIENT CACHING can be called only when the client is in tracking mode with "
+    b"OPTIN or OPTOUT mode enabled"
+)
+_YES_WITHOUT_OPTIN = (
+    b"ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."
+)
+_NO_WITHOUT_OPTOUT = (
+    b"ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."
+)
+_REDIRECTED_TWICE = b"ERR A client can only redirect to a single other client"
+_NOBODY_TO_REDIRECT_TO = b"ERR The client ID you want redirect to does not exist"
+_PREFIX_WITHOUT_BCAST = b"ERR PREFIX option requires BCAST mode to be enabled"
+_BCAST_WITH_CHOICE = b"ERR OPTIN and OPTOUT are not compatible with BCAST"
+_BCAST_OR_NOT = (
+    b"ERR You can't switch BCAST mode on/off before disabling tracking for this "
+    b"client, and then re-enabling it with a different mode."
+)
+_OPTIN_WITH_OPTOUT = b"ERR You can't specify both OPTIN mode and OPTOUT mode"
+_OPTIN_OR_OPTOUT = (
+    b"ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this "
+    b"client, and then re-enabling it with a different mode."
+)
 
 
 def tracking(ctx: Context, args: Args) -> Reply:
@@ -39,10 +49,10 @@ def tracking(ctx: Context, args: Args) -> Reply:
         option = args.token()
         if option == b"REDIRECT" and args:
             if target:
-                raise CommandError(REDIRECTED_TWICE)
+                raise CommandError(_REDIRECTED_TWICE)
             target = args.int()
             if all(client.id != target for client in ctx.server.clients()):
-                raise CommandError(NOBODY_TO_REDIRECT_TO)
+                raise CommandError(_NOBODY_TO_REDIRECT_TO)
             check_redirect(ctx, target)
         elif option == b"PREFIX" and args:
             prefixes.append(args.bytes())
@@ -71,15 +81,15 @@ def _check_options(
     """Reject conflicting options, in the same order as Redis."""
     broadcasts = b"BCAST" in options
     if prefixes and not broadcasts:
-        raise CommandError(PREFIX_WITHOUT_BCAST)
+        raise CommandError(_PREFIX_WITHOUT_BCAST)
     if before and broadcasts != (b"BCAST" in before.options):
-        raise CommandError(BCAST_OR_NOT)
+        raise CommandError(_BCAST_OR_NOT)
     if broadcasts and options & _CHOICES:
-        raise CommandError(BCAST_WITH_CHOICE)
+        raise CommandError(_BCAST_WITH_CHOICE)
     if options >= _CHOICES:
-        raise CommandError(OPTIN_WITH_OPTOUT)
+        raise CommandError(_OPTIN_WITH_OPTOUT)
     if before and (options | before.options) >= _CHOICES:
-        raise CommandError(OPTIN_OR_OPTOUT)
+        raise CommandError(_OPTIN_OR_OPTOUT)
 
 
 def _check_prefixes(prefixes: Sequence[bytes], known: Sequence[bytes]) -> None:
@@ -87,10 +97,10 @@ def _check_prefixes(prefixes: Sequence[bytes], known: Sequence[bytes]) -> None:
     for index, prefix in enumerate(prefixes):
         for other in known:
             if prefix.startswith(other) or other.startswith(prefix):
-                raise prefixes_overlap(prefix, b"an existing", other)
+                raise _prefixes_overlap(prefix, b"an existing", other)
         for other in prefixes[index + 1 :]:
             if prefix.startswith(other) or other.startswith(prefix):
-                raise prefixes_overlap(prefix, b"another provided", other)
+                raise _prefixes_overlap(prefix, b"another provided", other)
 
 
 def trackinginfo(ctx: Context, _args: Args) -> Reply:
@@ -121,15 +131,22 @@ def getredir(ctx: Context, _args: Args) -> Reply:
 def caching(ctx: Context, args: Args) -> Reply:
     mode, answer = ctx.client.tracking, args.token()
     if mode is None:
-        raise CommandError(CACHING_WITHOUT_TRACKING)
+        raise CommandError(_CACHING_WITHOUT_TRACKING)
     if answer not in (b"YES", b"NO"):
         raise CommandError(SYNTAX)
     if answer == b"YES" and b"OPTIN" not in mode.options:
-        raise CommandError(YES_WITHOUT_OPTIN)
+        raise CommandError(_YES_WITHOUT_OPTIN)
     if answer == b"NO" and b"OPTOUT" not in mode.options:
-        raise CommandError(NO_WITHOUT_OPTOUT)
+        raise CommandError(_NO_WITHOUT_OPTOUT)
     mode.caching_override = True
     return OK
+
+
+def _prefixes_overlap(prefix: bytes, which: bytes, other: bytes) -> CommandError:
+    return CommandError(
+        b"ERR Prefix '%b' overlaps with %b prefix '%b'. Prefixes for a single client "
+        b"must not overlap." % (prefix, which, other)
+    )
 
 
 ROWS: tuple[Row, ...] = (

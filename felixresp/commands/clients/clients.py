@@ -22,27 +22,10 @@ from felixresp.commands.context import (
     disconnect,
 )
 from felixresp.commands.error_texts import (
-    BAD_CLIENT_ID,
-    BAD_CLIENT_NAME,
-    BAD_PAUSE_MODE,
-    BAD_UNBLOCK_REASON,
-    HELLO_NO_AUTH,
-    KILL_ID_NOT_POSITIVE,
-    MAXAGE_NOT_AN_INTEGER,
-    MAXAGE_NOT_POSITIVE,
-    NO_PASSWORD_SET,
-    NO_PROTOCOL,
-    NO_SUCH_CLIENT,
-    PROTOCOL_NOT_AN_INTEGER,
     SYNTAX,
-    WRONG_PASSWORD,
     CommandError,
-    bad_client_info,
-    bad_hello_option,
     bad_subcommand,
-    no_such_user,
-    unknown_client_type,
-    unrecognized_option,
+    shown,
     wrong_arity,
 )
 from felixresp.commands.help import help_row
@@ -65,6 +48,29 @@ _MODES = {
 REDIS_VERSION = b"8.10.0"  # Clients choose their commands by this version.
 NAME_BYTES_MAX = 64 * 1024
 
+_NO_PROTOCOL = b"NOPROTO unsupported protocol version"
+_PROTOCOL_NOT_AN_INTEGER = b"ERR Protocol version is not an integer or out of range"
+_HELLO_NO_AUTH = (
+    b"NOAUTH HELLO must be called with the client already authenticated, otherwise "
+    b"the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the "
+    b"client and select the RESP protocol version at the same time"
+)
+_WRONG_PASSWORD = b"WRONGPASS invalid username-password pair or user is disabled."
+_NO_PASSWORD_SET = (
+    b"ERR AUTH <password> called without any password configured for the default "
+    b"user. Are you sure your configuration is correct?"
+)
+_BAD_CLIENT_NAME = (
+    b"ERR Client names cannot contain spaces, newlines or special characters."
+)
+_BAD_CLIENT_ID = b"ERR Invalid client ID"
+_BAD_UNBLOCK_REASON = b"ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"
+_NO_SUCH_CLIENT = b"ERR No such client"
+_KILL_ID_NOT_POSITIVE = b"ERR client-id should be greater than 0"
+_MAXAGE_NOT_AN_INTEGER = b"ERR maxage is not an integer or out of range"
+_MAXAGE_NOT_POSITIVE = b"ERR maxage should be greater than 0"
+_BAD_PAUSE_MODE = b"ERR CLIENT PAUSE mode must be WRITE or ALL"
+
 
 def id_(ctx: Context, _args: Args) -> Reply:
     return ctx.client.id
@@ -83,9 +89,9 @@ def setinfo(ctx: Context, args: Args) -> Reply:
     arg, value = args.bytes(), args.bytes()
     option = arg.upper()
     if option not in (b"LIB-NAME", b"LIB-VER"):
-        raise unrecognized_option(arg)
+        raise _unrecognized_option(arg)
     if not printable(value) or len(value) > _INFO_BYTES_MAX:
-        raise bad_client_info(option)
+        raise _bad_client_info(option)
     if option == b"LIB-NAME":
         ctx.client.lib_name = value
     else:
@@ -104,7 +110,7 @@ def list_(ctx: Context, args: Args) -> Reply:
         if option == b"TYPE" and args.remaining() == 1:
             clients = list(filter(_has_type(args.bytes()), clients))
         elif option == b"ID" and args:
-            wanted = {integer(arg, BAD_CLIENT_ID) for arg in args.rest()}
+            wanted = {integer(arg, _BAD_CLIENT_ID) for arg in args.rest()}
             clients = [client for client in clients if client.id in wanted]
         else:
             raise CommandError(SYNTAX)
@@ -133,7 +139,7 @@ def unblock(ctx: Context, args: Args) -> Reply:
     arg = args.bytes()
     reason = args.token() if args else b"TIMEOUT"
     if reason not in (b"TIMEOUT", b"ERROR"):
-        raise CommandError(BAD_UNBLOCK_REASON)
+        raise CommandError(_BAD_UNBLOCK_REASON)
     return int(ctx.server.unblock(integer(arg), error=reason == b"ERROR"))
 
 
@@ -142,7 +148,7 @@ def kill(ctx: Context, args: Args) -> Answer:
         address = args.bytes()
         targets = [c for c in ctx.server.clients() if c.address == address]
         if not targets:
-            raise CommandError(NO_SUCH_CLIENT)
+            raise CommandError(_NO_SUCH_CLIENT)
         return Outcome(OK, disconnect(ctx, targets[:1]))
 
     filters: dict[bytes, Callable[[Client], bool]] = {}  # A repeated filter overrides.
@@ -169,7 +175,7 @@ def pause(ctx: Context, args: Args) -> Answer:
         raise bad_subcommand(b"client", args.argv[1])  # noqa: EM101
     arg = args.argv[args.position + 1].upper() if args.remaining() > 1 else b"ALL"
     if arg not in (b"WRITE", b"ALL"):
-        raise CommandError(BAD_PAUSE_MODE)
+        raise CommandError(_BAD_PAUSE_MODE)
     until_ms = ctx.now_ms + timeout(args, ctx.now_ms)
     return Outcome(OK, (PauseClients(until_ms, arg == b"ALL"),))
 
@@ -196,24 +202,24 @@ def reply(ctx: Context, args: Args) -> Reply:
 def _kill_filter(ctx: Context, option: bytes, value: bytes) -> Callable[[Client], bool]:
     match option:
         case b"ID":
-            wanted = integer(value, KILL_ID_NOT_POSITIVE)
+            wanted = integer(value, _KILL_ID_NOT_POSITIVE)
             if wanted < 1:
-                raise CommandError(KILL_ID_NOT_POSITIVE)
+                raise CommandError(_KILL_ID_NOT_POSITIVE)
             return lambda client: client.id == wanted
         case b"TYPE":
             return _has_type(value)
         case b"USER":
             if ctx.server.users.get(value) is None:
-                raise no_such_user(value)
+                raise _no_such_user(value)
             return lambda client: client.user.name == value
         case b"ADDR":
             return lambda client: client.address == value
         case b"LADDR":
             return lambda client: client.local_address == value
         case b"MAXAGE":
-            age_s = integer(value, MAXAGE_NOT_AN_INTEGER)
+            age_s = integer(value, _MAXAGE_NOT_AN_INTEGER)
             if age_s < 1:
-                raise CommandError(MAXAGE_NOT_POSITIVE)
+                raise CommandError(_MAXAGE_NOT_POSITIVE)
             return lambda client: ctx.now_ms - client.created_ms >= age_s * 1000
         case _:
             raise CommandError(SYNTAX)
@@ -223,7 +229,7 @@ def _has_type(arg: bytes) -> Callable[[Client], bool]:
     """Return a filter by client type. Subscribers are pubsub; there are no replicas."""
     wanted = arg.lower()
     if wanted not in _TYPES:
-        raise unknown_client_type(arg)
+        raise _unknown_client_type(arg)
     return lambda client: (
         wanted == (b"normal" if client.subscriptions is None else b"pubsub")
     )
@@ -247,9 +253,9 @@ def hello(ctx: Context, args: Args) -> Reply:
     client = ctx.client
     protocol = client.resp
     if args:
-        protocol = args.int(error=PROTOCOL_NOT_AN_INTEGER)
+        protocol = args.int(error=_PROTOCOL_NOT_AN_INTEGER)
         if protocol not in (2, 3):
-            raise CommandError(NO_PROTOCOL)
+            raise CommandError(_NO_PROTOCOL)
 
     credentials: tuple[bytes, bytes] | None = None
     name: bytes | None = None
@@ -261,12 +267,12 @@ def hello(ctx: Context, args: Args) -> Reply:
         elif option == b"SETNAME" and args:
             name = client_name(args.bytes())
         else:
-            raise bad_hello_option(arg)
+            raise _bad_hello_option(arg)
 
     if credentials:
         _authenticate(ctx, args, *credentials)
     if ctx.server.users.effective_user(client) is None:
-        raise CommandError(HELLO_NO_AUTH)
+        raise CommandError(_HELLO_NO_AUTH)
     if name is not None:
         client.name = name
     client.resp = protocol
@@ -291,7 +297,7 @@ def auth(ctx: Context, args: Args) -> Reply:
         _authenticate(ctx, args, args.bytes(), args.bytes())
         return OK
     if ctx.server.users.default.no_password:
-        raise CommandError(NO_PASSWORD_SET)
+        raise CommandError(_NO_PASSWORD_SET)
     _authenticate(ctx, args, DEFAULT_USER, args.bytes())
     return OK
 
@@ -338,7 +344,7 @@ def select(ctx: Context, args: Args) -> Reply:
 def client_name(name: bytes) -> bytes:
     """Validate a client name: it must fit into a line of CLIENT LIST."""
     if not printable(name) or len(name) > NAME_BYTES_MAX:
-        raise CommandError(BAD_CLIENT_NAME)
+        raise CommandError(_BAD_CLIENT_NAME)
     return name
 
 
@@ -350,10 +356,32 @@ def _authenticate(ctx: Context, args: Args, name: bytes, password: bytes) -> Non
     user = ctx.server.users.authenticate(name, password)
     if user is None:
         log_refusal(ctx, b"auth", args.argv[0], name)
-        raise CommandError(WRONG_PASSWORD)
+        raise CommandError(_WRONG_PASSWORD)
     # The connection's claims stay with its previous user.
     ctx.keyspace.detach(ctx.client.id, ctx.now_ms)
     ctx.client.user, ctx.client.gave_password = user, not user.open
+
+
+def _bad_hello_option(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Syntax error in HELLO option '%b'" % shown(arg))
+
+
+def _bad_client_info(option: bytes) -> CommandError:
+    return CommandError(
+        b"ERR %b cannot contain spaces, newlines or special characters." % option
+    )
+
+
+def _unrecognized_option(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unrecognized option '%b'" % shown(arg))
+
+
+def _unknown_client_type(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unknown client type '%b'" % shown(arg))
+
+
+def _no_such_user(arg: bytes) -> CommandError:
+    return CommandError(b"ERR No such user '%b'" % shown(arg))
 
 
 ROWS: tuple[Row, ...] = (

@@ -24,12 +24,7 @@ from felixresp.commands.context import (
     Context,
     Outcome,
 )
-from felixresp.commands.error_texts import (
-    TOO_MANY_PATTERNS,
-    TOO_MANY_SUBSCRIPTIONS,
-    CommandError,
-    bad_subcommand,
-)
+from felixresp.commands.error_texts import CommandError, bad_subcommand
 from felixresp.commands.glob import matcher
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, key_range, one_key
@@ -42,6 +37,11 @@ from felixresp.shard_map import DATABASE_SLOTS
 _PATTERNS_MAX = 1000
 _PATTERN_BYTES_MAX = 64 * 1024  # Total length of the patterns.
 _SUBSCRIPTION_BYTES_MAX = 64 * MiB  # Names plus their overhead.
+
+_TOO_MANY_SUBSCRIPTIONS = b"ERR This connection listens to too many channels"
+_TOO_MANY_PATTERNS = (
+    b"ERR A connection may listen to 1000 patterns, of 65536 bytes together"
+)
 
 
 def publish(ctx: Context, args: Args) -> Reply:
@@ -108,14 +108,14 @@ def _subscribe(ctx: Context, kind: Kind, names: Sequence[bytes]) -> Answer:
     current = ctx.client.subscriptions or Subscriptions()
     new = [name for name in names if name not in current.names[kind]]
     if current.bytes + sum(map(size_bytes, new)) > _SUBSCRIPTION_BYTES_MAX:
-        raise CommandError(TOO_MANY_SUBSCRIPTIONS)
+        raise CommandError(_TOO_MANY_SUBSCRIPTIONS)
     if kind is Kind.PATTERN:
         patterns = {*current.names[kind], *new}
         if (
             len(patterns) > _PATTERNS_MAX
             or sum(map(len, patterns)) > _PATTERN_BYTES_MAX
         ):
-            raise CommandError(TOO_MANY_PATTERNS)
+            raise CommandError(_TOO_MANY_PATTERNS)
     reply = _each(ctx, kind, b"subscribe", names, ctx.server.channels.subscribe)
     if ctx.server.channels.has_other_shards and any(
         wants_all_events(ctx.client, kind, name) for name in new

@@ -10,23 +10,21 @@ from felixresp.commands.args import Args
 from felixresp.commands.backpressure import check_transaction, is_low_on_space
 from felixresp.commands.clients.exec_loop import run_queued
 from felixresp.commands.context import Answer, Context
-from felixresp.commands.error_texts import (
-    DISCARD_WITHOUT_MULTI,
-    EXEC_ABORT,
-    EXEC_WITHOUT_MULTI,
-    MULTI_NESTED,
-    WATCH_IN_MULTI,
-    CommandError,
-    exec_abort,
-)
+from felixresp.commands.error_texts import CommandError, exec_abort
 from felixresp.commands.row import Row, key_range
 from felixresp.protocol.reply import NIL_ARRAY, OK, Reply
+
+_MULTI_NESTED = b"ERR MULTI calls can not be nested"
+_EXEC_WITHOUT_MULTI = b"ERR EXEC without MULTI"
+_DISCARD_WITHOUT_MULTI = b"ERR DISCARD without MULTI"
+_WATCH_IN_MULTI = b"ERR WATCH inside MULTI is not allowed"
+_EXEC_ABORT = b"EXECABORT Transaction discarded because of previous errors."
 
 
 def multi(ctx: Context, _args: Args) -> Reply:
     client = ctx.client
     if client.queued is not None:
-        raise CommandError(MULTI_NESTED)
+        raise CommandError(_MULTI_NESTED)
     client.queued = []
     client.queued_bytes = 0
     client.queue_failed = False
@@ -37,14 +35,14 @@ def exec_(ctx: Context, _args: Args) -> Answer:
     client = ctx.client
     queued, failed = client.queued, client.queue_failed
     if queued is None:
-        raise CommandError(EXEC_WITHOUT_MULTI)
+        raise CommandError(_EXEC_WITHOUT_MULTI)
     touched = any(
         ctx.keyspace.version(db, key) != seen
         for (db, key), seen in client.watched.items()
     )
     end_multi(ctx)
     if failed:
-        raise CommandError(EXEC_ABORT)
+        raise CommandError(_EXEC_ABORT)
     if touched:
         return NIL_ARRAY
     ctx.space.low_at_exec = is_low_on_space(ctx)
@@ -63,7 +61,7 @@ def exec_(ctx: Context, _args: Args) -> Answer:
 
 def discard(ctx: Context, _args: Args) -> Reply:
     if ctx.client.queued is None:
-        raise CommandError(DISCARD_WITHOUT_MULTI)
+        raise CommandError(_DISCARD_WITHOUT_MULTI)
     end_multi(ctx)
     return OK
 
@@ -71,7 +69,7 @@ def discard(ctx: Context, _args: Args) -> Reply:
 def watch(ctx: Context, args: Args) -> Reply:
     client = ctx.client
     if client.queued is not None:
-        raise CommandError(WATCH_IN_MULTI)
+        raise CommandError(_WATCH_IN_MULTI)
     for key in args.rest():
         name = (client.db, key)
         if name not in client.watched:

@@ -5,20 +5,18 @@ from __future__ import annotations
 from typing import Final
 
 from felixresp.commands.args import Args
-from felixresp.commands.error_texts import (
-    COUNT_NOT_POSITIVE,
-    SKIP_OUT_OF_RANGE,
-    CommandError,
-)
+from felixresp.commands.error_texts import COUNT_NOT_POSITIVE, CommandError
 
 _SKIP_MAX: Final = 100_000  # Skipped rows are sorted too, and take memory.
 _COUNT_MAX: Final = 1000
+
+_SKIP_OUT_OF_RANGE = b"ERR SKIP must be between 0 and 100000"
 
 
 def read_skip(args: Args) -> int:
     skip = args.int()
     if not 0 <= skip <= _SKIP_MAX:
-        raise CommandError(SKIP_OUT_OF_RANGE)
+        raise CommandError(_SKIP_OUT_OF_RANGE)
     return skip
 
 

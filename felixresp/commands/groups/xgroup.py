@@ -9,16 +9,12 @@ from itertools import islice
 from felixresp.commands.args import Args, entry_id, loose_id
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
-    BAD_ENTRIES_READ,
-    BUSY_GROUP,
     NOT_LEASED,
-    SEEK_OUTSIDE,
     SYNTAX,
     XGROUP_NO_KEY,
     CommandError,
-    bad_group_setting,
     bad_subcommand,
-    unknown_group_setting,
+    shown,
 )
 from felixresp.commands.glob import matches
 from felixresp.commands.groups.action_log import log_action
@@ -65,6 +61,13 @@ _SETTINGS = {
     if name.startswith(_PREFIX) and name not in _FOR_NEW_GROUPS
 }
 
+_BUSY_GROUP = b"BUSYGROUP Consumer Group name already exists"
+_BAD_ENTRIES_READ = b"ERR value for ENTRIESREAD must be positive or -1"
+_SEEK_OUTSIDE = (
+    b"ERR The ID is outside the stream: it must be at least just below the oldest "
+    b"entry and at most the last ID"
+)
+
 
 def create(ctx: Context, args: Args) -> Reply:
     argv = args.argv
@@ -90,7 +93,7 @@ def create(ctx: Context, args: Args) -> Reply:
     if stream is None:
         stream = keyspace.create_stream(db, key)
     if name in stream.groups:
-        raise CommandError(BUSY_GROUP)
+        raise CommandError(_BUSY_GROUP)
     keyspace.create_group(stream, name, head, _bounded(stream, entries_read))
     return OK
 
@@ -146,7 +149,7 @@ def _entries_read(args: Args) -> int | None:
     """Parse ENTRIESREAD, where -1 means unknown."""
     entries_read = args.int()
     if entries_read < -1:
-        raise CommandError(BAD_ENTRIES_READ)
+        raise CommandError(_BAD_ENTRIES_READ)
     return None if entries_read == -1 else entries_read
 
 
@@ -201,7 +204,7 @@ def config(ctx: Context, args: Args) -> Reply:
         name = arg.decode("latin-1").lower().removeprefix(_PREFIX)
         setting = _SETTINGS.get(name)
         if setting is None:
-            raise unknown_group_setting(arg)
+            raise _unknown_group_setting(arg)
         values[name] = _checked(arg, setting, value)
     admin.configure(group, values, ctx.now_ms)
     return OK
@@ -289,7 +292,7 @@ def _position(stream: Stream, args: Args) -> EntryID:
             return admin.at_time(stream, args.int())
     position = entry_id(arg)
     if not admin.oldest(stream) <= position <= stream.last_id:
-        raise CommandError(SEEK_OUTSIDE)
+        raise CommandError(_SEEK_OUTSIDE)
     return position
 
 
@@ -299,7 +302,7 @@ def _checked(arg: bytes, setting: Setting, value: bytes) -> str:
         return str(setting.parse(text))
     except InvalidSetting as exc:
         reason = str(exc).encode("utf-8", "surrogateescape")
-        raise bad_group_setting(arg, reason) from None
+        raise _bad_group_setting(arg, reason) from None
 
 
 def _settings(group: Group, patterns: Sequence[bytes]) -> list[_Pair]:
@@ -405,6 +408,15 @@ def _attempt(attempt: Attempt) -> list[_Pair]:
         (b"ended", attempt.how),
         (b"reason", attempt.reason),
     ]
+
+
+def _unknown_group_setting(arg: bytes) -> CommandError:
+    text = b"ERR Unknown group setting '%b': XGROUP CONFIG GET key group shows them all"
+    return CommandError(text % shown(arg))
+
+
+def _bad_group_setting(arg: bytes, reason: bytes) -> CommandError:
+    return CommandError(b"ERR Group setting '%b': %b" % (shown(arg), reason))
 
 
 ROWS: tuple[Row, ...] = (

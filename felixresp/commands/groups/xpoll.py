@@ -11,12 +11,10 @@ from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Block, Context
 from felixresp.commands.error_texts import (
     COUNT_NOT_POSITIVE,
-    NAME_LENGTH,
     NOT_LEASED,
     SYNTAX,
     TIMEOUT_NEGATIVE,
     TIMEOUT_NOT_AN_INTEGER,
-    VISIBILITY_NOT_POSITIVE,
     CommandError,
     no_group,
 )
@@ -37,6 +35,9 @@ _NAME_BYTES_MAX = 128
 _ALL = 2**63
 _AGE_CHECK_MS = 1000  # No change tells a blocked poll that an entry has grown too old.
 
+_NAME_LENGTH = b"ERR Group and consumer names must have 1 to 128 bytes"
+_VISIBILITY_NOT_POSITIVE = b"ERR VISIBILITY must be > 0"
+
 
 @dataclass(slots=True)
 class _Request:
@@ -51,7 +52,7 @@ def xpoll(ctx: Context, args: Args) -> Answer:
     key, group_name, name = args.bytes(), args.bytes(), args.bytes()
     for arg in (group_name, name):
         if not 1 <= len(arg) <= _NAME_BYTES_MAX:
-            raise CommandError(NAME_LENGTH)
+            raise CommandError(_NAME_LENGTH)
     request = _parse(args)
     group = _group(ctx, key, group_name)
     member = member_of(ctx, group, name)
@@ -184,7 +185,7 @@ def _parse(args: Args) -> _Request:
         elif option == b"VISIBILITY" and args:
             request.visibility_ms = args.int()
             if request.visibility_ms <= 0:
-                raise CommandError(VISIBILITY_NOT_POSITIVE)
+                raise CommandError(_VISIBILITY_NOT_POSITIVE)
         elif option == b"RECLAIM":
             request.reclaim = True
         elif option == b"EXPIRED":

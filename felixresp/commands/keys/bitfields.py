@@ -12,15 +12,7 @@ from typing import Final
 
 from felixresp.commands.args import NO_LIMIT, Args, integer
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    BAD_BIT,
-    BAD_BIT_OFFSET,
-    BAD_FIELD_TYPE,
-    BAD_OVERFLOW,
-    FIELDS_READ_ONLY,
-    SYNTAX,
-    CommandError,
-)
+from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.row import Row, one_key
 from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import Reply
@@ -31,6 +23,15 @@ _ARG_COUNTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}
 _OVERFLOWS: Final = frozenset((b"WRAP", b"SAT", b"FAIL"))
 # BITFIELD's read-only operations, and their lengths in arguments.
 _READ_ONLY_ARGC = {b"GET": 3, b"OVERFLOW": 2}
+
+_BAD_BIT = b"ERR bit is not an integer or out of range"
+_BAD_BIT_OFFSET = b"ERR bit offset is not an integer or out of range"
+_BAD_FIELD_TYPE = (
+    b"ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not "
+    b"supported but i64 is."
+)
+_BAD_OVERFLOW = b"ERR Invalid OVERFLOW type specified"
+_FIELDS_READ_ONLY = b"ERR BITFIELD_RO only supports the GET subcommand"
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,9 +95,9 @@ class _Step:
 
 def setbit(ctx: Context, args: Args) -> Reply:
     key, field = args.bytes(), _Field(_offset(ctx, args.bytes()), 1)
-    bit = args.int(error=BAD_BIT)
+    bit = args.int(error=_BAD_BIT)
     if bit not in (0, 1):
-        raise CommandError(BAD_BIT)
+        raise CommandError(_BAD_BIT)
     return _run(ctx, key, [_Step(b"SET", field, bit)])[0]
 
 
@@ -112,7 +113,7 @@ def bitfield(ctx: Context, args: Args) -> Reply:
 def bitfield_ro(ctx: Context, args: Args) -> Reply:
     key, steps = args.bytes(), _steps(ctx, args)
     if any(step.verb != b"GET" for step in steps):
-        raise CommandError(FIELDS_READ_ONLY)
+        raise CommandError(_FIELDS_READ_ONLY)
     return _run(ctx, key, steps)
 
 
@@ -125,7 +126,7 @@ def _steps(ctx: Context, args: Args) -> Sequence[_Step]:
         if verb == b"OVERFLOW":
             overflow = args.token()
             if overflow not in _OVERFLOWS:
-                raise CommandError(BAD_OVERFLOW)
+                raise CommandError(_BAD_OVERFLOW)
             continue
         field = _field(ctx, args.bytes(), args.bytes())
         number = 0 if verb == b"GET" else args.int()
@@ -138,7 +139,7 @@ def _steps(ctx: Context, args: Args) -> Sequence[_Step]:
 def _field(ctx: Context, encoding: bytes, offset: bytes) -> _Field:
     found = _TYPE.fullmatch(encoding)
     if found is None or int(found[2]) > _WIDEST[found[1]]:
-        raise CommandError(BAD_FIELD_TYPE)
+        raise CommandError(_BAD_FIELD_TYPE)
     width = int(found[2])
     return _Field(_offset(ctx, offset, width), width, found[1] == b"i")
 
@@ -146,11 +147,11 @@ def _field(ctx: Context, encoding: bytes, offset: bytes) -> _Field:
 def _offset(ctx: Context, arg: bytes, width: int = 0) -> int:
     """Parse a bit offset. Given a ``width``, ``#2`` means the third field."""
     if width and arg.startswith(b"#"):
-        offset = integer(arg[1:], BAD_BIT_OFFSET) * width
+        offset = integer(arg[1:], _BAD_BIT_OFFSET) * width
     else:
-        offset = integer(arg, BAD_BIT_OFFSET)
+        offset = integer(arg, _BAD_BIT_OFFSET)
     if not 0 <= offset < ctx.settings.proto_max_bulk_len * 8:
-        raise CommandError(BAD_BIT_OFFSET)
+        raise CommandError(_BAD_BIT_OFFSET)
     return offset
 
 

@@ -12,13 +12,7 @@ from typing import Final
 
 from felixresp.commands.args import Args, integer
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    BIT_IS_NEITHER,
-    NOT_OF_SEVERAL,
-    SYNTAX,
-    CommandError,
-    too_few_sources,
-)
+from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.keys.strings import store
 from felixresp.commands.row import Row, key_range, one_key
 from felixresp.engine.strings.string_value import String
@@ -26,6 +20,9 @@ from felixresp.protocol.reply import Reply
 
 _SLICE_BYTES: Final = 16 * 1024
 _UNITS: Final = {b"BYTE": 8, b"BIT": 1}
+
+_BIT_IS_NEITHER = b"ERR The bit argument must be 1 or 0."
+_NOT_OF_SEVERAL = b"ERR BITOP NOT must be called with a single source key."
 
 
 def bitcount(ctx: Context, args: Args) -> Reply:
@@ -46,7 +43,7 @@ def bitcount(ctx: Context, args: Args) -> Reply:
 def bitpos(ctx: Context, args: Args) -> Reply:
     key, bit, rest = args.bytes(), args.int(), args.rest()
     if bit not in (0, 1):
-        raise CommandError(BIT_IS_NEITHER)
+        raise CommandError(_BIT_IS_NEITHER)
     if len(rest) > 3:
         raise CommandError(SYNTAX)
     start = integer(rest[0]) if rest else 0
@@ -126,9 +123,9 @@ def bitop(ctx: Context, args: Args) -> Reply:
     if operation is None:
         raise CommandError(SYNTAX)
     if name == b"NOT" and len(sources) > 1:
-        raise CommandError(NOT_OF_SEVERAL)
+        raise CommandError(_NOT_OF_SEVERAL)
     if name in _MULTI_SOURCE and len(sources) == 1:
-        raise too_few_sources(name)
+        raise _too_few_sources(name)
     keyspace, db = ctx.keyspace, ctx.client.db
     data = _combine(operation, [keyspace.read_string(db, key) for key in sources])
     if data:
@@ -149,6 +146,11 @@ def _combine(operation: _Operation, strings: Sequence[String | None]) -> bytes:
         whole = bits & ((1 << (end - at) * 8) - 1)
         parts.append(whole.to_bytes(end - at, "little"))
     return b"".join(parts)
+
+
+def _too_few_sources(operation: bytes) -> CommandError:
+    text = b"ERR BITOP %b must be called with at least two source keys."
+    return CommandError(text % operation)
 
 
 ROWS: tuple[Row, ...] = (

@@ -12,13 +12,7 @@ import xxhash
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    BAD_COMPARISON,
-    BAD_DIGEST,
-    NOT_COMPARED,
-    CommandError,
-    wrong_arity,
-)
+from felixresp.commands.error_texts import CommandError, wrong_arity
 from felixresp.commands.row import Row, one_key
 from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import Reply
@@ -27,6 +21,10 @@ COMPARISONS: Final = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
 _DIFFERENT: Final = frozenset((b"IFNE", b"IFDNE"))
 _BY_DIGEST: Final = frozenset((b"IFDEQ", b"IFDNE"))
 _DIGEST_DIGITS: Final = 16
+
+_BAD_COMPARISON = b"ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"
+_NOT_COMPARED = b"ERR Key should be of string type if conditions are specified"
+_BAD_DIGEST = b"ERR must be exactly 16 hexadecimal characters"
 
 
 def delex(ctx: Context, args: Args) -> Reply:
@@ -37,10 +35,10 @@ def delex(ctx: Context, args: Args) -> Reply:
         return 0
     if args:
         if not isinstance(value, String):
-            raise CommandError(NOT_COMPARED)
+            raise CommandError(_NOT_COMPARED)
         comparison, expected = args.token(), args.bytes()
         if comparison not in COMPARISONS:
-            raise CommandError(BAD_COMPARISON)
+            raise CommandError(_BAD_COMPARISON)
         if not holds(comparison, expected, value):
             return 0
     ctx.keyspace.drop(value)
@@ -59,7 +57,7 @@ def holds(comparison: bytes, expected: bytes, string: String | None) -> bool:
         return comparison in _DIFFERENT
     if comparison in _BY_DIGEST:
         if len(expected) != _DIGEST_DIGITS:
-            raise CommandError(BAD_DIGEST)
+            raise CommandError(_BAD_DIGEST)
         same = _digest(string) == expected.lower()
     else:
         same = string.data == expected

@@ -7,23 +7,11 @@ from dataclasses import dataclass
 from felixresp.commands.args import INT64_MAX, INT64_MIN, Args, integer, scan_cursor
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
-    BAD_DATA_FORMAT,
-    BAD_FREQ,
-    BAD_IDLETIME,
-    BAD_PAYLOAD,
-    BAD_TTL,
-    BUSY_KEY,
-    EXPIRE_GT_WITH_LT,
-    EXPIRE_NX_WITH_OTHERS,
-    INVALID_FIRST_DB,
-    INVALID_SECOND_DB,
     NO_SUCH_KEY,
-    SAME_OBJECT,
     SYNTAX,
-    TOO_LARGE_TO_COPY,
     CommandError,
     invalid_expire,
-    unsupported_option,
+    shown,
 )
 from felixresp.commands.glob import matcher
 from felixresp.commands.lookup import database, refuse_in_cluster
@@ -40,6 +28,24 @@ from felixresp.protocol.reply import OK, Reply, Simple
 _EXPIRE_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT"))
 _FREQ_MAX = 255
 _RUNS = 1 << 14  # A cursor is to fit into the 53 bits of JavaScript's numbers.
+
+_EXPIRE_NX_WITH_OTHERS = (
+    b"ERR NX and XX, GT or LT options at the same time are not compatible"
+)
+_EXPIRE_GT_WITH_LT = b"ERR GT and LT options at the same time are not compatible"
+_SAME_OBJECT = b"ERR source and destination objects are the same"
+_INVALID_FIRST_DB = b"ERR invalid first DB index"
+_INVALID_SECOND_DB = b"ERR invalid second DB index"
+_BUSY_KEY = b"BUSYKEY Target key name already exists."
+_BAD_PAYLOAD = b"ERR DUMP payload version or checksum are wrong"
+_BAD_DATA_FORMAT = b"ERR Bad data format"
+_BAD_TTL = b"ERR Invalid TTL value, must be >= 0"
+_BAD_IDLETIME = b"ERR Invalid IDLETIME value, must be >= 0"
+_BAD_FREQ = b"ERR Invalid FREQ value, must be >= 0 and <= 255"
+_TOO_LARGE_TO_COPY = (
+    b"ERR The value is too large for DUMP and COPY: more than proto-max-bulk-len or "
+    b"65536 groups"
+)
 
 
 def exists(ctx: Context, args: Args) -> Reply:
@@ -130,7 +136,7 @@ def move(ctx: Context, args: Args) -> Reply:
     keyspace, db = ctx.keyspace, ctx.client.db
     key, new_db = args.bytes(), database(ctx, args.int())
     if new_db == db:
-        raise CommandError(SAME_OBJECT)
+        raise CommandError(_SAME_OBJECT)
     refuse_other_database(ctx, b"MOVE")
     value = keyspace.get(db, key)
     if value is None or keyspace.get(new_db, key) is not None:
@@ -141,7 +147,7 @@ def move(ctx: Context, args: Args) -> Reply:
 
 def swapdb(ctx: Context, args: Args) -> Reply:
     refuse_in_cluster(ctx, b"SWAPDB")
-    first, second = _index(args, INVALID_FIRST_DB), _index(args, INVALID_SECOND_DB)
+    first, second = _index(args, _INVALID_FIRST_DB), _index(args, _INVALID_SECOND_DB)
     first, second = database(ctx, first), database(ctx, second)
     if first != second:
         refuse_other_database(ctx, b"SWAPDB")
@@ -271,12 +277,12 @@ def _expire_options(args: Args) -> set[bytes]:
     for arg in args.rest():
         option = arg.upper()
         if option not in _EXPIRE_OPTIONS:
-            raise unsupported_option(arg)
+            raise _unsupported_option(arg)
         options.add(option)
     if b"NX" in options and len(options) > 1:
-        raise CommandError(EXPIRE_NX_WITH_OTHERS)
+        raise CommandError(_EXPIRE_NX_WITH_OTHERS)
     if options >= {b"GT", b"LT"}:
-        raise CommandError(EXPIRE_GT_WITH_LT)
+        raise CommandError(_EXPIRE_GT_WITH_LT)
     return options
 
 
@@ -319,7 +325,7 @@ def copy(ctx: Context, args: Args) -> Reply:
             case _:
                 raise CommandError(SYNTAX)
     if (db, source) == (new_db, destination):
-        raise CommandError(SAME_OBJECT)
+        raise CommandError(_SAME_OBJECT)
     if new_db != db:
         refuse_other_database(ctx, b"COPY")
 
@@ -332,7 +338,7 @@ def copy(ctx: Context, args: Args) -> Reply:
     try:
         payload.copy(keyspace, value, new_db, destination, ctx.now_ms, bytes_max)
     except TooLarge:
-        raise CommandError(TOO_LARGE_TO_COPY) from None
+        raise CommandError(_TOO_LARGE_TO_COPY) from None
     return 1
 
 
@@ -344,7 +350,7 @@ def dump(ctx: Context, args: Args) -> Reply:
     try:
         return payload.dump(value, ctx.now_ms, ctx.settings.proto_max_bulk_len)
     except TooLarge:
-        raise CommandError(TOO_LARGE_TO_COPY) from None
+        raise CommandError(_TOO_LARGE_TO_COPY) from None
 
 
 def restore(ctx: Context, args: Args) -> Reply:
@@ -353,10 +359,10 @@ def restore(ctx: Context, args: Args) -> Reply:
     options = _options(args)
     old = keyspace.get(db, key)
     if old is not None and not options.replace:
-        raise CommandError(BUSY_KEY)
+        raise CommandError(_BUSY_KEY)
     expire_ms = _expire_ms(ctx, ttl, absolute=options.absolute)
     if not is_payload(data):
-        raise CommandError(BAD_PAYLOAD)
+        raise CommandError(_BAD_PAYLOAD)
 
     if expire_ms is not None and expire_ms <= ctx.wall_ms:
         # Already expired: the key is deleted at once, as in Redis.
@@ -366,7 +372,7 @@ def restore(ctx: Context, args: Args) -> Reply:
     try:
         value = payload.restore(keyspace, db, key, data, expire_ms, ctx.now_ms)
     except BadPayload:
-        raise CommandError(BAD_DATA_FORMAT) from None
+        raise CommandError(_BAD_DATA_FORMAT) from None
     if options.idle_s:
         value.used_ms = ctx.now_ms - options.idle_s * 1000
     return OK
@@ -383,11 +389,11 @@ def _options(args: Args) -> _Options:
             case b"IDLETIME" if args and options.freq is None:
                 options.idle_s = args.int()
                 if options.idle_s < 0:
-                    raise CommandError(BAD_IDLETIME)
+                    raise CommandError(_BAD_IDLETIME)
             case b"FREQ" if args and options.idle_s is None:
                 options.freq = args.int()
                 if not 0 <= options.freq <= _FREQ_MAX:
-                    raise CommandError(BAD_FREQ)
+                    raise CommandError(_BAD_FREQ)
             case _:
                 raise CommandError(SYNTAX)
     return options
@@ -396,10 +402,14 @@ def _options(args: Args) -> _Options:
 def _expire_ms(ctx: Context, ttl: bytes, *, absolute: bool) -> int | None:
     ttl_ms = integer(ttl)
     if ttl_ms < 0:
-        raise CommandError(BAD_TTL)
+        raise CommandError(_BAD_TTL)
     if not ttl_ms:
         return None
     return ttl_ms if absolute else min(ttl_ms + ctx.wall_ms, INT64_MAX)
+
+
+def _unsupported_option(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unsupported option %b" % shown(arg))
 
 
 ROWS: tuple[Row, ...] = (

@@ -13,16 +13,7 @@ from typing import Final
 
 from felixresp.commands.args import INT64_MAX, INT64_MIN, Args, integer
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    APPLIED_INFINITE,
-    APPLIED_OVERFLOW,
-    BOUNDS_CROSSED,
-    ENX_WITHOUT_EXPIRY,
-    INCREMENT_INFINITE,
-    SYNTAX,
-    VALUE_INFINITE,
-    CommandError,
-)
+from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.keys.strings import (
     EXPIRIES,
     READ_BYTES,
@@ -53,6 +44,13 @@ _EXCLUDED: Final = {
 }
 _WITHOUT_VALUE: Final = frozenset((b"PERSIST", b"ENX", b"SATURATE"))
 
+_INCREMENT_INFINITE = b"ERR BYFLOAT increment cannot be Infinity"
+_VALUE_INFINITE = b"ERR value cannot be Infinity"
+_APPLIED_OVERFLOW = b"ERR applied increment would overflow"
+_APPLIED_INFINITE = b"ERR applied increment would be Infinity"
+_BOUNDS_CROSSED = b"ERR LBOUND can't be greater than UBOUND"
+_ENX_WITHOUT_EXPIRY = b"ERR ENX flag requires an expiration"
+
 
 @dataclass(frozen=True, slots=True)
 class _Kind:
@@ -78,7 +76,7 @@ def increx(ctx: Context, args: Args) -> Reply:
     string = ctx.keyspace.string(ctx.client.db, key)
     before = kind.read(string.slice(0, READ_BYTES)) if string else Fraction(0)
     if not kind.holds(before):
-        raise CommandError(VALUE_INFINITE)
+        raise CommandError(_VALUE_INFINITE)
 
     total = kind.fit(before + increment)
     if not lowest <= total <= highest:
@@ -111,7 +109,7 @@ def _options(args: Args) -> tuple[_Kind, Fraction, dict[bytes, bytes]]:
             kind = _INTEGER if option == b"BYINT" else _FLOAT
             increment = _number(kind, options[option], b"Increment")
             if not kind.holds(increment):
-                raise CommandError(INCREMENT_INFINITE)
+                raise CommandError(_INCREMENT_INFINITE)
     return kind, increment, options
 
 
@@ -122,7 +120,7 @@ def _bounds(kind: _Kind, options: dict[bytes, bytes]) -> tuple[Fraction, Fractio
     if b"UBOUND" in options:
         highest = min(highest, _number(kind, options[b"UBOUND"], b"UBOUND"))
     if lowest > highest:
-        raise CommandError(BOUNDS_CROSSED)
+        raise CommandError(_BOUNDS_CROSSED)
     return lowest, highest
 
 
@@ -131,7 +129,7 @@ def _expire_ms(ctx: Context, options: dict[bytes, bytes]) -> int | None:
         if unit in options:
             return expiry_ms(ctx, unit, options[unit], b"increx")
     if b"ENX" in options:
-        raise CommandError(ENX_WITHOUT_EXPIRY)
+        raise CommandError(_ENX_WITHOUT_EXPIRY)
     return None
 
 
@@ -162,7 +160,7 @@ _INTEGER: Final = _Kind(
     fit=lambda number: number,
     reply=int,
     event=b"incrby",
-    overflow_error=APPLIED_OVERFLOW,
+    overflow_error=_APPLIED_OVERFLOW,
 )
 _FLOAT: Final = _Kind(
     lowest=-LARGEST_FLOAT,
@@ -171,7 +169,7 @@ _FLOAT: Final = _Kind(
     fit=_fit_float,
     reply=lambda number: Double(format_number(number)),
     event=b"incrbyfloat",
-    overflow_error=APPLIED_INFINITE,
+    overflow_error=_APPLIED_INFINITE,
 )
 
 

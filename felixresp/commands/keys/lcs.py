@@ -13,18 +13,18 @@ from dataclasses import dataclass
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    LCS_LEN_WITH_IDX,
-    LCS_TOO_LARGE,
-    LCS_WANTS_STRINGS,
-    SYNTAX,
-    CommandError,
-)
+from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.row import Row, key_range
 from felixresp.engine.strings.string_value import String
 from felixresp.protocol.reply import Map, Reply
 
 _CELL_BYTES = 4  # Redis's cell size, so that the size limit is the same.
+
+_LCS_WANTS_STRINGS = b"ERR The specified keys must contain string values"
+_LCS_LEN_WITH_IDX = b"ERR If you want both the length and indexes, please just use IDX."
+_LCS_TOO_LARGE = (
+    b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
+)
 
 
 @dataclass(slots=True)
@@ -53,9 +53,9 @@ def lcs(ctx: Context, args: Args) -> Reply:
         else:
             raise CommandError(SYNTAX)
     if {b"LEN", b"IDX"} <= flags:
-        raise CommandError(LCS_LEN_WITH_IDX)
+        raise CommandError(_LCS_LEN_WITH_IDX)
     if (len(a) + 1) * (len(b) + 1) * _CELL_BYTES > ctx.settings.proto_max_bulk_len:
-        raise CommandError(LCS_TOO_LARGE)
+        raise CommandError(_LCS_TOO_LARGE)
 
     runs = list(_runs(a, b))
     if b"LEN" in flags:
@@ -72,7 +72,7 @@ def _data(ctx: Context, key: bytes) -> bytes:
     if value is None:
         return b""
     if not isinstance(value, String):
-        raise CommandError(LCS_WANTS_STRINGS)
+        raise CommandError(_LCS_WANTS_STRINGS)
     return value.data
 
 

@@ -14,13 +14,8 @@ from typing import Final
 from felixresp.commands.args import INT64_MAX, INT64_MIN, Args, integer
 from felixresp.commands.context import Context
 from felixresp.commands.error_texts import (
-    BAD_NUMKEYS,
-    DECREMENT_OVERFLOW,
     INCREMENT_NOT_FINITE,
     INCREMENT_OVERFLOW,
-    OFFSET_OUT_OF_RANGE,
-    PAIRS_MISSING,
-    STRING_TOO_LONG,
     SYNTAX,
     CommandError,
     invalid_expire,
@@ -42,6 +37,12 @@ EXPIRIES = {
 _CONDITIONS = frozenset((b"NX", b"XX"))
 _SET_OPTIONS = _CONDITIONS | COMPARISONS | {b"GET"}
 READ_BYTES: Final = 8192  # Longer than any number: no more of a value is read.
+
+_OFFSET_OUT_OF_RANGE = b"ERR offset is out of range"
+_STRING_TOO_LONG = b"ERR string exceeds maximum allowed size (proto-max-bulk-len)"
+_BAD_NUMKEYS = b"ERR invalid numkeys value"
+_PAIRS_MISSING = b"ERR wrong number of key-value pairs"
+_DECREMENT_OVERFLOW = b"ERR decrement would overflow"
 
 
 class _Options:
@@ -122,11 +123,11 @@ def msetnx(ctx: Context, args: Args) -> Reply:
 
 def msetex(ctx: Context, args: Args) -> Reply:
     keyspace, db = ctx.keyspace, ctx.client.db
-    numkeys = args.int(error=BAD_NUMKEYS)
+    numkeys = args.int(error=_BAD_NUMKEYS)
     if not 0 < numkeys < 2**31:
-        raise CommandError(BAD_NUMKEYS)
+        raise CommandError(_BAD_NUMKEYS)
     if args.remaining() < 2 * numkeys:
-        raise CommandError(PAIRS_MISSING)
+        raise CommandError(_PAIRS_MISSING)
     pairs = [(args.bytes(), args.bytes()) for _ in range(numkeys)]
     options = _options(args, b"KEEPTTL", _CONDITIONS)
     expire_ms = expiry_ms(ctx, options.expiry, options.expiry_arg, b"msetex")
@@ -197,7 +198,7 @@ def append(ctx: Context, args: Args) -> Reply:
 def setrange(ctx: Context, args: Args) -> Reply:
     key, offset, data = args.bytes(), args.int(), args.bytes()
     if offset < 0:
-        raise CommandError(OFFSET_OUT_OF_RANGE)
+        raise CommandError(_OFFSET_OUT_OF_RANGE)
     string = ctx.keyspace.string(ctx.client.db, key)
     if not data:
         return string.size_bytes if string else 0
@@ -296,7 +297,7 @@ def _range(ctx: Context, args: Args) -> bytes:
 def _write(ctx: Context, key: bytes, offset: int, data: bytes, event: bytes) -> int:
     """Write at ``offset``, creating the key if needed; return the new length."""
     if offset + len(data) > ctx.settings.proto_max_bulk_len:
-        raise CommandError(STRING_TOO_LONG)
+        raise CommandError(_STRING_TOO_LONG)
     keyspace, db = ctx.keyspace, ctx.client.db
     string = keyspace.string(db, key) or keyspace.set_string(db, key, b"", b"")
     keyspace.write_string(string, offset, data, event)
@@ -318,7 +319,7 @@ def incrby(ctx: Context, args: Args) -> Reply:
 def decrby(ctx: Context, args: Args) -> Reply:
     key, decrement = args.bytes(), args.int()
     if decrement == INT64_MIN:
-        raise CommandError(DECREMENT_OVERFLOW)
+        raise CommandError(_DECREMENT_OVERFLOW)
     return _add(ctx, key, -decrement)
 
 

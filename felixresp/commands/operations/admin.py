@@ -37,22 +37,7 @@ from felixresp.commands.context import (
     TimedReply,
     Unfinished,
 )
-from felixresp.commands.error_texts import (
-    BAD_RELOAD_OPTION,
-    DEBUG_NOT_ALLOWED,
-    LOCAL_NOT_DURABLE,
-    MONITOR_IN_MULTI,
-    NO_FAILOVER,
-    NO_REPLICAS,
-    NO_REPLICATION,
-    NO_SHUTDOWN,
-    NOT_LFU,
-    NUMLOCAL_OUT_OF_RANGE,
-    SAVE_IN_PROGRESS,
-    SYNTAX,
-    CommandError,
-    bad_subcommand,
-)
+from felixresp.commands.error_texts import SYNTAX, CommandError, bad_subcommand
 from felixresp.commands.help import help_row
 from felixresp.commands.ports import is_local
 from felixresp.commands.row import Row, container, one_key
@@ -82,6 +67,30 @@ _DEBUG_HELP = (
     b"HELP",
     b"    Lists the subcommands.",
 )
+
+_MONITOR_IN_MULTI = b"ERR MONITOR isn't allowed for DENY BLOCKING client"
+_NOT_LFU = (
+    b"ERR An LFU maxmemory policy is not selected, access frequency not tracked. "
+    b"Please note that when switching between policies at runtime LRU and LFU data "
+    b"will take some time to adjust."
+)
+_NO_SHUTDOWN = b"ERR No shutdown in progress."
+_DEBUG_NOT_ALLOWED = (
+    b"ERR DEBUG command not allowed. If the enable-debug-command option is set to "
+    b'"local", you can run it from a local connection, otherwise you need to set this '
+    b"option in the configuration file, and then restart the server."
+)
+_BAD_RELOAD_OPTION = (
+    b"ERR DEBUG RELOAD only supports the MERGE, NOFLUSH and NOSAVE options."
+)
+_NO_REPLICATION = b"ERR Replication is not supported: only REPLICAOF NO ONE is"
+_NO_REPLICAS = b"ERR FAILOVER requires connected replicas."
+_NO_FAILOVER = b"ERR No failover in progress."
+_NUMLOCAL_OUT_OF_RANGE = b"ERR value is out of range, value must between 0 and 1"
+_LOCAL_NOT_DURABLE = (
+    b"ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."
+)
+_SAVE_IN_PROGRESS = b"ERR Background save already in progress"
 
 
 def info(ctx: Context, args: Args) -> Reply:
@@ -125,7 +134,7 @@ def object_encoding(ctx: Context, args: Args) -> Reply:
 def object_freq(ctx: Context, args: Args) -> Reply:
     if ctx.keyspace.read(ctx.client.db, args.bytes()) is None:
         return None
-    raise CommandError(NOT_LFU)
+    raise CommandError(_NOT_LFU)
 
 
 def object_idletime(ctx: Context, args: Args) -> Reply:
@@ -139,14 +148,14 @@ def object_refcount(ctx: Context, args: Args) -> Reply:
 
 def monitor(ctx: Context, _args: Args) -> Answer:
     if ctx.in_multi:
-        raise CommandError(MONITOR_IN_MULTI)
+        raise CommandError(_MONITOR_IN_MULTI)
     return Outcome(OK, (Monitor(),))
 
 
 def shutdown(_ctx: Context, args: Args) -> Answer:
     options = {arg.upper() for arg in args.rest()}
     if options == {b"ABORT"}:
-        raise CommandError(NO_SHUTDOWN)
+        raise CommandError(_NO_SHUTDOWN)
     if options - _SHUTDOWN_OPTIONS or options >= {b"NOSAVE", b"SAVE"}:
         raise CommandError(SYNTAX)
     return Outcome(OK, (Shutdown(),))
@@ -186,7 +195,7 @@ def bgsave(ctx: Context, args: Args) -> Answer:
     if args and (args.token() != b"SCHEDULE" or args):
         raise CommandError(SYNTAX)
     if ctx.server.saving:
-        raise CommandError(SAVE_IN_PROGRESS)
+        raise CommandError(_SAVE_IN_PROGRESS)
     return Outcome(_SAVING_LATER if ctx.in_multi else _SAVING, (Checkpoint(),))
 
 
@@ -201,7 +210,7 @@ def lastsave(ctx: Context, _args: Args) -> Reply:
 
 def debug(ctx: Context, args: Args) -> Answer:
     if not _is_allowed(ctx):
-        raise CommandError(DEBUG_NOT_ALLOWED)
+        raise CommandError(_DEBUG_NOT_ALLOWED)
     arg = args.bytes()
     match arg.upper(), args.remaining():
         case b"HELP", 0:
@@ -212,7 +221,7 @@ def debug(ctx: Context, args: Args) -> Answer:
             return Outcome(OK, (After(Reload()),))
         case b"RELOAD", _:
             if not {option.upper() for option in args.rest()} <= _RELOAD_OPTIONS:
-                raise CommandError(BAD_RELOAD_OPTION)
+                raise CommandError(_BAD_RELOAD_OPTION)
             return Outcome(OK, (After(Reload()),))
         case b"SET-ACTIVE-EXPIRE", 1:
             ctx.server.active_expiry = args.bytes() != b"0"
@@ -237,7 +246,7 @@ def _seconds(arg: bytes) -> float:
 
 def replicaof(_ctx: Context, args: Args) -> Reply:
     if [args.token(), args.token()] != [b"NO", b"ONE"]:
-        raise CommandError(NO_REPLICATION)
+        raise CommandError(_NO_REPLICATION)
     return OK
 
 
@@ -256,12 +265,12 @@ def wait(ctx: Context, args: Args) -> Answer:
 def waitaof(ctx: Context, args: Args) -> Answer:
     local = args.int()
     if local not in (0, 1):
-        raise CommandError(NUMLOCAL_OUT_OF_RANGE)
+        raise CommandError(_NUMLOCAL_OUT_OF_RANGE)
     args.int()
     timeout_ms = timeout(args, ctx.now_ms)
     if ctx.settings.durability == "none":
         if local:
-            raise CommandError(LOCAL_NOT_DURABLE)
+            raise CommandError(_LOCAL_NOT_DURABLE)
         return [0, 0]
     if not timeout_ms or ctx.in_multi:
         return Outcome([1, 0], (After(Commit()),))
@@ -278,12 +287,12 @@ def failover(_ctx: Context, args: Args) -> Reply:
             case b"TIMEOUT":
                 args.int()
             case b"ABORT" if len(args.argv) == 2:
-                raise CommandError(NO_FAILOVER)
+                raise CommandError(_NO_FAILOVER)
             case b"FORCE":
                 pass
             case _:
                 raise CommandError(SYNTAX)
-    raise CommandError(NO_REPLICAS)
+    raise CommandError(_NO_REPLICAS)
 
 
 ROWS: tuple[Row, ...] = (

@@ -14,16 +14,7 @@ from typing import NamedTuple
 from felixresp.commands.args import Args
 from felixresp.commands.command import Command
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    CLUSTER_DISABLED,
-    CROSS_SLOT,
-    INVALID_SLOT,
-    INVALID_SLOT_OR_COUNT,
-    NODE_NOT_A_MASTER,
-    CommandError,
-    moved,
-    unknown_node,
-)
+from felixresp.commands.error_texts import CROSS_SLOT, CommandError, moved, shown
 from felixresp.commands.help import help_row
 from felixresp.commands.ports import PortKind, own_host
 from felixresp.commands.row import Row, container
@@ -47,6 +38,11 @@ cluster_stats_messages_sent:0
 cluster_stats_messages_received:0
 total_cluster_links_buffer_limit_exceeded:0
 """
+
+_CLUSTER_DISABLED = b"ERR This instance has cluster support disabled"
+_INVALID_SLOT = b"ERR Invalid slot"
+_INVALID_SLOT_OR_COUNT = b"ERR Invalid slot or number of keys"
+_NODE_NOT_A_MASTER = b"ERR The specified node is not a master"
 
 
 class Node(NamedTuple):
@@ -138,7 +134,7 @@ def _range_of(ctx: Context, own: OwnShard, shard: Shard) -> SlotRange:
 
 def _require_cluster(ctx: Context) -> None:
     if ctx.client.port_kind is not PortKind.CLUSTER:
-        raise CommandError(CLUSTER_DISABLED)
+        raise CommandError(_CLUSTER_DISABLED)
 
 
 def slots(ctx: Context, _args: Args) -> Reply:
@@ -188,8 +184,8 @@ def replicas(ctx: Context, args: Args) -> Reply:
         if wanted == primary.id:
             return [_line(ctx, node, each) for node in standbys]
         if wanted in {node.id for node in standbys}:
-            raise CommandError(NODE_NOT_A_MASTER)
-    raise unknown_node(wanted)
+            raise CommandError(_NODE_NOT_A_MASTER)
+    raise _unknown_node(wanted)
 
 
 def _line(ctx: Context, node: Node, served: SlotRange) -> bytes:
@@ -231,7 +227,7 @@ def countkeysinslot(ctx: Context, args: Args) -> Reply:
     _require_cluster(ctx)
     slot = args.int()
     if not 0 <= slot < SLOT_COUNT:
-        raise CommandError(INVALID_SLOT)
+        raise CommandError(_INVALID_SLOT)
     return len(_keys_in(ctx, slot))
 
 
@@ -239,7 +235,7 @@ def getkeysinslot(ctx: Context, args: Args) -> Reply:
     _require_cluster(ctx)
     slot, count = args.int(), args.int()
     if not 0 <= slot < SLOT_COUNT or count < 0:
-        raise CommandError(INVALID_SLOT_OR_COUNT)
+        raise CommandError(_INVALID_SLOT_OR_COUNT)
     return _keys_in(ctx, slot)[:count]
 
 
@@ -267,6 +263,10 @@ def readwrite(ctx: Context, _args: Args) -> Reply:
 def asking(ctx: Context, _args: Args) -> Reply:
     _require_cluster(ctx)
     return OK
+
+
+def _unknown_node(id_: bytes) -> CommandError:
+    return CommandError(b"ERR Unknown node %b" % shown(id_))
 
 
 ROWS: tuple[Row, ...] = (

@@ -14,14 +14,7 @@ from itertools import zip_longest
 from felixresp.commands.args import Args
 from felixresp.commands.command import Command
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    INVALID_ARGUMENT_COUNT,
-    INVALID_ARGUMENTS,
-    INVALID_COMMAND,
-    NO_KEY_ARGUMENTS,
-    SYNTAX,
-    CommandError,
-)
+from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.glob import matches
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Flags, Keys, Row
@@ -66,6 +59,11 @@ _INTEGERS = frozenset(
     )
 )
 _KEYS = frozenset(("destination", "destkey", "key", "key1", "key2", "newkey", "source"))
+
+_INVALID_COMMAND = b"ERR Invalid command specified"
+_INVALID_ARGUMENT_COUNT = b"ERR Invalid number of arguments specified for command"
+_NO_KEY_ARGUMENTS = b"ERR The command has no key arguments"
+_INVALID_ARGUMENTS = b"ERR Invalid arguments specified for command"
 
 
 class Introspection:
@@ -135,14 +133,14 @@ class Introspection:
         if command is not None and command.subcommands and len(request) > 1:
             command = command.subcommands.get(request[1].lower())
         if command is None:
-            raise CommandError(INVALID_COMMAND)
+            raise CommandError(_INVALID_COMMAND)
         if command.keys is None or command.keys.are_channels:
-            raise CommandError(NO_KEY_ARGUMENTS)
+            raise CommandError(_NO_KEY_ARGUMENTS)
         if not command.accepts(len(request)):
-            raise CommandError(INVALID_ARGUMENT_COUNT)
+            raise CommandError(_INVALID_ARGUMENT_COUNT)
         keys = command.keys.find(request)
         if not keys and Flags.NO_MANDATORY_KEYS not in command.flags:
-            raise CommandError(INVALID_ARGUMENTS)
+            raise CommandError(_INVALID_ARGUMENTS)
         return keys, command.keys.uses_in(request)
 
     def _all(self) -> Iterator[Command]:

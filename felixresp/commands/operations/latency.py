@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import no_latency_samples
+from felixresp.commands.error_texts import CommandError, shown
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container
 from felixresp.protocol.reply import Map, Reply, Verbatim
@@ -92,7 +92,7 @@ def graph(ctx: Context, args: Args) -> Reply:
     events = ctx.server.statistics.latency
     samples = events.samples(event)
     if not samples:
-        raise no_latency_samples(event)
+        raise _no_latency_samples(event)
     times_ms = [took_ms for _, took_ms in samples]
     worst_ms = max(times_ms)
     ever_ms = max(ms for name, _, _, ms in events.latest() if name == event)
@@ -125,6 +125,10 @@ def doctor(ctx: Context, _args: Args) -> Reply:
             b"<milliseconds> turns it on."
         )
     return Verbatim(b"\n".join(lines) + b"\n")
+
+
+def _no_latency_samples(event: bytes) -> CommandError:
+    return CommandError(b"ERR No samples available for event '%b'" % shown(event))
 
 
 ROWS: tuple[Row, ...] = (

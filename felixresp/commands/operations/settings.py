@@ -12,12 +12,7 @@ from contextlib import nullcontext
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    SYNTAX,
-    CommandError,
-    config_failed,
-    config_unknown,
-)
+from felixresp.commands.error_texts import SYNTAX, CommandError, shown
 from felixresp.commands.glob import matches
 from felixresp.commands.help import help_row
 from felixresp.commands.ports import PortKind
@@ -73,18 +68,18 @@ def set_(ctx: Context, args: Args) -> Reply:
         setting = SETTINGS.get(name)
         text = value.decode("utf-8", "surrogateescape")
         if setting is None and name not in constants:
-            raise config_unknown(arg)
+            raise _config_unknown(arg)
         if constants.get(name) == text.lower():
             continue
         if setting is None or setting.fixed:
-            raise config_failed(arg, b"can't set immutable config")
+            raise _config_failed(arg, b"can't set immutable config")
         if name in values:
-            raise config_failed(arg, b"duplicate parameter")
+            raise _config_failed(arg, b"duplicate parameter")
         try:
             setting.parse(text)
         except InvalidSetting as exc:
             reason = str(exc).encode("utf-8", "surrogateescape")
-            raise config_failed(arg, reason) from None
+            raise _config_failed(arg, reason) from None
         if name == "maxclients":
             _check_file_limit(arg, int(text))
         values[name] = text
@@ -138,7 +133,7 @@ def _read_certificates(ctx: Context, values: Mapping[str, str]) -> Callable[[], 
         return ctx.server.read_certificates(draft)
     except InvalidSetting as error:
         reason = str(error).encode("utf-8", "surrogateescape")
-        raise config_failed(names[0].encode(), reason) from None
+        raise _config_failed(names[0].encode(), reason) from None
 
 
 def _check_file_limit(arg: bytes, wanted: int) -> None:
@@ -148,7 +143,7 @@ def _check_file_limit(arg: bytes, wanted: int) -> None:
             b"The operating system is not able to handle the specified number of"
             b" clients, try with %d" % possible
         )
-        raise config_failed(arg, reason)
+        raise _config_failed(arg, reason)
 
 
 def _constants(ctx: Context) -> Mapping[str, str]:
@@ -160,6 +155,19 @@ def _constants(ctx: Context) -> Mapping[str, str]:
         "cluster-enabled": enabled,
         **dict.fromkeys(_TLS_LINKS, "yes" if ctx.settings.tls_port else "no"),
     }
+
+
+def _config_unknown(name: bytes) -> CommandError:
+    return CommandError(
+        b"ERR Unknown option or number of arguments for CONFIG SET - '%b'" % shown(name)
+    )
+
+
+def _config_failed(name: bytes, reason: bytes) -> CommandError:
+    return CommandError(
+        b"ERR CONFIG SET failed (possibly related to argument '%b') - %b"
+        % (shown(name), reason)
+    )
 
 
 ROWS: tuple[Row, ...] = (

@@ -13,7 +13,7 @@ from itertools import islice
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import BAD_SLOWLOG_COUNT, CommandError
+from felixresp.commands.error_texts import CommandError
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container
 from felixresp.config import Settings
@@ -28,6 +28,8 @@ _SECRET_SETTINGS = (  # Includes Redis settings that felixresp lacks.
     b"REQUIREPASS", b"MASTERAUTH", b"MASTERUSER", b"TLS-KEY-FILE-PASS",
     b"TLS-CLIENT-KEY-FILE-PASS",
 )  # fmt: skip
+
+_BAD_SLOWLOG_COUNT = b"ERR count should be greater than or equal to -1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,9 +88,9 @@ class Slowlog:
 
 def get(ctx: Context, args: Args) -> Reply:
     log = ctx.server.statistics.slowlog
-    count = args.int(error=BAD_SLOWLOG_COUNT) if args else _DEFAULT_COUNT
+    count = args.int(error=_BAD_SLOWLOG_COUNT) if args else _DEFAULT_COUNT
     if count < -1:
-        raise CommandError(BAD_SLOWLOG_COUNT)
+        raise CommandError(_BAD_SLOWLOG_COUNT)
     return [
         (
             slow.number,

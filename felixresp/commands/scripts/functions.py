@@ -7,13 +7,7 @@ from zlib import crc32
 
 from felixresp.commands.args import Args, integer
 from felixresp.commands.context import Answer, Context
-from felixresp.commands.error_texts import (
-    BAD_FUNCTION_FLUSH,
-    NO_LIBRARY_NAME,
-    CommandError,
-    bad_subcommand,
-    unknown_argument,
-)
+from felixresp.commands.error_texts import CommandError, bad_subcommand, shown
 from felixresp.commands.glob import matches
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, keys_counted
@@ -34,6 +28,9 @@ from felixresp.protocol.reply import OK, Map, Reply, Set, Simple
 
 _DUMP_MARK = b"felixfn\x01"  # The last byte is the version.
 _RESTORE_MS_MAX = 5000
+
+_BAD_FUNCTION_FLUSH = b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option"
+_NO_LIBRARY_NAME = b"ERR library name argument was not given"
 
 
 def fcall(ctx: Context, args: Args) -> Answer:
@@ -101,7 +98,7 @@ def flush(ctx: Context, args: Args) -> Reply:
     if args.remaining() > 1:
         raise bad_subcommand(b"function", args.argv[1])  # noqa: EM101
     if not is_flush_option(args):
-        raise CommandError(BAD_FUNCTION_FLUSH)
+        raise CommandError(_BAD_FUNCTION_FLUSH)
     _install(ctx, [], flush=True)
     return OK
 
@@ -111,11 +108,11 @@ def list_(ctx: Context, args: Args) -> Reply:
     while args:
         option, arg = args.peek().upper(), args.bytes()
         if option in seen or option not in (b"LIBRARYNAME", b"WITHCODE"):
-            raise unknown_argument(arg)
+            raise _unknown_argument(arg)
         seen.add(option)
         if option == b"LIBRARYNAME":
             if not args:
-                raise CommandError(NO_LIBRARY_NAME)
+                raise CommandError(_NO_LIBRARY_NAME)
             pattern = args.bytes()
     return [
         _describe(library, with_code=b"WITHCODE" in seen)
@@ -201,6 +198,10 @@ def stats(ctx: Context, _args: Args) -> Reply:
 
 def kill(ctx: Context, _args: Args) -> Reply:
     return kill_running(ctx, is_function=True)
+
+
+def _unknown_argument(arg: bytes) -> CommandError:
+    return CommandError(b"ERR Unknown argument %b" % shown(arg))
 
 
 _EVERYWHERE = "request_policy:all_shards response_policy:all_succeeded"

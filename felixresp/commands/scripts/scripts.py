@@ -8,11 +8,7 @@ from typing import Final
 from felixresp.commands.args import Args, integer
 from felixresp.commands.context import Answer, Context
 from felixresp.commands.error_texts import (
-    BAD_SCRIPT_FLUSH,
-    NO_SCRIPT,
-    NO_SCRIPT_RUNS,
     NO_SPACE_AT_ALL,
-    NUMKEYS_NEGATIVE,
     NUMKEYS_TOO_HIGH,
     SYNTAX,
     CommandError,
@@ -26,6 +22,11 @@ from felixresp.protocol.reply import OK, Map, Reply
 _SHA1_BYTES: Final = 40  # In hexadecimal digits.
 _LIST_MAX: Final = 1000
 _LIST_BYTES: Final = 4 * 2**20  # A page ends with the script that reaches this.
+
+_NO_SCRIPT = b"NOSCRIPT No matching script. Please use EVAL."
+_NO_SCRIPT_RUNS = b"NOTBUSY No scripts in execution right now."
+_NUMKEYS_NEGATIVE = b"ERR Number of keys can't be negative"
+_BAD_SCRIPT_FLUSH = b"ERR SCRIPT FLUSH only support SYNC|ASYNC option"
 
 
 def eval_(ctx: Context, args: Args) -> Answer:
@@ -58,12 +59,12 @@ def _eval(ctx: Context, argv: Sequence[bytes], *, read_only: bool) -> Answer:
 
 def _evalsha(ctx: Context, argv: Sequence[bytes], *, read_only: bool) -> Answer:
     if len(argv[1]) != _SHA1_BYTES:
-        raise CommandError(NO_SCRIPT)
+        raise CommandError(_NO_SCRIPT)
     count = check_key_count(argv, integer(argv[2]))
     by_sha1 = ctx.keyspace.scripts.by_sha1
     script = by_sha1.get(argv[1]) or by_sha1.get(argv[1].lower())
     if script is None:
-        raise CommandError(NO_SCRIPT)
+        raise CommandError(_NO_SCRIPT)
     return ctx.server.scripting.run(ctx, argv, script, None, count, read_only)
 
 
@@ -71,7 +72,7 @@ def check_key_count(argv: Sequence[bytes], count: int) -> int:
     if count > len(argv) - 3:
         raise CommandError(NUMKEYS_TOO_HIGH)
     if count < 0:
-        raise CommandError(NUMKEYS_NEGATIVE)
+        raise CommandError(_NUMKEYS_NEGATIVE)
     return count
 
 
@@ -113,7 +114,7 @@ def list_(ctx: Context, args: Args) -> Reply:
 
 def flush(ctx: Context, args: Args) -> Reply:
     if not is_flush_option(args):
-        raise CommandError(BAD_SCRIPT_FLUSH)
+        raise CommandError(_BAD_SCRIPT_FLUSH)
     if _is_exhausted(ctx):
         raise CommandError(NO_SPACE_AT_ALL)
     stored = ctx.keyspace.scripts
@@ -136,7 +137,7 @@ def kill(ctx: Context, _args: Args) -> Reply:
 def kill_running(ctx: Context, *, is_function: bool) -> Reply:
     run = ctx.server.scripting.running
     if run is None:
-        raise CommandError(NO_SCRIPT_RUNS)
+        raise CommandError(_NO_SCRIPT_RUNS)
     if run.is_function != is_function:
         raise CommandError(run.busy_text)
     run.killed = True

@@ -8,18 +8,7 @@ from typing import Any
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import (
-    FIELD_NAME_TOO_LONG,
-    IDMP_DURATION_OUT_OF_RANGE,
-    IDMP_MAXSIZE_OUT_OF_RANGE,
-    MAX_BACKLOG_NEGATIVE,
-    NO_SUCH_KEY,
-    NOTHING_TO_SET,
-    RETENTION_UNKNOWN,
-    SYNTAX,
-    CommandError,
-    given_twice,
-)
+from felixresp.commands.error_texts import NO_SUCH_KEY, SYNTAX, CommandError
 from felixresp.commands.row import Row, one_key
 from felixresp.config import FIELD_NAME_BYTES_MAX, RETENTIONS
 from felixresp.engine.changes import COUNT_MAX
@@ -27,6 +16,13 @@ from felixresp.engine.streams.producers import History, configure
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import StreamSettings
 from felixresp.protocol.reply import OK, Map, Reply
+
+_NOTHING_TO_SET = b"ERR At least one parameter must be specified"
+_IDMP_DURATION_OUT_OF_RANGE = b"ERR IDMP-DURATION must be between 1 and 86400 seconds"
+_IDMP_MAXSIZE_OUT_OF_RANGE = b"ERR IDMP-MAXSIZE must be between 1 and 10000 entries"
+_RETENTION_UNKNOWN = b"ERR RETENTION must be LIMITS, ACKED or QUEUE"
+_MAX_BACKLOG_NEGATIVE = b"ERR MAX-BACKLOG must be >= 0"
+_FIELD_NAME_TOO_LONG = b"ERR A field name must have at most 128 bytes"
 
 
 def xcfgset(ctx: Context, args: Args) -> Reply:
@@ -41,10 +37,10 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
         read, check = _OPTIONS[option]
         value = read(args)
         if option in given:
-            raise given_twice(option)
+            raise _given_twice(option)
         given[option] = check(value)
     if not given:
-        raise CommandError(NOTHING_TO_SET)
+        raise CommandError(_NOTHING_TO_SET)
     duration_s, iids_max, *own = (_current(stream) | given).values()
     configure(stream, duration_s, iids_max)
     stream.configure(StreamSettings(*own))
@@ -74,28 +70,35 @@ def _within(low: int, high: int, error: bytes, value: int) -> int:
 
 def _field_name(name: bytes) -> bytes:
     if len(name) > FIELD_NAME_BYTES_MAX:
-        raise CommandError(FIELD_NAME_TOO_LONG)
+        raise CommandError(_FIELD_NAME_TOO_LONG)
     return name
 
 
 def _retention(word: bytes) -> str:
     retention = word.lower().decode("latin-1")
     if retention not in RETENTIONS:
-        raise CommandError(RETENTION_UNKNOWN)
+        raise CommandError(_RETENTION_UNKNOWN)
     return retention
+
+
+def _given_twice(option: bytes) -> CommandError:
+    return CommandError(b"ERR %b specified multiple times" % option)
 
 
 # How each value is read and checked. The last four are in StreamSettings' order.
 _OPTIONS: dict[bytes, tuple[Callable[[Args], Any], Callable[[Any], Any]]] = {
     b"IDMP-DURATION": (
         Args.int,
-        partial(_within, 1, 86400, IDMP_DURATION_OUT_OF_RANGE),
+        partial(_within, 1, 86400, _IDMP_DURATION_OUT_OF_RANGE),
     ),
-    b"IDMP-MAXSIZE": (Args.int, partial(_within, 1, 10_000, IDMP_MAXSIZE_OUT_OF_RANGE)),
+    b"IDMP-MAXSIZE": (
+        Args.int,
+        partial(_within, 1, 10_000, _IDMP_MAXSIZE_OUT_OF_RANGE),
+    ),
     b"DUE-FIELD": (Args.bytes, _field_name),
     b"UNIQUE-FIELD": (Args.bytes, _field_name),
     b"RETENTION": (Args.bytes, _retention),
-    b"MAX-BACKLOG": (Args.int, partial(_within, 0, COUNT_MAX, MAX_BACKLOG_NEGATIVE)),
+    b"MAX-BACKLOG": (Args.int, partial(_within, 0, COUNT_MAX, _MAX_BACKLOG_NEGATIVE)),
 }
 
 ROWS: tuple[Row, ...] = (

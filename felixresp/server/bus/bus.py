@@ -9,7 +9,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, cast
 
-from felixresp.commands.error_texts import users_not_confirmed
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.preamble import BUS, GREETING, make_preamble
 from felixresp.protocol.reply import Error, Push, Reply
@@ -216,7 +215,7 @@ class Bus:
             link.wake()
         await self._until(lambda: not behind(), _CONFIRM_S)
         if behind():
-            reply = Error(users_not_confirmed(name_shards(behind())))
+            reply = Error(_users_not_confirmed(name_shards(behind())))
         send(encode(reply, resp))
 
     # --- receiving
@@ -263,3 +262,10 @@ class Bus:
         lease = self._server.owner_lease
         while lease is not None and lease.recheck_ms and not reader.at_eof():
             await asyncio.sleep(_RECHECK_S)
+
+
+def _users_not_confirmed(shards: bytes) -> bytes:
+    return (
+        b"ERR not confirmed by %b, but by all others: a shard takes the change of users"
+        b" as soon as it reaches another one" % shards
+    )
