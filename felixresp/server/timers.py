@@ -70,7 +70,7 @@ class Timers:
 
     def _run_due(self) -> None:
         server = self._server
-        if server.owner_lease is not None and server.owner_lease.in_doubt():
+        if server.primary_lease is not None and server.primary_lease.in_doubt():
             return
         server.read_clocks()
         now_ms, dataset = server.now_ms, server.dataset
@@ -139,8 +139,8 @@ class Timers:
         """A lower bound for the next deadline. Every turn calls this, so it is kept
         cheap: it may return a deadline that has since been cancelled."""
         server = self._server
-        if server.owner_lease is not None and server.owner_lease.recheck_ms:
-            return server.owner_lease.recheck_ms
+        if server.primary_lease is not None and server.primary_lease.recheck_ms:
+            return server.primary_lease.recheck_ms
         dataset, waiters = server.dataset, server.waiters
         keyspace = dataset.keyspace
         if keyspace.ledger.maintenance.trash:

@@ -259,7 +259,7 @@ class Bus:
 
     async def _until_serving(self, reader: asyncio.StreamReader) -> None:
         """A primary without its lease serves nobody, so it is to count as down."""
-        lease = self._server.owner_lease
+        lease = self._server.primary_lease
         while lease is not None and lease.recheck_ms and not reader.at_eof():
             await asyncio.sleep(_RECHECK_S)
 

@@ -23,9 +23,9 @@ PATIENT = (
     "-c",
     """
 import runpy, sys
-from felixresp.server.failover import owner_lease
-assert owner_lease._IDLE_CLIENT_MS and owner_lease._HELD_REQUEST_MS
-owner_lease._IDLE_CLIENT_MS = owner_lease._HELD_REQUEST_MS = 60_000
+from felixresp.server.failover import lease
+assert lease._IDLE_CLIENT_MS and lease._HELD_REQUEST_MS
+lease._IDLE_CLIENT_MS = lease._HELD_REQUEST_MS = 60_000
 del sys.argv[:3]
 runpy.run_module("felixresp", run_name="__main__")
 """,

@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from felixresp.config import Settings
-from felixresp.server.failover.owner_lease import _RECHECK_MS, OwnerLease
+from felixresp.server.failover.lease import _RECHECK_MS, PrimaryLease
 from felixresp.server.server import Server
 from felixresp.storage.base import NoAnswer
 from tests.server.running import RunningServer
@@ -36,7 +36,7 @@ def test_in_doubt_it_looks_now_and_then_whatever_is_due() -> None:
     doubt: Any = Doubt()
 
     def begin(server: Server) -> None:
-        server.owner_lease = OwnerLease(server, doubt)
+        server.primary_lease = PrimaryLease(server, doubt)
         server.dataset.tick_soon()
 
     with RunningServer(MemoryStore(Settings())) as running:

@@ -24,7 +24,7 @@ _IDLE_CLIENT_MS: Final = 2000  # By then a standby has taken over, if there is o
 _HELD_REQUEST_MS: Final = 4000  # Most clients time out after 5 s and retry.
 
 
-class OwnerLease:
+class PrimaryLease:
     def __init__(self, server: Server, store: SharedStore) -> None:
         self._server = server
         self._store = store
