@@ -7,7 +7,40 @@ from collections.abc import Iterable
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
 from felixresp.commands.row import Row
+from felixresp.engine.groups.modes import REDIS
 from felixresp.protocol.reply import Reply, Simple
+
+# In mode redis every stream command replies byte for byte as Redis does.
+_IN_MODE_REDIS = {
+    b"xgroup": b"""\
+XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
+CREATE <key> <groupname> <id|$> [option]
+    Create a new consumer group. Options are:
+    * MKSTREAM
+      Create the empty stream if it does not exist.
+    * ENTRIESREAD entries_read
+      Set the group's entries_read counter (internal use).
+CREATECONSUMER <key> <groupname> <consumer>
+    Create a new consumer in the specified group.
+DELCONSUMER <key> <groupname> <consumer>
+    Remove the specified consumer.
+DESTROY <key> <groupname>
+    Remove the specified group.
+SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]
+    Set the current group ID and entries_read counter.
+HELP
+    Print this help.""",
+    b"xinfo": b"""\
+XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
+CONSUMERS <key> <groupname>
+    Show consumers of <groupname>.
+GROUPS <key>
+    Show the stream consumer groups.
+STREAM <key> [FULL [COUNT <count>]
+    Show information about the stream.
+HELP
+    Print this help.""",
+}
 
 
 def help_row(name: str, group: str, since: str, category: str = "") -> Row:
@@ -23,6 +56,9 @@ def help_reply(name: str, rows: Iterable[Row]) -> Reply:
 
 
 def _help(ctx: Context, args: Args) -> Reply:
-    command = ctx.server.users.catalog.commands[args.argv[0].lower()]
+    name = args.argv[0].lower()
+    if name in _IN_MODE_REDIS and ctx.settings.group_mode == REDIS.name:
+        return [Simple(line) for line in _IN_MODE_REDIS[name].splitlines()]
+    command = ctx.server.users.catalog.commands[name]
     rows = (each.row for each in command.subcommands.values())
     return help_reply(command.name.decode().upper(), rows)
