@@ -1,18 +1,15 @@
-"""The requests and replies by which both tools find, cancel and enqueue jobs.
-
-The formats of task jobs and their results are those of docs/reference/job-format.md.
-"""
+"""The requests and replies by which both tools find, cancel and enqueue jobs."""
 
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from secrets import token_hex
+from functools import partial
 from typing import Any
 
 from felixresp.client.connection import Request
+from felixresp.client.job_format import job_id_at, job_id_of, store_result
 from felixresp.client.reply_maps import read_map
 
 STATES = "running", "retrying", "waiting", "scheduled"
@@ -26,9 +23,7 @@ APPLIES = {
 Fields = Sequence[tuple[bytes, bytes]]
 
 _COUNT_MAX = 1000
-_HASH_TAG = re.compile(rb"[^{]*\{[^}]+\}")
-_CANCELLED = '{"status":"CANCELLED","error":null}'
-_RESULT_MS = 3_600_000  # The tools do not know the task's own result_ttl.
+_RESULT_TTL_S = 3600  # The tools do not know the task's own result_ttl.
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,9 +87,11 @@ def cancelled_result(key: bytes, job: Job) -> Request | None:
     """The command that ends the wait for a cancelled task job's result."""
     if not job.field(b"task"):
         return None
-    prefix = key if _HASH_TAG.match(key) else b"{%b}" % key
-    result_key = b"%b:result:%b" % (prefix, job.field(b"id") or job.id)
-    return "SET", result_key, _CANCELLED, "PX", _RESULT_MS, "NX"
+    text = partial(str, encoding="latin-1")  # Any bytes pass through unchanged.
+    fields = {text(name): text(value) for name, value in reversed(job.fields)}
+    job_id = job_id_of(text(job.id), fields)
+    (command,) = store_result(text(key), job_id, _RESULT_TTL_S, "CANCELLED")
+    return [str(word).encode("latin-1") for word in command]
 
 
 def new_fields(
@@ -116,7 +113,7 @@ def new_fields(
         return fields
     own = {
         b"task": task,
-        b"id": b"%012x%b" % (now_ms, token_hex(10).encode()),
+        b"id": job_id_at(now_ms).encode(),
         b"args": _checked(args, list, "args must be a JSON array"),
         b"kwargs": _checked(kwargs, dict, "kwargs must be a JSON object"),
     }

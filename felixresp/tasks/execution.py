@@ -19,6 +19,7 @@ from functools import partial
 from threading import Event
 from typing import TYPE_CHECKING, Any, Literal
 
+from felixresp.client.job_format import store_result
 from felixresp.tasks import hooks
 from felixresp.tasks.errors import (
     YEAR_S,
@@ -29,7 +30,7 @@ from felixresp.tasks.errors import (
     WorkerLost,
     timed_out,
 )
-from felixresp.tasks.job import JobStatus, store_result
+from felixresp.tasks.job import JobStatus
 from felixresp.tasks.message import Message, TaskContext
 from felixresp.tasks.producer import fields_of
 from felixresp.tasks.queues import GROUP, Command, name_fields

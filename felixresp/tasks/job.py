@@ -5,18 +5,17 @@ from __future__ import annotations
 import asyncio
 import json
 import math
-import re
 import time
 from collections.abc import Iterator
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from felixresp.client.job_format import result_key, store_result, time_of
 from felixresp.tasks.connection import Server, in_thread
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed
-from felixresp.tasks.message import _current
+from felixresp.tasks.message import current_job
 from felixresp.tasks.producer import fields_of
-from felixresp.tasks.queues import Command, result_key
 from felixresp.worker.failures import warn
 
 if TYPE_CHECKING:
@@ -34,19 +33,6 @@ class JobStatus(StrEnum):
     SUCCESSFUL = "SUCCESSFUL"
     FAILED = "FAILED"
     CANCELLED = "CANCELLED"
-
-
-def store_result(
-    stream: str, job_id: str, ttl_s: float, status: JobStatus, text: str = "null"
-) -> list[Command]:
-    """``text`` is JSON: the return value, or the reason of a failure."""
-    if not ttl_s:
-        return []
-    member = "return_value" if status is JobStatus.SUCCESSFUL else "error"
-    record = f'{{"status":"{status}","{member}":{text}}}'
-    command = "SET", result_key(stream, job_id), record, "PX", math.ceil(ttl_s * 1000)
-    # A worker that lost its claim must not overwrite the success of another.
-    return [command if status is JobStatus.SUCCESSFUL else (*command, "NX")]
 
 
 class Job(Generic[R_co]):
@@ -150,8 +136,8 @@ class Job(Generic[R_co]):
         return iter(pause, None)
 
     def _warn_in_a_task(self) -> None:
-        running = _current.get(None)
-        if running and running.task and running.task not in _warned:
+        running = current_job()
+        if running.task and running.task not in _warned:
             _warned.add(running.task)
             warn(
                 "job %s of %s waits for the result of %s: when such jobs fill all"
@@ -166,8 +152,7 @@ class Job(Generic[R_co]):
         if self._place:
             ranges = [(self._place[1], self._place[1])]
         else:
-            match = re.fullmatch(r"([0-9a-f]{12})[0-9a-f]{20}", self.id)
-            since_ms = max(int(match[1], 16) - _CLOCK_SKEW_MS, 0) if match else 0
+            since_ms = max(time_of(self.id) - _CLOCK_SKEW_MS, 0)
             ranges = [(str(since_ms), "+"), ("-", str(since_ms))]
         server = self.task.app.server
         for start, end in ranges:

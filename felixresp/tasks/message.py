@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import time
 from collections.abc import Mapping
 from contextvars import ContextVar
@@ -12,10 +11,11 @@ from datetime import UTC, datetime
 from threading import Event
 from types import TracebackType
 
+from felixresp.client.job_format import job_id_at, job_id_of
+
 
 def new_job_id() -> str:
-    """32 hexadecimal digits. The first 12 are the time, which speeds up cancel()."""
-    return f"{time.time_ns() // 1_000_000:012x}{os.urandom(10).hex()}"
+    return job_id_at(time.time_ns() // 1_000_000)
 
 
 @dataclass(slots=True)
@@ -58,7 +58,7 @@ class Message:
         return cls(
             task=fields.get("task", ""),
             queue=queue,
-            id=fields.get("id") or fields.get("id_prefix", "") + entry_id,
+            id=job_id_of(entry_id, fields),
             args=fields.get("args") or "[]",
             kwargs=fields.get("kwargs") or "{}",
             unset=fields.get("unset", ""),

@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 from redis.exceptions import RedisError, ResponseError
 
+from felixresp.client.job_format import result_key
 from felixresp.system.processes import register_at_fork
 from felixresp.tasks.connection import Server, raise_first_error
 from felixresp.tasks.deploy.names import check_name
 from felixresp.tasks.deploy.steps import carry_out
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message, new_job_id
-from felixresp.tasks.queues import Command, Queue, name_fields, result_key
+from felixresp.tasks.queues import Command, Queue, name_fields
 
 if TYPE_CHECKING:
     from felixresp.tasks.task import Call

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import random
-import re
 from dataclasses import dataclass, field
 from itertools import chain
 
+from felixresp.client.job_format import HASH_TAG
 from felixresp.tasks.cron import Cron
 from felixresp.tasks.errors import YEAR_S
 from felixresp.tasks.message import Message
@@ -28,7 +28,6 @@ DEFAULT_SETTINGS: dict[str, str | int] = {
     "durable-claims": "yes",  # A crash of the server must not redeliver running jobs.
 }
 _OVERDUE_S = 600  # The server's default.
-_HASH_TAG = re.compile(r"[^{]*\{[^}]+\}")
 
 
 @dataclass(slots=True)
@@ -42,7 +41,7 @@ class Queue:
 
     def __post_init__(self) -> None:
         name = self.name
-        if not name or ("}" in name and not _HASH_TAG.match(name)):
+        if not name or ("}" in name and not HASH_TAG.match(name)):
             msg = f"queue is {name!r}: pass a name, without a stray brace"
             raise ValueError(msg)
 
@@ -84,13 +83,3 @@ class Queue:
 def name_fields(stream: str) -> Command:
     """Tell the stream which fields hold a job's due time and its unique value."""
     return "XCFGSET", stream, *_FIELDS
-
-
-def result_key(stream: str, job_id: str) -> str:
-    return side_key(stream, f"result:{job_id}")
-
-
-def side_key(stream: str, name: str) -> str:
-    """A key in the stream's cluster slot."""
-    tagged = stream if _HASH_TAG.match(stream) else f"{{{stream}}}"
-    return f"{tagged}:{name}"

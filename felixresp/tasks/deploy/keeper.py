@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Collection
 from itertools import chain
 
+from felixresp.client.job_format import side_key
 from felixresp.tasks.cron import Cron
 from felixresp.tasks.deploy import schedules, settings
 from felixresp.tasks.deploy.members import Members
@@ -23,7 +24,7 @@ from felixresp.tasks.deploy.schedules import Stored
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, Marks
 from felixresp.tasks.deploy.steps import Steps, as_dict, ask
 from felixresp.tasks.deploy.streams import find_others, with_jobs
-from felixresp.tasks.queues import Queue, side_key
+from felixresp.tasks.queues import Queue
 
 _ABSENT_S = 3.0  # How long a worker may be missed before it counts as gone.
 _RECONNECT_S = 15.0  # After an outage, others may take that long to notice its end.

@@ -9,9 +9,10 @@ from hashlib import blake2b
 from itertools import count
 from typing import NamedTuple
 
+from felixresp.client.job_format import side_key
 from felixresp.tasks.deploy import settings
 from felixresp.tasks.deploy.steps import Steps, as_dict, ask
-from felixresp.tasks.queues import GROUP, Queue, side_key
+from felixresp.tasks.queues import GROUP, Queue
 
 _LEASE_MS = 4000
 _TAKEOVER_MS = 2500  # With less left, the lease's holder is late.

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from itertools import chain
 
+from felixresp.client.job_format import side_key
 from felixresp.tasks.deploy.steps import Steps, as_dict, ask
 from felixresp.tasks.queues import (
     DEFAULT_SETTINGS,
@@ -13,7 +14,6 @@ from felixresp.tasks.queues import (
     GROUP,
     Command,
     Queue,
-    side_key,
 )
 
 Settings = dict[str, str]  # Those of the group, and the stream's max-backlog.

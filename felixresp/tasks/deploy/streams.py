@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import cache
 
+from felixresp.client.job_format import side_key
 from felixresp.tasks.connection import Server
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, read_marks
 from felixresp.tasks.deploy.steps import Steps, as_dict, ask
-from felixresp.tasks.queues import Queue, side_key
+from felixresp.tasks.queues import Queue
 from felixresp.worker.partitions import PARTITIONS_MAX, partition_keys
 
 

@@ -8,8 +8,8 @@ from typing import Any
 
 from django.utils import timezone
 
+from felixresp.client.job_format import result_key
 from felixresp.tasks.django.framework import base
-from felixresp.tasks.queues import result_key
 
 _TIMES = "enqueued_at", "started_at", "last_attempted_at", "finished_at"
 
