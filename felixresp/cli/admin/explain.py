@@ -28,7 +28,7 @@ from felixresp.client.errors import FatalError
 from felixresp.client.overview import Group, Lists, Stream, exactly
 from felixresp.client.reasons import RETRIES_MAX, read_reasons
 from felixresp.client.reply_maps import read_map
-from felixresp.client.timetable import Timetable
+from felixresp.client.schedules import Schedules
 from felixresp.display.diagnosis import finding, worst_group
 from felixresp.display.escaping import printable, shell_quoted, wrapped
 from felixresp.display.explanations import (
@@ -93,7 +93,7 @@ class Explained:
     description: Description
     position: Position
     workers: Sequence[Worker]
-    timetable: Timetable
+    timetable: Schedules
     retries: Sequence[Reason]  # The jobs that await a retry, by why they failed.
 
 
@@ -161,7 +161,7 @@ def _lines(server: Client, args: Namespace, stream: Stream, now: int) -> Iterabl
 
 
 def _ask(
-    server: Client, stream: Stream, name: bytes, timetable: Timetable
+    server: Client, stream: Stream, name: bytes, timetable: Schedules
 ) -> Explained:
     replies = server.ask_all(
         [
@@ -188,7 +188,7 @@ def _ask(
 
 
 def _groups(
-    terminal: Terminal, stream: Stream, timetable: Timetable, now: int
+    terminal: Terminal, stream: Stream, timetable: Schedules, now: int
 ) -> Iterator[str]:
     if stream.state == "nogroup":
         yield from _state(terminal, stream, worst_group(stream), now)

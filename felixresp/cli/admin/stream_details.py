@@ -9,7 +9,7 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import GREY, Terminal
 from felixresp.client.connection import Client
 from felixresp.client.overview import Stream
-from felixresp.client.timetable import Timetable, read_timetable, timetable_requests
+from felixresp.client.schedules import Schedules, read_schedules, schedule_requests
 from felixresp.display.escaping import printable, wrapped
 from felixresp.display.formatting import due, number
 from felixresp.display.jobs import content
@@ -26,10 +26,10 @@ _CRON = (
 )
 
 
-def ask_timetable(server: Client, stream: Stream) -> Timetable:
-    requests = timetable_requests(stream)
+def ask_timetable(server: Client, stream: Stream) -> Schedules:
+    requests = schedule_requests(stream)
     replies = server.ask_all(requests.values())
-    return read_timetable(dict(zip(requests, replies, strict=True)))
+    return read_schedules(dict(zip(requests, replies, strict=True)))
 
 
 def setting_lines(
@@ -43,7 +43,7 @@ def setting_lines(
 
 
 def stream_lines(
-    terminal: Terminal, stream: Stream, timetable: Timetable, now: int
+    terminal: Terminal, stream: Stream, timetable: Schedules, now: int
 ) -> Iterator[str]:
     if text := " ".join((*stream_notes(stream, now), held_by(stream))).strip():
         yield ""

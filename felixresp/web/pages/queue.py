@@ -9,7 +9,7 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Stream, exactly, read_overview
 from felixresp.client.reasons import RETRIES_MAX, read_reasons
 from felixresp.client.reply_maps import named, read_map
-from felixresp.client.timetable import Timetable, read_timetable, timetable_requests
+from felixresp.client.schedules import Schedules, read_schedules, schedule_requests
 from felixresp.display.diagnosis import badge, needs_attention, sentence, worst_group
 from felixresp.display.escaping import printable
 from felixresp.display.explanations import entry_state
@@ -86,14 +86,14 @@ async def _group(
     }
 
 
-async def _timetable(visit: Visit, stream: Stream) -> Timetable:
+async def _timetable(visit: Visit, stream: Stream) -> Schedules:
     replies = {}
-    for name, request in timetable_requests(stream).items():
+    for name, request in schedule_requests(stream).items():
         try:
             replies[name] = await visit.ask(*request)
         except ReplyError as error:
             replies[name] = error
-    return read_timetable(replies)
+    return read_schedules(replies)
 
 
 async def _unlisted_groups(

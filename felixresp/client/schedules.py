@@ -17,13 +17,13 @@ _SCHEDULE, _CRON = "xschedule|list", "xcron|list"
 
 
 @dataclass(frozen=True, slots=True)
-class Timetable:
+class Schedules:
     scheduled: Sequence[Scheduled] = ()  # In the order of enqueueing.
     cron: Sequence[Cron] = ()  # Those that have stopped, then by their next time.
     refused: Sequence[str] = ()  # The permissions that the user lacks.
 
 
-def timetable_requests(stream: Stream) -> Mapping[str, Request]:
+def schedule_requests(stream: Stream) -> Mapping[str, Request]:
     """Return the commands to send, by permission. There are none for a stream of a
     server that is too old to have them."""
     requests: dict[str, Request] = {}
@@ -34,13 +34,13 @@ def timetable_requests(stream: Stream) -> Mapping[str, Request]:
     return requests
 
 
-def read_timetable(replies: Mapping[str, Any]) -> Timetable:
+def read_schedules(replies: Mapping[str, Any]) -> Schedules:
     """``replies`` has the keys of the requests; a refused one has a ReplyError."""
     rows = {
         name: one for name, one in replies.items() if not isinstance(one, ReplyError)
     }
     cron = [read_map(Cron, row) for row in rows.get(_CRON, ())]
-    return Timetable(
+    return Schedules(
         [read_map(Scheduled, row) for row in rows.get(_SCHEDULE, ())],
         sorted(cron, key=lambda one: one.next)[:_ROWS],
         [name for name in replies if name not in rows],
