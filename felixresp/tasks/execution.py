@@ -32,9 +32,10 @@ from felixresp.tasks.errors import (
 )
 from felixresp.tasks.job import JobStatus
 from felixresp.tasks.message import Message, TaskContext
-from felixresp.tasks.producer import fields_of
 from felixresp.tasks.queues import GROUP, Command, name_fields
 from felixresp.tasks.retries import Backoff
+from felixresp.worker.client import fields_of
+from felixresp.worker.consumer import Entry, nack_command
 from felixresp.worker.failures import Failure, warn
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ class Delivery:
     is_expired: bool = False
 
     @classmethod
-    def read(cls, queue: str, stream: str, element: list[Any]) -> Delivery:
+    def read(cls, queue: str, stream: str, element: Entry) -> Delivery:
         entry_id, words, info = element
         fields, claim = fields_of(words), fields_of(info)
         attempt, reason = int(claim["attempts"]), claim["last-reason"]
@@ -326,8 +327,8 @@ class Run:
         self, mode: str, failure: Failure, delay_s: float | None = None
     ) -> Command:
         delay = () if delay_s is None else ("DELAY", math.ceil(delay_s * 1000))
-        claim = self.delivery.stream, GROUP, mode, "IDS", 1, self.delivery.receipt
-        return "XNACK", *claim, *delay, "REASON", failure.reason
+        claim = self.delivery.stream, GROUP, mode, self.delivery.receipt
+        return nack_command(*claim, *delay, "REASON", failure.reason)
 
     def _backoff(self, task: Task[..., Any], attempt: int) -> float:
         try:

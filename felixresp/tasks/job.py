@@ -15,7 +15,7 @@ from felixresp.tasks.connection import Server, in_thread
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed
 from felixresp.tasks.message import current_job
-from felixresp.tasks.producer import fields_of
+from felixresp.worker.client import fields_of
 from felixresp.worker.failures import warn
 
 if TYPE_CHECKING:

@@ -18,6 +18,7 @@ from felixresp.tasks.deploy.steps import carry_out
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message, new_job_id
 from felixresp.tasks.queues import Command, Queue, name_fields
+from felixresp.worker.client import fields_of
 
 if TYPE_CHECKING:
     from felixresp.tasks.task import Call
@@ -87,11 +88,6 @@ def set_up(server: Server, queue: Queue, stream: str) -> None:
     carry_out(check_name(queue, stream), server.send)
     with explained(queue):
         raise_first_error(server.send(queue.setup(stream)), ignored=("BUSYGROUP",))
-
-
-def fields_of(words: Sequence[str]) -> dict[str, Any]:
-    """A flat list of names and values as a dict. As on the server, the first counts."""
-    return dict(zip(words[-2::-2], words[::-2], strict=True))
 
 
 def _send(

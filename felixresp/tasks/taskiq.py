@@ -18,15 +18,10 @@ except ModuleNotFoundError as error:
     raise ImportError(_MSG) from error
 
 from felixresp.tasks.errors import SerializationError, UnknownTask
-from felixresp.tasks.producer import fields_of, producer_id
+from felixresp.tasks.producer import producer_id
 from felixresp.tasks.retries import MAX_ATTEMPTS
-from felixresp.worker.client import (
-    POLL_S,
-    Client,
-    RedisError,
-    ResponseError,
-    is_transient,
-)
+from felixresp.worker.client import POLL_S, Client, RedisError, fields_of, is_transient
+from felixresp.worker.consumer import Consumer, create_group
 from felixresp.worker.failures import ExceptionTypes, Failure, warn
 
 _GROUP = "taskiq"  # As in taskiq's RedisStreamBroker, whose jobs this one also runs.
@@ -80,22 +75,25 @@ class FelixrespBroker(AsyncBroker):
                 await self._set_up(queue)
 
     async def listen(self) -> AsyncGenerator[AckableMessage, None]:
-        await self._set_up(self.queue_name)
-        consumer = f"taskiq-{os.urandom(8).hex()}"
-        await self._call("XGROUP", "CREATECONSUMER", self.queue_name, _GROUP, consumer)
+        queue, name = self.queue_name, f"taskiq-{os.urandom(8).hex()}"
+        set_up = partial(self._set_up, queue)
+        consumer = Consumer(self._client, queue, _GROUP, name, set_up=set_up)
+        await consumer.join()
         while True:
             try:
-                jobs = await self._poll(consumer)
+                jobs = await consumer.poll(1, block=True) or []
             except (RedisError, OSError) as error:
-                if is_transient(error) or str(error).startswith("NOGROUP"):
+                if is_transient(error):
                     continue  # A worker outlasts any outage.
                 raise
             for entry_id, fields, info in jobs:
                 text = fields_of(fields).get("data", "")
                 data = text.encode(errors="surrogateescape")
                 claim = fields_of(info)
-                if task_id := await self._admit(data, claim):
-                    settle = partial(self._settle, task_id, entry_id, claim["receipt"])
+                receipt = claim["receipt"]
+                if task_id := await self._admit(consumer, data, receipt):
+                    self._attempts[task_id] = claim["attempts"]
+                    settle = partial(self._settle, consumer, task_id, entry_id, receipt)
                     yield AckableMessage(data=data, ack=settle)
 
     def is_retried(self, task_id: str, failure: Failure) -> bool:
@@ -105,67 +103,45 @@ class FelixrespBroker(AsyncBroker):
     def _is_final(self, failure: Failure) -> bool:
         return any(map(failure.is_one_of, (TaskRejectedError, self._give_up_on)))
 
-    async def _poll(self, consumer: str) -> list[Any]:
-        """A new or missing consumer means a first poll, or a stream that was deleted.
-        Then the group may lack its settings, since XPOLL creates one without."""
-        member = self.queue_name, _GROUP, consumer
-        join = "XGROUP", "CREATECONSUMER", *member
-        poll = "XPOLL", *member, "COUNT", 1, "BLOCK", POLL_S * 1000
-        is_new, jobs = await self._client.send([join, poll], grace_s=POLL_S)
-        if isinstance(jobs, ResponseError) and not str(jobs).startswith("NOGROUP"):
-            raise jobs
-        jobs = jobs if isinstance(jobs, list) else []
-        if is_new == 0:
-            return jobs
-        await self._set_up(self.queue_name)
-        await self._call(*join)
-        for _, _, info in jobs:  # Their claims would not follow the connection.
-            claim = "IDS", 1, fields_of(info)["receipt"]
-            await self._call("XNACK", self.queue_name, _GROUP, "SILENT", *claim)
-        return []
-
-    async def _admit(self, data: bytes, claim: dict[str, Any]) -> str | None:
+    async def _admit(self, consumer: Consumer, data: bytes, receipt: str) -> str | None:
         """Return the task ID, or nack a job that taskiq would drop."""
         try:
             message = self.formatter.loads(data)
             message.parse_labels()
         except Exception as error:
             broken = SerializationError(f"taskiq cannot read the field data: {error}")
-            await self._nack(claim["receipt"], "FATAL", Failure(broken))
+            await _nack(consumer, receipt, "FATAL", Failure(broken))
             return None
         if self.find_task(message.task_name) is None:
             unknown = UnknownTask(f"this worker has no task {message.task_name}")
-            await self._nack(claim["receipt"], "FAIL", Failure(unknown))
+            await _nack(consumer, receipt, "FAIL", Failure(unknown))
             return None
-        self._attempts[message.task_id] = claim["attempts"]
         return message.task_id
 
-    async def _settle(self, task_id: str, entry_id: str, receipt: str) -> None:
+    async def _settle(
+        self, consumer: Consumer, task_id: str, entry_id: str, receipt: str
+    ) -> None:
         self._attempts.pop(task_id, None)
         if failure := _failure.get():
             mode = "FATAL" if self._is_final(failure) else "FAIL"
-            await self._nack(receipt, mode, failure)
+            await _nack(consumer, receipt, mode, failure)
         else:
-            await self._call("XACK", self.queue_name, _GROUP, entry_id)
-
-    async def _nack(self, receipt: str, mode: str, failure: Failure) -> None:
-        entry_id = receipt.partition(":")[0]
-        warn("%s %s failed: %s", self.queue_name, entry_id, failure.summary)
-        claim = self.queue_name, _GROUP, mode, "IDS", 1, receipt
-        await self._call("XNACK", *claim, "REASON", failure.reason)
+            await consumer.ack(entry_id)
 
     async def _set_up(self, queue: str) -> None:
-        try:
-            await self._call("XGROUP", "CREATE", queue, _GROUP, 0, "MKSTREAM")
-        except ResponseError as error:
-            if not str(error).startswith("BUSYGROUP"):
-                raise
+        await create_group(self._client, queue, _GROUP)
         words = [word for pair in self._settings.items() for word in pair]
         await self._call("XGROUP", "CONFIG", "SET", queue, _GROUP, *words)
         await self._call("XCFGSET", queue, "RETENTION", "QUEUE")
 
     async def _call(self, *command: object) -> Any:
         return await self._client.call(*command, grace_s=POLL_S)
+
+
+async def _nack(consumer: Consumer, receipt: str, mode: str, failure: Failure) -> None:
+    entry_id = receipt.partition(":")[0]
+    warn("%s %s failed: %s", consumer.stream, entry_id, failure.summary)
+    await consumer.nack(mode, receipt, "REASON", failure.reason)
 
 
 class _NoteFailure(TaskiqMiddleware):

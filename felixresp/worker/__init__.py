@@ -8,8 +8,6 @@ or cancel them.
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
@@ -18,21 +16,30 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from felixresp.worker.client import POLL_S, Client, RedisError, ResponseError, Stopped
+from felixresp.worker.client import (
+    Client,
+    RedisError,
+    ResponseError,
+    Stopped,
+    fields_of,
+)
+from felixresp.worker.consumer import (
+    POLL_GRACE_S,
+    Consumer,
+    Entry,
+    consumer_name,
+    receipt_of,
+)
 from felixresp.worker.failures import ExceptionTypes, warn
 from felixresp.worker.handlers import Handlers
 from felixresp.worker.partitions import partition_for, partition_keys
-from felixresp.worker.polling import Entry, Poller
+from felixresp.worker.polling import Poller
 from felixresp.worker.signals import independent_children, on_stop_signal
 
 __all__ = ["Job", "Worker", "partition_for", "partition_keys"]
 
 CLAIM_MS = 30_000  # Visibility timeout: a killed worker's jobs return after this.
 RENEW_S = 10.0  # The heartbeat interval.
-_POLL_MS = POLL_S * 1000  # An idle worker notices a stop after a poll.
-# How long a stopping worker waits for the server. Docker kills it after 10 seconds.
-_POLL_GRACE_S = POLL_S + 1
-_ACK_GRACE_S = 5.0
 
 
 class Job(dict[str, str]):
@@ -152,7 +159,7 @@ class Worker:
             self.stop()
             await handlers.cancel_tasks()
             # A thread cannot be cancelled, so its job is not waited for.
-            await asyncio.wait([waiting], timeout=_POLL_GRACE_S)
+            await asyncio.wait([waiting], timeout=POLL_GRACE_S)
             waiting.cancel()
             raise
 
@@ -206,9 +213,13 @@ class _Queue:
         self, worker: Worker, client: Client, handlers: Handlers, entry: _Registration
     ) -> None:
         self._worker = worker
-        self._client = client
         self._handlers = handlers
         self._registration = entry
+        member = worker._group, worker._name
+        self._consumers = {
+            stream: Consumer(client, stream, *member, claim_ms=CLAIM_MS)
+            for stream in entry.streams
+        }
         self._poller = Poller(self, entry.streams)
         self._running: set[asyncio.Task[None]] = set()
 
@@ -225,101 +236,58 @@ class _Queue:
         return self._registration.at_once - len(self._running)
 
     async def poll(self, stream: str, count: int, *, block: bool) -> list[Entry]:
-        poll = "XPOLL", stream, self._worker._group, self._worker._name, "COUNT", count
-        options = "VISIBILITY", CLAIM_MS, *(("BLOCK", _POLL_MS) if block else ())
-        try:
-            return await self._client.call(*poll, *options, grace_s=_POLL_GRACE_S) or []
-        except ResponseError as error:
-            if not str(error).startswith("NOGROUP"):
-                raise
-        await self._create_group(stream)
-        return []
+        return await self._consumers[stream].poll(count, block=block) or []
 
     def start(self, stream: str, entries: list[Entry]) -> None:
         for entry in entries:
-            job, claim = self._read(stream, entry)
-            work = _handle(self._handlers, self._registration, job, claim)
+            work = self._handle(self._consumers[stream], entry)
             task = asyncio.create_task(self._worker._guard(work))
             self._running.add(task)
             task.add_done_callback(self._finish)
 
     async def give_back(self, stream: str, entries: list[Entry]) -> None:
-        claims = [self._read(stream, entry)[1] for entry in entries]
-        await asyncio.gather(*(claim.nack("SILENT") for claim in claims))
+        consumer = self._consumers[stream]
+        await asyncio.gather(*(_nack(consumer, entry, "SILENT") for entry in entries))
 
     def _finish(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
         self._poller.wake()
 
-    def _read(self, stream: str, entry: Entry) -> tuple[Job, _Claim]:
-        id_, fields, info = entry
-        job = Job(id_, fields, dict(zip(info[::2], info[1::2], strict=True)))
-        job.stream = stream
-        return job, _Claim(self._client, stream, self._worker._group, id_, job.receipt)
-
-    async def _create_group(self, stream: str) -> None:
-        create = "XGROUP", "CREATE", stream, self._worker._group, "0", "MKSTREAM"
+    async def _handle(self, consumer: Consumer, entry: Entry) -> None:
+        """Settles by the entry, since the handler may modify its Job."""
+        (id_, fields, info), handler = entry, self._registration
+        job = Job(id_, fields, fields_of(info))
+        job.stream = consumer.stream
+        heartbeat = asyncio.create_task(_heartbeat(consumer, job.receipt))
         try:
-            await self._client.call(*create, grace_s=_POLL_GRACE_S)
-        except ResponseError as error:
-            if not str(error).startswith("BUSYGROUP"):  # Another worker created it.
-                raise
-
-
-@dataclass(frozen=True, slots=True)
-class _Claim:
-    """The claim on a job. Separate from the Job, which the handler may modify."""
-
-    client: Client
-    stream: str
-    group: str
-    id: str
-    receipt: str
-
-    async def heartbeat(self) -> None:
-        while True:
-            await asyncio.sleep(RENEW_S)
-            with suppress(RedisError, OSError, Stopped):  # The next try may succeed.
-                await self._call("XEXTEND", CLAIM_MS, "IDS", 1, self.receipt)
-
-    async def acknowledge(self) -> None:
-        try:
-            # By ID, not by receipt: the work is done even if the claim expired.
-            await self._call("XACK", self.id)
+            if failure := await self._handlers.call(partial(handler.function, job)):
+                failure.log(consumer.stream, id_)
+                mode = "FATAL" if failure.is_one_of(handler.give_up_on) else "FAIL"
+                await _nack(consumer, entry, mode, "REASON", failure.reason)
+            else:
+                await consumer.ack(id_)
         except Stopped as error:
             warn(
-                "%s %s is done but may be redelivered: %s", self.stream, self.id, error
+                "%s %s is done but may be redelivered: %s", consumer.stream, id_, error
             )
-
-    async def nack(self, mode: str, *options: object) -> None:
-        try:
-            await self._call("XNACK", mode, "IDS", 1, self.receipt, *options)
-        except (ResponseError, Stopped) as error:  # The claim expires anyway.
-            warn("%s %s was not given back: %s", self.stream, self.id, error)
-
-    async def _call(self, command: str, *args: object) -> None:
-        request = command, self.stream, self.group, *args
-        await self.client.call(*request, grace_s=_ACK_GRACE_S)
+        finally:
+            heartbeat.cancel()
 
 
-async def _handle(
-    handlers: Handlers, slot: _Registration, job: Job, claim: _Claim
+async def _heartbeat(consumer: Consumer, receipt: str) -> None:
+    while True:
+        await asyncio.sleep(RENEW_S)
+        with suppress(RedisError, OSError, Stopped):  # The next try may succeed.
+            await consumer.renew([receipt])
+
+
+async def _nack(
+    consumer: Consumer, entry: Entry, mode: str, *options: str | bytes
 ) -> None:
-    heartbeat = asyncio.create_task(claim.heartbeat())
     try:
-        failure = await handlers.call(partial(slot.function, job))
-        if failure is None:
-            await claim.acknowledge()
-        else:
-            failure.log(claim.stream, claim.id)
-            mode = "FATAL" if failure.is_one_of(slot.give_up_on) else "FAIL"
-            await claim.nack(mode, "REASON", failure.reason)
-    finally:
-        heartbeat.cancel()
-
-
-def consumer_name() -> str:
-    return f"{socket.gethostname()[:64]}-{os.urandom(4).hex()}"
+        await consumer.nack(mode, receipt_of(entry), *options)
+    except (ResponseError, Stopped) as error:  # The claim expires anyway.
+        warn("%s %s was not given back: %s", consumer.stream, entry[0], error)
 
 
 def _is_in_event_loop() -> bool:

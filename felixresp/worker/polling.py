@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import Protocol
 
-Entry = list[Any]  # An element of XPOLL's reply.
+from felixresp.worker.consumer import Entry
 
 _TURN_S = 0.1  # A shard that does not answer holds up the others no longer than this.
 _DEBT_MAX_S = 10.0  # After a long job, its stream waits for this much of each other's.
 
 
-class Consumer(Protocol):
+class JobRunner(Protocol):
     @property
     def is_stopping(self) -> bool: ...
 
@@ -33,8 +33,8 @@ class Poller:
     of quick jobs would get only one for each slow job of another.
     """
 
-    def __init__(self, consumer: Consumer, streams: Sequence[str]) -> None:
-        self._consumer = consumer
+    def __init__(self, runner: JobRunner, streams: Sequence[str]) -> None:
+        self._runner = runner
         self._waiting: dict[str, asyncio.Event] = {}  # For a turn; longest first.
         self._is_turn_taken = False
         self._used_s = dict.fromkeys(streams, 0.0)
@@ -45,7 +45,7 @@ class Poller:
         self._used_s[stream] = self._floor_s
 
     def wake(self) -> None:
-        """Call this when a slot has become free, or the consumer is stopping."""
+        """Call this when a slot has become free, or the runner is stopping."""
         self._changed.set()
         self._pass_turn()
 
@@ -55,13 +55,13 @@ class Poller:
         self._used_s[stream] = min(used_s, self._floor_s + _DEBT_MAX_S)
 
     async def follow(self, stream: str) -> None:
-        """Poll one of the streams until the consumer stops."""
+        """Poll one of the streams until the runner stops."""
         is_empty = False
-        while not self._consumer.is_stopping:
+        while not self._runner.is_stopping:
             if len(self._used_s) == 1:
                 await self._wait_for_slot()
                 await self._poll(stream, block=True)
-            elif is_empty and self._consumer.free_slots() > 0:
+            elif is_empty and self._runner.free_slots() > 0:
                 is_empty = await self._poll(stream, block=True)
             else:
                 is_empty = await self._poll_in_turn(stream)
@@ -85,7 +85,7 @@ class Poller:
             self._waiting.pop(stream).set()
 
     def _may_poll(self) -> bool:
-        return self._consumer.is_stopping or self._consumer.free_slots() > 0
+        return self._runner.is_stopping or self._runner.free_slots() > 0
 
     async def _wait_for_slot(self) -> None:
         while not self._may_poll():
@@ -94,14 +94,14 @@ class Poller:
 
     async def _poll(self, stream: str, *, block: bool) -> bool:
         """Start what one poll brings. Return whether the stream is empty now."""
-        consumer = self._consumer
-        count = consumer.free_slots()
-        if consumer.is_stopping or count <= 0:
+        runner = self._runner
+        count = runner.free_slots()
+        if runner.is_stopping or count <= 0:
             return False
-        entries = await consumer.poll(stream, count, block=block)
-        room = 0 if consumer.is_stopping else max(consumer.free_slots(), 0)
-        consumer.start(stream, entries[:room])
+        entries = await runner.poll(stream, count, block=block)
+        room = 0 if runner.is_stopping else max(runner.free_slots(), 0)
+        runner.start(stream, entries[:room])
         if len(entries) > room:
-            await consumer.give_back(stream, entries[room:])
+            await runner.give_back(stream, entries[room:])
             return False
         return len(entries) < count

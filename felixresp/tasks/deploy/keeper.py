@@ -22,9 +22,10 @@ from felixresp.tasks.deploy.members import Members
 from felixresp.tasks.deploy.names import check_name
 from felixresp.tasks.deploy.schedules import Stored
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, Marks
-from felixresp.tasks.deploy.steps import Steps, as_dict, ask
+from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.deploy.streams import find_others, with_jobs
 from felixresp.tasks.queues import Queue
+from felixresp.worker.client import fields_of
 
 _ABSENT_S = 3.0  # How long a worker may be missed before it counts as gone.
 _RECONNECT_S = 15.0  # After an outage, others may take that long to notice its end.
@@ -164,7 +165,7 @@ class Keeper:
             if tuple(one.fields[-2:]) == _PROVISIONAL
             or (theirs and one.stream not in theirs)
         )
-        before = as_dict(*(yield from ask(("HGETALL", self._before))))
+        before = fields_of(*(yield from ask(("HGETALL", self._before))))
         own = {name: self._settings[name] for name in before.keys() & self._settings}
         yield from settings.take_back(queue, marks, own, before)
 

@@ -11,8 +11,9 @@ from typing import NamedTuple
 
 from felixresp.client.job_format import side_key
 from felixresp.tasks.deploy import settings
-from felixresp.tasks.deploy.steps import Steps, as_dict, ask
+from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.queues import GROUP, Queue
+from felixresp.worker.client import fields_of
 
 _LEASE_MS = 4000
 _TAKEOVER_MS = 2500  # With less left, the lease's holder is late.
@@ -55,7 +56,7 @@ class Members:
     def releases(self) -> Steps[list[Release]]:
         """Oldest first."""
         (reply,) = yield from ask(("HGETALL", self._releases))
-        records = {id_: json.loads(text) for id_, text in as_dict(reply).items()}
+        records = {id_: json.loads(text) for id_, text in fields_of(reply).items()}
         leases = yield from ask(
             *(("GET", f"{self._releases}:{id_}") for id_ in records)
         )
@@ -120,7 +121,7 @@ class Members:
         for skip in count(0, _PAGE):
             workers = "XGROUP", "WORKERS", stream, GROUP, "SKIP", skip, "COUNT", _PAGE
             (page,) = yield [workers]
-            rows = map(as_dict, page if isinstance(page, list) else [])
+            rows = map(fields_of, page if isinstance(page, list) else [])
             found = [row["name"] for row in rows if row["connected"]]
             names.update(filter(_WORKER.fullmatch, found))
             if len(found) < _PAGE:

@@ -7,8 +7,9 @@ import re
 from redis.exceptions import ResponseError
 
 from felixresp.tasks.deploy.settings import read_marks
-from felixresp.tasks.deploy.steps import Steps, as_dict
+from felixresp.tasks.deploy.steps import Steps
 from felixresp.tasks.queues import Queue
+from felixresp.worker.client import fields_of
 
 _BINDINGS = "_kombu.binding."  # With an exchange's name: the set of its queues.
 _SEPARATOR = "\x06\x16"  # The queue's name is the last part of a member.
@@ -30,7 +31,7 @@ def check_name(queue: Queue, stream: str) -> Steps[None]:
         raise ResponseError(msg)
     pattern = re.sub(r"[*?[\]\\]", r"\\\g<0>", stream)
     (overview,) = yield [("XOVERVIEW", "MATCH", pattern, "LISTS")]
-    if as_dict(as_dict(overview).get("lists")).get("blocked"):
+    if fields_of(fields_of(overview).get("lists")).get("blocked"):
         msg = (
             f"a client waits on {stream} as a list, which a stream of that name would"
             " break: give the tasks another queue= or database, or stop that client"

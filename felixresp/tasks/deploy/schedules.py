@@ -8,8 +8,9 @@ from typing import Any, NamedTuple
 from redis.exceptions import ResponseError
 
 from felixresp.tasks.cron import CRON_PREFIX, Cron
-from felixresp.tasks.deploy.steps import Steps, as_dict, ask
+from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.queues import Command, Queue
+from felixresp.worker.client import fields_of
 
 
 class Stored(NamedTuple):
@@ -25,7 +26,7 @@ class Stored(NamedTuple):
         """Whether this XCRON SET changes nothing. Line and zone are in the name."""
         _, _, stream, _, _, *words = map(str, command)
         at = words.index("FIELDS")
-        stamp, fields = as_dict(words[:at]).get("STAMP", ""), words[at + 1 :]
+        stamp, fields = fields_of(words[:at]).get("STAMP", ""), words[at + 1 :]
         return (stream, stamp, fields) == (self.stream, self.stamp, self.fields)
 
 
@@ -35,7 +36,7 @@ def read(streams: list[str]) -> Steps[list[Stored]]:
     return [
         _stored(stream, cron)
         for stream, reply in zip(streams, replies, strict=True)
-        for cron in map(as_dict, reply)
+        for cron in map(fields_of, reply)
         if cron["name"].startswith(CRON_PREFIX)
     ]
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import chain
 
 from felixresp.client.job_format import side_key
-from felixresp.tasks.deploy.steps import Steps, as_dict, ask
+from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.queues import (
     DEFAULT_SETTINGS,
     FIXED_SETTINGS,
@@ -15,6 +15,7 @@ from felixresp.tasks.queues import (
     Command,
     Queue,
 )
+from felixresp.worker.client import fields_of
 
 Settings = dict[str, str]  # Those of the group, and the stream's max-backlog.
 Marks = dict[str, str | None]  # By stream. None for one without the group.
@@ -36,7 +37,7 @@ def declared(queue: Queue) -> Settings:
 
 def read_marks(streams: list[str]) -> Steps[Marks]:
     replies = yield [("XGROUP", "CONFIG", "GET", one, GROUP, _MARK) for one in streams]
-    marks = (as_dict(reply).get(_MARK) for reply in replies)
+    marks = (fields_of(reply).get(_MARK) for reply in replies)
     return dict(zip(streams, marks, strict=True))
 
 
@@ -99,5 +100,5 @@ def _read(stream: str) -> list[Command]:
 
 
 def _merged(replies: list[object]) -> Settings:
-    pairs = chain(*(as_dict(reply).items() for reply in replies))
+    pairs = chain(*(fields_of(reply).items() for reply in replies))
     return {name: str(value) for name, value in pairs}

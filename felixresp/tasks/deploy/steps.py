@@ -40,9 +40,3 @@ async def acarry_out(
     except StopIteration as end:
         result: T = end.value
         return result
-
-
-def as_dict(reply: Any) -> dict[str, Any]:
-    """A map in a reply. An error gives an empty one."""
-    words = reply if isinstance(reply, list) else []
-    return dict(zip(words[::2], words[1::2], strict=True))

@@ -8,8 +8,9 @@ from functools import cache
 from felixresp.client.job_format import side_key
 from felixresp.tasks.connection import Server
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, read_marks
-from felixresp.tasks.deploy.steps import Steps, as_dict, ask
+from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.queues import Queue
+from felixresp.worker.client import fields_of
 from felixresp.worker.partitions import PARTITIONS_MAX, partition_keys
 
 
@@ -29,7 +30,7 @@ def find_others(queue: Queue, known: Collection[str] = ()) -> Steps[list[str]]:
     foreign = {
         key
         for key, first in zip(bare, firsts, strict=True)
-        if not (isinstance(first, list) and first and "task" in as_dict(first[0][1]))
+        if not (isinstance(first, list) and first and "task" in fields_of(first[0][1]))
     }
     return [key for key in keys if key not in foreign]
 

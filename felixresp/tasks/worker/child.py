@@ -29,6 +29,7 @@ from felixresp.tasks.queues import GROUP
 from felixresp.tasks.worker import link
 from felixresp.tasks.worker.options import Options, log, set_up_logging
 from felixresp.tasks.worker.timeouts import CLEANUP_S, Watchdog
+from felixresp.worker.consumer import nack_command
 from felixresp.worker.failures import Failure, keep_logging
 from felixresp.worker.handlers import Handlers, Outcome
 from felixresp.worker.signals import disregard_signals, independent_children
@@ -221,7 +222,7 @@ class _Child:
     def _broken(self, slot: int, job: link.Assignment, failure: Failure) -> None:
         """The failure came from outside the task, so no retry policy applies."""
         failure.log(job.stream, job.id)
-        nack = "XNACK", job.stream, GROUP, "FAIL", "IDS", 1, job.receipt
+        nack = nack_command(job.stream, GROUP, "FAIL", job.receipt)
         options = "DELAY", _BROKEN_DELAY_MS, "REASON", failure.reason
         self._channel.send(link.Finished(slot, [(*nack, *options)], "", "retry", None))
 

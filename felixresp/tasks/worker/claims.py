@@ -1,4 +1,4 @@
-"""One stream on the server: claim its jobs, and renew the claims."""
+"""The jobs that the worker holds of one stream, until they are settled."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import asyncio
 import math
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
 from felixresp.tasks.queues import GROUP, Command
 from felixresp.tasks.worker.link import Assignment
@@ -14,10 +16,9 @@ from felixresp.tasks.worker.settlements import Claim, Settlements
 from felixresp.tasks.worker.upkeep import Upkeep
 from felixresp.worker import CLAIM_MS, RENEW_S
 from felixresp.worker.client import POLL_S, Client, RedisError, ResponseError, Stopped
+from felixresp.worker.consumer import POLL_GRACE_S, Consumer, Entry, nack_command
 from felixresp.worker.failures import Failure
-from felixresp.worker.polling import Entry
 
-_POLL_GRACE_S = POLL_S + 1
 _RETRY_S = 1.0
 _NO_ROOM = "OOM", "command not allowed when", "MISCONF"
 
@@ -29,7 +30,7 @@ class Claims:
         self,
         upkeep: Upkeep,
         client: Client,
-        consumer: str,
+        name: str,
         stream: str,
         on_settled: Callable[[int, list[Assignment]], None],
     ) -> None:
@@ -38,10 +39,10 @@ class Claims:
         self._upkeep = upkeep
         self._client = client
         self._stream = stream
-        self._consumer = consumer
-        self._member = stream, GROUP, consumer
+        self._consumer = Consumer(
+            client, stream, GROUP, name, claim_ms=CLAIM_MS, set_up=self._set_up
+        )
         self._on_settled = on_settled
-        self._is_set_up = False
         self._has_polled = False
         self._last_error = ""
         self._expired_option: tuple[str, ...] = ()
@@ -66,31 +67,35 @@ class Claims:
         """Return the jobs that this worker does not have yet, or None after an error.
         Raises ResponseError if the server refuses the very first poll."""
         self._acked.clear()
+        consumer, send = self._consumer, partial(self._send_poll, count)
+        block = block and not self._settlements.expects_poll
         try:
-            entries = await self._poll(count, block)
+            entries = await consumer.poll(
+                count, block=block, held=self._held, send=send
+            )
         except Stopped:
             return None
         except (RedisError, OSError) as error:
-            self._is_set_up = False
-            if str(error).startswith("NOGROUP"):
-                return None
-            is_passing = str(error).startswith(_NO_ROOM)
-            if isinstance(error, ResponseError) and not (
-                self._has_polled or is_passing
-            ):
+            consumer.is_set_up = False
+            may_pass = str(error).startswith(_NO_ROOM)
+            if isinstance(error, ResponseError) and not (self._has_polled or may_pass):
                 raise
             if self._last_error != str(error):
                 self._last_error = str(error)
                 log.warning("cannot poll %s, retrying: %s", self._stream, error)
             await asyncio.sleep(_RETRY_S)
             return None
+        if entries is None:
+            return None
         self._has_polled, self._last_error = True, ""
         # After a lost claim, the reply to the job's ack may overtake its redelivery.
         acked = self._acked
         fresh = [one for one in entries if one[0] not in acked and self._hold(one)]
         if self._lost_replies != self._client.lost_replies:
+            self._lost_replies = self._client.lost_replies
+            self._expired_option = ("EXPIRED",)  # The server may have been upgraded.
             with suppress(RedisError, OSError, Stopped):
-                await self._give_back_unseen()
+                await consumer.give_back_all_but(self._held)
         return fresh
 
     def settle(self, job: Assignment, commands: list[Command]) -> None:
@@ -101,12 +106,11 @@ class Claims:
     def nack(self, job: Assignment, *, has_begun: bool = False) -> Command:
         """Give the job back. The attempt counts only if it has failed, and the delivery
         counts for the rates only if the job has begun."""
-        claim = "IDS", 1, job.receipt
         if job.error is None:
             count = ("RETRYCOUNT", job.attempt - 1) if has_begun else ()
-            return "XNACK", self._stream, GROUP, "SILENT", *claim, *count
+            return nack_command(self._stream, GROUP, "SILENT", job.receipt, *count)
         reason = Failure(job.error).reason
-        return "XNACK", self._stream, GROUP, "FAIL", *claim, "REASON", reason
+        return nack_command(self._stream, GROUP, "FAIL", job.receipt, "REASON", reason)
 
     async def run(self) -> None:
         """Send settlements and heartbeats, until this is cancelled."""
@@ -118,47 +122,37 @@ class Claims:
                     await self._renew(list(self._held.values()))
 
     async def leave(self) -> None:
-        if self._has_polled or self._is_set_up:
+        if self._has_polled or self._consumer.is_set_up:
             with suppress(RedisError, OSError, Stopped):
-                leave = "XGROUP", "DELCONSUMER", *self._member
-                await self._client.call(*leave, grace_s=_POLL_GRACE_S)
+                await self._consumer.leave()
 
-    async def _poll(self, count: int, block: bool) -> list[Entry]:
-        join = "XGROUP", "CREATECONSUMER", *self._member
-        if not self._is_set_up:
-            # Wait out an outage here, where a stop can interrupt the wait.
-            await self._client.call("EXISTS", self._stream, grace_s=_POLL_GRACE_S)
-            await self._upkeep.set_up(self._stream)
-            await self._client.call(*join, grace_s=_POLL_GRACE_S)
-            self._is_set_up, self._expired_option = True, ("EXPIRED",)
-        poll = "XPOLL", *self._member, "COUNT", count, "VISIBILITY", CLAIM_MS
-        has_backlog = self._settlements.expects_poll
-        wait = ("BLOCK", POLL_S * 1000) if block and not has_backlog else ()
-        send = self._settlements.send_before if has_backlog else self._client.send
-        commands: list[Command] = [join, (*poll, *wait, *self._expired_option)]
-        is_new, entries = await send(commands, grace_s=_POLL_GRACE_S)
-        is_full = isinstance(entries, list) and len(entries) == count
-        self._settlements.expects_poll = is_full
-        # If the consumer was gone, the stream was deleted. Whoever has created it again
-        # may not know its settings and cron schedules.
-        self._is_set_up = is_new == 0
-        if isinstance(entries, ResponseError):
-            if not (self._expired_option and "syntax error" in str(entries)):
-                raise entries
-            self._expired_option = ()  # The server is older than 0.4.0.
-            return []
-        if entries and not self._is_set_up:  # Their group knew no keys or priorities.
-            jobs = [self._job(one) for one in entries if one[0] not in self._held]
-            await self._client.send(list(map(self.nack, jobs)), grace_s=_POLL_GRACE_S)
-            return [one for one in entries if one[0] in self._held]
-        return entries or []
+    async def _set_up(self) -> None:
+        # Wait out an outage here, where a stop can interrupt the wait.
+        await self._client.call("EXISTS", self._stream, grace_s=POLL_GRACE_S)
+        await self._upkeep.set_up(self._stream)
+        self._expired_option = ("EXPIRED",)
 
-    def _job(self, entry: Entry) -> Assignment:
-        return Assignment(self.queue.name, self._stream, entry)
+    async def _send_poll(
+        self, count: int, commands: list[Command], *, grace_s: float
+    ) -> list[Any]:
+        """With the unsent outcomes, if the last poll was full."""
+        (join, poll), settlements = commands, self._settlements
+        send = (
+            settlements.send_before if settlements.expects_poll else self._client.send
+        )
+        poll += self._expired_option
+        created, entries = await send([join, poll], grace_s=grace_s)
+        settlements.expects_poll = isinstance(entries, list) and len(entries) == count
+        is_refused = isinstance(entries, ResponseError) and "syntax error" in str(
+            entries
+        )
+        if is_refused and self._expired_option:  # The server is older than 0.4.0.
+            self._expired_option, entries = (), []
+        return [created, entries]
 
     def _hold(self, entry: Entry) -> bool:
         """Return whether the job is new. One that is running just has a new receipt."""
-        job = self._job(entry)
+        job = Assignment(self.queue.name, self._stream, entry)
         claim = self._held.setdefault(entry[0], Claim(job, job))
         claim.latest, claim.is_lost = job, False
         return claim.first is job
@@ -173,26 +167,12 @@ class Claims:
         self._has_released.set()
         self._on_settled(len(claims), redelivered)
 
-    async def _give_back_unseen(self) -> None:
-        """A poll whose reply was lost may have claimed jobs. Were those claims to
-        expire, each job would lose an attempt. No poll may run meanwhile."""
-        self._lost_replies, self._expired_option = (
-            self._client.lost_replies,
-            ("EXPIRED",),  # The server may have been upgraded.
-        )
-        own = "XPENDING", self._stream, GROUP, "-", "+", 2**31 - 1, self._consumer
-        pending = await self._client.call(*own, grace_s=_POLL_GRACE_S)
-        if ids := [id_ for id_, *_ in pending if id_ not in self._held]:
-            nack = "XNACK", self._stream, GROUP, "SILENT", "IDS", len(ids), *ids
-            words = *nack, "CONSUMER", self._consumer
-            await self._client.call(*words, grace_s=_POLL_GRACE_S)
-
     async def _renew(self, claims: list[Claim]) -> None:
         jobs = [claim.latest for claim in claims]
-        extend = "XEXTEND", self._stream, GROUP, CLAIM_MS, "IDS", len(jobs)
         try:
-            words = *extend, *(job.receipt for job in jobs)
-            granted = await self._client.call(*words, grace_s=math.inf)
+            granted = await self._consumer.renew(
+                [job.receipt for job in jobs], math.inf
+            )
         except RedisError as error:
             log.warning("cannot renew the claims in %s: %s", self._stream, error)
             return

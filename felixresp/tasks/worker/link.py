@@ -5,22 +5,15 @@ from __future__ import annotations
 import mmap
 import pickle
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from felixresp.tasks.queues import Command, Queue
-from felixresp.worker.polling import Entry
+from felixresp.worker.client import fields_of
+from felixresp.worker.consumer import Entry, receipt_of
 
 LENGTH = Struct("<I")
 FROZEN_S = 1.0  # A process whose watchdog is this late counts as frozen.
 SHUTDOWN = "shutdown"  # To a process: the drain has begun. Closing the socket ends it.
-
-
-def lookup(words: list[Any], name: str) -> Any:
-    """A value in a flat list of names and values."""
-    for at in range(0, len(words), 2):
-        if words[at] == name:
-            return words[at + 1]
-    return ""
 
 
 class Assignment(NamedTuple):
@@ -41,19 +34,19 @@ class Assignment(NamedTuple):
 
     @property
     def task(self) -> str:
-        return str(lookup(self.entry[1], "task"))
+        return str(fields_of(self.entry[1]).get("task", ""))
 
     @property
     def receipt(self) -> str:
-        return str(lookup(self.entry[2], "receipt"))
+        return receipt_of(self.entry)
 
     @property
     def attempt(self) -> int:
-        return int(lookup(self.entry[2], "attempts"))
+        return int(fields_of(self.entry[2])["attempts"])
 
     @property
     def last_reason(self) -> str:
-        return str(lookup(self.entry[2], "last-reason"))
+        return str(fields_of(self.entry[2])["last-reason"])
 
 
 class Ready(NamedTuple):

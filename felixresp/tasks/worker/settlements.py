@@ -18,6 +18,7 @@ from felixresp.tasks.queues import GROUP, Command
 from felixresp.tasks.worker.link import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import Client, RedisError, ResponseError, Stopped
+from felixresp.worker.consumer import nack_command
 from felixresp.worker.failures import Failure
 
 _LARGE = 2**18  # Characters. A server may close the connection for 1 MiB.
@@ -61,7 +62,7 @@ class Claim:
         log.error("%s %s is a dead letter: %s", job.stream, job.id, text)
         reason = Failure(SerializationError(text)).summary
         record = json.dumps({"status": JobStatus.FAILED, "error": reason})
-        nack = "XNACK", job.stream, GROUP, "FATAL", "IDS", 1, job.receipt
+        nack = nack_command(job.stream, GROUP, "FATAL", job.receipt)
         self.commands[0] = "SET", key, record, *expiry, "NX"
         self.commands[-1] = *nack, "REASON", reason
 

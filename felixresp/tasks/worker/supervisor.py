@@ -17,9 +17,9 @@ from felixresp.tasks.worker.link import Assignment, Finished, Ready
 from felixresp.tasks.worker.options import Options, log
 from felixresp.tasks.worker.pool import Pool
 from felixresp.tasks.worker.upkeep import Upkeep
-from felixresp.worker import consumer_name
 from felixresp.worker.client import Client, ResponseError
-from felixresp.worker.polling import Entry, Poller
+from felixresp.worker.consumer import Entry, consumer_name
+from felixresp.worker.polling import Poller
 
 if TYPE_CHECKING:
     from felixresp.tasks.worker.metrics import Metrics
@@ -78,7 +78,7 @@ class Supervisor:
             return "the worker has free slots, and does not poll: see its log"
         return ""
 
-    # --- the Poller's consumer
+    # --- the Poller's job runner
 
     def free_slots(self) -> int:
         return self.pool.free_slots()

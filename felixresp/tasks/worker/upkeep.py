@@ -22,13 +22,13 @@ from felixresp.tasks.deploy.steps import Steps, acarry_out
 from felixresp.tasks.queues import Command, Queue
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import (
-    POLL_S,
     Client,
     RedisError,
     ResponseError,
     Stopped,
     is_transient,
 )
+from felixresp.worker.consumer import POLL_GRACE_S
 
 T = TypeVar("T")
 
@@ -176,7 +176,7 @@ class Upkeep:
 
     async def _insist(self, steps: Steps[T]) -> T:
         """Waits out an outage."""
-        return await acarry_out(steps, partial(self._client.send, grace_s=POLL_S + 1))
+        return await acarry_out(steps, partial(self._client.send, grace_s=POLL_GRACE_S))
 
     async def _try(self, steps: Steps[T], limit_s: float | None = None) -> T:
         async with asyncio.timeout(limit_s):

@@ -1,0 +1,145 @@
+"""One consumer of one stream's group, under ``felixresp.worker``, the task worker and
+the broker for taskiq. What to do about an error is up to each of them."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Awaitable, Callable, Container, Sequence
+from typing import Any
+
+from felixresp.worker.client import POLL_S, Client, Command, ResponseError, fields_of
+
+Entry = list[Any]  # An element of XPOLL's reply: ID, fields and the claim.
+
+# How long a stopping worker waits for the server. Docker kills it after 10 seconds.
+POLL_GRACE_S = POLL_S + 1
+_SETTLE_GRACE_S = 5.0
+_POLL_MS = POLL_S * 1000  # An idle worker notices a stop after a poll.
+
+
+class Consumer:
+    def __init__(
+        self,
+        client: Client,
+        stream: str,
+        group: str,
+        name: str,
+        *,
+        claim_ms: int | None = None,
+        set_up: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """``set_up`` creates the group with its settings, before the first poll and
+        after the stream was deleted. Without it the group is created only when the
+        server misses it, so that the user needs no permission for XGROUP."""
+        self._client = client
+        self.stream = stream
+        self._group = group
+        self._member = stream, group, name
+        self._claim_ms = claim_ms
+        self._set_up = set_up or (lambda: create_group(client, stream, group))
+        # Each poll begins with this. If the consumer was gone, so was the stream, and
+        # XPOLL may find a group without its settings.
+        self._join: list[Command] = []
+        if set_up:
+            self._join = [("XGROUP", "CREATECONSUMER", *self._member)]
+        self.is_set_up = not set_up
+
+    async def join(self) -> None:
+        await self._set_up()
+        for command in self._join:
+            await self._client.call(*command, grace_s=POLL_GRACE_S)
+        self.is_set_up = True
+
+    async def poll(
+        self,
+        count: int,
+        *,
+        block: bool,
+        held: Container[str] = (),
+        send: Callable[..., Awaitable[list[Any]]] | None = None,
+    ) -> list[Entry] | None:
+        """Return None if the group is missing: the next poll creates it. ``held`` are
+        the IDs of running jobs, and ``send`` stands in for ``Client.send``."""
+        claim = ("VISIBILITY", self._claim_ms) if self._claim_ms else ()
+        wait = ("BLOCK", _POLL_MS) if block else ()
+        commands = [
+            *self._join,
+            ("XPOLL", *self._member, "COUNT", count, *claim, *wait),
+        ]
+        try:
+            if not self.is_set_up:
+                await self.join()
+            send = send or self._client.send
+            *created, entries = await send(commands, grace_s=POLL_GRACE_S)
+            self.is_set_up = not any(created)
+            if isinstance(entries, ResponseError):
+                raise entries
+        except ResponseError as error:
+            if not str(error).startswith("NOGROUP"):
+                raise
+            self.is_set_up = False
+            return None
+        if entries and not self.is_set_up:  # No setting has applied to these claims.
+            nacks = [
+                nack_command(self.stream, self._group, "SILENT", receipt_of(one))
+                for one in entries
+                if one[0] not in held
+            ]
+            await self._client.send(nacks, grace_s=POLL_GRACE_S)
+            return [one for one in entries if one[0] in held]
+        return entries or []
+
+    async def renew(
+        self, receipts: Sequence[str], grace_s: float = _SETTLE_GRACE_S
+    ) -> list[int]:
+        """Return the ms granted to each claim: 0 for one that is lost."""
+        extend = "XEXTEND", self.stream, self._group, self._claim_ms
+        words = *extend, "IDS", len(receipts), *receipts
+        return list(await self._client.call(*words, grace_s=grace_s))
+
+    async def ack(self, entry_id: str) -> None:
+        """By ID, not by receipt: the work is done even if the claim expired."""
+        command = "XACK", self.stream, self._group, entry_id
+        await self._client.call(*command, grace_s=_SETTLE_GRACE_S)
+
+    async def nack(self, mode: str, receipt: str, *options: str | bytes) -> None:
+        command = nack_command(self.stream, self._group, mode, receipt, *options)
+        await self._client.call(*command, grace_s=_SETTLE_GRACE_S)
+
+    async def give_back_all_but(self, held: Container[str]) -> None:
+        """A poll whose reply was lost may have claimed jobs. Were those claims to
+        expire, each job would lose an attempt. No poll may run meanwhile."""
+        stream, group, name = self._member
+        own = "XPENDING", stream, group, "-", "+", 2**31 - 1, name
+        pending = await self._client.call(*own, grace_s=POLL_GRACE_S)
+        if ids := [id_ for id_, *_ in pending if id_ not in held]:
+            words = "XNACK", stream, group, "SILENT", "IDS", len(ids), *ids
+            await self._client.call(*words, "CONSUMER", name, grace_s=POLL_GRACE_S)
+
+    async def leave(self) -> None:
+        leave = "XGROUP", "DELCONSUMER", *self._member
+        await self._client.call(*leave, grace_s=POLL_GRACE_S)
+
+
+async def create_group(client: Client, stream: str, group: str) -> None:
+    create = "XGROUP", "CREATE", stream, group, 0, "MKSTREAM"
+    try:
+        await client.call(*create, grace_s=POLL_GRACE_S)
+    except ResponseError as error:
+        if not str(error).startswith("BUSYGROUP"):  # Another worker created it.
+            raise
+
+
+def nack_command(
+    stream: str, group: str, mode: str, receipt: str, *options: str | bytes | int
+) -> tuple[str | bytes | int, ...]:
+    return "XNACK", stream, group, mode, "IDS", 1, receipt, *options
+
+
+def receipt_of(entry: Entry) -> str:
+    return str(fields_of(entry[2])["receipt"])
+
+
+def consumer_name() -> str:
+    return f"{socket.gethostname()[:64]}-{os.urandom(4).hex()}"
