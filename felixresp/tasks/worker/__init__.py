@@ -9,9 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import sys
 import threading
+from collections.abc import Mapping
 from contextlib import closing
-from typing import TYPE_CHECKING
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any
 
 from felixresp.tasks.worker.options import Options, log, set_up_logging
 from felixresp.tasks.worker.status import StatusServer
@@ -21,13 +24,32 @@ from felixresp.worker.signals import StopSignals
 if TYPE_CHECKING:
     from felixresp.tasks.worker.metrics import Metrics
 
-__all__ = ["Options", "run"]
 
 _RELOAD_DRAIN_S = 1.0
 
 
-def run(options: Options) -> int:
+def run(app: str, flags: Mapping[str, Any]) -> int:
     """Run jobs until SIGTERM or SIGINT. Return the exit status."""
+    for flag, module in ("reload", "watchfiles"), ("http", "prometheus_client"):
+        if flags[flag] and not find_spec(module):
+            sys.exit(
+                f"felixresp: --{flag} needs {module}: pip install 'felixresp[tasks]'"
+            )
+    names = [name for word in flags["queues"] for name in word.split(",")]
+    options = Options(
+        app,
+        processes=flags["processes"],
+        concurrency=flags["concurrency"],
+        queues=list(dict.fromkeys(filter(None, names))),
+        drain_s=flags["drain_timeout"],
+        reload=flags["reload"],
+        log_level=flags["log_level"],
+        url=flags["url"],
+        max_jobs=flags["max_jobs"],
+        max_memory=flags["max_memory"],
+        start_timeout_s=flags["start_timeout"],
+        http=flags["http"],
+    )
     set_up_logging(options.log_level)
     return asyncio.run(_Command(options).run())
 

@@ -10,17 +10,19 @@ from typing import Any
 from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError
 
-from felixresp.cli.worker import add_options, run_worker
+from felixresp.system.support import require_posix
 from felixresp.tasks.django import worker
 from felixresp.tasks.django.backend import FelixrespBackend
 from felixresp.tasks.django.framework import tasks
+from felixresp.tasks.worker import run
+from felixresp.worker_flags import add_flags
 
 
 class Command(BaseCommand):  # type: ignore[misc]
     help = "Runs the jobs of a felixresp task backend until SIGTERM or Ctrl-C."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        add_options(parser)
+        add_flags(parser)
         parser.add_argument(
             "--backend",
             default="default",
@@ -37,4 +39,5 @@ class Command(BaseCommand):  # type: ignore[misc]
             msg = f"set TASKS[{backend!r}]['BACKEND'] to {path!r}, or pass --backend"
             raise CommandError(msg)
         os.environ[worker.BACKEND_VARIABLE] = backend
-        sys.exit(run_worker(f"{worker.__name__}:app", options))
+        require_posix("the worker")
+        sys.exit(run(f"{worker.__name__}:app", options))
