@@ -22,19 +22,17 @@ R = TypeVar("R")
 def enqueue(
     app: App, calls: Iterable[Call[R]], loop: hooks.Loop = None
 ) -> list[Job[R]]:
-    jobs: list[Job[R]] = []
-    for batch in _batches(_checked(calls)):
-        places: dict[int, tuple[str, str]] = {}
+    listed = _checked(calls)
+    jobs: dict[int, Job[R]] = {}
+    for batch in _batches(listed):
         with ExitStack() as stack:
             for call in batch:
                 hooks.enter(stack, app.enqueue_hooks, call.message, loop)
             for stream, group in _by_stream(batch).items():
                 with until(app.server.deadline(app.enqueue_timeout)):
                     entry_ids = producer.add_jobs(app.server, stream, group)
-                for call, entry_id in zip(group, entry_ids, strict=True):
-                    places[id(call)] = stream, entry_id
-        jobs += [Job(call.task, call.message.id, places[id(call)]) for call in batch]
-    return jobs
+                jobs |= _jobs(stream, group, entry_ids)
+    return [jobs[id(call)] for call in listed]
 
 
 async def aenqueue(app: App, calls: Iterable[Call[R]]) -> list[Job[R]]:
@@ -46,9 +44,8 @@ async def aenqueue(app: App, calls: Iterable[Call[R]]) -> list[Job[R]]:
         return [Job(task, message.id, (stream, entry_id))]
     if any(map(_may_block, app.enqueue_hooks)):
         return await in_thread(enqueue, app, listed, asyncio.get_running_loop())
-    jobs: list[Job[R]] = []
+    jobs: dict[int, Job[R]] = {}
     for batch in _batches(listed):
-        places: dict[int, tuple[str, str]] = {}
         async with AsyncExitStack() as stack:
             for call in batch:
                 await hooks.aenter(stack, app.enqueue_hooks, call.message)
@@ -56,10 +53,16 @@ async def aenqueue(app: App, calls: Iterable[Call[R]]) -> list[Job[R]]:
                 entry_ids = await pipeline.add_jobs(
                     app.server, stream, group, timeout_s
                 )
-                for call, entry_id in zip(group, entry_ids, strict=True):
-                    places[id(call)] = stream, entry_id
-        jobs += [Job(call.task, call.message.id, places[id(call)]) for call in batch]
-    return jobs
+                jobs |= _jobs(stream, group, entry_ids)
+    return [jobs[id(call)] for call in listed]
+
+
+def _jobs(stream: str, calls: list[Call[R]], entry_ids: list[str]) -> dict[int, Job[R]]:
+    """By the ``id()`` of each call."""
+    return {
+        id(call): Job(call.task, call.message.id, (stream, entry_id))
+        for call, entry_id in zip(calls, entry_ids, strict=True)
+    }
 
 
 def _may_block(hook: hooks.Hook) -> bool:

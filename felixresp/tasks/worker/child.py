@@ -122,7 +122,6 @@ class _Child:
         self._handlers = Handlers(loop, len(activity.began))
         self._watchdog = Watchdog(loop, activity, channel.send)
         self._shutdown = threading.Event()
-        self._in_threads: set[int] = set()  # Slots.
 
     def serve(self, ready: link.Ready, messages: Iterator[Any]) -> None:
         """Return when the supervisor has closed the socket, and no job is running."""
@@ -149,7 +148,7 @@ class _Child:
             threading.Thread(target=target, daemon=True).start()
         self._channel.send(ready)
         self._handlers.run_loop_until(ended)
-        if self._in_threads or self._watchdog.has_jobs:
+        if self._watchdog.has_jobs:
             _die()
 
     def _start(self, slot: int, job: link.Assignment) -> None:
@@ -170,17 +169,13 @@ class _Child:
             self._channel.send(link.Isolate(slot))
             return
         else:
-            self._in_threads.add(slot)
+            self._watchdog.expect(slot, run)
             call = partial(self._call, slot, job, run)
         self._handlers.start(call).add_done_callback(partial(self._check, slot, job))
 
     def _call(self, slot: int, job: link.Assignment, run: Run) -> None:
         _announce(job, run)
-        try:
-            settlement = self._watchdog.call(slot, run)
-        finally:
-            self._in_threads.discard(slot)
-        self._finish(slot, job, run, settlement)
+        self._finish(slot, job, run, self._watchdog.call(slot, run))
 
     async def _acall(self, slot: int, job: link.Assignment, run: Run) -> None:
         _announce(job, run)

@@ -94,6 +94,10 @@ class Watchdog:
     def has_jobs(self) -> bool:
         return bool(self._timers)
 
+    def expect(self, slot: int, run: Run) -> None:
+        """Count a plain job before its thread has started it."""
+        self._timers[slot] = _Timer(slot, run, due=math.inf, thread=0)
+
     def call(self, slot: int, run: Run) -> Settlement:
         self._start(slot, run)
         try:
