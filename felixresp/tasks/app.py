@@ -21,7 +21,7 @@ from typing import (
 
 from felixresp.tasks import enqueueing, hooks
 from felixresp.tasks.codec import Codec, signature
-from felixresp.tasks.connection import Server, checked_timeout
+from felixresp.tasks.connection import ConnectionPool, checked_timeout
 from felixresp.tasks.cron import cron_decorator
 from felixresp.tasks.deploy import once
 from felixresp.tasks.errors import seconds
@@ -80,7 +80,7 @@ class App:
         *,
         enqueue_timeout: float | timedelta | None = None,
     ) -> None:
-        self.server = Server(url)
+        self.server = ConnectionPool(url)
         self.enqueue_timeout = checked_timeout(enqueue_timeout)
         self.tasks: dict[str, Task[..., Any]] = {}
         self.queues: dict[str, Queue] = {}
@@ -96,7 +96,7 @@ class App:
 
     @url.setter
     def url(self, url: str) -> None:
-        previous, self.server = self.server, Server(url)
+        previous, self.server = self.server, ConnectionPool(url)
         previous.close()
 
     def close(self) -> None:

@@ -63,7 +63,7 @@ def checked_timeout(timeout: float | timedelta | None) -> float | None:
     return timeout_s
 
 
-class Server:
+class ConnectionPool:
     """Thread-safe and fork-safe. Connects on first use."""
 
     def __init__(self, url: str) -> None:
@@ -98,7 +98,7 @@ class Server:
 
     def send(self, commands: Sequence[Command]) -> list[Any]:
         """Send commands that are safe to resend. Error replies are in the list."""
-        deadline, delays = _deadline.get(None) or self.deadline(None), pauses()
+        deadline, delays = _deadline.get(None) or self.deadline(None), retry_delays()
         with until(deadline):
             while True:
                 try:
@@ -115,8 +115,8 @@ class Server:
             self.send([])
 
     def close(self) -> None:
-        for link in self._take_idle():
-            link.disconnect()
+        for connection in self._take_idle():
+            connection.disconnect()
 
     def _take_idle(self) -> Iterator[Any]:
         with suppress(IndexError):
@@ -124,40 +124,40 @@ class Server:
                 yield self._idle[os.getpid()].pop()
 
     def _send_once(self, commands: Sequence[Command]) -> list[Any]:
-        for link in self._take_idle():
+        for connection in self._take_idle():
             with suppress(redis.ConnectionError):  # It was closed while idle.
-                return self._exchange(link, commands)
+                return self._exchange(connection, commands)
         return self._exchange(self._connect(), commands)
 
-    def _exchange(self, link: Any, commands: Sequence[Command]) -> list[Any]:
+    def _exchange(self, connection: Any, commands: Sequence[Command]) -> list[Any]:
         replies: list[Any] = []
         try:
-            self._limit_waits(link)
-            link.send_packed_command([packed(link, commands)])
+            self._limit_waits(connection)
+            connection.send_packed_command([packed(connection, commands)])
             for _ in commands:
                 try:
-                    replies.append(link.read_response())
+                    replies.append(connection.read_response())
                 except ResponseError as error:
                     replies.append(error)
         except BaseException as error:
-            link.disconnect()
+            connection.disconnect()
             if isinstance(error, redis.TimeoutError):  # Each other would cost a wait.
                 self.close()
             raise
-        self._idle[os.getpid()].append(link)
+        self._idle[os.getpid()].append(connection)
         for reply in replies:
             if isinstance(reply, ResponseError) and is_transient(reply):
                 raise reply
         return replies
 
-    def _limit_waits(self, link: Any) -> None:
+    def _limit_waits(self, connection: Any) -> None:
         """redis-py has no public way to change the timeout of an open connection."""
         left_s = max(_deadline.get().reply - time.monotonic(), _LAST_TRY_S)
         wait_s = min(left_s, self._timeout_s)
-        if (socket := link._sock) is None:
-            link.socket_timeout = wait_s
-            link.socket_connect_timeout = min(
-                link.socket_connect_timeout or wait_s, wait_s
+        if (socket := connection._sock) is None:
+            connection.socket_timeout = wait_s
+            connection.socket_connect_timeout = min(
+                connection.socket_connect_timeout or wait_s, wait_s
             )
         elif abs(socket.gettimeout() - wait_s) > wait_s / 100:  # Saves a system call.
             socket.settimeout(wait_s)
@@ -168,7 +168,7 @@ def is_outage(error: Exception) -> bool:
     return is_transient(error) and not isinstance(error, AuthenticationError)
 
 
-def pauses() -> Iterator[float]:
+def retry_delays() -> Iterator[float]:
     """The seconds before each resend."""
     pause_s = 0.01
     while True:

@@ -280,7 +280,7 @@ class Run:
         return None
 
     def _reschedule(self) -> Settlement:
-        """The producer added a delayed job to a stream that had no due field yet."""
+        """The producer added a scheduled job to a stream that had no due field yet."""
         stream, receipt = self.delivery.stream, self.delivery.receipt
         fields = self.message.fields()
         again = "XACKADD", stream, GROUP, receipt, stream, *fields

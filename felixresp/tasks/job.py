@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from felixresp.client.job_format import result_key, store_result, time_of
-from felixresp.tasks.connection import Server, in_thread
+from felixresp.tasks.connection import ConnectionPool, in_thread
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed
 from felixresp.tasks.message import current_job
@@ -96,14 +96,14 @@ class Job(Generic[R_co]):
         return self.return_value
 
     def cancel(self) -> bool:
-        """Cancel a delayed job. Return False if it has come due, or was not delayed."""
-        server = self.task.app.server
+        """Cancel a scheduled job. Return False for any other job."""
+        pool = self.task.app.server
         for stream, ticket in self._tickets():
-            if not server.call("XDEL", stream, ticket):
+            if not pool.call("XDEL", stream, ticket):
                 return False
             ttl_s = self.task.result_ttl
             for command in store_result(stream, self.id, ttl_s, JobStatus.CANCELLED):
-                server.call(*command)
+                pool.call(*command)
             self.status = JobStatus.CANCELLED
             return True
         return False
@@ -154,19 +154,19 @@ class Job(Generic[R_co]):
         else:
             since_ms = max(time_of(self.id) - _CLOCK_SKEW_MS, 0)
             ranges = [(str(since_ms), "+"), ("-", str(since_ms))]
-        server = self.task.app.server
+        pool = self.task.app.server
         for start, end in ranges:
             for stream in self._streams():
-                for entry in scheduled_jobs(server, stream, start, end):
+                for entry in scheduled_jobs(pool, stream, start, end):
                     if entry["fields"].get("id") == self.id:
                         yield stream, entry["id"]
 
 
 def scheduled_jobs(
-    server: Server, stream: str, start: str = "-", end: str = "+"
+    pool: ConnectionPool, stream: str, start: str = "-", end: str = "+"
 ) -> Iterator[dict[str, Any]]:
     """Yield the ``id`` (a ticket), ``due`` and ``fields`` of each."""
-    while page := server.call("XSCHEDULE", "LIST", stream, start, end, "COUNT", _PAGE):
+    while page := pool.call("XSCHEDULE", "LIST", stream, start, end, "COUNT", _PAGE):
         for entry in map(fields_of, page):
             yield entry | {"fields": fields_of(entry["fields"])}
         if entry["id"] == end:

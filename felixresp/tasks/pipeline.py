@@ -22,7 +22,13 @@ from typing import TYPE_CHECKING, Any
 import redis
 
 from felixresp.tasks import producer
-from felixresp.tasks.connection import Deadline, Server, is_outage, pauses, until
+from felixresp.tasks.connection import (
+    ConnectionPool,
+    Deadline,
+    is_outage,
+    retry_delays,
+    until,
+)
 
 if TYPE_CHECKING:
     from felixresp.tasks.task import Call
@@ -33,17 +39,20 @@ _THREADS = 256  # At most so many streams are written at once.
 
 
 async def add_jobs(
-    server: Server, stream: str, calls: Sequence[Call[Any]], timeout_s: float | None
+    pool: ConnectionPool,
+    stream: str,
+    calls: Sequence[Call[Any]],
+    timeout_s: float | None,
 ) -> list[str]:
     """Like ``producer.add_jobs``."""
     # What cannot be encoded raises here, in its own call.
     size = 0
     for call in calls:
-        size += len(server.encode("".join(map(str, call.message.fields()))))
+        size += len(pool.encode("".join(map(str, call.message.fields()))))
     # Large jobs go apart: for one above its limit, the server closes the connection.
     key = os.getpid(), stream, timeout_s, size > BATCH_BYTES_MAX
-    pipeline: _Pipeline = server.pipelines.get(key) or server.pipelines.setdefault(
-        key, _Pipeline(server, stream, timeout_s)
+    pipeline: _Pipeline = pool.pipelines.get(key) or pool.pipelines.setdefault(
+        key, _Pipeline(pool, stream, timeout_s)
     )
     replies = await pipeline.add(calls, size)
     if error := producer.first_error(replies):
@@ -81,8 +90,10 @@ class _Watch:
 class _Pipeline:
     """Sends one batch at a time, to one stream: a stalled shard holds up no other."""
 
-    def __init__(self, server: Server, stream: str, timeout_s: float | None) -> None:
-        self._server = server
+    def __init__(
+        self, pool: ConnectionPool, stream: str, timeout_s: float | None
+    ) -> None:
+        self._pool = pool
         self._timeout_s = timeout_s
         self._stream = stream
         self._lock = Lock()
@@ -133,7 +144,7 @@ class _Pipeline:
     def _deadline(self, request: _Request) -> Deadline:
         """The time behind batches that the server answers is no outage."""
         answered_at = self._answered_at if request in self._waiting else 0
-        return self._server.deadline(self._timeout_s, max(request.since, answered_at))
+        return self._pool.deadline(self._timeout_s, max(request.since, answered_at))
 
     # --- in the thread
 
@@ -172,7 +183,7 @@ class _Pipeline:
                 return self._try(batch, name)
         except (redis.RedisError, OSError) as error:
             failure = error
-        delays = pauses()
+        delays = retry_delays()
         while is_outage(failure):
             now, self._error = time.monotonic(), failure
             left_s = {one: self._deadline(one).resend - now for one in batch}
@@ -189,16 +200,16 @@ class _Pipeline:
 
     def _try(self, batch: list[_Request], name: str) -> list[_Outcome]:
         with until(Deadline(resend=0, reply=self._deadline(batch[-1]).reply)):
-            self._server.connect()  # A call may be cancelled meanwhile.
+            self._pool.connect()  # A call may be cancelled meanwhile.
             if not (batch := [request for request in batch if request.is_awaited]):
                 return []
             calls = [call for request in batch for call in request.calls]
-            replies = producer.send_jobs(self._server, self._stream, calls, name)
+            replies = producer.send_jobs(self._pool, self._stream, calls, name)
         self._answered_at, self._error = time.monotonic(), None
         return _split(batch, replies)
 
     def _finish(self, outcomes: list[_Outcome]) -> None:
-        """Only unique jobs wait for the lookup of their twins."""
+        """Only unique jobs wait for the lookup of their originals."""
         unique = {
             request: replies
             for request, replies in outcomes
@@ -210,7 +221,7 @@ class _Pipeline:
             calls = [call for request in unique for call in request.calls]
             replies = [reply for own in unique.values() for reply in own]
             with until(max(map(self._deadline, unique))):
-                producer.follow_twins(self._server, self._stream, calls, replies)
+                producer.resolve_duplicates(self._pool, self._stream, calls, replies)
             _report(_split(list(unique), replies))
 
 

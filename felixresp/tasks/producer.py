@@ -12,9 +12,9 @@ from redis.exceptions import RedisError, ResponseError
 
 from felixresp.client.job_format import result_key
 from felixresp.system.processes import register_at_fork
-from felixresp.tasks.connection import Server, raise_first_error
+from felixresp.tasks.connection import ConnectionPool, raise_first_error
 from felixresp.tasks.deploy.names import check_name
-from felixresp.tasks.deploy.steps import carry_out
+from felixresp.tasks.deploy.steps import run_steps
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message, new_job_id
 from felixresp.tasks.queues import Command, Queue, name_fields
@@ -37,45 +37,47 @@ _ADVICE = {
 _idle_producers: list[str] = []
 
 
-def add_jobs(server: Server, stream: str, calls: Sequence[Call[Any]]) -> list[str]:
+def add_jobs(
+    pool: ConnectionPool, stream: str, calls: Sequence[Call[Any]]
+) -> list[str]:
     """Add at most BATCH_MAX jobs to one stream. Return their entry IDs or tickets.
 
-    Where a waiting twin absorbs a unique job, the message gets the twin's ID.
+    A unique job that duplicates a waiting one gets the ID of that original.
     """
     with producer_id() as producer:
-        replies = send_jobs(server, stream, calls, producer)
+        replies = send_jobs(pool, stream, calls, producer)
     if not first_error(replies):
-        follow_twins(server, stream, calls, replies)
+        resolve_duplicates(pool, stream, calls, replies)
     if error := first_error(replies):
         raise error
     return replies
 
 
 def send_jobs(
-    server: Server, stream: str, calls: Sequence[Call[Any]], producer: str
+    pool: ConnectionPool, stream: str, calls: Sequence[Call[Any]], producer: str
 ) -> list[Any]:
     """Return each job's entry ID, ticket or error. With the same producer, these jobs
     may be sent again."""
     queue, messages = calls[0].task.queue, [call.message for call in calls]
-    while None in (replies := _send(server, stream, messages, producer)):
-        set_up(server, queue, stream)
+    while None in (replies := _send(pool, stream, messages, producer)):
+        set_up(pool, queue, stream)
     return [
         _with_advice(queue, reply) if isinstance(reply, ResponseError) else reply
         for reply in replies
     ]
 
 
-def follow_twins(
-    server: Server, stream: str, calls: Sequence[Call[Any]], replies: list[Any]
+def resolve_duplicates(
+    pool: ConnectionPool, stream: str, calls: Sequence[Call[Any]], replies: list[Any]
 ) -> None:
-    """Give each unique job its twin's ID. If that twin has finished, add the job anew
+    """Give each duplicate its original's ID. If that has finished, add the job anew
     and replace its reply."""
     messages = [call.message for call in calls]
-    for at in _adopt_ids_of_twins(server, stream, messages, replies):
+    for at in _adopt_original_ids(pool, stream, messages, replies):
         if calls[at].task.result_ttl >= _LOOKUP_MAX_S:  # Or its own result may be gone.
             messages[at].id = new_job_id()
             try:
-                (replies[at],) = add_jobs(server, stream, [calls[at]])
+                (replies[at],) = add_jobs(pool, stream, [calls[at]])
             except (QueueFull, RedisError, OSError) as error:
                 replies[at] = error
 
@@ -84,26 +86,26 @@ def first_error(replies: Sequence[Any]) -> Exception | None:
     return next((reply for reply in replies if isinstance(reply, Exception)), None)
 
 
-def set_up(server: Server, queue: Queue, stream: str) -> None:
-    carry_out(check_name(queue, stream), server.send)
+def set_up(pool: ConnectionPool, queue: Queue, stream: str) -> None:
+    run_steps(check_name(queue, stream), pool.send)
     with explained(queue):
-        raise_first_error(server.send(queue.setup(stream)), ignored=("BUSYGROUP",))
+        raise_first_error(pool.send(queue.setup(stream)), ignored=("BUSYGROUP",))
 
 
 def _send(
-    server: Server, stream: str, messages: Sequence[Message], producer: str
+    pool: ConnectionPool, stream: str, messages: Sequence[Message], producer: str
 ) -> list[Any]:
     """Return the reply of each XADD: None if the stream is missing."""
     runs: list[tuple[bool, list[Command]]] = []
     add = "XADD", stream, "NOMKSTREAM", "IDMP", producer
     for needs_fields, run in groupby(messages, lambda m: bool(m.run_after or m.unique)):
         commands: list[Command] = [(*add, one.id, "*", *one.fields()) for one in run]
-        # Somebody else may have created the stream, and a delayed job would run at
+        # Somebody else may have created the stream, and a scheduled job would run at
         # once. Other jobs stay outside, since the user may be allowed only XADD.
         if needs_fields:
             commands = [("MULTI",), name_fields(stream), *commands, ("EXEC",)]
         runs.append((needs_fields, commands))
-    replies = iter(server.send([command for _, run in runs for command in run]))
+    replies = iter(pool.send([command for _, run in runs for command in run]))
     added: list[Any] = []
     for needs_fields, commands in runs:
         own = list(islice(replies, len(commands)))
@@ -114,17 +116,17 @@ def _send(
     return added
 
 
-def _adopt_ids_of_twins(
-    server: Server, stream: str, messages: Sequence[Message], entry_ids: list[str]
+def _adopt_original_ids(
+    pool: ConnectionPool, stream: str, messages: Sequence[Message], entry_ids: list[str]
 ) -> list[int]:
-    """XADD replies with the twin's entry, which is read for its ID. Return the indexes
-    of the jobs whose twin has finished meanwhile: they would never get a result."""
+    """XADD replies with the original's entry, which is read for its ID. Return the
+    indexes of the jobs whose original has finished: they would never get a result."""
     unique = [(at, entry_ids[at]) for at, one in enumerate(messages) if one.unique]
     lookups: list[Command] = []
     for _, entry_id in unique:
         lookups.append(("XSCHEDULE", "LIST", stream, entry_id, entry_id))
         lookups.append(("XRANGE", stream, entry_id, entry_id))
-    replies, lost = iter(server.send(lookups) if lookups else []), []
+    replies, lost = iter(pool.send(lookups) if lookups else []), []
     for at, entry_id in unique:
         message, scheduled, entries = messages[at], next(replies), next(replies)
         has_result = False
@@ -133,7 +135,7 @@ def _adopt_ids_of_twins(
         elif entries == []:  # It has finished, or come due and got a new entry ID.
             newest = "XREVRANGE", stream, "+", entry_id, "COUNT", _NEWEST
             own_result = "EXISTS", result_key(stream, message.id)
-            entries, has_result = server.send([newest, own_result])
+            entries, has_result = pool.send([newest, own_result])
         if has_result or not isinstance(entries, list):  # Or the user may not read.
             continue
         found = [Message.read("", id_, fields_of(words)) for id_, words in entries]

@@ -49,7 +49,7 @@ class InlineWorker:
         self.shutdown = Event()  # What tasks see as ``current_job().shutdown``.
         self._skipped_s = 0.0
         self._order = count()
-        # Delayed jobs and retries: when each is due, and what makes it ready.
+        # Scheduled jobs and retries: when each is due, and what makes it ready.
         self._later: list[tuple[float, int, Callable[[], object]]] = []
         self._unseen_from: dict[str, str] = {}  # A position in each stream's schedule.
 
@@ -150,7 +150,7 @@ class InlineWorker:
         heapq.heappush(self._later, (due_s, next(self._order), release))
 
     def _skip_to_next(self) -> bool:
-        """Release the next delayed job or retry. Return whether there was one."""
+        """Release the next scheduled job or retry. Return whether there was one."""
         for queue, stream in self._streams():
             start = self._unseen_from.get(stream, "-")
             for entry in scheduled_jobs(self._app.server, stream, start):

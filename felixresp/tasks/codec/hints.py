@@ -43,19 +43,19 @@ def resolve(function: Callable[..., object], name: str) -> Any:
 
 def adapt_typed_dicts(hint: Any, seen: set[type]) -> None:
     """Before Python 3.12 pydantic takes only the TypedDict of typing_extensions. Give
-    each other one within ``hint`` the schema of such a twin."""
+    each other one within ``hint`` the schema of such a copy."""
     inner, kind = list(get_args(hint)), get_origin(hint) or hint
     if isinstance(kind, type) and kind not in seen:
         seen.add(kind)
         if is_dataclass(kind) or issubclass(kind, dict | tuple):
             inner += get_type_hints(kind).values()
         if typing.is_typeddict(kind):
-            _add_twin(kind)
+            _add_schema(kind)
     for one in inner:
         adapt_typed_dicts(one, seen)
 
 
-def _add_twin(kind: Any) -> None:
+def _add_schema(kind: Any) -> None:
     fields = get_type_hints(kind, include_extras=True)
     marks: Any = typing.NotRequired, typing.Required
     for key, hint in fields.items():
@@ -65,11 +65,11 @@ def _add_twin(kind: Any) -> None:
     bases: list[Any] = [typing_extensions.TypedDict]
     if variables := getattr(kind, "__parameters__", ()):
         bases.append(Generic[variables])  # type: ignore[index]
-    twin: Any = new_class(kind.__name__, tuple(bases), {}, lambda ns: ns.update(body))
-    twin.__pydantic_config__ = getattr(kind, "__pydantic_config__", None)
+    copy: Any = new_class(kind.__name__, tuple(bases), {}, lambda ns: ns.update(body))
+    copy.__pydantic_config__ = getattr(kind, "__pydantic_config__", None)
 
     def schema(source: Any, handler: Any) -> Any:
         given = get_args(source)
-        return handler.generate_schema(twin[given] if given else twin)
+        return handler.generate_schema(copy[given] if given else copy)
 
     kind.__get_pydantic_core_schema__ = staticmethod(schema)

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from felixresp.tasks import producer
-from felixresp.tasks.connection import Server
+from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy import schedules
-from felixresp.tasks.deploy.steps import Steps, carry_out
+from felixresp.tasks.deploy.steps import Steps, run_steps
 from felixresp.tasks.deploy.streams import find_others
 from felixresp.tasks.queues import Queue
 
 
-def set_up(server: Server, queue: Queue) -> None:
+def set_up(pool: ConnectionPool, queue: Queue) -> None:
     for stream in queue.streams:
-        producer.set_up(server, queue, stream)
-    carry_out(replace_schedules(queue), server.send)
+        producer.set_up(pool, queue, stream)
+    run_steps(replace_schedules(queue), pool.send)
 
 
 def replace_schedules(queue: Queue) -> Steps[None]:

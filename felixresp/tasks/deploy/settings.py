@@ -1,4 +1,4 @@
-"""The limits that a release declares: store them, and take them back."""
+"""The limits that a release declares: store them, and revert them."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def change(stream: str, settings: Settings) -> list[Command]:
     return commands
 
 
-def take_back(
+def revert(
     queue: Queue, streams: Iterable[str], ended: Settings, wanted: Settings
 ) -> Steps[None]:
     """What still has the value of a release that has ended gets the wanted one, or else
@@ -72,7 +72,7 @@ def take_back(
     ended = {name: value for name, value in ended.items() if wanted.get(name) != value}
     if not ended:
         return
-    defaults, shown = yield from _try_out(queue, ended)
+    defaults, shown = yield from _probe(queue, ended)
     library = {name: str(value) for name, value in DEFAULT_SETTINGS.items()}
     values = defaults | library | wanted
     for stream in streams:
@@ -81,7 +81,7 @@ def take_back(
         yield from ask(*change(stream, {name: values[name] for name in names}))
 
 
-def _try_out(queue: Queue, settings: Settings) -> Steps[tuple[Settings, Settings]]:
+def _probe(queue: Queue, settings: Settings) -> Steps[tuple[Settings, Settings]]:
     """Return the server's defaults, and how it shows these values. No command unsets a
     setting, and a worker may not use CONFIG; so a stream is made for a moment."""
     key = side_key(queue.name, "defaults")

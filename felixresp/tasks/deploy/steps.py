@@ -1,4 +1,4 @@
-"""Dialogues with the server, which a plain or an async client can carry out."""
+"""Sequences of round trips, as generators that a plain or an async client can run."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def ask(*commands: Command) -> Steps[list[Any]]:
     return replies
 
 
-def carry_out(steps: Steps[T], send: Callable[[list[Command]], list[Any]]) -> T:
+def run_steps(steps: Steps[T], send: Callable[[list[Command]], list[Any]]) -> T:
     try:
         commands = next(steps)
         while True:
@@ -30,7 +30,7 @@ def carry_out(steps: Steps[T], send: Callable[[list[Command]], list[Any]]) -> T:
         return result
 
 
-async def acarry_out(
+async def arun_steps(
     steps: Steps[T], send: Callable[[list[Command]], Awaitable[list[Any]]]
 ) -> T:
     try:

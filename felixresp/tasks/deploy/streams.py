@@ -6,7 +6,7 @@ from collections.abc import Collection
 from functools import cache
 
 from felixresp.client.job_format import side_key
-from felixresp.tasks.connection import Server
+from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, read_marks
 from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.queues import Queue
@@ -36,7 +36,7 @@ def find_others(queue: Queue, known: Collection[str] = ()) -> Steps[list[str]]:
 
 
 def with_jobs(streams: list[str]) -> Steps[list[str]]:
-    """Delayed jobs count, and so do dead letters, which may be redriven."""
+    """Scheduled jobs count, and so do dead letters, which may be redriven."""
     counts = yield from ask(
         *(
             command
@@ -47,9 +47,9 @@ def with_jobs(streams: list[str]) -> Steps[list[str]]:
     return [one for at, one in enumerate(streams) if any(counts[2 * at : 2 * at + 2])]
 
 
-def all_streams(server: Server, queue: Queue) -> list[str]:
+def all_streams(pool: ConnectionPool, queue: Queue) -> list[str]:
     """Where a job may be, whoever enqueued it: workers list what they have seen."""
-    (seen,) = server.send([("SMEMBERS", side_key(queue.name, "streams"))])
+    (seen,) = pool.send([("SMEMBERS", side_key(queue.name, "streams"))])
     return list(dict.fromkeys(queue.streams + (seen if isinstance(seen, list) else [])))
 
 

@@ -77,7 +77,7 @@ class _Command:
         if not (self._options.http and (metrics := self._metrics)):
             return await self._supervise()
         status = StatusServer(
-            lambda: self._supervisor.trouble(),  # noqa: PLW0108  # A reload replaces it.
+            lambda: self._supervisor.health_error(),  # noqa: PLW0108  # A reload replaces it.
             lambda: metrics.text(self._supervisor.pool),
         )
         try:

@@ -26,7 +26,7 @@ from felixresp.tasks.app import App
 from felixresp.tasks.django.plain import prepare_worker
 from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.queues import GROUP
-from felixresp.tasks.worker import link
+from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.options import Options, log, set_up_logging
 from felixresp.tasks.worker.timeouts import CLEANUP_S, Watchdog
 from felixresp.worker.consumer import nack_command
@@ -46,7 +46,7 @@ def main() -> None:
     options, slots, sys.path[:] = next(messages)
     app = load_app(options)
     set_up_logging(options.log_level)
-    activity = link.Activity(activity_fd, slots)
+    activity = ipc.Activity(activity_fd, slots)
     os.close(activity_fd)
     with asyncio.Runner() as runner, independent_children(app):
         for hook in app.start_hooks:
@@ -54,7 +54,7 @@ def main() -> None:
         keep_logging()
         child = _Child(app, channel, runner.get_loop(), activity, options.max_memory)
         queues = [app.queues[name] for name in options.queues or app.queues]
-        child.serve(link.Ready(app.url, queues), messages)
+        child.serve(ipc.Ready(app.url, queues), messages)
         for hook in app.stop_hooks:
             with hooks.logged(hook):
                 hooks.call(hook, runner)
@@ -94,11 +94,11 @@ class _Channel:
     def receive(self) -> Iterator[Any]:
         """Ends when the supervisor closes the socket."""
         with suppress(ConnectionError), self._socket.makefile("rb") as stream:
-            while length := stream.read(link.LENGTH.size):
-                yield pickle.loads(stream.read(*link.LENGTH.unpack(length)))
+            while length := stream.read(ipc.LENGTH.size):
+                yield pickle.loads(stream.read(*ipc.LENGTH.unpack(length)))
 
     def send(self, message: object) -> None:
-        data = link.frame(message)
+        data = ipc.frame(message)
         with self._sending, suppress(ConnectionError):
             self._socket.sendall(data)
 
@@ -111,7 +111,7 @@ class _Child:
         app: App,
         channel: _Channel,
         loop: asyncio.AbstractEventLoop,
-        activity: link.Activity,
+        activity: ipc.Activity,
         max_memory: int,
     ) -> None:
         self._app = app
@@ -123,14 +123,14 @@ class _Child:
         self._watchdog = Watchdog(loop, activity, channel.send)
         self._shutdown = threading.Event()
 
-    def serve(self, ready: link.Ready, messages: Iterator[Any]) -> None:
+    def serve(self, ready: ipc.Ready, messages: Iterator[Any]) -> None:
         """Return when the supervisor has closed the socket, and no job is running."""
         ended: Future[None] = Future()
 
         def receive() -> None:
             try:
                 for message in messages:
-                    if message == link.SHUTDOWN:
+                    if message == ipc.SHUTDOWN:
                         self._shutdown.set()
                     else:
                         for slot, job in message:
@@ -151,7 +151,7 @@ class _Child:
         if self._watchdog.has_jobs:
             _die()
 
-    def _start(self, slot: int, job: link.Assignment) -> None:
+    def _start(self, slot: int, job: ipc.Assignment) -> None:
         try:
             delivery = Delivery.read(job.queue, job.stream, job.entry)
             # Validators may set context variables too.
@@ -166,29 +166,29 @@ class _Child:
         if run.is_async:
             call = partial(self._acall, slot, job, run)
         elif run.timeout and len(self._activity.began) > 1 and not job.is_alone:
-            self._channel.send(link.Isolate(slot))
+            self._channel.send(ipc.Isolate(slot))
             return
         else:
             self._watchdog.expect(slot, run)
             call = partial(self._call, slot, job, run)
         self._handlers.start(call).add_done_callback(partial(self._check, slot, job))
 
-    def _call(self, slot: int, job: link.Assignment, run: Run) -> None:
+    def _call(self, slot: int, job: ipc.Assignment, run: Run) -> None:
         _announce(job, run)
         self._finish(slot, job, run, self._watchdog.call(slot, run))
 
-    async def _acall(self, slot: int, job: link.Assignment, run: Run) -> None:
+    async def _acall(self, slot: int, job: ipc.Assignment, run: Run) -> None:
         _announce(job, run)
         if settlement := await self._watchdog.acall(slot, run):
             self._finish(slot, job, run, settlement)
 
     def _fail(
-        self, slot: int, job: link.Assignment, run: Run, settlement: Settlement
+        self, slot: int, job: ipc.Assignment, run: Run, settlement: Settlement
     ) -> None:
-        self._channel.send(link.Failed(self._conclude(slot, job, run, settlement)))
+        self._channel.send(ipc.Failed(self._conclude(slot, job, run, settlement)))
 
     def _finish(
-        self, slot: int, job: link.Assignment, run: Run, settlement: Settlement
+        self, slot: int, job: ipc.Assignment, run: Run, settlement: Settlement
     ) -> None:
         report = self._conclude(slot, job, run, settlement)
         if run.is_interrupted and settlement.failure:  # The supervisor settles it.
@@ -196,30 +196,30 @@ class _Child:
         with suppress(Exception):  # An application's log handler may raise.
             _report(run, settlement, report.took_s)
         if self._max_memory and (size := resident_bytes()[0]) > self._max_memory:
-            self._channel.send(link.Recycle(f"it has grown to {size >> 20} MiB"))
+            self._channel.send(ipc.Recycle(f"it has grown to {size >> 20} MiB"))
         self._channel.send(report)
 
     def _conclude(
-        self, slot: int, job: link.Assignment, run: Run, settlement: Settlement
-    ) -> link.Finished:
+        self, slot: int, job: ipc.Assignment, run: Run, settlement: Settlement
+    ) -> ipc.Finished:
         if self._handlers.is_forked():  # A task's own child has returned from it.
             os._exit(0 if settlement.outcome == "done" else 1)
         took_s = None
         if not run.refusal:
             took_s = job.took_s or time.monotonic() - self._activity.began[slot]
         name, outcome = run.task.name if run.task else "", settlement.outcome
-        return link.Finished(slot, settlement.commands, name, outcome, took_s)
+        return ipc.Finished(slot, settlement.commands, name, outcome, took_s)
 
-    def _check(self, slot: int, job: link.Assignment, done: Future[Outcome]) -> None:
+    def _check(self, slot: int, job: ipc.Assignment, done: Future[Outcome]) -> None:
         if isinstance(failure := done.result(), Failure):
             self._broken(slot, job, failure)
 
-    def _broken(self, slot: int, job: link.Assignment, failure: Failure) -> None:
+    def _broken(self, slot: int, job: ipc.Assignment, failure: Failure) -> None:
         """The failure came from outside the task, so no retry policy applies."""
         failure.log(job.stream, job.id)
         nack = nack_command(job.stream, GROUP, "FAIL", job.receipt)
         options = "DELAY", _BROKEN_DELAY_MS, "REASON", failure.reason
-        self._channel.send(link.Finished(slot, [(*nack, *options)], "", "retry", None))
+        self._channel.send(ipc.Finished(slot, [(*nack, *options)], "", "retry", None))
 
 
 def _die() -> None:
@@ -227,7 +227,7 @@ def _die() -> None:
     os.killpg(0, signal.SIGKILL)
 
 
-def _announce(job: link.Assignment, run: Run) -> None:
+def _announce(job: ipc.Assignment, run: Run) -> None:
     if log.isEnabledFor(logging.DEBUG) and not (run.refusal or job.error):
         log.debug("%s started", _label(run))
 

@@ -10,10 +10,10 @@ from functools import partial
 from typing import Any
 
 from felixresp.tasks.queues import GROUP, Command
-from felixresp.tasks.worker.link import Assignment
+from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
+from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.tasks.worker.settlements import Claim, Settlements
-from felixresp.tasks.worker.upkeep import Upkeep
 from felixresp.worker import CLAIM_MS, RENEW_S
 from felixresp.worker.client import POLL_S, Client, RedisError, ResponseError, Stopped
 from felixresp.worker.consumer import POLL_GRACE_S, Consumer, Entry, nack_command
@@ -28,15 +28,15 @@ class Claims:
 
     def __init__(
         self,
-        upkeep: Upkeep,
+        reconcile_loop: ReconcileLoop,
         client: Client,
         name: str,
         stream: str,
         on_settled: Callable[[int, list[Assignment]], None],
     ) -> None:
         """``on_settled`` gets a number of jobs, and those that are back already."""
-        self.queue = upkeep.queue
-        self._upkeep = upkeep
+        self.queue = reconcile_loop.queue
+        self._reconcile_loop = reconcile_loop
         self._client = client
         self._stream = stream
         self._consumer = Consumer(
@@ -129,7 +129,7 @@ class Claims:
     async def _set_up(self) -> None:
         # Wait out an outage here, where a stop can interrupt the wait.
         await self._client.call("EXISTS", self._stream, grace_s=POLL_GRACE_S)
-        await self._upkeep.set_up(self._stream)
+        await self._reconcile_loop.set_up(self._stream)
         self._expired_option = ("EXPIRED",)
 
     async def _send_poll(

@@ -7,7 +7,7 @@ import time
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.exposition import generate_latest
 
-from felixresp.tasks.worker.link import Assignment, Finished
+from felixresp.tasks.worker.ipc import Assignment, Finished
 from felixresp.tasks.worker.pool import Pool
 
 _BUCKETS_S = 0.005, 0.025, 0.1, 0.25, 1, 2.5, 10, 30, 60, 300, 900, 3600, 21600

@@ -16,8 +16,8 @@ from typing import Protocol
 
 from felixresp.system.memory import usable_bytes
 from felixresp.tasks.errors import WorkerLost
-from felixresp.tasks.worker import link
-from felixresp.tasks.worker.link import Assignment
+from felixresp.tasks.worker import ipc
+from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import Options, log
 from felixresp.tasks.worker.process import KILLED, Process
 
@@ -30,8 +30,8 @@ _FILES_EACH = 6  # A process takes up to three descriptors; half stay for connec
 _STARTING_MAX = min(os.cpu_count() or 1, 8)
 
 
-class Owner(Protocol):
-    def on_finished(self, job: Assignment, report: link.Finished) -> None: ...
+class PoolListener(Protocol):
+    def on_finished(self, job: Assignment, report: ipc.Finished) -> None: ...
 
     def nack(self, job: Assignment, *, has_begun: bool = False) -> None: ...
 
@@ -41,12 +41,12 @@ class Owner(Protocol):
 
 
 class Pool:
-    def __init__(self, options: Options, owner: Owner) -> None:
+    def __init__(self, options: Options, listener: PoolListener) -> None:
         self._options = options
-        self._owner = owner
+        self._listener = listener
         self.slots = options.processes * options.concurrency
         self.running = 0  # Jobs that have a slot.
-        self.app: link.Ready | None = None
+        self.app: ipc.Ready | None = None
         self._shared: list[Process] = []
         self._isolated: list[Process] = []
         self._waiting: deque[Assignment] = deque()
@@ -122,13 +122,13 @@ class Pool:
             self._loaded_at = now
         elif now - self._loaded_at > limit_s:
             text = f"no process has loaded {self._options.app} for {limit_s:g} s"
-            self._owner.fail(f"{text}: correct it, or raise --start-timeout")
+            self._listener.fail(f"{text}: correct it, or raise --start-timeout")
         self._adjust()
 
     # --- jobs
 
     def _assign(self) -> None:
-        """Hand out the waiting jobs, and start the processes that are missing."""
+        """Assign the waiting jobs, and start the processes that are missing."""
         while self._is_closed.is_set() and (self._waiting or self._to_isolate):
             self._give_back((self._waiting or self._to_isolate).popleft())
         if self._cannot_isolate:
@@ -150,25 +150,25 @@ class Pool:
 
     def _give_back(self, job: Assignment, *, has_begun: bool = False) -> None:
         self.running -= 1
-        self._owner.nack(job, has_begun=has_begun)
+        self._listener.nack(job, has_begun=has_begun)
 
-    def _on_report(self, process: Process, report: link.Report) -> None:
-        if isinstance(report, link.Finished):
+    def _on_report(self, process: Process, report: ipc.Report) -> None:
+        if isinstance(report, ipc.Finished):
             self.running -= 1
-            self._owner.on_finished(process.release(report.slot), report)
+            self._listener.on_finished(process.release(report.slot), report)
             if not (self._waiting or self._to_isolate or process.is_recycled):
                 return
-        elif isinstance(report, link.Failed):
+        elif isinstance(report, ipc.Failed):
             process.failed[report.report.slot] = report.report
             return
-        elif isinstance(report, link.Isolate):
+        elif isinstance(report, ipc.Isolate):
             self._to_isolate.append(process.release(report.slot))
             self._timed_tasks.add(self._to_isolate[-1].task)
-        elif isinstance(report, link.Overdue) and report.is_abandoned:
+        elif isinstance(report, ipc.Overdue) and report.is_abandoned:
             self._on_abandoned(process, report)
-        elif isinstance(report, link.Overdue):
+        elif isinstance(report, ipc.Overdue):
             process.kill_overdue(report.slot, report.stack)
-        elif isinstance(report, link.Recycle):
+        elif isinstance(report, ipc.Recycle):
             process.recycle(report.reason)
         else:
             self.app, self._loaded_at = self.app or report, time.monotonic()
@@ -180,7 +180,7 @@ class Pool:
             process.end()
         self._adjust()
 
-    def _on_abandoned(self, process: Process, report: link.Overdue) -> None:
+    def _on_abandoned(self, process: Process, report: ipc.Overdue) -> None:
         process.recycle("an async job has ignored its cancellation")
         if report.slot in process.failed:
             self._finish_without_hooks(process, report.slot)
@@ -194,7 +194,7 @@ class Pool:
         text = "%s %s attempt %d failed (%s), and its failure hooks were cut short"
         log.error(text, report.task, job.id, job.attempt, report.outcome)
         self.running -= 1
-        self._owner.on_finished(job, report)
+        self._listener.on_finished(job, report)
 
     def _take_over(self, process: Process, how: str) -> None:
         """Blame a job of an ended process only if it was alone there."""
@@ -220,7 +220,7 @@ class Pool:
 
     def _adjust(self) -> None:
         self._assign()
-        self._owner.on_free_slot()
+        self._listener.on_free_slot()
 
     def _needs_isolated_process(self) -> bool:
         usable = [process for process in self._isolated if not process.is_recycled]
@@ -259,7 +259,7 @@ class Pool:
     async def _after_crash(self, process: Process, how: str) -> None:
         """Until this returns, the process has no successor."""
         if not (process.has_loaded or self.app):
-            self._owner.fail(f"cannot load {self._options.app}: its process {how}")
+            self._listener.fail(f"cannot load {self._options.app}: its process {how}")
             return
         log.error("%s %s", process, how)
         self._has_crashed |= not process.is_isolated

@@ -15,7 +15,7 @@ from contextlib import suppress
 
 from felixresp.system.memory_file import file_in_memory
 from felixresp.tasks.errors import WorkerLost, timed_out
-from felixresp.tasks.worker import link
+from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.options import Options, log
 
 KILLED = "Its process was killed."
@@ -28,15 +28,15 @@ class Process:
     def __init__(
         self,
         options: Options,
-        on_report: Callable[[Process, link.Report], None],
+        on_report: Callable[[Process, ipc.Report], None],
         *,
         is_isolated: bool,
     ) -> None:
         self._options = options
         self._on_report = on_report
         self.is_isolated = is_isolated  # It runs one job at a time, and only on demand.
-        self.jobs: dict[int, link.Assignment] = {}  # By slot.
-        self.failed: dict[int, link.Finished] = {}  # Those in their failure hooks.
+        self.jobs: dict[int, ipc.Assignment] = {}  # By slot.
+        self.failed: dict[int, ipc.Finished] = {}  # Those in their failure hooks.
         self.has_loaded = False
         self.is_ready = False  # It has loaded the application, and has not ended.
         self.is_recycled = False  # It gets no more jobs.
@@ -47,7 +47,7 @@ class Process:
         self._is_lent = False  # To one job.
         self._jobs_left = options.max_jobs or math.inf
         self._free = list(range(1 if is_isolated else options.concurrency))
-        self._unsent: list[tuple[int, link.Assignment]] = []
+        self._unsent: list[tuple[int, ipc.Assignment]] = []
         self._overdue: dict[int, str] = {}
 
     @property
@@ -84,7 +84,7 @@ class Process:
     def __str__(self) -> str:
         return f"process {self._process.pid}" if self._process else "a process"
 
-    def assign(self, job: link.Assignment) -> None:
+    def assign(self, job: ipc.Assignment) -> None:
         slot = self._free.pop()
         self.jobs[slot], self._activity.began[slot] = job, 0
         self._unsent.append((slot, job))
@@ -96,10 +96,10 @@ class Process:
     def flush(self) -> None:
         """Send the assigned jobs in one message."""
         if self._unsent:
-            self._writer.write(link.frame(self._unsent))
+            self._writer.write(ipc.frame(self._unsent))
             self._unsent.clear()
 
-    def release(self, slot: int) -> link.Assignment:
+    def release(self, slot: int) -> ipc.Assignment:
         self._free.append(slot)
         self.failed.pop(slot, None)
         self.idle_since, self._is_lent = time.monotonic(), False
@@ -112,7 +112,7 @@ class Process:
 
     def announce_shutdown(self) -> None:
         if self.is_ready and not self.is_ending:
-            self._writer.write(link.frame(link.SHUTDOWN))
+            self._writer.write(ipc.frame(ipc.SHUTDOWN))
 
     def end(self) -> None:
         """It cancels its ``async`` jobs, and exits; a plain job is killed."""
@@ -134,12 +134,12 @@ class Process:
     def has_begun(self, slot: int) -> bool:
         return bool(self._activity.began[slot])
 
-    def timeout_of(self, slot: int, note: str) -> link.Assignment:
+    def timeout_of(self, slot: int, note: str) -> ipc.Assignment:
         error = timed_out(self._activity.timeout[slot])
         error.add_note(note)
         return self._with_error(slot, error)
 
-    def culprit(self, how: str) -> link.Assignment | None:
+    def culprit(self, how: str) -> ipc.Assignment | None:
         """The job that has ended this process, with its error, if that is certain."""
         if len(self.jobs) != 1 or self.failed:
             return None
@@ -170,7 +170,7 @@ class Process:
         if not self.is_ready or self._overdue:
             return
         activity, now = self._activity, time.monotonic()
-        self._is_frozen = now - activity.tick[0] > link.FROZEN_S
+        self._is_frozen = now - activity.tick[0] > ipc.FROZEN_S
         if not self._is_frozen or self.is_ending:
             return
         begun = list(filter(self.has_begun, self.jobs))
@@ -184,8 +184,8 @@ class Process:
         slots = len(self._free)
         self._socket, theirs = socket.socketpair()
         with theirs, open(file_in_memory(), "r+b") as memory:
-            memory.truncate(link.Activity.size(slots))
-            self._activity = link.Activity(memory.fileno(), slots)
+            memory.truncate(ipc.Activity.size(slots))
+            self._activity = ipc.Activity(memory.fileno(), slots)
             shared = theirs.fileno(), memory.fileno()
             # In a session of its own it misses Ctrl-C, and is killed with its children.
             self._process = await asyncio.create_subprocess_exec(
@@ -195,10 +195,10 @@ class Process:
                 start_new_session=True,
             )
         self._reader, self._writer = await asyncio.open_connection(sock=self._socket)
-        self._writer.write(link.frame((self._options, slots, [os.getcwd(), *sys.path])))
+        self._writer.write(ipc.frame((self._options, slots, [os.getcwd(), *sys.path])))
         return self._process
 
-    def _with_error(self, slot: int, error: Exception) -> link.Assignment:
+    def _with_error(self, slot: int, error: Exception) -> ipc.Assignment:
         began = self._activity.began[slot]
         took_s = time.monotonic() - began if began else 0
         return self.jobs[slot]._replace(error=error, took_s=took_s)
@@ -217,9 +217,9 @@ class Process:
         read = self._reader.readexactly
         with suppress(asyncio.IncompleteReadError, ConnectionError):
             while True:
-                (length,) = link.LENGTH.unpack(await read(link.LENGTH.size))
+                (length,) = ipc.LENGTH.unpack(await read(ipc.LENGTH.size))
                 report = pickle.loads(await read(length))
-                if isinstance(report, link.Ready) and self._process:
+                if isinstance(report, ipc.Ready) and self._process:
                     self.has_loaded, self.idle_since = True, time.monotonic()
                     self.is_ready = self._process.returncode is None
                 self._on_report(self, report)

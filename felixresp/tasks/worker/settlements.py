@@ -15,7 +15,7 @@ from redis import exceptions
 from felixresp.tasks.errors import SerializationError
 from felixresp.tasks.job import JobStatus
 from felixresp.tasks.queues import GROUP, Command
-from felixresp.tasks.worker.link import Assignment
+from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import Client, RedisError, ResponseError, Stopped
 from felixresp.worker.consumer import nack_command
@@ -24,7 +24,9 @@ from felixresp.worker.failures import Failure
 _LARGE = 2**18  # Characters. A server may close the connection for 1 MiB.
 _ALONE_MAX = 4  # Requests at once for single jobs.
 _LINGER_S = 0.01  # For a poll to go with.
-_HANG_UPS_MAX = 5  # In a row, for a large result, from a server that answers otherwise.
+_DISCONNECTS_MAX = (
+    5  # In a row, for a large result, from a server that answers otherwise.
+)
 _PAUSE_MAX_S = 5.0
 
 
@@ -41,7 +43,7 @@ class Claim:
     def result(self) -> Command | None:
         return self.commands[0] if self.commands[0][0] == "SET" else None
 
-    def closing(self) -> Command:
+    def ack_or_nack(self) -> Command:
         """The ack or nack, for the latest delivery. That was no attempt."""
         last = self.commands[-1]
         if self.latest is self.first:
@@ -79,8 +81,10 @@ class _Batch:
         # Before the results: a subclass's commands may have keys of another slot.
         self._open = [one for claim in stored for one in claim.commands[1:-1]]
         self._open += [one for claim in plain for one in claim.commands[:-1]]
-        self._open += _closings(stream, plain)
-        self._atomic = [one.commands[0] for one in stored] + _closings(stream, stored)
+        self._open += _acks_and_nacks(stream, plain)
+        self._atomic = [one.commands[0] for one in stored] + _acks_and_nacks(
+            stream, stored
+        )
         self.commands = self._open.copy()
         if stored:
             self.commands += [("MULTI",), *self._atomic, ("EXEC",)]
@@ -140,7 +144,7 @@ class Settlements:
         unsent, self._unsent, small = self._unsent, [], []
         for claim in unsent:
             if _is_large(claim):
-                self._tasks.create_task(self._insist(claim))
+                self._tasks.create_task(self._retry_alone(claim))
             else:
                 small.append(claim)
         return _Batch(self._stream, small) if small else None
@@ -154,18 +158,18 @@ class Settlements:
             replies = await self._exchange(batch.commands, poll, grace_s)
         except (RedisError, OSError, Stopped):
             for claim in batch.claims:
-                self._tasks.create_task(self._insist(claim))
+                self._tasks.create_task(self._retry_alone(claim))
             return []
         self._tasks.create_task(self._finish(batch, replies[: len(batch.commands)]))
         return replies[len(batch.commands) :]
 
     async def _finish(self, batch: _Batch, replies: list[Any]) -> None:
         for claim in await self._conclude(batch, replies):
-            self._tasks.create_task(self._insist(claim))
+            self._tasks.create_task(self._retry_alone(claim))
 
-    async def _insist(self, claim: Claim) -> None:
+    async def _retry_alone(self, claim: Claim) -> None:
         """Alone, so that it holds up no other job."""
-        pause_s, hang_ups = 0.1, 0
+        pause_s, disconnects = 0.1, 0
         while True:
             async with self._few_at_once:
                 batch = _Batch(self._stream, [claim])
@@ -174,15 +178,15 @@ class Settlements:
                     if not await self._conclude(batch, replies):
                         self._has_advised = False
                         return
-                    hang_ups = 0
+                    disconnects = 0
                     self._advise()
                 except (RedisError, OSError) as error:
                     if str(error).startswith("MISCONF"):
                         self._advise()
                     is_up = await self._wait_for_server()
-                    has_hung_up = isinstance(error, exceptions.ConnectionError)
-                    hang_ups = hang_ups + 1 if is_up and has_hung_up else 0
-            if hang_ups >= _HANG_UPS_MAX and _is_large(claim):
+                    is_disconnect = isinstance(error, exceptions.ConnectionError)
+                    disconnects = disconnects + 1 if is_up and is_disconnect else 0
+            if disconnects >= _DISCONNECTS_MAX and _is_large(claim):
                 claim.give_up_result()
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, _PAUSE_MAX_S)
@@ -263,9 +267,9 @@ class Settlements:
         self._refusals = refusals
 
 
-def _closings(stream: str, claims: list[Claim]) -> list[Command]:
+def _acks_and_nacks(stream: str, claims: list[Claim]) -> list[Command]:
     """The acks go in one command."""
-    commands = [claim.closing() for claim in claims]
+    commands = [claim.ack_or_nack() for claim in claims]
     acked = [command[3] for command in commands if command[0] == "XACK"]
     others = [command for command in commands if command[0] != "XACK"]
     return [*others, ("XACK", stream, GROUP, *acked)] if acked else others

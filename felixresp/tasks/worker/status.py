@@ -16,9 +16,9 @@ class StatusServer:
     """It runs in the supervisor's event loop, so each answer shows that this works."""
 
     def __init__(
-        self, trouble: Callable[[], str], metrics: Callable[[], bytes]
+        self, health_error: Callable[[], str], metrics: Callable[[], bytes]
     ) -> None:
-        self._trouble = trouble
+        self._health_error = health_error
         self._metrics = metrics
         self._clients: list[asyncio.StreamWriter] = []
 
@@ -49,8 +49,8 @@ class StatusServer:
         status, body, kind = HTTPStatus.OK, b"ok\n", "text/plain"
         if path == b"/metrics":
             body, kind = self._metrics(), "text/plain; version=0.0.4"
-        elif path == b"/health" and (trouble := self._trouble()):
-            status, body = HTTPStatus.SERVICE_UNAVAILABLE, f"{trouble}\n".encode()
+        elif path == b"/health" and (health_error := self._health_error()):
+            status, body = HTTPStatus.SERVICE_UNAVAILABLE, f"{health_error}\n".encode()
         elif path not in (b"/health", b"/live"):
             status, body = HTTPStatus.NOT_FOUND, b"try /health, /live or /metrics\n"
         head = (

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 from felixresp.tasks.app import App
 from felixresp.tasks.queues import Command
 from felixresp.tasks.worker.claims import Claims
-from felixresp.tasks.worker.link import Assignment, Finished, Ready
+from felixresp.tasks.worker.ipc import Assignment, Finished, Ready
 from felixresp.tasks.worker.options import Options, log
 from felixresp.tasks.worker.pool import Pool
-from felixresp.tasks.worker.upkeep import Upkeep
+from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client, ResponseError
 from felixresp.worker.consumer import Entry, consumer_name
 from felixresp.worker.polling import Poller
@@ -68,7 +68,7 @@ class Supervisor:
         log.info("worker %s has stopped", self._name)
         return self._status
 
-    def trouble(self) -> str:
+    def health_error(self) -> str:
         """Why the health check fails; empty if it does not."""
         if self.is_stopping:
             return "the worker is shutting down"
@@ -107,7 +107,7 @@ class Supervisor:
         for entry in entries:
             self.nack(Assignment(self._claims[stream].queue.name, stream, entry))
 
-    # --- the Pool's owner
+    # --- the Pool's listener
 
     def on_finished(self, job: Assignment, report: Finished) -> None:
         self._settle(job, report.commands)
@@ -135,7 +135,7 @@ class Supervisor:
         text = "worker %s has started: queues %s, processes %d, concurrency %d"
         sizes = self._options.processes, self._options.concurrency
         log.info(text, self._name, ", ".join(app.queues), *sizes)
-        upkeeps: dict[str, Upkeep] = {}
+        reconcile_loops: dict[str, ReconcileLoop] = {}
         async with asyncio.TaskGroup() as tasks:
             polls, background = [], []
 
@@ -143,18 +143,20 @@ class Supervisor:
                 if stream in self._claims or self.is_stopping:
                     return
                 claims = self._claims[stream] = Claims(
-                    upkeeps[name], client, self._name, stream, self._on_settled
+                    reconcile_loops[name], client, self._name, stream, self._on_settled
                 )
                 background.append(tasks.create_task(claims.run()))
                 self._poller.add(stream)
                 polls.append(tasks.create_task(self._poller.follow(stream)))
 
             for name, queue in app.queues.items():
-                upkeep = Upkeep(app, client, self._name, queue, partial(serve, name))
-                upkeeps[name] = upkeep
+                reconcile_loop = ReconcileLoop(
+                    app, client, self._name, queue, partial(serve, name)
+                )
+                reconcile_loops[name] = reconcile_loop
                 for stream in queue.streams:
                     serve(name, stream)
-                background.append(tasks.create_task(upkeep.run()))
+                background.append(tasks.create_task(reconcile_loop.run()))
             await polls[0]  # Then the worker is stopping, and the list is complete.
             await asyncio.gather(*polls)
             await self._drain()
@@ -164,7 +166,10 @@ class Supervisor:
             text = "the server has not taken the outcomes of %d jobs: they will be"
             log.warning(f"{text} redelivered", self._unsettled)
         else:
-            members: list[Claims | Upkeep] = [*self._claims.values(), *upkeeps.values()]
+            members: list[Claims | ReconcileLoop] = [
+                *self._claims.values(),
+                *reconcile_loops.values(),
+            ]
             await asyncio.gather(*(member.leave() for member in members))
         await client.close()
         app.close()

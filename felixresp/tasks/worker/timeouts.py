@@ -24,7 +24,7 @@ from typing import Any
 
 from felixresp.system.memory import resident_bytes
 from felixresp.tasks.execution import Run, Settlement
-from felixresp.tasks.worker.link import FROZEN_S, Activity, Overdue, Recycle, Report
+from felixresp.tasks.worker.ipc import FROZEN_S, Activity, Overdue, Recycle, Report
 
 CLEANUP_S = 2.0  # For a cancelled task.
 _TICK_S = 0.1
@@ -157,7 +157,7 @@ class Watchdog:
             if now % 1 < passed_s:
                 activity.resident[0] = resident_bytes()[0]
             timers = list(self._timers.copy().values())
-            self._excuse(timers, now, passed_s)
+            self._postpone(timers, now, passed_s)
             for timer in timers:
                 if timer.due <= now:
                     timer.alarms, timer.due = timer.alarms + 1, now + CLEANUP_S
@@ -170,7 +170,7 @@ class Watchdog:
         self._timers[slot] = timer
         return timer
 
-    def _excuse(self, timers: list[_Timer], now: float, passed_s: float) -> None:
+    def _postpone(self, timers: list[_Timer], now: float, passed_s: float) -> None:
         """Postpone timeouts while the GIL was held, another job blocked the loop, or
         the task's own code was not running."""
         blocker = None if self._loop_ran.is_set() else _job_in(self._loop)

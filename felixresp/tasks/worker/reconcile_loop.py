@@ -1,4 +1,4 @@
-"""Keep a queue on the server as the worker's code declares it."""
+"""Run a queue's Reconciler: at the start, about once a second, and at the end."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from redis.exceptions import NoPermissionError
 
 from felixresp.tasks import producer
 from felixresp.tasks.app import App
-from felixresp.tasks.deploy.keeper import Keeper
 from felixresp.tasks.deploy.names import check_name
 from felixresp.tasks.deploy.once import replace_schedules
-from felixresp.tasks.deploy.steps import Steps, acarry_out
+from felixresp.tasks.deploy.reconciler import Reconciler
+from felixresp.tasks.deploy.steps import Steps, arun_steps
 from felixresp.tasks.queues import Command, Queue
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import (
@@ -35,12 +35,12 @@ T = TypeVar("T")
 _PAUSE_S = 1.0
 _LATE_S = 2.0  # A renewal that takes longer has met an outage.
 _BEFORE_RUN_S = 0.1
-_SURVEY_S = 30.0  # While no lease can be stored, each worker looks for itself.
+_SCAN_S = 30.0  # While no lease can be stored, each worker scans for itself.
 _BEGIN_S = 5.0  # A shard that is down must not hold up the streams of the others.
 _LEAVE_S = 2.0
 
 
-class Upkeep:
+class ReconcileLoop:
     def __init__(
         self,
         app: App,
@@ -55,7 +55,7 @@ class Upkeep:
         self._consumer = consumer
         self._serve = serve
         self._served = set(queue.streams)
-        self._keeper = Keeper(queue, consumer, app.queues.keys() - {queue.name})
+        self._reconciler = Reconciler(queue, consumer, app.queues.keys() - {queue.name})
         self._has_begun = asyncio.Event()
         self._must_begin = False
         self._holds_lease = False
@@ -69,88 +69,88 @@ class Upkeep:
             if stream == self.queue.streams[0] and not self._has_begun.is_set():
                 await self._begin()
                 self._has_begun.set()
-            await self._insist(self._keeper.set_up(stream))
+            await self._run_with_retries(self._reconciler.set_up(stream))
 
     async def run(self) -> None:
         """Runs beside the polls until it is cancelled, after the drain."""
         await self._has_begun.wait()
-        async with asyncio.TaskGroup() as tasks:  # A slow look must not cost the lease.
-            tasks.create_task(self._keep_attending())
-            tasks.create_task(self._keep_looking())
+        async with asyncio.TaskGroup() as tasks:  # A slow pass must not cost the lease.
+            tasks.create_task(self._send_heartbeats())
+            tasks.create_task(self._keep_reconciling())
 
     async def leave(self) -> None:
         """The worker stops."""
         if self._has_begun.is_set():
             with suppress(RedisError, OSError):
-                await self._try(self._keeper.leave(), _LEAVE_S)
+                await self._run_once(self._reconciler.leave(), _LEAVE_S)
 
     async def _begin(self) -> None:
-        """The record comes first, so that other releases know what to take back. The
+        """The record comes first, so that other releases know what to revert. The
         lease comes last, so that a mistake in the code ends each of its workers."""
-        members, is_permitted = self._keeper.members, True
-        await self._insist(check_name(self.queue, self.queue.streams[0]))
+        members, is_permitted = self._reconciler.members, True
+        await self._run_with_retries(check_name(self.queue, self.queue.streams[0]))
         try:
-            is_recorded, lease = await self._try(members.attend(), _BEGIN_S)
+            is_recorded, lease = await self._run_once(members.heartbeat(), _BEGIN_S)
             if is_recorded and lease:
                 return
-            await self._try(self._keeper.record(), _BEGIN_S)
+            await self._run_once(self._reconciler.record(), _BEGIN_S)
         except (RedisError, OSError) as error:  # A full server must get its workers.
             is_permitted = not isinstance(error, NoPermissionError)
         try:
-            await self._try(self._keeper.begin(), _BEGIN_S)
+            await self._run_once(self._reconciler.begin(), _BEGIN_S)
         except (RedisError, OSError) as error:
             if not is_transient(error):
                 raise
-            await self._insist(self._keeper.begin_in_first_stream())
+            await self._run_with_retries(self._reconciler.begin_in_first_stream())
             self._must_begin = True
             return
         if not is_permitted:
-            await self._insist(replace_schedules(self.queue))
+            await self._run_with_retries(replace_schedules(self.queue))
         with suppress(RedisError, OSError):
-            await self._try(members.renew([]), _BEGIN_S)
+            await self._run_once(members.renew([]), _BEGIN_S)
 
-    async def _keep_attending(self) -> None:
+    async def _send_heartbeats(self) -> None:
         while True:
-            await asyncio.sleep(_pause_s(self._keeper.rest_s))
+            await asyncio.sleep(_pause_s(self._reconciler.extra_s))
             began = time.monotonic()
-            with self._going_on("record this release"):
-                await self._attend()
+            with self._logging_errors("record this release"):
+                await self._heartbeat()
             if time.monotonic() - began > _LATE_S:
-                self._keeper.note_outage()
+                self._reconciler.note_outage()
 
-    async def _attend(self) -> None:
-        keeper = self._keeper
+    async def _heartbeat(self) -> None:
+        reconciler = self._reconciler
         try:
-            is_recorded, lease = await self._try(keeper.members.attend())
+            is_recorded, lease = await self._run_once(reconciler.members.heartbeat())
             self._holds_lease = bool(lease and lease.holder == self._consumer)
             self._serve_all(lease.streams if lease else [])
             if not is_recorded:  # It was taken for ended, or the keys were deleted.
-                await self._try(keeper.record())
+                await self._run_once(reconciler.record())
                 self._must_begin = True
             if self._must_begin:
-                await self._try(check_name(self.queue, self.queue.streams[0]))
-                await self._try(keeper.begin())
+                await self._run_once(check_name(self.queue, self.queue.streams[0]))
+                await self._run_once(reconciler.begin())
                 self._must_begin = False
             if self._holds_lease or not (lease and lease.holder):
-                await self._try(keeper.members.renew(keeper.with_jobs))
+                await self._run_once(reconciler.members.renew(reconciler.with_jobs))
         except ResponseError:
             self._is_refused = True
             raise
         self._is_refused = False
 
-    async def _keep_looking(self) -> None:
-        keeper, surveyed = self._keeper, -math.inf
+    async def _keep_reconciling(self) -> None:
+        reconciler, scanned_at = self._reconciler, -math.inf
         while True:
-            with self._going_on("update the queue"):
+            with self._logging_errors("update the queue"):
                 if self._holds_lease:
-                    await self._try(keeper.look())
-                elif self._is_refused and time.monotonic() > surveyed + _SURVEY_S:
-                    surveyed = time.monotonic()
-                    await self._try(keeper.survey())
-            self._serve_all(keeper.with_jobs)
-            # A worker of 0.3.0 may delete a schedule at any time: look just before.
-            until_run_s = keeper.next_run_s - _BEFORE_RUN_S - time.time()
-            pause_s = _pause_s(0 if keeper.is_waiting else keeper.rest_s)
+                    await self._run_once(reconciler.reconcile())
+                elif self._is_refused and time.monotonic() > scanned_at + _SCAN_S:
+                    scanned_at = time.monotonic()
+                    await self._run_once(reconciler.scan())
+            self._serve_all(reconciler.with_jobs)
+            # A worker of 0.3.0 may delete a schedule at any time: check just before.
+            until_run_s = reconciler.next_run_s - _BEFORE_RUN_S - time.time()
+            pause_s = _pause_s(0 if reconciler.is_waiting else reconciler.extra_s)
             await asyncio.sleep(min(pause_s, until_run_s if until_run_s > 0 else 1))
 
     def _serve_all(self, streams: list[str]) -> None:
@@ -162,25 +162,25 @@ class Upkeep:
                 self._serve(stream)
 
     @contextmanager
-    def _going_on(self, action: str) -> Iterator[None]:
+    def _logging_errors(self, action: str) -> Iterator[None]:
         """Polls report an outage. Another error is logged when it first appears."""
         try:
             yield
         except (RedisError, OSError, Stopped, ValueError, LookupError) as error:
-            self._keeper.note_outage()
+            self._reconciler.note_outage()
             if not is_transient(error) and self._refusals.get(action) != str(error):
                 self._refusals[action] = str(error)
                 log.warning(
                     "%s: cannot %s, retrying: %s", self.queue.name, action, error
                 )
 
-    async def _insist(self, steps: Steps[T]) -> T:
+    async def _run_with_retries(self, steps: Steps[T]) -> T:
         """Waits out an outage."""
-        return await acarry_out(steps, partial(self._client.send, grace_s=POLL_GRACE_S))
+        return await arun_steps(steps, partial(self._client.send, grace_s=POLL_GRACE_S))
 
-    async def _try(self, steps: Steps[T], limit_s: float | None = None) -> T:
+    async def _run_once(self, steps: Steps[T], limit_s: float | None = None) -> T:
         async with asyncio.timeout(limit_s):
-            return await acarry_out(steps, self._send_once)
+            return await arun_steps(steps, self._send_once)
 
     async def _send_once(self, commands: list[Command]) -> list[Any]:
         """On Python 3.11 redis-py may swallow a cancellation, in ``wait_for``."""
@@ -191,6 +191,6 @@ class Upkeep:
                 raise asyncio.CancelledError
 
 
-def _pause_s(rest_s: float) -> float:
+def _pause_s(extra_s: float) -> float:
     """Workers that started together drift apart."""
-    return (_PAUSE_S + rest_s) * random.uniform(0.5, 1)
+    return (_PAUSE_S + extra_s) * random.uniform(0.5, 1)

@@ -1,6 +1,6 @@
 """One worker's part in keeping a queue as the running releases declare it.
 
-A release stores its settings when it begins, and they are taken back when it has ended.
+A release stores its settings when it begins, and they are reverted when it has ended.
 In between nothing writes them, so an operator's change stands. A schedule stays while
 any release declares it. Where two differ, the one that began later decides.
 
@@ -31,12 +31,12 @@ _ABSENT_S = 3.0  # How long a worker may be missed before it counts as gone.
 _RECONNECT_S = 15.0  # After an outage, others may take that long to notice its end.
 _MOVE_S = 0.2  # A schedule that is due sooner might fire in both streams.
 _QUEUES_A_SECOND = 30
-_REST_MAX_S = 10
+_EXTRA_MAX_S = 10
 # The last field of a schedule that was missing, and that no legacy worker declares.
 _PROVISIONAL = "provisional", "1"
 
 
-class Keeper:
+class Reconciler:
     def __init__(
         self,
         queue: Queue,
@@ -45,8 +45,8 @@ class Keeper:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         # Added to each pause, so that many queues cost little more than a few.
-        self.rest_s = min(len(other_queues) // _QUEUES_A_SECOND, _REST_MAX_S)
-        self.members = Members(queue, consumer, self.rest_s)
+        self.extra_s = min(len(other_queues) // _QUEUES_A_SECOND, _EXTRA_MAX_S)
+        self.members = Members(queue, consumer, self.extra_s)
         self.with_jobs: list[str] = []  # Of the streams outside the partitions.
         self.next_run_s = math.inf  # Of a schedule, in Unix time.
         self._queue = queue
@@ -55,12 +55,12 @@ class Keeper:
         self._other_queues = other_queues
         self._others: list[str] = []
         self._clock = clock
-        self._since: dict[str, float] = {}  # Of what each look has found undone.
-        self._patient_until = 0.0
+        self._since: dict[str, float] = {}  # Of what each pass has found undone.
+        self._grace_until = 0.0
 
     @property
     def is_waiting(self) -> bool:
-        """Whether the last look has left something for a later one."""
+        """Whether the last pass has left something for a later one."""
         return bool(self._since)
 
     def set_up(self, stream: str) -> Steps[None]:
@@ -96,13 +96,13 @@ class Keeper:
         yield from self._add_missing(marks.keys(), stored)
 
     def note_outage(self) -> None:
-        self._patient_until = self._clock() + _RECONNECT_S + self.rest_s
+        self._grace_until = self._clock() + _RECONNECT_S + self.extra_s
         self._others = []  # One may be no stream any more.
 
-    def look(self) -> Steps[None]:
+    def reconcile(self) -> Steps[None]:
         """What the holder of the lease does, about once a second."""
         since, self._since = self._since, {}
-        marks, stored = yield from self.survey()
+        marks, stored = yield from self.scan()
         key = side_key(self._queue.name, "streams")
         if (yield [("SMISMEMBER", key, *marks)]) != [[1] * len(marks)]:
             yield [("SADD", key, *marks)]
@@ -117,7 +117,7 @@ class Keeper:
         if (left or outdated or unmarked) and (
             yield from self._has_legacy_workers(marks, left + stored)
         ):
-            yield from schedules.delete(self._doubles(stored))
+            yield from schedules.delete(self._duplicates(stored))
         else:
             # A deleted stream has to be set up first.
             outdated = [one for one in outdated if marks[one.stream(self._queue)]]
@@ -130,11 +130,11 @@ class Keeper:
                     yield from ask(*settings.set_up(self._queue, stream, wanted))
         for one in releases:
             if not one.is_running and self._has_lasted(one.id, since):
-                yield from settings.take_back(self._queue, marks, one.settings, wanted)
+                yield from settings.revert(self._queue, marks, one.settings, wanted)
                 yield from self.members.forget_release(one.id)
 
-    def survey(self) -> Steps[tuple[Marks, list[Stored]]]:
-        """The part of a look that removes nothing: find stray jobs, and restore the
+    def scan(self) -> Steps[tuple[Marks, list[Stored]]]:
+        """The part of a pass that removes nothing: find stray jobs, and restore the
         release's schedules. Return the streams' marks, and the schedules found."""
         streams = yield from self._find_streams()
         self.with_jobs = yield from with_jobs(self._others)
@@ -148,7 +148,7 @@ class Keeper:
         return marks, stored
 
     def leave(self) -> Steps[None]:
-        """Legacy workers take nothing back, so the last worker does it for them."""
+        """Legacy workers revert nothing, so the last worker does it for them."""
         queue = self._queue
         if not (yield from self.members.leave(queue.streams[0])):
             return
@@ -167,7 +167,7 @@ class Keeper:
         )
         before = fields_of(*(yield from ask(("HGETALL", self._before))))
         own = {name: self._settings[name] for name in before.keys() & self._settings}
-        yield from settings.take_back(queue, marks, own, before)
+        yield from settings.revert(queue, marks, own, before)
 
     def _store_limits(self, streams: list[str]) -> Steps[tuple[Marks, list[Stored]]]:
         """Return the streams' former marks, and their schedules."""
@@ -216,7 +216,7 @@ class Keeper:
 
         return list(filter(is_outdated, self._queue.crons))
 
-    def _doubles(self, stored: list[Stored]) -> list[Stored]:
+    def _duplicates(self, stored: list[Stored]) -> list[Stored]:
         """Our copy of each schedule that a legacy worker has stored elsewhere."""
         homes = {cron.name: cron.stream(self._queue) for cron in self._queue.crons}
         doubled = (some for some in schedules.by_name(stored).values() if len(some) > 1)
@@ -225,7 +225,7 @@ class Keeper:
     def _has_lasted(self, finding: str, since: dict[str, float]) -> bool:
         now = self._clock()
         first = self._since[finding] = since.get(finding, now)
-        return now >= max(first + _ABSENT_S, self._patient_until)
+        return now >= max(first + _ABSENT_S, self._grace_until)
 
 
 def _unmarked(marks: Marks) -> list[str]:
