@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Awaitable, Callable, Container, Sequence
+from functools import partial
 from typing import Any
 
 from felixresp.worker.client import POLL_S, Client, Command, ResponseError, fields_of
@@ -32,12 +33,15 @@ class Consumer:
         """``set_up`` creates the group with its settings, before the first poll and
         after the stream was deleted. Without it the group is created only when the
         server misses it, so that the user needs no permission for XGROUP."""
-        self._client = client
+        self._send = partial(client.send, grace_s=POLL_GRACE_S)
+        self._call = partial(client.call, grace_s=POLL_GRACE_S)
+        self._settle = partial(client.call, grace_s=_SETTLE_GRACE_S)
         self.stream = stream
         self._group = group
         self._member = stream, group, name
         self._claim_ms = claim_ms
-        self._set_up = set_up or (lambda: create_group(client, stream, group))
+        self._visibility = ("VISIBILITY", claim_ms) if claim_ms else ()
+        self._set_up = set_up or partial(create_group, client, stream, group)
         # Each poll begins with this. If the consumer was gone, so was the stream, and
         # XPOLL may find a group without its settings.
         self._join: list[Command] = []
@@ -48,7 +52,7 @@ class Consumer:
     async def join(self) -> None:
         await self._set_up()
         for command in self._join:
-            await self._client.call(*command, grace_s=POLL_GRACE_S)
+            await self._call(*command)
         self.is_set_up = True
 
     async def poll(
@@ -57,21 +61,16 @@ class Consumer:
         *,
         block: bool,
         held: Container[str] = (),
-        send: Callable[..., Awaitable[list[Any]]] | None = None,
+        send: Callable[[list[Any]], Awaitable[list[Any]]] | None = None,
     ) -> list[Entry] | None:
         """Return None if the group is missing: the next poll creates it. ``held`` are
         the IDs of running jobs, and ``send`` stands in for ``Client.send``."""
-        claim = ("VISIBILITY", self._claim_ms) if self._claim_ms else ()
-        wait = ("BLOCK", _POLL_MS) if block else ()
-        commands = [
-            *self._join,
-            ("XPOLL", *self._member, "COUNT", count, *claim, *wait),
-        ]
+        poll = "XPOLL", *self._member, "COUNT", count, *self._visibility
+        commands = [*self._join, (*poll, "BLOCK", _POLL_MS) if block else poll]
         try:
             if not self.is_set_up:
                 await self.join()
-            send = send or self._client.send
-            *created, entries = await send(commands, grace_s=POLL_GRACE_S)
+            *created, entries = await (send or self._send)(commands)
             self.is_set_up = not any(created)
             if isinstance(entries, ResponseError):
                 raise entries
@@ -86,7 +85,7 @@ class Consumer:
                 for one in entries
                 if one[0] not in held
             ]
-            await self._client.send(nacks, grace_s=POLL_GRACE_S)
+            await self._send(nacks)
             return [one for one in entries if one[0] in held]
         return entries or []
 
@@ -96,30 +95,28 @@ class Consumer:
         """Return the ms granted to each claim: 0 for one that is lost."""
         extend = "XEXTEND", self.stream, self._group, self._claim_ms
         words = *extend, "IDS", len(receipts), *receipts
-        return list(await self._client.call(*words, grace_s=grace_s))
+        return list(await self._call(*words, grace_s=grace_s))
 
     async def ack(self, entry_id: str) -> None:
         """By ID, not by receipt: the work is done even if the claim expired."""
-        command = "XACK", self.stream, self._group, entry_id
-        await self._client.call(*command, grace_s=_SETTLE_GRACE_S)
+        await self._settle("XACK", self.stream, self._group, entry_id)
 
     async def nack(self, mode: str, receipt: str, *options: str | bytes) -> None:
-        command = nack_command(self.stream, self._group, mode, receipt, *options)
-        await self._client.call(*command, grace_s=_SETTLE_GRACE_S)
+        await self._settle(
+            *nack_command(self.stream, self._group, mode, receipt, *options)
+        )
 
     async def give_back_all_but(self, held: Container[str]) -> None:
         """A poll whose reply was lost may have claimed jobs. Were those claims to
         expire, each job would lose an attempt. No poll may run meanwhile."""
         stream, group, name = self._member
-        own = "XPENDING", stream, group, "-", "+", 2**31 - 1, name
-        pending = await self._client.call(*own, grace_s=POLL_GRACE_S)
+        pending = await self._call("XPENDING", stream, group, "-", "+", 2**31 - 1, name)
         if ids := [id_ for id_, *_ in pending if id_ not in held]:
-            words = "XNACK", stream, group, "SILENT", "IDS", len(ids), *ids
-            await self._client.call(*words, "CONSUMER", name, grace_s=POLL_GRACE_S)
+            claims = "IDS", len(ids), *ids, "CONSUMER", name
+            await self._call("XNACK", stream, group, "SILENT", *claims)
 
     async def leave(self) -> None:
-        leave = "XGROUP", "DELCONSUMER", *self._member
-        await self._client.call(*leave, grace_s=POLL_GRACE_S)
+        await self._call("XGROUP", "DELCONSUMER", *self._member)
 
 
 async def create_group(client: Client, stream: str, group: str) -> None:

@@ -41,10 +41,10 @@ class Lease(NamedTuple):
 
 
 class Members:
-    def __init__(self, queue: Queue, consumer: str, extra_s: int = 0) -> None:
-        """``extra_s`` is how much longer than usual the worker pauses."""
+    def __init__(self, queue: Queue, consumer: str, slowdown_s: int = 0) -> None:
+        """``slowdown_s`` is how much longer than usual the worker pauses."""
         self._consumer = consumer
-        self._extra_ms = extra_s * 1000
+        self._slowdown_ms = slowdown_s * 1000
         self._declared = settings.declared(queue), [cron.name for cron in queue.crons]
         crons = sorted(repr(cron.command("")) for cron in queue.crons)
         text = json.dumps([queue.partitions, self._declared[0], crons], sort_keys=True)
@@ -75,7 +75,7 @@ class Members:
     def forget_release(self, id_: str) -> Steps[None]:
         yield from ask(("HDEL", self._releases, id_))
 
-    def heartbeat(self) -> Steps[tuple[bool, Lease | None]]:
+    def check_in(self) -> Steps[tuple[bool, Lease | None]]:
         """Return whether the release is recorded, and its lease. In a large fleet this
         is all that most workers send, and it only reads."""
         is_recorded, is_listed, text, left_ms = yield from ask(
@@ -90,14 +90,14 @@ class Members:
         if not text:
             return is_recorded, None
         lease = Lease(*json.loads(text)[:2])
-        is_late = left_ms <= _TAKEOVER_MS + self._extra_ms
+        is_late = left_ms <= _TAKEOVER_MS + self._slowdown_ms
         is_held = not is_late or lease.holder == self._consumer
         return is_recorded, lease if is_held else lease._replace(holder="")
 
     def renew(self, streams: list[str]) -> Steps[None]:
         """PEXPIRE works when the memory is full, too."""
         text = json.dumps(Lease(self._consumer, streams))
-        ms = _LEASE_MS + 2 * self._extra_ms
+        ms = _LEASE_MS + 2 * self._slowdown_ms
         extend = "PEXPIRE", self._lease, ms
         yield from ask(extend, ("SET", self._lease, text, "PX", ms))
 

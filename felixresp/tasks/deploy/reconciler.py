@@ -31,7 +31,7 @@ _ABSENT_S = 3.0  # How long a worker may be missed before it counts as gone.
 _RECONNECT_S = 15.0  # After an outage, others may take that long to notice its end.
 _MOVE_S = 0.2  # A schedule that is due sooner might fire in both streams.
 _QUEUES_A_SECOND = 30
-_EXTRA_MAX_S = 10
+_SLOWDOWN_MAX_S = 10
 # The last field of a schedule that was missing, and that no legacy worker declares.
 _PROVISIONAL = "provisional", "1"
 
@@ -45,8 +45,8 @@ class Reconciler:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         # Added to each pause, so that many queues cost little more than a few.
-        self.extra_s = min(len(other_queues) // _QUEUES_A_SECOND, _EXTRA_MAX_S)
-        self.members = Members(queue, consumer, self.extra_s)
+        self.slowdown_s = min(len(other_queues) // _QUEUES_A_SECOND, _SLOWDOWN_MAX_S)
+        self.members = Members(queue, consumer, self.slowdown_s)
         self.with_jobs: list[str] = []  # Of the streams outside the partitions.
         self.next_run_s = math.inf  # Of a schedule, in Unix time.
         self._queue = queue
@@ -96,7 +96,7 @@ class Reconciler:
         yield from self._add_missing(marks.keys(), stored)
 
     def note_outage(self) -> None:
-        self._grace_until = self._clock() + _RECONNECT_S + self.extra_s
+        self._grace_until = self._clock() + _RECONNECT_S + self.slowdown_s
         self._others = []  # One may be no stream any more.
 
     def reconcile(self) -> Steps[None]:

@@ -35,21 +35,7 @@ def run(app: str, flags: Mapping[str, Any]) -> int:
             sys.exit(
                 f"felixresp: --{flag} needs {module}: pip install 'felixresp[tasks]'"
             )
-    names = [name for word in flags["queues"] for name in word.split(",")]
-    options = Options(
-        app,
-        processes=flags["processes"],
-        concurrency=flags["concurrency"],
-        queues=list(dict.fromkeys(filter(None, names))),
-        drain_s=flags["drain_timeout"],
-        reload=flags["reload"],
-        log_level=flags["log_level"],
-        url=flags["url"],
-        max_jobs=flags["max_jobs"],
-        max_memory=flags["max_memory"],
-        start_timeout_s=flags["start_timeout"],
-        http=flags["http"],
-    )
+    options = Options.read(app, flags)
     set_up_logging(options.log_level)
     return asyncio.run(_Command(options).run())
 
@@ -103,7 +89,8 @@ class _Command:
         return 0
 
     def _on_signal(self, number: int) -> None:
-        self._stop(0 if self._signals.is_second(number) else self._options.drain_s)
+        is_second = self._signals.is_second(number)
+        self._stop(0 if is_second else self._options.drain_timeout)
 
     def _stop(self, drain_s: float) -> None:
         self._supervisor.stop(drain_s)
@@ -122,8 +109,8 @@ class _Command:
         try:
             async for files in changes:
                 log.info("%s has changed: reloading", min(path for _, path in files))
-                self._supervisor.stop(min(self._options.drain_s, _RELOAD_DRAIN_S))
+                self._supervisor.stop(min(self._options.drain_timeout, _RELOAD_DRAIN_S))
                 self._changed.set()
         finally:
             if not self._stopped.is_set():  # The watch has failed.
-                self._stop(self._options.drain_s)
+                self._stop(self._options.drain_timeout)

@@ -68,11 +68,9 @@ class Claims:
         Raises ResponseError if the server refuses the very first poll."""
         self._acked.clear()
         consumer, send = self._consumer, partial(self._send_poll, count)
-        block = block and not self._settlements.expects_poll
+        wait = block and not self._settlements.expects_poll
         try:
-            entries = await consumer.poll(
-                count, block=block, held=self._held, send=send
-            )
+            entries = await consumer.poll(count, block=wait, held=self._held, send=send)
         except Stopped:
             return None
         except (RedisError, OSError) as error:
@@ -132,23 +130,17 @@ class Claims:
         await self._reconcile_loop.set_up(self._stream)
         self._expired_option = ("EXPIRED",)
 
-    async def _send_poll(
-        self, count: int, commands: list[Command], *, grace_s: float
-    ) -> list[Any]:
+    async def _send_poll(self, count: int, commands: list[Command]) -> list[Any]:
         """With the unsent outcomes, if the last poll was full."""
-        (join, poll), settlements = commands, self._settlements
-        send = (
-            settlements.send_before if settlements.expects_poll else self._client.send
+        join, poll = commands
+        created, reply = await self._settlements.send_before(
+            [join, poll + self._expired_option]
         )
-        poll += self._expired_option
-        created, entries = await send([join, poll], grace_s=grace_s)
-        settlements.expects_poll = isinstance(entries, list) and len(entries) == count
-        is_refused = isinstance(entries, ResponseError) and "syntax error" in str(
-            entries
-        )
-        if is_refused and self._expired_option:  # The server is older than 0.4.0.
-            self._expired_option, entries = (), []
-        return [created, entries]
+        self._settlements.expects_poll = isinstance(reply, list) and len(reply) == count
+        is_error = isinstance(reply, ResponseError)
+        if is_error and self._expired_option and "syntax error" in str(reply):
+            self._expired_option, reply = (), []  # The server is older than 0.4.0.
+        return [created, reply]
 
     def _hold(self, entry: Entry) -> bool:
         """Return whether the job is new. One that is running just has a new receipt."""

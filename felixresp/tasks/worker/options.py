@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, fields
+from typing import Any
 
 from felixresp.worker.failures import keep_logging
 
@@ -17,14 +18,21 @@ class Options:
     processes: int = 1
     concurrency: int = 8  # Jobs at once in each process.
     queues: Sequence[str] = ()  # Empty: all queues of the app.
-    drain_s: float = 25
+    drain_timeout: float = 25
     reload: bool = False
     log_level: str = "info"
     url: str | None = None  # None: the app's own.
     max_jobs: int = 0  # After so many, a process is recycled. 0: never.
     max_memory: int = 0  # The same for its resident set, in bytes.
-    start_timeout_s: float = 300
+    start_timeout: float = 300
     http: tuple[str, int] | None = None  # The address for health checks and metrics.
+
+    @classmethod
+    def read(cls, app: str, flags: Mapping[str, Any]) -> Options:
+        """From the values of worker_flags.py, which have the same names."""
+        queues = filter(None, ",".join(flags["queues"]).split(","))
+        values = {**flags, "app": app, "queues": list(dict.fromkeys(queues))}
+        return cls(*(values[field.name] for field in fields(cls)))
 
 
 def set_up_logging(level: str) -> None:

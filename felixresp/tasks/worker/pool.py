@@ -107,7 +107,7 @@ class Pool:
 
     def check(self) -> None:
         """Call this about twice a second."""
-        now, limit_s = time.monotonic(), self._options.start_timeout_s
+        now, limit_s = time.monotonic(), self._options.start_timeout
         # An isolated process may hold the port or the memory that a shared one needs.
         is_in_the_way = now - self._loaded_at > 2 * _FAILED_START_S
         for process in self._shared + self._isolated:

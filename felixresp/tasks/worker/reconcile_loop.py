@@ -75,7 +75,7 @@ class ReconcileLoop:
         """Runs beside the polls until it is cancelled, after the drain."""
         await self._has_begun.wait()
         async with asyncio.TaskGroup() as tasks:  # A slow pass must not cost the lease.
-            tasks.create_task(self._send_heartbeats())
+            tasks.create_task(self._keep_checking_in())
             tasks.create_task(self._keep_reconciling())
 
     async def leave(self) -> None:
@@ -90,7 +90,7 @@ class ReconcileLoop:
         members, is_permitted = self._reconciler.members, True
         await self._run_with_retries(check_name(self.queue, self.queue.streams[0]))
         try:
-            is_recorded, lease = await self._run_once(members.heartbeat(), _BEGIN_S)
+            is_recorded, lease = await self._run_once(members.check_in(), _BEGIN_S)
             if is_recorded and lease:
                 return
             await self._run_once(self._reconciler.record(), _BEGIN_S)
@@ -109,19 +109,19 @@ class ReconcileLoop:
         with suppress(RedisError, OSError):
             await self._run_once(members.renew([]), _BEGIN_S)
 
-    async def _send_heartbeats(self) -> None:
+    async def _keep_checking_in(self) -> None:
         while True:
-            await asyncio.sleep(_pause_s(self._reconciler.extra_s))
+            await asyncio.sleep(_pause_s(self._reconciler.slowdown_s))
             began = time.monotonic()
             with self._logging_errors("record this release"):
-                await self._heartbeat()
+                await self._check_in()
             if time.monotonic() - began > _LATE_S:
                 self._reconciler.note_outage()
 
-    async def _heartbeat(self) -> None:
+    async def _check_in(self) -> None:
         reconciler = self._reconciler
         try:
-            is_recorded, lease = await self._run_once(reconciler.members.heartbeat())
+            is_recorded, lease = await self._run_once(reconciler.members.check_in())
             self._holds_lease = bool(lease and lease.holder == self._consumer)
             self._serve_all(lease.streams if lease else [])
             if not is_recorded:  # It was taken for ended, or the keys were deleted.
@@ -150,7 +150,7 @@ class ReconcileLoop:
             self._serve_all(reconciler.with_jobs)
             # A worker of 0.3.0 may delete a schedule at any time: check just before.
             until_run_s = reconciler.next_run_s - _BEFORE_RUN_S - time.time()
-            pause_s = _pause_s(0 if reconciler.is_waiting else reconciler.extra_s)
+            pause_s = _pause_s(0 if reconciler.is_waiting else reconciler.slowdown_s)
             await asyncio.sleep(min(pause_s, until_run_s if until_run_s > 0 else 1))
 
     def _serve_all(self, streams: list[str]) -> None:
@@ -191,6 +191,6 @@ class ReconcileLoop:
                 raise asyncio.CancelledError
 
 
-def _pause_s(extra_s: float) -> float:
+def _pause_s(slowdown_s: float) -> float:
     """Workers that started together drift apart."""
-    return (_PAUSE_S + extra_s) * random.uniform(0.5, 1)
+    return (_PAUSE_S + slowdown_s) * random.uniform(0.5, 1)

@@ -18,7 +18,7 @@ from felixresp.tasks.queues import GROUP, Command
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import Client, RedisError, ResponseError, Stopped
-from felixresp.worker.consumer import nack_command
+from felixresp.worker.consumer import POLL_GRACE_S, nack_command
 from felixresp.worker.failures import Failure
 
 _LARGE = 2**18  # Characters. A server may close the connection for 1 MiB.
@@ -133,12 +133,13 @@ class Settlements:
                 if batch := self._take():
                     await self._send(batch, [], math.inf)
 
-    async def send_before(self, poll: list[Command], *, grace_s: float) -> list[Any]:
-        """Let what is unsent share the round trip and the fsync of a poll that does
-        not block. Return the poll's replies."""
-        if (batch := self._take()) and (own := await self._send(batch, poll, grace_s)):
+    async def send_before(self, poll: list[Command]) -> list[Any]:
+        """Return the poll's replies. With a backlog it does not block, and what is
+        unsent shares its round trip and its fsync."""
+        batch = self._take() if self.expects_poll else None
+        if batch and (own := await self._send(batch, poll, POLL_GRACE_S)):
             return own
-        return await self._client.send(poll, grace_s=grace_s)
+        return await self._client.send(poll, grace_s=POLL_GRACE_S)
 
     def _take(self) -> _Batch | None:
         unsent, self._unsent, small = self._unsent, [], []

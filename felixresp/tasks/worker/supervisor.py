@@ -124,7 +124,7 @@ class Supervisor:
         if not self._status:
             log.error("%s", reason)
         self._status = 1
-        self.stop(self._options.drain_s)
+        self.stop(self._options.drain_timeout)
 
     # --- the server
 
@@ -135,7 +135,7 @@ class Supervisor:
         text = "worker %s has started: queues %s, processes %d, concurrency %d"
         sizes = self._options.processes, self._options.concurrency
         log.info(text, self._name, ", ".join(app.queues), *sizes)
-        reconcile_loops: dict[str, ReconcileLoop] = {}
+        loops: dict[str, ReconcileLoop] = {}
         async with asyncio.TaskGroup() as tasks:
             polls, background = [], []
 
@@ -143,20 +143,18 @@ class Supervisor:
                 if stream in self._claims or self.is_stopping:
                     return
                 claims = self._claims[stream] = Claims(
-                    reconcile_loops[name], client, self._name, stream, self._on_settled
+                    loops[name], client, self._name, stream, self._on_settled
                 )
                 background.append(tasks.create_task(claims.run()))
                 self._poller.add(stream)
                 polls.append(tasks.create_task(self._poller.follow(stream)))
 
             for name, queue in app.queues.items():
-                reconcile_loop = ReconcileLoop(
-                    app, client, self._name, queue, partial(serve, name)
-                )
-                reconcile_loops[name] = reconcile_loop
+                also_serve = partial(serve, name)
+                loops[name] = ReconcileLoop(app, client, self._name, queue, also_serve)
                 for stream in queue.streams:
                     serve(name, stream)
-                background.append(tasks.create_task(reconcile_loop.run()))
+                background.append(tasks.create_task(loops[name].run()))
             await polls[0]  # Then the worker is stopping, and the list is complete.
             await asyncio.gather(*polls)
             await self._drain()
@@ -166,11 +164,8 @@ class Supervisor:
             text = "the server has not taken the outcomes of %d jobs: they will be"
             log.warning(f"{text} redelivered", self._unsettled)
         else:
-            members: list[Claims | ReconcileLoop] = [
-                *self._claims.values(),
-                *reconcile_loops.values(),
-            ]
-            await asyncio.gather(*(member.leave() for member in members))
+            leaving = [claims.leave() for claims in self._claims.values()]
+            await asyncio.gather(*leaving, *(loop.leave() for loop in loops.values()))
         await client.close()
         app.close()
 
