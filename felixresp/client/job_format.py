@@ -1,4 +1,7 @@
-"""The IDs, keys and results of task jobs, for the task API and for the tools."""
+"""The IDs, keys and results of task jobs, for the task API and for the tools.
+
+docs/reference/job-format.md describes them.
+"""
 
 from __future__ import annotations
 

@@ -12,8 +12,7 @@ import traceback
 import pytest
 import redis
 
-from felixresp import worker as module
-from felixresp.worker import Worker
+from felixresp.worker import Worker, consumer
 from felixresp.worker import client as connections
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.server_process import HOST, ServerProcess, free_port
@@ -23,7 +22,7 @@ from tests.worker.running import LIMIT_S, left, running, wait_until
 @pytest.fixture(autouse=True)
 def _short_waits(monkeypatch):
     monkeypatch.setattr(connections, "_RETRY_S", 0.02)
-    monkeypatch.setattr(module, "_POLL_MS", 20)
+    monkeypatch.setattr(consumer, "_POLL_MS", 20)
 
 
 def test_a_worker_outlives_its_server_and_logs_the_outage(tmp_path, caplog):
@@ -75,8 +74,8 @@ def test_a_worker_stops_without_its_server(number, tmp_path, caplog, monkeypatch
     """One slot polls, and the other has a job to acknowledge."""
     monkeypatch.setattr(connections, "_TIMEOUT_S", 10 * LIMIT_S)
     monkeypatch.setattr(connections, "_OUTAGE_MAX_S", 10 * LIMIT_S)
-    monkeypatch.setattr(module, "_POLL_GRACE_S", 0.1)
-    monkeypatch.setattr(module, "_ACK_GRACE_S", 0.1)
+    monkeypatch.setattr(consumer, "POLL_GRACE_S", 0.1)
+    monkeypatch.setattr(consumer, "_SETTLE_GRACE_S", 0.1)
     began, may_end = threading.Event(), threading.Event()
     with ServerProcess.start(tmp_path) as server:
         worker = Worker(server.url)
@@ -111,9 +110,21 @@ def test_a_wrong_password_raises_without_a_retry(server, caplog):
     assert caplog.messages == []
 
 
+def test_a_worker_needs_no_xgroup_if_its_group_exists(server, client):
+    client.execute_command("ACL SETUSER narrow on >secret ~jobs +@all -xgroup")
+    worker = Worker(server.url.replace("//", "//narrow:secret@"))
+    worker.on("jobs")(lambda _: worker.stop())
+    client.xadd("jobs", {"n": 1})
+
+    with running(worker) as ended:
+        ended.result(LIMIT_S)
+
+    assert left(client) == (0, 0)
+
+
 @pytest.mark.parametrize("upset", ["FLUSHALL", "CLIENT UNBLOCK {} ERROR"])
 def test_a_poll_that_ends_in_an_error_is_repeated(upset, server, client, monkeypatch):
-    monkeypatch.setattr(module, "_POLL_MS", 5000)
+    monkeypatch.setattr(consumer, "_POLL_MS", 5000)
     worker = Worker(server.url)
     worker.on("jobs")(lambda _: worker.stop())
 

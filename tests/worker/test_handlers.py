@@ -12,7 +12,7 @@ from functools import partial
 import pytest
 
 from felixresp import worker as module
-from felixresp.worker import Worker
+from felixresp.worker import Worker, consumer
 from tests.worker.running import (
     LIMIT_S,
     dead_letters,
@@ -97,7 +97,7 @@ def work_off(server, client, handler, count, **options):
 
 @pytest.fixture(autouse=True)
 def _short_polls(monkeypatch):
-    monkeypatch.setattr(module, "_POLL_MS", 20)
+    monkeypatch.setattr(consumer, "_POLL_MS", 20)
 
 
 @pytest.mark.parametrize("wrap", [partial, as_async])

@@ -7,9 +7,8 @@ import threading
 
 import pytest
 
-from felixresp import worker as module
 from felixresp.engine.slots import SLOT_COUNT, hash_slot
-from felixresp.worker import Worker, partition_for, partition_keys
+from felixresp.worker import Worker, consumer, partition_for, partition_keys
 from tests.worker.running import LIMIT_S, fields, running, wait_until
 
 
@@ -51,8 +50,8 @@ def test_full_partitions_take_turns(server, client):
 def test_an_idle_worker_waits_at_every_partition_and_keeps_no_surplus(
     server, client, monkeypatch
 ):
-    monkeypatch.setattr(module, "_POLL_MS", 30_000)
-    monkeypatch.setattr(module, "_POLL_GRACE_S", 0.1)
+    monkeypatch.setattr(consumer, "_POLL_MS", 30_000)
+    monkeypatch.setattr(consumer, "POLL_GRACE_S", 0.1)
     keys, began, may_end = partition_keys("mail", 4), queue.Queue(), threading.Event()
     worker = Worker(f"{server.url}?socket_timeout={LIMIT_S}")
     worker.on("mail", partitions=4)(lambda job: began.put(job) or may_end.wait(LIMIT_S))
@@ -70,8 +69,8 @@ def test_an_idle_worker_waits_at_every_partition_and_keeps_no_surplus(
 
 
 def test_a_probe_without_a_free_slot_uses_up_no_rate(server, client, monkeypatch):
-    monkeypatch.setattr(module, "_POLL_MS", 30_000)
-    monkeypatch.setattr(module, "_POLL_GRACE_S", 0.1)
+    monkeypatch.setattr(consumer, "_POLL_MS", 30_000)
+    monkeypatch.setattr(consumer, "POLL_GRACE_S", 0.1)
     (busy, failing), began = partition_keys("mail", 2), queue.Queue()
     may_end, config = threading.Event(), f"XGROUP CONFIG SET {failing} workers"
     client.xgroup_create(failing, "workers", mkstream=True)

@@ -28,7 +28,7 @@ from typing import Any
 import redis
 
 from felixresp.tasks import Job, JobStatus, Task
-from felixresp.tasks.producer import fields_of
+from felixresp.worker.client import fields_of
 from tests.crash.failover.owners import Servers
 from tests.crash.tasks import sample
 from tests.support.postgresql import Pair

@@ -9,7 +9,7 @@ import pytest
 
 from felixresp.tasks import App, TaskContext, current_job
 from felixresp.tasks.execution import Delivery, Run
-from felixresp.tasks.producer import fields_of
+from felixresp.worker.client import fields_of
 from tests.support.waiting import until
 
 EACH_SECOND, YEARLY = "* * * * * *", "0 3 1 1 *"

@@ -15,8 +15,8 @@ import redis
 from redis.crc import key_slot
 
 from felixresp.tasks import App, JobCancelled, JobStatus, QueueFull, connection
-from felixresp.tasks.producer import fields_of
 from felixresp.worker import partition_keys
+from felixresp.worker.client import fields_of
 from tests.support.repository import DOCS
 from tests.support.waiting import until
 

@@ -9,7 +9,7 @@ import pytest
 from redis import ResponseError
 
 from felixresp.tasks import App, SerializationError
-from felixresp.tasks.producer import fields_of
+from felixresp.worker.client import fields_of
 
 
 def add(a: int, b: int) -> int:

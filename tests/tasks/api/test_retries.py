@@ -11,7 +11,7 @@ import pytest
 from felixresp.tasks import JobFailed, JobStatus, Retry, TaskContext, current_job
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
-from felixresp.tasks.producer import fields_of
+from felixresp.worker.client import fields_of
 from tests.support.waiting import until
 
 

@@ -7,9 +7,9 @@ import pytest
 
 from felixresp.tasks import App
 from felixresp.tasks.deploy import members
-from felixresp.tasks.deploy.steps import as_dict, carry_out
-from felixresp.tasks.worker.upkeep import Upkeep
-from felixresp.worker.client import Client
+from felixresp.tasks.deploy.steps import run_steps
+from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
+from felixresp.worker.client import Client, fields_of
 
 DAILY = "0 3 1 1 *"
 
@@ -24,34 +24,36 @@ def declare(url, *crons, key=None, **options):
 
 
 class Worker:
-    """A worker's upkeep and its consumers, one step at a time."""
+    """A worker's reconcile loop and its consumers, one step at a time."""
 
     def __init__(self, fleet, app, name):
         self.app, self.name, self.served = app, name, []
         self._run = fleet.runner.run
         self._client = Client(app.url, lambda: False)
         queue = app.queue("mail")
-        self.upkeep = Upkeep(app, self._client, name, queue, self.served.append)
-        self.keeper = self.upkeep._keeper
-        self.keeper._clock = lambda: fleet.now
+        self.reconcile_loop = ReconcileLoop(
+            app, self._client, name, queue, self.served.append
+        )
+        self.reconciler = self.reconcile_loop._reconciler
+        self.reconciler._clock = lambda: fleet.now
 
     def set_up(self):
-        for stream in self.upkeep.queue.streams:
-            self._run(self.upkeep.set_up(stream))
+        for stream in self.reconcile_loop.queue.streams:
+            self._run(self.reconcile_loop.set_up(stream))
             self.join(stream)
 
     def join(self, stream):
         self.app.server.call("XPOLL", stream, "workers", self.name, "COUNT", 1)
 
     def step(self):
-        with self.upkeep._going_on("attend"):
-            self._run(self.upkeep._attend())
-        if self.upkeep._holds_lease:
-            carry_out(self.keeper.look(), self.app.server.send)
-        self.upkeep._serve_all(self.keeper.with_jobs)
+        with self.reconcile_loop._logging_errors("check in"):
+            self._run(self.reconcile_loop._check_in())
+        if self.reconcile_loop._holds_lease:
+            run_steps(self.reconciler.reconcile(), self.app.server.send)
+        self.reconcile_loop._serve_all(self.reconciler.with_jobs)
 
     def leave(self):
-        self._run(self.upkeep.leave())
+        self._run(self.reconcile_loop.leave())
 
     def close(self):
         self._run(self._client.close())
@@ -75,7 +77,7 @@ class Fleet:
     def start_legacy(self, *crons, **options):
         """As a worker of 0.3.0, which looks for schedules in two streams only."""
         worker = self._add(crons, options)
-        queue, call = worker.upkeep.queue, worker.app.server.call
+        queue, call = worker.reconcile_loop.queue, worker.app.server.call
         for stream in queue.streams:
             worker.app.server.send(queue.setup(stream))
             worker.join(stream)
@@ -83,7 +85,7 @@ class Fleet:
         for cron in queue.crons:
             call(*cron.command(first))
         for stream in {first, "mail"}:
-            for cron in map(as_dict, call("XCRON", "LIST", stream)):
+            for cron in map(fields_of, call("XCRON", "LIST", stream)):
                 if stream != first or cron["fields"][1] not in crons:
                     call("XCRON", "DEL", stream, cron["name"])
         return worker
@@ -91,14 +93,14 @@ class Fleet:
     def kill(self, worker):
         """With the release's last worker, its lease expires."""
         worker.close()
-        for stream in worker.upkeep.queue.streams:
+        for stream in worker.reconcile_loop.queue.streams:
             self.admin.call("XGROUP", "DELCONSUMER", stream, "workers", worker.name)
         if worker in self.workers:
             self.workers.remove(worker)
             self.expire_lease(worker)
 
     def expire_lease(self, worker):
-        self.admin.call("DEL", f"{{mail}}:releases:{worker.keeper.members.id}")
+        self.admin.call("DEL", f"{{mail}}:releases:{worker.reconciler.members.id}")
 
     def wait(self, seconds=6):
         for _ in range(seconds):
@@ -108,7 +110,7 @@ class Fleet:
 
     def setting(self, name, stream="mail"):
         if name == "max-backlog":
-            return as_dict(self.admin.call("XCFGGET", stream))[name]
+            return fields_of(self.admin.call("XCFGGET", stream))[name]
         return self.admin.call("XGROUP", "CONFIG", "GET", stream, "workers", name)[1]
 
     def change(self, *words):
@@ -119,7 +121,7 @@ class Fleet:
         return sorted(
             (cron["fields"][1], stream)
             for stream in self.admin.call("KEYS", "mail*")
-            for cron in map(as_dict, self.admin.call("XCRON", "LIST", stream))
+            for cron in map(fields_of, self.admin.call("XCRON", "LIST", stream))
         )
 
     def tasks(self):

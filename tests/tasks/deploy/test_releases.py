@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 from redis.exceptions import ResponseError, TryAgainError
 
-from felixresp.tasks.deploy.keeper import Keeper
-from felixresp.tasks.deploy.steps import carry_out
+from felixresp.tasks.deploy.reconciler import Reconciler
+from felixresp.tasks.deploy.steps import run_steps
 from felixresp.tasks.queues import Queue
 from felixresp.worker.client import Client
 from felixresp.worker.partitions import partition_keys
@@ -133,7 +133,7 @@ def test_an_operators_change_stands(fleet):
 def test_a_schedule_changes_under_its_name_and_others_are_left_alone(fleet):
     fleet.start().app.server.call("XCRON", "SET", "mail", "own", DAILY, "FIELDS", 1, 2)
     worker = fleet.start("report")
-    (cron,) = worker.upkeep.queue.crons
+    (cron,) = worker.reconcile_loop.queue.crons
     declared = fleet.admin.call("XCRON", "LIST", "mail")
 
     fleet.admin.call(*cron.command("mail"), "priority", 5)
@@ -157,7 +157,7 @@ def test_schedules_move_with_the_partitions(fleet, before, after):
 
 def test_schedules_with_keys_move_to_their_partitions_and_then_rest(fleet, client):
     fleet.kill(fleet.start(*"abcd", key=True, partitions=16))
-    queue = fleet.start(*"abcd", key=True, partitions=4).upkeep.queue
+    queue = fleet.start(*"abcd", key=True, partitions=4).reconcile_loop.queue
     fleet.wait()
     client.config_resetstat()
 
@@ -193,7 +193,7 @@ def test_after_an_outage_others_have_time_to_return(fleet):
     slow, quick = fleet.start("slow"), fleet.start("quick")
     fleet.workers.remove(slow)
     fleet.expire_lease(slow)
-    quick.keeper.note_outage()
+    quick.reconciler.note_outage()
 
     fleet.wait(12)
     assert fleet.tasks() == ["quick", "slow"]
@@ -283,7 +283,7 @@ def test_at_rest_only_one_worker_looks_and_only_its_lease_is_written(fleet, clie
 def test_a_schedule_is_not_moved_while_it_is_due(fleet, monkeypatch):
     fleet.kill(fleet.start("report"))
     new = fleet.start(partitions=2)
-    _, (stored,) = carry_out(new.keeper.survey(), fleet.admin.send)
+    _, (stored,) = run_steps(new.reconciler.scan(), fleet.admin.send)
 
     with monkeypatch.context() as patch:
         patch.setattr("time.time", lambda: stored.next_s - 0.01)
@@ -294,10 +294,10 @@ def test_a_schedule_is_not_moved_while_it_is_due(fleet, monkeypatch):
     assert fleet.schedules() == [("report", partition_keys("mail", 2)[0])]
 
 
-def test_a_cancellation_that_the_client_swallows_still_ends_the_upkeep(fleet):
+def test_a_cancellation_that_the_client_swallows_still_ends_the_reconcile_loop(fleet):
     """As redis-py's ``wait_for`` does on Python 3.11 if its write has just ended."""
-    upkeep = fleet.start().upkeep
-    send_once, sending = upkeep._client.send_once, asyncio.Event()
+    reconcile_loop = fleet.start().reconcile_loop
+    send_once, sending = reconcile_loop._client.send_once, asyncio.Event()
 
     async def swallow(commands):
         if not sending.is_set():
@@ -307,13 +307,13 @@ def test_a_cancellation_that_the_client_swallows_still_ends_the_upkeep(fleet):
         return await send_once(commands)
 
     async def stop():
-        running = asyncio.create_task(upkeep.run())
+        running = asyncio.create_task(reconcile_loop.run())
         await sending.wait()
         running.cancel()
         await asyncio.wait([running], timeout=WAIT_S)
         return running.cancelled()
 
-    upkeep._client.send_once = swallow
+    reconcile_loop._client.send_once = swallow
     assert fleet.runner.run(stop())
 
 
@@ -338,11 +338,13 @@ def test_a_release_begins_while_another_shard_is_down(fleet, monkeypatch):
 
 @pytest.mark.parametrize("queues", [10, 100, 300])
 def test_many_queues_are_visited_less_often_under_longer_leases(queues):
-    keeper = Keeper(Queue("mail"), "host", [f"other-{n}" for n in range(queues)])
+    reconciler = Reconciler(
+        Queue("mail"), "host", [f"other-{n}" for n in range(queues)]
+    )
 
-    _, (*_, lease_ms) = next(keeper.members.renew([]))
+    _, (*_, lease_ms) = next(reconciler.members.renew([]))
 
-    pause_s = 1 + keeper.rest_s
+    pause_s = 1 + reconciler.slowdown_s
     assert queues / pause_s <= 30
     assert lease_ms / 1000 > 2 * pause_s  # Another worker takes over in time.
 

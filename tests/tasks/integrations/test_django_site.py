@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from felixresp.tasks.producer import fields_of
+from felixresp.worker.client import fields_of
 from tests.support.server_process import environment
 from tests.support.waiting import WAIT_S, until
 

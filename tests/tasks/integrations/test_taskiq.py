@@ -10,8 +10,8 @@ from taskiq import SimpleRetryMiddleware
 from taskiq.brokers.inmemory_broker import InmemoryResultBackend
 from taskiq.receiver import Receiver
 
-from felixresp.tasks.producer import fields_of
 from felixresp.tasks.taskiq import FelixrespBroker
+from felixresp.worker.client import fields_of
 from tests.support.waiting import WAIT_S, Deadline
 
 

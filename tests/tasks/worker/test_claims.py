@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from felixresp.tasks.worker.claims import Claims
-from felixresp.tasks.worker.upkeep import Upkeep
+from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.server_process import HOST
@@ -16,8 +16,8 @@ from tests.tasks.worker import sample
 def test_keys_hold_in_a_stream_that_another_producer_has_recreated(app, client):
     async def main():
         pool = Client(app.url, is_stopping=lambda: False)
-        upkeep = Upkeep(app, pool, "me", app.queue("mail"), print)
-        claims = Claims(upkeep, pool, "me", "mail", print)
+        reconcile_loop = ReconcileLoop(app, pool, "me", app.queue("mail"), print)
+        claims = Claims(reconcile_loop, pool, "me", "mail", print)
         await claims.poll(10, block=False)
         client.flushall()  # While the worker is busy, and so does not poll.
         first, _ = (client.xadd("mail", {"task": "a", "key": "ann"}) for _ in "12")

@@ -9,8 +9,8 @@ import redis
 
 from felixresp.cli import worker as cli
 from felixresp.tasks import App
-from felixresp.tasks.worker import Options
 from felixresp.tasks.worker.child import load_app
+from felixresp.tasks.worker.options import Options
 from tests.support.server_process import ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from felixresp.tasks.producer import fields_of
+from felixresp.worker.client import fields_of
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 
@@ -18,7 +18,7 @@ def blocked_by():
 
 
 def test_a_job_that_is_given_back_unstarted_keeps_its_rate(start, client, tmp_path):
-    before = "import felixresp.tasks.worker.claims as c; c.POLL_S = 8"
+    before = "import felixresp.worker.consumer as c; c._POLL_MS = 8000"
     worker = start("--concurrency=1", before=before)
     configure(client, "rate", "1 3600000")
     until(lambda: client.info("clients")["blocked_clients"] == 5)

@@ -6,8 +6,8 @@ import pytest
 import redis
 
 from felixresp.tasks import App, JobFailed, JobStatus
-from felixresp.tasks.producer import fields_of
 from felixresp.tasks.testing import InlineWorker
+from felixresp.worker.client import fields_of
 from tests.released.test_upgrade import LAST_RELEASE, wrapper_for
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, until

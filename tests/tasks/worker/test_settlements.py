@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from felixresp.client.job_format import store_result
 from felixresp.tasks import JobFailed, JobStatus
-from felixresp.tasks.job import store_result
 from felixresp.tasks.worker.claims import Claims
-from felixresp.tasks.worker.link import Assignment
-from felixresp.tasks.worker.upkeep import Upkeep
+from felixresp.tasks.worker.ipc import Assignment
+from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client
 from tests.support.waiting import WAIT_S
 from tests.tasks.worker.conftest import dead_letters
@@ -36,8 +36,8 @@ async def holding(app, count):
     for number in range(count):
         app.server.call("XADD", "default", f"1-{number}", "task", "a")
     pool = Client(app.url, is_stopping=lambda: False)
-    upkeep = Upkeep(app, pool, "me", app.queue("default"), print)
-    claims = Claims(upkeep, pool, "me", "default", lambda *_: None)
+    reconcile_loop = ReconcileLoop(app, pool, "me", app.queue("default"), print)
+    claims = Claims(reconcile_loop, pool, "me", "default", lambda *_: None)
     running = asyncio.create_task(claims.run())
     try:
         async with asyncio.timeout(WAIT_S):
