@@ -111,8 +111,9 @@ def test_other_queues_and_groups_are_out_of_reach(admin, rule):
 
 def named_in_the_library(known):
     """The commands with which a tuple or a call's arguments begin."""
-    files = set((ROOT / "felixresp" / "tasks").rglob("*.py"))
-    for file in files - {ROOT / "felixresp" / "tasks" / "taskiq.py"}:
+    package = ROOT / "felixresp"
+    files = {*package.glob("tasks/**/*.py"), package / "worker" / "consumer.py"}
+    for file in files - {package / "tasks" / "taskiq.py"}:
         for node in ast.walk(ast.parse(file.read_text())):
             parts = (
                 node.args if isinstance(node, ast.Call) else getattr(node, "elts", [])

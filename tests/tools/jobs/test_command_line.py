@@ -128,6 +128,15 @@ def test_the_task_api_sees_a_cancellation(call, server, queue):
         job.result(timeout=30)
 
 
+def test_a_cancelled_job_of_a_schedule_has_its_prefix_in_the_result(call, redis):
+    redis.xgroup_create("mail", "workers", "0", mkstream=True)
+    redis.xadd("mail", {"task": "send", "id_prefix": "ab-"}, id="1-0")
+
+    call("jobs cancel mail 1-0 --yes")
+
+    assert redis.exists("{mail}:result:ab-1-0")
+
+
 @pytest.mark.usefixtures("mail")
 def test_enqueue_stores_what_was_typed(call, redis):
     line = "jobs enqueue mail send --yes --json --field key=a=b --args [1.50]"
