@@ -46,7 +46,8 @@ class Assignment(NamedTuple):
 
     @property
     def last_reason(self) -> str:
-        return str(fields_of(self.entry[2])["last-reason"])
+        claim = self.entry[2]  # Read for every job, so without making a dict.
+        return str(claim[2 * claim[::2].index("last-reason") + 1])
 
 
 class Ready(NamedTuple):
