@@ -16,6 +16,7 @@ from contextlib import closing
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
+from felixresp.system.extras import install_hint
 from felixresp.tasks.worker.options import Options, log, set_up_logging
 from felixresp.tasks.worker.status import StatusServer
 from felixresp.tasks.worker.supervisor import Supervisor
@@ -32,9 +33,7 @@ def run(app: str, flags: Mapping[str, Any]) -> int:
     """Run jobs until SIGTERM or SIGINT. Return the exit status."""
     for flag, module in ("reload", "watchfiles"), ("http", "prometheus_client"):
         if flags[flag] and not find_spec(module):
-            sys.exit(
-                f"felixresp: --{flag} needs {module}: pip install 'felixresp[tasks]'"
-            )
+            sys.exit(f"felixresp: --{flag} needs {module}: {install_hint('tasks')}")
     options = Options.read(app, flags)
     set_up_logging(options.log_level)
     return asyncio.run(_Command(options).run())
