@@ -1,6 +1,6 @@
 """A Django project that writes invoices in the background.
 
-pip install 'felixresp[django]'
+pip install '/path/to/felixresp[django]'
 felixresp &
 python manage.py felixresp_worker &
 python manage.py runserver &

@@ -48,7 +48,7 @@ class Timers:
         self._rate_sampler = RateSampler()
         self._scheduler = Scheduler(server)
         self._sample_ms = next_minute(started_ms)
-        self._upkeep_ms = started_ms
+        self._maintenance_ms = started_ms
         dataset = server.dataset
         self._heap = HeapTrimmer(
             started_ms,
@@ -99,11 +99,11 @@ class Timers:
         if self._sample_ms <= now_ms:
             ledger = dataset.keyspace.ledger
             self._sample_ms = self._rate_sampler.run(ledger, now_ms)
-        self._upkeep_ms = min(
+        self._maintenance_ms = min(
             self._eviction_ms, self._sample_ms, server.outage_watch.due_ms
         )
         if not dataset.store.saving:
-            self._upkeep_ms = min(self._upkeep_ms, self._heap.check(now_ms))
+            self._maintenance_ms = min(self._upkeep_ms, self._heap.check(now_ms))
         self._scheduler.run()
 
     def _empty_trash(self) -> None:
@@ -145,7 +145,7 @@ class Timers:
         keyspace = dataset.keyspace
         if keyspace.ledger.maintenance.trash:
             return 0
-        soonest_ms = min(self._upkeep_ms, dataset.tick_due_ms)
+        soonest_ms = min(self._maintenance_ms, dataset.tick_due_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.deadlines.soonest_ms)
         soonest_ms = min(soonest_ms, keyspace.ledger.sweeps.soonest_ms)
         soonest_ms = min(soonest_ms, waiters.deadlines.soonest_ms)

@@ -17,7 +17,7 @@ USERS_VERSION = b"users version"
 SAVED_VALUES = b"saved values"
 
 
-class Owner(NamedTuple):
+class Primary(NamedTuple):
     """The address of the primary."""
 
     host: str
@@ -84,7 +84,7 @@ class SharedStore(ABC):
 
     @abstractmethod
     def stand_by(
-        self, port: int, follow: Callable[[Owner | None], None], *, rejoin: bool
+        self, port: int, follow: Callable[[Primary | None], None], *, rejoin: bool
     ) -> Awaitable[None]:
         """Wait as a standby, listening on ``port``, until this server is the primary.
 

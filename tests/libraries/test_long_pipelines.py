@@ -15,7 +15,7 @@ import pytest
 from conformance.wire import request
 from felixresp.config import MiB, Settings
 from felixresp.server.failover.relay import Relay
-from felixresp.storage.shared import Owner
+from felixresp.storage.shared import Primary
 from tests.router.running import SECRET, Cluster, shard
 from tests.server.running import RunningServer
 from tests.shards.nodes import key_in
@@ -88,7 +88,7 @@ class Rig(ExitStack):
 
     def _stand_by(self):
         listener = self.enter_context(socket.create_server((HOST, 0)))
-        owner, self.port = Owner(HOST, self.port), listener.getsockname()[1]
+        owner, self.port = Primary(HOST, self.port), listener.getsockname()[1]
         store, server = SimpleNamespace(secret=SECRET, node="b" * 40), self.server
         settings = Settings(tls_port=self.port if self._context else 0)
         self.relay = Relay(store, settings, 10, server.server.certificates)
@@ -295,7 +295,7 @@ def test_a_standby_whose_primary_changes_disconnects_it():
         client = rig.connect()
         send(client, ECHO, COUNT)
 
-        rig.server.look(lambda _: rig.relay.follow(Owner(HOST, rig.port)))
+        rig.server.look(lambda _: rig.relay.follow(Primary(HOST, rig.port)))
 
         send_until_closed(client, ECHO)
 

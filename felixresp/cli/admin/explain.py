@@ -13,7 +13,7 @@ from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.admin.overview_request import ask_if_possible, ask_overview
 from felixresp.cli.admin.queue_tables import group_lines, list_table
 from felixresp.cli.admin.stream_details import (
-    ask_timetable,
+    ask_schedules,
     setting_lines,
     stream_lines,
 )
@@ -145,7 +145,7 @@ def _show_list(args: Namespace, lists: Lists) -> int:
 
 
 def _lines(server: Client, args: Namespace, stream: Stream, now: int) -> Iterable[str]:
-    terminal, timetable = Terminal(), ask_timetable(server, stream)
+    terminal, timetable = Terminal(), ask_schedules(server, stream)
     if args.group is not None:
         name = os.fsencode(args.group)
     elif args.json:

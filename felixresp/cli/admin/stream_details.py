@@ -26,7 +26,7 @@ _CRON = (
 )
 
 
-def ask_timetable(server: Client, stream: Stream) -> Schedules:
+def ask_schedules(server: Client, stream: Stream) -> Schedules:
     requests = schedule_requests(stream)
     replies = server.ask_all(requests.values())
     return read_schedules(dict(zip(requests, replies, strict=True)))
@@ -43,14 +43,14 @@ def setting_lines(
 
 
 def stream_lines(
-    terminal: Terminal, stream: Stream, timetable: Schedules, now: int
+    terminal: Terminal, stream: Stream, schedules: Schedules, now: int
 ) -> Iterator[str]:
     if text := " ".join((*stream_notes(stream, now), held_by(stream))).strip():
         yield ""
         yield from wrapped(text, terminal.columns)
     jobs = [
         (printable(job.id), due(job.due, now), content(job.fields, PREVIEW_COLUMNS))
-        for job in timetable.scheduled
+        for job in schedules.scheduled
     ]
     yield from _table(terminal, _SCHEDULED, jobs, stream.scheduled)
     schedules = [
@@ -59,11 +59,11 @@ def stream_lines(
             due(one.next, now) if one.next else "stopped",
             content(one.fields, PREVIEW_COLUMNS),
         )
-        for one in timetable.cron
+        for one in schedules.cron
     ]
     yield from _table(terminal, _CRON, schedules, stream.cron_schedules)
-    if timetable.refused:
-        yield f"To list the schedule, you need +{' +'.join(timetable.refused)}."
+    if schedules.refused:
+        yield f"To list the schedule, you need +{' +'.join(schedules.refused)}."
 
 
 def _table(

@@ -23,7 +23,7 @@ from felixresp.storage.postgresql.connection.connecting import MISCONFIGURED
 from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.schema import begin_upgrade, is_outdated, read_secret
 from felixresp.storage.postgresql.shards.split_locks import HAND_OVER, SPLITTER, is_free
-from felixresp.storage.shared import Owner, Peer
+from felixresp.storage.shared import Peer, Primary
 
 _LOG = logging.getLogger(__name__)
 _TTL_S: Final = 2.0  # A primary without a heartbeat for this long counts as dead.
@@ -158,7 +158,7 @@ class Election:
         self._on_loss = on_loss
         self._on_doubt = on_doubt
         self._endpoint: tuple[object, ...] = ()
-        self._here: Owner | None = None
+        self._here: Primary | None = None
         # Rows that were there when we joined. They may come from a dump, and describe
         # servers of another database: each is ignored until its heartbeat changes.
         self._inherited: set[tuple[str, int]] = set()
@@ -174,7 +174,7 @@ class Election:
 
     async def wait(
         self,
-        follow: Callable[[Owner | None], None],
+        follow: Callable[[Primary | None], None],
         expect: Callable[[bool], Progress],
     ) -> Takeover:
         """Stand by until this server owns the data. ``follow`` is told the live
@@ -222,7 +222,7 @@ class Election:
     async def _watch(
         self,
         link: Link,
-        follow: Callable[[Owner | None], None],
+        follow: Callable[[Primary | None], None],
         expect: Callable[[bool], Progress],
     ) -> Takeover:
         now_s = asyncio.get_running_loop().time
@@ -284,14 +284,14 @@ class Election:
         self._inherited = {(node.id, node.beat) for node in nodes.values()}
         sent_s = boot_seconds()
         (row,) = await link.fetch(_JOIN, self._node, *self._endpoint)
-        self._here, self.lease_until_s = Owner(*row), sent_s + _LEASE_S
+        self._here, self.lease_until_s = Primary(*row), sent_s + _LEASE_S
         self._heartbeat = asyncio.create_task(self._keep_beating())
 
-    def _address_of(self, primary: _Node | None, *, moved: bool) -> Owner | None:
+    def _address_of(self, primary: _Node | None, *, moved: bool) -> Primary | None:
         """Where to relay clients to."""
         if primary is None or (primary.id, primary.beat) in self._inherited:
             return None
-        address = Owner(primary.host, primary.port)
+        address = Primary(primary.host, primary.port)
         if address != self._here:
             return address
         if moved and primary.id != self._node and not self._warned:

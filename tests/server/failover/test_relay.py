@@ -16,7 +16,7 @@ from felixresp.config import Settings
 from felixresp.protocol.preamble import GREETING, make_preamble
 from felixresp.protocol.probe import PROBE, STANDING_BY
 from felixresp.server.failover.relay import Relay
-from felixresp.storage.shared import Owner
+from felixresp.storage.shared import Primary
 from felixresp.system.gc_tuning import gc_paused
 from tests.server.running import WAIT_S
 from tests.support.server_process import HOST
@@ -54,7 +54,7 @@ def passed_on(
                 for _ in range(20):  # Turns of the loop, in which the relay reads it.
                     await asyncio.sleep(0)
                 store.secret = SECRET
-                relay.follow(Owner(*owner.sockets[0].getsockname()))
+                relay.follow(Primary(*owner.sockets[0].getsockname()))
                 answer = await reader.read()
                 writer.close()
             relay.close()
@@ -108,7 +108,7 @@ def test_a_reply_of_the_old_owner_reaches_the_client_after_a_takeover() -> None:
             writer.write(GREETING)
             await reader.readuntil(PING)
             writer.write(b"+job\r\n")
-            relay.follow(Owner(HOST, 0))  # Before the relay has seen the reply.
+            relay.follow(Primary(HOST, 0))  # Before the relay has seen the reply.
             await reader.read()
             writer.close()
 
@@ -117,7 +117,7 @@ def test_a_reply_of_the_old_owner_reaches_the_client_after_a_takeover() -> None:
         with socket.create_server((HOST, 0)) as here:
             await relay.open([here])
             async with await asyncio.start_server(own, HOST, 0) as owner:
-                relay.follow(Owner(*owner.sockets[0].getsockname()))
+                relay.follow(Primary(*owner.sockets[0].getsockname()))
                 reader, writer = await asyncio.open_connection(*here.getsockname())
                 writer.write(PING)
                 answer = await reader.read()

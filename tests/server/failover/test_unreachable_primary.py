@@ -11,7 +11,7 @@ import pytest
 from felixresp.config import Settings
 from felixresp.protocol.preamble import GREETING
 from felixresp.server.failover.relay import Relay
-from felixresp.storage.shared import Owner
+from felixresp.storage.shared import Primary
 from tests.support.server_process import HOST
 
 
@@ -38,7 +38,7 @@ def test_who_waits_for_a_dead_machine_is_passed_on_to_the_next_owner(
         writer.write(b"+PONG\r\n")
         writer.close()
 
-    async def run(silent: Owner) -> bytes:
+    async def run(silent: Primary) -> bytes:
         store: Any = Store()
         relay = Relay(store, Settings(), 10)
         with socket.create_server((HOST, 0)) as here:
@@ -49,7 +49,7 @@ def test_who_waits_for_a_dead_machine_is_passed_on_to_the_next_owner(
             writer.write(b"PING\r\n")
             await trying.wait()
             owner = await asyncio.start_server(answer, HOST, 0)
-            relay.follow(Owner(*owner.sockets[0].getsockname()))
+            relay.follow(Primary(*owner.sockets[0].getsockname()))
             line = await reader.readline()
             for end in (writer, owner, relay):
                 end.close()
@@ -58,6 +58,6 @@ def test_who_waits_for_a_dead_machine_is_passed_on_to_the_next_owner(
 
     # It has room for one connection, and drops what asks for another.
     with socket.create_server((HOST, 0), backlog=0) as full:
-        address = Owner(*full.getsockname())
+        address = Primary(*full.getsockname())
         with socket.create_connection(address):
             assert asyncio.run(run(address)) == b"+PONG\r\n"

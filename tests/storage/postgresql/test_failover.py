@@ -12,7 +12,7 @@ from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.link import Links
 from felixresp.storage.postgresql.failover import Election, Progress
 from felixresp.storage.postgresql.schema import make_tables
-from felixresp.storage.shared import Owner
+from felixresp.storage.shared import Primary
 from tests.server.running import WAIT_S
 from tests.storage.postgresql.harness import on_link
 from tests.support.postgresql import Postgres
@@ -33,7 +33,7 @@ class Server:
     """Stands by from the start; ``followed`` are the owners that it was told of."""
 
     def __init__(self, url: str, node: str, port: int) -> None:
-        self.followed: set[Owner | None] = set()
+        self.followed: set[Primary | None] = set()
         self.can_serve = True
         self.deposed = False
         self.ownership = Election(
@@ -61,7 +61,7 @@ def test_an_owner_that_cannot_serve_is_followed_and_then_deposed(url: str) -> No
     async def run() -> None:
         await (owner := Server(url, "a", 1)).owns
         standby = Server(url, "b", 2)
-        await until(lambda: Owner(HOST, 1) in standby.followed)
+        await until(lambda: Primary(HOST, 1) in standby.followed)
         owner.can_serve = False
 
         await standby.owns
@@ -97,7 +97,7 @@ def test_two_servers_with_one_address_are_told(
 ) -> None:
     """A standby would relay its clients to itself, again and again."""
 
-    async def run() -> set[Owner | None]:
+    async def run() -> set[Primary | None]:
         await Server(url, "a", 1).owns
         standby = Server(url, "b", 1)
         await until(lambda: "each its own --announce-ip" in caplog.text)
