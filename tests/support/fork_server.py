@@ -48,14 +48,19 @@ class Forked:
     """The part of ``subprocess.Popen`` that the tests use."""
 
     def __init__(
-        self, words: Sequence[str | bytes], env: Mapping[str, str], stdio: Sequence[int]
+        self,
+        words: Sequence[str | bytes],
+        env: Mapping[str, str],
+        stdio: Sequence[int],
+        before: str = "",
     ) -> None:
+        """``before`` is Python code that the process runs first."""
         self.args = [*FELIXRESP, *map(os.fsdecode, words)]
         self.returncode: int | None = None
         self._lock = threading.Lock()
         self._reports, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs, _starting:
-            request = pickle.dumps((self.args, dict(env), os.getcwd()))
+            request = pickle.dumps((self.args, dict(env), os.getcwd(), before))
             socket.send_fds(_connect()[0], [request], [*stdio, theirs.fileno()])
         self._reports.settimeout(_RUN_TIMEOUT_S)
         self.pid = int(self._reports.recv(16))
@@ -152,7 +157,7 @@ def _serve() -> None:
                 os.kill(pid, signal.SIGKILL)
             os._exit(0)
         *stdio, report = descriptors
-        command, env, directory = pickle.loads(request)
+        command, env, directory, before = pickle.loads(request)
         _load_subcommand(command[3:4])
         if not (pid := os.fork()):
             break
@@ -177,6 +182,7 @@ def _serve() -> None:
         new = io.TextIOWrapper(raw, old.encoding, old.errors, write_through=True)
         setattr(sys, name, new)
     sys.orig_argv, sys.argv = command, command[2:]
+    exec(before, {})
 
 
 def _load_subcommand(words: list[str]) -> None:
@@ -186,6 +192,8 @@ def _load_subcommand(words: list[str]) -> None:
         SUBCOMMANDS[word].load()
         if word == "web":
             importlib.import_module("felixresp.web.serving")
+        elif word == "worker":
+            importlib.import_module("felixresp.tasks.worker")
 
 
 if __name__ == "__main__":
