@@ -67,12 +67,13 @@ def test_a_resent_batch_adds_no_second_job(app, echo, worker, monkeypatch, optio
 
     app.set_up("mail")
     with monkeypatch.context() as patch:
+        patch.setattr("felixresp.tasks.producer.BATCH_MAX", 4)
         patch.setattr(app.server, "_send_once", lose_each_first_reply)
-        jobs = app.enqueue_many(echo.using(**options).prepare(n) for n in range(250))
+        jobs = app.enqueue_many(echo.using(**options).prepare(n) for n in range(10))
 
     assert len(lost) == 3
     assert sorted(ids(worker.run_until_empty())) == sorted(job.id for job in jobs)
-    assert results(jobs) == list(range(250))
+    assert results(jobs) == list(range(10))
 
 
 def test_an_outage_ends_in_an_error(monkeypatch):

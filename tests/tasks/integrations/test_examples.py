@@ -15,6 +15,7 @@ from tests.support.server_process import HOST, environment, free_port
 from tests.support.waiting import WAIT_S, until
 
 EXAMPLES = ROOT / "examples"
+DIRECT = build_opener(ProxyHandler({}))
 COMMANDS = {
     "django_shop": (
         "manage.py felixresp_worker --concurrency 2",
@@ -33,7 +34,7 @@ def ask(url, body=None):
     request = Request(url, data, {"Content-Type": "application/json"})
     with (
         suppress(OSError),
-        build_opener(ProxyHandler({})).open(request, None, WAIT_S) as reply,
+        DIRECT.open(request, None, WAIT_S) as reply,
     ):
         return json.load(reply)
 

@@ -1,37 +1,46 @@
+"""Runs ``felixresp worker`` as a process, with its child processes."""
+
 from __future__ import annotations
 
 import os
 import subprocess
 import sys
+from contextlib import chdir
 from pathlib import Path
 
 import pytest
 
 from felixresp.worker.client import fields_of
+from tests.support.fork_server import Forked
 from tests.support.repository import ROOT
 from tests.support.server_process import environment
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 
 SAMPLE = "tests.tasks.worker.sample:app"
+_MAIN = "from felixresp.cli import main; raise SystemExit(main())"
 
 
 class Command:
     """``felixresp worker`` in a directory, with its output in a file there."""
 
-    def __init__(self, directory, url, words, before=""):
+    def __init__(self, directory, url, words, before="", *, fork=False):
+        """``before`` is Python code that the supervisor runs first. With ``fork`` it
+        starts from the fork server; its children start as always."""
         self.directory = directory
         self._log = directory / "log"
         paths = filter(None, [str(ROOT), os.getenv("PYTHONPATH")])
-        main = f"{before}\nfrom felixresp.cli import main\nraise SystemExit(main())"
-        with self._log.open("w") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, "-c", main, "worker", *words, "--url", url],
-                cwd=directory,
-                env=environment() | {"PYTHONPATH": os.pathsep.join(paths)},
-                stdout=log,
-                stderr=log,
-            )
+        env = environment() | {"PYTHONPATH": os.pathsep.join(paths)}
+        words = ["worker", *words, "--url", url]
+        with self._log.open("w") as log, open(os.devnull) as nothing, chdir(directory):
+            if fork:
+                stdio = nothing.fileno(), log.fileno(), log.fileno()
+                self.process = Forked(words, env, stdio, before)
+            else:
+                command = [sys.executable, "-c", f"{before}\n{_MAIN}", *words]
+                self.process = subprocess.Popen(
+                    command, env=env, stdout=log, stderr=log
+                )
 
     @property
     def log(self):
@@ -52,9 +61,9 @@ class Command:
 def start(server, client, tmp_path):  # noqa: ARG001
     started = []
 
-    def start(*words, app=SAMPLE, url=server.url, before=""):
+    def start(*words, app=SAMPLE, url=server.url, before="", fork=True):
         sample.app.url = url
-        started.append(Command(tmp_path, url, [app, *words], before))
+        started.append(Command(tmp_path, url, [app, *words], before, fork=fork))
         return started[-1]
 
     yield start

@@ -25,7 +25,9 @@ atexit.register(lambda: print("of the server:", sorted(loaded() & parts)))
 
 
 def test_jobs_run_and_are_logged(start, client):
-    worker = start("--processes=2", "--queues=default", before=_SERVER_MODULES)
+    worker = start(
+        "--processes=2", "--queues=default", before=_SERVER_MODULES, fork=False
+    )
     jobs = sample.app.enqueue_many(sample.add.prepare(n, 1) for n in range(50))
     failing = sample.fail.enqueue()
 
@@ -80,7 +82,7 @@ def test_a_drain_finishes_what_it_can_and_gives_back_the_rest(start, client, tmp
 
 
 def test_a_frozen_process_keeps_its_claim_and_ends_with_its_parent(start, client):
-    worker = start(before="import felixresp.worker as w; w.RENEW_S = 0.05")
+    worker = start(before="import felixresp.tasks.worker.claims as c; c.RENEW_S = 0.05")
     sample.freeze.enqueue()
     (pid,) = worker.pids("frozen")
 

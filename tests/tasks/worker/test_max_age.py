@@ -5,21 +5,15 @@ from __future__ import annotations
 import pytest
 import redis
 
-from felixresp.tasks import App, JobFailed, JobStatus
+from felixresp.tasks import JobFailed, JobStatus
 from felixresp.tasks.testing import InlineWorker
 from felixresp.worker.client import fields_of
 from tests.released.test_upgrade import LAST_RELEASE, wrapper_for
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, until
+from tests.tasks.worker.expiring import app, double
 
-HOUR_MS = 3_600_000
-app = App()
-app.configure_queue("default", max_age_ms=HOUR_MS)
-
-
-@app.task
-def double(number: int) -> int:
-    return 2 * number
+APP = "tests.tasks.worker.expiring:app"
 
 
 @pytest.fixture(autouse=True)
@@ -47,7 +41,7 @@ def backlog():
 
 def test_an_expired_job_fails_without_running(server, start):
     old = enqueue_long_ago(server.url, [{}, {"key": "a"}, {"priority": 5}] * 10)
-    worker = start("--concurrency", "2", app=f"{__name__}:app")
+    worker = start("--concurrency", "2", app=APP)
     fresh = double.using(key="a").enqueue(21)
 
     assert fresh.result(timeout=WAIT_S) == 42
@@ -77,7 +71,7 @@ def test_the_last_release_drops_the_job_and_serves_the_rest(start, tmp_path_fact
     wrapper = wrapper_for(LAST_RELEASE, tree)
     with ServerProcess.start(tree / "data", wrapper=wrapper) as last:
         (old,) = enqueue_long_ago(last.url, [{}])
-        worker = start(app=f"{__name__}:app", url=last.url)
+        worker = start(app=APP, url=last.url)
 
         assert double.enqueue(21).result(timeout=WAIT_S) == 42
         until(lambda: backlog() == 0)
