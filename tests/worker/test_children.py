@@ -8,6 +8,7 @@ import pytest
 
 from tests.worker.running import LIMIT_S, dead_letters, left, program, wait_until
 
+pytestmark = pytest.mark.slow
 PROGRAM = """
 import asyncio, multiprocessing, os, signal, subprocess, sys, time
 from felixresp.worker import Worker

@@ -160,6 +160,7 @@ def test_a_worker_that_is_stopped_finishes_its_job(
     assert left(client) == (0, 1)
 
 
+@pytest.mark.slow
 def test_a_second_signal_ends_the_process(
     server: ServerProcess, client: redis.Redis
 ) -> None:
@@ -198,6 +199,7 @@ def test_a_job_that_comes_after_the_stop_is_given_back(
     assert fields(reply[0][2])["attempts"] == 1
 
 
+@pytest.mark.slow
 def test_another_worker_gets_the_job_of_a_killed_one(
     server: ServerProcess, client: redis.Redis
 ) -> None:
@@ -211,6 +213,7 @@ def test_another_worker_gets_the_job_of_a_killed_one(
         assert other.stdout.readline().strip() == added
 
 
+@pytest.mark.slow
 def test_the_program_of_the_page(server: ServerProcess, client: redis.Redis) -> None:
     assert "redis://localhost:6379" in PROGRAM
     client.xadd("mail", {"to": "nobody"})

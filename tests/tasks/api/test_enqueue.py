@@ -329,6 +329,7 @@ def test_a_cron_job_runs(app, client, worker):
     }
 
 
+@pytest.mark.slow
 def test_a_script_names_its_tasks_as_the_worker_will_and_loads_no_server(tmp_path):
     (tmp_path / "shop.py").write_text(
         "import sys\n"

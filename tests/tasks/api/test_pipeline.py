@@ -410,6 +410,7 @@ sys.exit(os.waitpid(child, 0)[1])
 """
 
 
+@pytest.mark.slow
 def test_loops_may_close_and_the_process_may_fork(server, client):
     command = sys.executable, "-X", "dev", "-c", PROGRAM, server.url
 

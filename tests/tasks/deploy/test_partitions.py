@@ -8,7 +8,10 @@ from felixresp.worker.partitions import partition_keys
 from tests.tasks.deploy.conftest import declare
 
 
-@pytest.mark.parametrize(("producer", "worker"), [(1, 4), (4, 1), (16, 4), (256, 2)])
+@pytest.mark.parametrize(
+    ("producer", "worker"),
+    [(1, 4), (4, 1), (16, 4), pytest.param(256, 2, marks=pytest.mark.slow)],
+)
 @pytest.mark.parametrize("delay", [None, timedelta(hours=1)])
 def test_every_worker_serves_a_stream_with_jobs(fleet, app, producer, worker, delay):
     workers = [fleet.start(partitions=worker) for _ in range(2)]

@@ -25,6 +25,7 @@ def limits(fleet):
     return {"rate": fleet.setting("rate"), "max_backlog": fleet.setting("max-backlog")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start_old", ["start", "start_legacy"])
 def test_a_late_old_worker_does_no_lasting_harm(fleet, start_old):
     fleet.start("both", "new", **NEW)
@@ -83,6 +84,7 @@ def test_a_rollback_takes_back_what_was_added(fleet, client, overlaps):
     assert not client.exists("{mail}:defaults")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 4])
 @pytest.mark.parametrize("restarts", [True, False])
 def test_a_rollback_to_legacy_workers(fleet, partitions, restarts):
@@ -143,7 +145,10 @@ def test_a_schedule_changes_under_its_name_and_others_are_left_alone(fleet):
     assert fleet.tasks() == ["2", "report"]
 
 
-@pytest.mark.parametrize(("before", "after"), [(1, 4), (4, 1), (8, 3), (2, 256)])
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [(1, 4), (4, 1), (8, 3), pytest.param(2, 256, marks=pytest.mark.slow)],
+)
 def test_schedules_move_with_the_partitions(fleet, before, after):
     old = fleet.start("both", "old", partitions=before)
     fleet.start("both", partitions=after)
@@ -201,6 +206,7 @@ def test_after_an_outage_others_have_time_to_return(fleet):
     assert fleet.tasks() == ["quick"]
 
 
+@pytest.mark.slow
 def test_a_release_begins_above_maxmemory(fleet, client):
     old = fleet.start("old", **OLD)
     client.config_set("maxmemory", 1)
@@ -263,6 +269,7 @@ def test_the_manuals_rule_allows_a_deploy_and_a_rollback(fleet, client):
     assert denied(client) == set()
 
 
+@pytest.mark.slow
 def test_at_rest_only_one_worker_looks_and_only_its_lease_is_written(fleet, client):
     workers = [fleet.start("report", partitions=16, **NEW) for _ in range(5)]
     fleet.wait(2)

@@ -45,6 +45,7 @@ def run(client, task):
     return record.get("error") or record["return_value"]
 
 
+@pytest.mark.slow
 def test_a_plain_apps_worker_sets_django_up_and_manages_connections(
     python, client, tmp_path
 ):
@@ -71,6 +72,7 @@ def test_a_plain_apps_worker_sets_django_up_and_manages_connections(
         assert run(client, "count") == orders
 
 
+@pytest.mark.slow
 def test_a_plain_apps_jobs_run_in_the_transaction_of_a_test(python):
     tests = python("-m", "django", "test", "shop.tests", "--settings", "settings")
 
@@ -87,6 +89,7 @@ def test_the_backends_worker_finds_schedules_in_the_settings(python, client):
     assert zones == {"UTC", "Asia/Tokyo"}
 
 
+@pytest.mark.slow
 def test_other_programs_do_not_import_django(python, server):
     program = f"""
 import sys

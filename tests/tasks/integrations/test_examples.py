@@ -14,6 +14,7 @@ from tests.support.repository import ROOT
 from tests.support.server_process import HOST, environment, free_port
 from tests.support.waiting import WAIT_S, until
 
+pytestmark = pytest.mark.slow
 EXAMPLES = ROOT / "examples"
 DIRECT = build_opener(ProxyHandler({}))
 COMMANDS = {

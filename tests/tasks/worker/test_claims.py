@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client
@@ -28,6 +30,7 @@ def test_keys_hold_in_a_stream_that_another_producer_has_recreated(app, client):
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_running_job_that_is_redelivered_does_not_start_again(
     start, client, tmp_path
 ):
@@ -51,6 +54,7 @@ def test_a_running_job_that_is_redelivered_does_not_start_again(
     assert len(worker.pids("end.began")) == 1
 
 
+@pytest.mark.slow
 def test_a_poll_whose_reply_is_lost_costs_no_attempt(start, server, tmp_path):
     (tmp_path / "end").touch()
     lost = []

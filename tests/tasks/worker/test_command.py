@@ -51,6 +51,7 @@ def test_jobs_run_and_are_logged(start, client):
     assert not client.exists("wide:{3}")
 
 
+@pytest.mark.slow
 def test_concurrency_200_needs_few_connections(start, client):
     before = client.info("stats")["total_connections_received"]
     start("--concurrency=200", "--queues=wide")
@@ -62,6 +63,7 @@ def test_concurrency_200_needs_few_connections(start, client):
     assert client.info("stats")["total_connections_received"] - before < 30
 
 
+@pytest.mark.slow
 def test_a_drain_finishes_what_it_can_and_gives_back_the_rest(start, client, tmp_path):
     worker = start("--concurrency=2", "--drain-timeout=1000", "--queues=default")
     quick, slow, _ = (sample.wait_for.enqueue(name) for name in "abc")
@@ -81,6 +83,7 @@ def test_a_drain_finishes_what_it_can_and_gives_back_the_rest(start, client, tmp
     assert [info[:2] for _, _, info in left] == [["attempts", 1]] * 2
 
 
+@pytest.mark.slow
 def test_a_frozen_process_keeps_its_claim_and_ends_with_its_parent(start, client):
     worker = start(before="import felixresp.tasks.worker.claims as c; c.RENEW_S = 0.05")
     sample.freeze.enqueue()
@@ -96,6 +99,7 @@ def test_a_frozen_process_keeps_its_claim_and_ends_with_its_parent(start, client
     until(lambda: has_ended(pid))
 
 
+@pytest.mark.slow
 def test_a_worker_outlasts_outages_and_a_flush(start, tmp_path):
     port = free_port()
     before = (
@@ -121,6 +125,7 @@ def test_a_worker_outlasts_outages_and_a_flush(start, tmp_path):
         until(lambda: r.execute_command("XCRON LIST default"))
 
 
+@pytest.mark.slow
 def test_a_reload_survives_broken_code(start, server, tmp_path):
     code = "from felixresp.tasks import App\napp = App()\n"
     code += "@app.task(name='version')\ndef version() -> int: return {}\n"
@@ -154,6 +159,7 @@ def test_an_app_that_cannot_be_served_is_explained(options, text):
         load_app(options)
 
 
+@pytest.mark.slow
 def test_a_wrong_password_ends_the_worker(start, server):
     worker = start(url=server.url.replace("//", "//ann:guess@"))
 

@@ -1,10 +1,13 @@
 """Real workers of two releases. tests/tasks/deploy has the cases."""
 
+import pytest
+
 from felixresp.tasks import App
 from felixresp.worker.partitions import partition_keys
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import releases
 
+pytestmark = pytest.mark.slow
 MODULE = releases.__name__
 
 

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import signal
 
+import pytest
+
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import has_ended
 
+pytestmark = pytest.mark.slow
 _APP = "from felixresp.tasks import App\napp = App()\napp.task(name='x')(lambda: 0)\n"
 
 

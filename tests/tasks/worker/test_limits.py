@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from felixresp.worker.client import fields_of
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
+
+pytestmark = pytest.mark.slow
 
 
 def configure(client, *settings):

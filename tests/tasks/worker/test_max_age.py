@@ -39,6 +39,7 @@ def backlog():
     return fields_of(group)["backlog"]
 
 
+@pytest.mark.slow
 def test_an_expired_job_fails_without_running(server, start):
     old = enqueue_long_ago(server.url, [{}, {"key": "a"}, {"priority": 5}] * 10)
     worker = start("--concurrency", "2", app=APP)
@@ -66,6 +67,7 @@ def test_it_fails_with_the_worker_for_tests_too(server):
     assert old.status == JobStatus.FAILED
 
 
+@pytest.mark.slow
 def test_the_last_release_drops_the_job_and_serves_the_rest(start, tmp_path_factory):
     tree = tmp_path_factory.mktemp("release")
     wrapper = wrapper_for(LAST_RELEASE, tree)

@@ -1,10 +1,14 @@
 """A backlog that has filled the server's memory or its disk."""
 
+import pytest
+
 from felixresp.config import Settings
 from tests.server.running import RunningServer
 from tests.support.memory_store import MemoryStore
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_worker_that_starts_above_maxmemory_stores_results(start, client, server):

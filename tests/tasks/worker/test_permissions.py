@@ -54,6 +54,7 @@ def serve(start, shop):
     assert "permission" not in worker.log
 
 
+@pytest.mark.slow
 def test_a_worker_runs_jobs_and_schedules(start, admin, shop):
     WORKER.create(admin)
 
@@ -67,6 +68,7 @@ def test_a_worker_runs_jobs_and_schedules(start, admin, shop):
     ).keys()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shop", ["3"], indirect=True)
 def test_the_rule_of_the_last_release_still_works(start, admin, shop):
     LAST_RELEASE.create(admin)

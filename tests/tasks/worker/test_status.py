@@ -7,12 +7,15 @@ import re
 import signal
 from http.client import HTTPConnection
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import dead_letters
+
+pytestmark = pytest.mark.slow
 
 
 def get(worker, path):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import signal
 
+import pytest
+
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 from tests.tasks.worker.conftest import dead_letters, has_ended
@@ -11,6 +13,7 @@ from tests.tasks.worker.conftest import dead_letters, has_ended
 TIMEOUT = "TaskTimeout: the task ran longer than its timeout of 0.5 s\n"
 
 
+@pytest.mark.slow
 def test_a_timeout_disturbs_no_other_job(start, client, tmp_path):
     worker = start("--queues=default")
     beside = sample.wait_for.enqueue("end")
@@ -38,6 +41,7 @@ def test_a_timeout_disturbs_no_other_job(start, client, tmp_path):
     until(lambda: has_ended(worker.pids("program")[0]))
 
 
+@pytest.mark.slow
 def test_a_crash_costs_no_other_job_an_attempt(start, client, tmp_path):
     worker = start("--queues=default")
     names = ["a", "b"]
@@ -56,6 +60,7 @@ def test_a_crash_costs_no_other_job_an_attempt(start, client, tmp_path):
     assert sample.add.enqueue(1, 2).result(WAIT_S) == 3
 
 
+@pytest.mark.slow
 def test_an_app_that_loads_only_once_runs_jobs_with_a_timeout(start, client, tmp_path):
     (tmp_path / "shop.py").write_text(
         "import fcntl\n"
@@ -79,6 +84,7 @@ def test_an_app_that_loads_only_once_runs_jobs_with_a_timeout(start, client, tmp
     assert len(worker.pids("a.began") + worker.pids("b.began")) == 2
 
 
+@pytest.mark.slow
 def test_nothing_leaks_from_the_worker_or_a_job_to_the_next(start):
     start("--concurrency=1", "--queues=default")
     tasks = [sample.swap_tenant, sample.aswap_tenant] * 2

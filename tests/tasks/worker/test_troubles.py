@@ -16,6 +16,7 @@ def worker(start, server):
     troubled.app.close()
 
 
+@pytest.mark.slow
 def test_a_failure_hook_has_its_own_time(worker, client):
     jobs = troubled.fail_slowly.enqueue(), troubled.time_out_slowly.enqueue()
 
@@ -36,6 +37,7 @@ def test_a_failure_hook_that_crashes_changes_no_outcome(worker, client):
     assert "attempt 1 failed (dead)" in worker.log
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("worker")
 def test_threads_that_timeouts_leave_behind_starve_no_job(client):
     first = troubled.use_a_thread.enqueue().result(WAIT_S)
@@ -46,6 +48,7 @@ def test_threads_that_timeouts_leave_behind_starve_no_job(client):
     assert troubled.use_a_thread.enqueue().result(WAIT_S) != first
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("worker")
 def test_a_loop_that_is_blocked_by_another_jobs_subtask_costs_no_time():
     calls = troubled.outwait_the_blocker, troubled.block_in_a_subtask
@@ -55,6 +58,7 @@ def test_a_loop_that_is_blocked_by_another_jobs_subtask_costs_no_time():
     assert [job.result(WAIT_S) for job in jobs] == [None, None]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("worker")
 def test_each_job_has_its_own_decimal_context():
     seen = [troubled.swap_precision.enqueue(3).result(WAIT_S) for _ in range(2)]
@@ -62,6 +66,7 @@ def test_each_job_has_its_own_decimal_context():
     assert seen == [20, 20]
 
 
+@pytest.mark.slow
 def test_few_descriptors_limit_the_processes_and_a_drain_starts_no_job(start, server):
     troubled.app.url = server.url
     few = "import os; s = os.sysconf; os.sysconf = lambda n: 6 if 'OPEN' in n else s(n)"
