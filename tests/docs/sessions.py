@@ -40,7 +40,7 @@ from tests.docs.program import Program
 from tests.docs.terminal import REPLY_S, Terminal
 from tests.support.repository import DOCS, ROOT
 from tests.support.server_process import HOST, ServerProcess, environment
-from tests.worker.running import wait_until
+from tests.support.waiting import until
 
 DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 _FILE = re.compile(r"# (\w+\.py)")
@@ -112,7 +112,7 @@ class Stage:
             said = self._terminal(step.who).ask(command)
         if self._program:
             said += self._program.said(len(step.shown) - len(said))
-            wait_until(self._is_idle)
+            until(self._is_idle)
         compared = [step.shown, said]
         if step.who == "$":  # The ages in a table make its columns wider.
             compared = [[" ".join(line.split()) for line in one] for one in compared]

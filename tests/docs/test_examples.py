@@ -20,7 +20,7 @@ from tests.storage.postgresql.proxy import Proxy
 from tests.support.repository import ROOT
 from tests.support.server_process import ServerProcess, free_port
 from tests.support.waiting import until
-from tests.worker.running import dead_letters, left, wait_until
+from tests.worker.running import dead_letters, left
 
 EXAMPLES = ROOT / "examples"
 LIMIT_S = 60.0
@@ -68,7 +68,7 @@ def test_the_worker_runs_what_the_producer_enqueues(server, client, tmp_path):
         assert producer.wait(LIMIT_S) == 0
 
     with program(server.url, "worker.py") as process:
-        wait_until(lambda: left(client) == (0, 0))
+        until(lambda: left(client) == (0, 0))
         process.terminate()
         assert process.wait(LIMIT_S) == 0
 

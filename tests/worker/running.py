@@ -1,4 +1,4 @@
-"""Workers as threads and as processes, and what they leave on the server."""
+"""Runs a ``Worker`` in a thread or a process, and reads its queue and dead letters."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import re
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -14,7 +13,9 @@ from typing import Any
 
 import redis
 
-LIMIT_S = 60.0
+from tests.support.replies import as_dict
+from tests.support.waiting import WAIT_S
+
 _TRACEBACK = re.compile(r"\n(?=Traceback |  \+ Exception Group |\.\.\.\n)")
 
 
@@ -34,14 +35,7 @@ def running(worker):
         yield ended
     finally:
         worker.stop()
-    ended.result(LIMIT_S)
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    ended.result(WAIT_S)
 
 
 @contextmanager
@@ -60,9 +54,7 @@ def program(text: str, *words: str) -> Iterator[subprocess.Popen[str]]:
 
 def fields(reply: Any) -> dict[str, Any]:
     """Of a map, which is a list in RESP2."""
-    if isinstance(reply, dict):
-        return reply
-    return dict(zip(reply[::2], reply[1::2], strict=True))
+    return reply if isinstance(reply, dict) else as_dict(reply)
 
 
 def left(client: redis.Redis) -> tuple[int, int]:

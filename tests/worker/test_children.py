@@ -6,7 +6,8 @@ import signal
 
 import pytest
 
-from tests.worker.running import LIMIT_S, dead_letters, left, program, wait_until
+from tests.support.waiting import WAIT_S, until
+from tests.worker.running import dead_letters, left, program
 
 pytestmark = pytest.mark.slow
 PROGRAM = """
@@ -81,17 +82,17 @@ def test_jobs_with_child_processes(how, server, client):
         client.xadd("jobs", {"do": name})
 
     with program(PROGRAM, server.url, *how) as process:
-        wait_until(lambda: left(client) == (0, 0) or process.poll() is not None)
+        until(lambda: left(client) == (0, 0) or process.poll() is not None)
         assert left(client) == (0, 0)
         process.terminate()
-        assert process.wait(LIMIT_S) == 0
+        assert process.wait(WAIT_S) == 0
 
     assert [letter["reason"] for letter in dead_letters(client)] == ["OSError"]
 
 
 def test_a_signal_handler_of_the_program_may_exit(server, client):
     with program(PROGRAM, server.url, "work", "run") as process:
-        wait_until(lambda: client.info("clients")["blocked_clients"])
+        until(lambda: client.info("clients")["blocked_clients"])
         process.send_signal(signal.SIGHUP)
 
-        assert process.wait(LIMIT_S) == 5
+        assert process.wait(WAIT_S) == 5

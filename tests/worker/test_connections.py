@@ -16,7 +16,8 @@ from felixresp.worker import Worker, consumer
 from felixresp.worker import client as connections
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.server_process import HOST, ServerProcess, free_port
-from tests.worker.running import LIMIT_S, left, running, wait_until
+from tests.support.waiting import WAIT_S, until
+from tests.worker.running import left, running
 
 
 @pytest.fixture(autouse=True)
@@ -32,14 +33,14 @@ def test_a_worker_outlives_its_server_and_logs_the_outage(tmp_path, caplog):
 
     with running(worker):
         for outage in range(2):
-            wait_until(lambda: len(caplog.messages) > 2 * outage)  # noqa: B023
+            until(lambda: len(caplog.messages) > 2 * outage)  # noqa: B023
             with ServerProcess.start(tmp_path, port=port) as server:
                 with redis.Redis.from_url(server.url) as client:
                     # The first reply after the first outage is an error, NOGROUP.
-                    wait_until(lambda: client.exists("jobs"))
+                    until(lambda: client.exists("jobs"))
                     client.xadd("jobs", {"n": outage})
-                    assert seen.get(timeout=LIMIT_S) == str(outage)
-                    wait_until(lambda: left(client) == (0, 0))
+                    assert seen.get(timeout=WAIT_S) == str(outage)
+                    until(lambda: left(client) == (0, 0))
                 if outage:
                     worker.stop()
 
@@ -51,19 +52,19 @@ def test_a_job_is_acknowledged_after_a_restart(tmp_path, caplog):
     began, may_end = queue.SimpleQueue(), threading.Event()
     with ServerProcess.start(tmp_path) as old:
         worker = Worker(old.url)
-        worker.on("jobs")(lambda job: began.put(job) or may_end.wait(LIMIT_S))
+        worker.on("jobs")(lambda job: began.put(job) or may_end.wait(WAIT_S))
         with redis.Redis.from_url(old.url) as client:
             client.xadd("jobs", {"n": 1})
         with running(worker):
-            began.get(timeout=LIMIT_S)
+            began.get(timeout=WAIT_S)
             old.terminate()
             may_end.set()
-            wait_until(lambda: caplog.messages)
+            until(lambda: caplog.messages)
             with (
                 ServerProcess.start(tmp_path, port=old.port) as new,
                 redis.Redis.from_url(new.url) as client,
             ):
-                wait_until(lambda: left(client) == (0, 0))
+                until(lambda: left(client) == (0, 0))
                 worker.stop()
 
     assert began.empty()
@@ -72,19 +73,19 @@ def test_a_job_is_acknowledged_after_a_restart(tmp_path, caplog):
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 def test_a_worker_stops_without_its_server(number, tmp_path, caplog, monkeypatch):
     """One slot polls, and the other has a job to acknowledge."""
-    monkeypatch.setattr(connections, "_TIMEOUT_S", 10 * LIMIT_S)
-    monkeypatch.setattr(connections, "_OUTAGE_MAX_S", 10 * LIMIT_S)
+    monkeypatch.setattr(connections, "_TIMEOUT_S", 10 * WAIT_S)
+    monkeypatch.setattr(connections, "_OUTAGE_MAX_S", 10 * WAIT_S)
     monkeypatch.setattr(consumer, "POLL_GRACE_S", 0.1)
     monkeypatch.setattr(consumer, "_SETTLE_GRACE_S", 0.1)
     began, may_end = threading.Event(), threading.Event()
     with ServerProcess.start(tmp_path) as server:
         worker = Worker(server.url)
-        worker.on("jobs", at_once=2)(lambda _: began.set() or may_end.wait(LIMIT_S))
+        worker.on("jobs", at_once=2)(lambda _: began.set() or may_end.wait(WAIT_S))
         with redis.Redis.from_url(server.url) as client:
             client.xadd("jobs", {"n": 1}, id="1-0")
 
         with running(worker):
-            assert began.wait(LIMIT_S)
+            assert began.wait(WAIT_S)
             server.process.send_signal(number)
             may_end.set()
 
@@ -97,7 +98,7 @@ def test_a_long_outage_raises(monkeypatch):
     worker.on("jobs")(print)
 
     with pytest.raises(redis.ConnectionError), running(worker) as ended:
-        ended.result(LIMIT_S)
+        ended.result(WAIT_S)
 
 
 def test_a_wrong_password_raises_without_a_retry(server, caplog):
@@ -117,7 +118,7 @@ def test_a_worker_needs_no_xgroup_if_its_group_exists(server, client):
     client.xadd("jobs", {"n": 1})
 
     with running(worker) as ended:
-        ended.result(LIMIT_S)
+        ended.result(WAIT_S)
 
     assert left(client) == (0, 0)
 
@@ -129,11 +130,11 @@ def test_a_poll_that_ends_in_an_error_is_repeated(upset, server, client, monkeyp
     worker.on("jobs")(lambda _: worker.stop())
 
     with running(worker) as ended:
-        wait_until(lambda: client.info("clients")["blocked_clients"])
+        until(lambda: client.info("clients")["blocked_clients"])
         for other in client.client_list():
             client.execute_command(*upset.format(other["id"]).split())
         client.xadd("jobs", {"n": 1})
-        ended.result(LIMIT_S)
+        ended.result(WAIT_S)
 
     assert left(client) == (0, 0)
 
@@ -154,7 +155,7 @@ def test_a_url_may_have_options_of_redis_py(options, server, client, caplog):
     client.xadd("jobs", {"file": b"\xff"})
 
     with running(worker) as ended:
-        wait_until(lambda: seen or ended.done())
+        until(lambda: seen or ended.done())
 
     assert seen == [{"file": "\udcff"}]
     assert left(client) == (0, 0)
@@ -173,7 +174,7 @@ def test_an_unknown_option_is_ignored_with_a_warning(tmp_path, caplog):
         running(worker) as ended,
     ):
         client.xadd("jobs", {"n": 1})
-        ended.result(LIMIT_S)
+        ended.result(WAIT_S)
 
     assert caplog.messages == [
         "redis-py does not take the URL's option family: it is ignored"
@@ -222,7 +223,7 @@ def test_a_request_waits_for_only_one_silent_connection(server):
         await pool.close()
 
     with Proxy(server.port) as proxy:
-        asyncio.run(asyncio.wait_for(main(proxy), LIMIT_S))
+        asyncio.run(asyncio.wait_for(main(proxy), WAIT_S))
 
 
 def test_an_address_that_drops_connects_hides_no_other(server, monkeypatch):
@@ -240,4 +241,4 @@ def test_an_address_that_drops_connects_hides_no_other(server, monkeypatch):
         found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (HOST, n)) for n in ports]
         monkeypatch.setattr(socket, "getaddrinfo", lambda *_: found)
         monkeypatch.setattr(connections, "_NEXT_ADDRESS_S", 0.01)
-        asyncio.run(asyncio.wait_for(main(), LIMIT_S))
+        asyncio.run(asyncio.wait_for(main(), WAIT_S))

@@ -13,14 +13,8 @@ import pytest
 
 from felixresp import worker as module
 from felixresp.worker import Worker, consumer
-from tests.worker.running import (
-    LIMIT_S,
-    dead_letters,
-    fields,
-    left,
-    running,
-    wait_until,
-)
+from tests.support.waiting import WAIT_S, until
+from tests.worker.running import dead_letters, fields, left, running
 
 
 class Unprintable(Exception):
@@ -82,7 +76,7 @@ def as_future(function):
     return handler
 
 
-def work_off(server, client, handler, count, **options):
+def run_jobs(server, client, handler, count, **options):
     """Runs the jobs with n from 0 to count - 1, once each. Returns the dead letters."""
     client.execute_command("XGROUP CONFIG SET jobs workers max-attempts 1")
     for number in range(count):
@@ -90,7 +84,7 @@ def work_off(server, client, handler, count, **options):
     worker = Worker(server.url)
     worker.on("jobs", **options)(handler)
     with running(worker) as ended:
-        wait_until(lambda: left(client) == (0, 0) or ended.done())
+        until(lambda: left(client) == (0, 0) or ended.done())
         assert not ended.done()
     return dead_letters(client)
 
@@ -125,7 +119,7 @@ def test_any_exception_fails_its_job_with_a_reason(wrap, server, client):
         if int(job["n"]) < len(errors):
             raise errors[int(job["n"])]
 
-    letters = work_off(server, client, wrap(handler), len(errors) + 1)
+    letters = run_jobs(server, client, wrap(handler), len(errors) + 1)
 
     assert [letter["reason"] for letter in letters] == expected
 
@@ -136,7 +130,7 @@ def test_a_long_reason_keeps_the_exception_and_the_end_of_the_traceback(server, 
         error.add_note("€" * 10**4 + " the end")
         raise error
 
-    (letter,) = work_off(server, client, handler, 1)
+    (letter,) = run_jobs(server, client, handler, 1)
 
     assert letter["reason"] == "OSError: busy"
     assert letter["traceback"].endswith("€" * 5000 + " the end")
@@ -149,7 +143,7 @@ def test_surrogates_in_a_reason_are_escaped(server, client, caplog):
         msg = "\ud800\udcff\r\n"
         raise OSError(msg)
 
-    (letter,) = work_off(server, client, handler, 1)
+    (letter,) = run_jobs(server, client, handler, 1)
 
     assert letter["reason"] == "OSError: \\ud800\\udcff\r\n"
 
@@ -174,7 +168,7 @@ def test_a_job_is_settled_only_after_its_code_ran(wrap, server, client):
         if job["n"] == "0":
             raise LookupError(0)
 
-    letters = work_off(server, client, wrap(handler), 2)
+    letters = run_jobs(server, client, wrap(handler), 2)
 
     assert ran == ["0", "1"]
     assert [letter["reason"] for letter in letters] == ["LookupError: 0"]
@@ -186,7 +180,7 @@ def test_a_result_that_awaits_to_itself_is_a_result(server, client):
             yield from ()
             return self
 
-    assert work_off(server, client, lambda _: Model(), 1) == []
+    assert run_jobs(server, client, lambda _: Model(), 1) == []
 
 
 async def cancels_all_tasks():
@@ -221,7 +215,7 @@ def test_a_handler_cannot_end_the_event_loop(misdeed, reason, server, client):
         if job["n"] == "0":
             await misdeed()
 
-    letters = work_off(server, client, handler, 2)
+    letters = run_jobs(server, client, handler, 2)
 
     assert [letter["reason"] for letter in letters] == [reason]
 
@@ -232,7 +226,7 @@ def test_a_handler_may_change_its_job(server, client):
         if job.pop("n") == "0":
             raise OSError
 
-    letters = work_off(server, client, handler, 2)
+    letters = run_jobs(server, client, handler, 2)
 
     assert [letter["reason"] for letter in letters] == ["OSError"]
 
@@ -242,7 +236,7 @@ def test_give_up_on_looks_into_exception_groups(server, client):
         other = KeyError() if job["n"] == "0" else OSError()
         raise ExceptionGroup("", [LookupError(), other])  # noqa: EM101
 
-    letters = work_off(server, client, handler, 2, give_up_on=LookupError)
+    letters = run_jobs(server, client, handler, 2, give_up_on=LookupError)
 
     assert [letter["cause"] for letter in letters] == ["consumer", "attempts"]
 
@@ -256,9 +250,9 @@ def test_the_claim_of_a_blocking_handler_is_renewed(wrap, server, client, monkey
 
     def handler(job):
         first = deadline(job)
-        wait_until(lambda: deadline(job) != first)
+        until(lambda: deadline(job) != first)
 
-    assert work_off(server, client, wrap(handler), 1) == []
+    assert run_jobs(server, client, wrap(handler), 1) == []
 
 
 def test_run_async_shares_its_loop_and_context_and_can_be_cancelled(server, client):
@@ -275,9 +269,9 @@ def test_run_async_shares_its_loop_and_context_and_can_be_cancelled(server, clie
     async def main():
         variable.set("of the program")
         task = asyncio.create_task(worker.run_async())
-        await asyncio.to_thread(began.wait, LIMIT_S)
+        await asyncio.to_thread(began.wait, WAIT_S)
         task.cancel()
-        await asyncio.wait([task], timeout=LIMIT_S)
+        await asyncio.wait([task], timeout=WAIT_S)
         assert task.cancelled()
         assert seen == [asyncio.get_running_loop(), "of the program"]
 
@@ -286,5 +280,5 @@ def test_run_async_shares_its_loop_and_context_and_can_be_cancelled(server, clie
 
     asyncio.run(main())
 
-    wait_until(lambda: dead_letters(client))
+    until(lambda: dead_letters(client))
     assert dead_letters(client)[0]["reason"] == "CancelledError"

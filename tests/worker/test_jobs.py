@@ -18,8 +18,8 @@ import redis
 from felixresp.worker import Job, Worker
 from tests.support.repository import DOCS
 from tests.support.server_process import ServerProcess
-from tests.support.waiting import Deadline, until
-from tests.worker.running import LIMIT_S, dead_letters, fields, left, program
+from tests.support.waiting import WAIT_S, Deadline, until
+from tests.worker.running import dead_letters, fields, left, program
 
 PAGE = (DOCS / "guides/streams-in-python.md").read_text()
 BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```", PAGE)
@@ -104,11 +104,11 @@ def test_so_many_run_at_once(
     all_there, all_here = threading.Barrier(3), asyncio.Barrier(3)
 
     def work(_: Job) -> None:
-        all_there.wait(LIMIT_S)
+        all_there.wait(WAIT_S)
         worker.stop()
 
     async def work_async(_: Job) -> None:
-        async with asyncio.timeout(LIMIT_S):
+        async with asyncio.timeout(WAIT_S):
             await all_here.wait()
         worker.stop()
 
@@ -135,7 +135,7 @@ def test_more_run_at_once_than_redis_py_has_connections_by_itself(
     for number in range(count):
         client.xadd("jobs", {"n": number})
 
-    asyncio.run(asyncio.wait_for(worker.run_async(), LIMIT_S))
+    asyncio.run(asyncio.wait_for(worker.run_async(), WAIT_S))
 
     assert left(client) == (0, 0)
 
@@ -154,7 +154,7 @@ def test_a_worker_that_is_stopped_finishes_its_job(
         assert process.stdout is not None
         assert process.stdout.readline().strip() == first
         process.send_signal(signal.SIGTERM)
-        process.communicate(timeout=LIMIT_S)
+        process.communicate(timeout=WAIT_S)
 
     assert process.returncode == 0
     assert left(client) == (0, 1)
@@ -223,7 +223,7 @@ def test_the_program_of_the_page(server: ServerProcess, client: redis.Redis) -> 
         assert process.stdout is not None
         assert process.stdout.readline() == "sent to ann@example.com\n"
         process.terminate()
-        assert process.wait(LIMIT_S) == 0
+        assert process.wait(WAIT_S) == 0
 
     assert client.execute_command("XDLQ LEN mail senders") == 1
 

@@ -9,7 +9,8 @@ import pytest
 
 from felixresp.engine.slots import SLOT_COUNT, hash_slot
 from felixresp.worker import Worker, consumer, partition_for, partition_keys
-from tests.worker.running import LIMIT_S, fields, running, wait_until
+from tests.support.waiting import WAIT_S, until
+from tests.worker.running import fields, running
 
 
 def test_the_keys_of_partitions_never_change():
@@ -41,7 +42,7 @@ def test_full_partitions_take_turns(server, client):
     worker.on("mail", partitions=4)(lambda job: seen.append(job.stream))
 
     with running(worker):
-        wait_until(lambda: len(seen) == 80)
+        until(lambda: len(seen) == 80)
 
     assert set(seen[:20]) == set(keys)
     assert [client.xpending(key, "workers")["pending"] for key in keys] == [0] * 4
@@ -53,16 +54,16 @@ def test_an_idle_worker_waits_at_every_partition_and_keeps_no_surplus(
     monkeypatch.setattr(consumer, "_POLL_MS", 30_000)
     monkeypatch.setattr(consumer, "POLL_GRACE_S", 0.1)
     keys, began, may_end = partition_keys("mail", 4), queue.Queue(), threading.Event()
-    worker = Worker(f"{server.url}?socket_timeout={LIMIT_S}")
-    worker.on("mail", partitions=4)(lambda job: began.put(job) or may_end.wait(LIMIT_S))
+    worker = Worker(f"{server.url}?socket_timeout={WAIT_S}")
+    worker.on("mail", partitions=4)(lambda job: began.put(job) or may_end.wait(WAIT_S))
 
     with running(worker):
-        wait_until(lambda: client.info("clients")["blocked_clients"] == 4)
+        until(lambda: client.info("clients")["blocked_clients"] == 4)
         client.xadd(keys[3], {"n": 1})
-        assert began.get(timeout=LIMIT_S).stream == keys[3]
+        assert began.get(timeout=WAIT_S).stream == keys[3]
         client.xadd(keys[1], {"n": 2})
         poll = "XPOLL", keys[1], "workers", "other", "BLOCK", 100
-        wait_until(lambda: client.execute_command(*poll))
+        until(lambda: client.execute_command(*poll))
         may_end.set()
 
     assert began.empty()
@@ -78,18 +79,18 @@ def test_a_probe_without_a_free_slot_uses_up_no_rate(server, client, monkeypatch
     id_ = client.xadd(failing, {"n": 1})
     client.execute_command("XPOLL", failing, "workers", "other")
     client.execute_command("XNACK", failing, "workers", "FAIL", "IDS", 1, id_)
-    worker = Worker(f"{server.url}?socket_timeout={LIMIT_S}")
-    worker.on("mail", partitions=2)(lambda job: began.put(job) or may_end.wait(LIMIT_S))
+    worker = Worker(f"{server.url}?socket_timeout={WAIT_S}")
+    worker.on("mail", partitions=2)(lambda job: began.put(job) or may_end.wait(WAIT_S))
 
     def explained():
         return fields(client.execute_command("XEXPLAIN", failing, "workers", id_))
 
     with running(worker):
-        wait_until(lambda: client.info("clients")["blocked_clients"] == 2)
+        until(lambda: client.info("clients")["blocked_clients"] == 2)
         client.xadd(busy, {"n": 2})
-        assert began.get(timeout=LIMIT_S).stream == busy
+        assert began.get(timeout=WAIT_S).stream == busy
         client.execute_command(config, "breaker", "1 1")
-        wait_until(lambda: len(explained()["history"]) == 2)
+        until(lambda: len(explained()["history"]) == 2)
         may_end.set()
 
-        assert began.get(timeout=LIMIT_S).attempts == 2
+        assert began.get(timeout=WAIT_S).attempts == 2

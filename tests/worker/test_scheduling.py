@@ -8,14 +8,8 @@ from collections import defaultdict
 import pytest
 
 from felixresp.worker import Worker
-from tests.worker.running import (
-    LIMIT_S,
-    dead_letters,
-    fields,
-    left,
-    running,
-    wait_until,
-)
+from tests.support.waiting import WAIT_S, until
+from tests.worker.running import dead_letters, fields, left, running
 
 
 def configure(client, *settings):
@@ -25,7 +19,7 @@ def configure(client, *settings):
 def test_each_key_runs_in_order_through_retries_while_keys_overlap(server, client):
     configure(client, "key-field", "key", "rate", "8 20", "key-rate", "3 10")
     worker, events = Worker(server.url), defaultdict(list)
-    together = threading.Barrier(3, timeout=LIMIT_S)
+    together = threading.Barrier(3, timeout=WAIT_S)
 
     @worker.on("jobs", at_once=5, give_up_on=ValueError)
     def work(job):
@@ -43,7 +37,7 @@ def test_each_key_runs_in_order_through_retries_while_keys_overlap(server, clien
         for number in range(5):
             client.xadd("jobs", {"key": key, "n": number})
     with running(worker):
-        wait_until(lambda: left(client) == (0, 0))
+        until(lambda: left(client) == (0, 0))
 
     begun_and_ended = [n for n in (0, 1, 1, 1, 2, 3, 4) for _ in range(2)]
     assert events == dict.fromkeys("abc", begun_and_ended)

@@ -9,7 +9,7 @@ import pytest
 
 from felixresp.tasks import App, TaskContext, current_job
 from felixresp.tasks.execution import Delivery, Run
-from felixresp.worker.client import fields_of
+from tests.support.replies import as_dict
 from tests.support.waiting import until
 
 EACH_SECOND, YEARLY = "* * * * * *", "0 3 1 1 *"
@@ -19,8 +19,8 @@ def nothing(): ...
 
 
 def schedules(app, stream="default"):
-    listed = map(fields_of, app.server.call("XCRON", "LIST", stream))
-    return [one | {"fields": fields_of(one["fields"])} for one in listed]
+    listed = map(as_dict, app.server.call("XCRON", "LIST", stream))
+    return [one | {"fields": as_dict(one["fields"])} for one in listed]
 
 
 def poll(app, stream="default", block=20_000):
@@ -90,7 +90,7 @@ def test_a_schedule_has_the_fields_and_partition_of_such_a_job(how, options):
     (cron,) = queue.crons
     assert cron.stream(queue) == queue.stream_for(job) != queue.streams[0]
     command = cron.command("s")
-    fields = fields_of(command[command.index("FIELDS") + 1 :])
+    fields = as_dict(command[command.index("FIELDS") + 1 :])
     assert (fields.get("key", ""), fields.get("unique", "")) == (job.key, job.unique)
 
 

@@ -16,7 +16,7 @@ from redis.crc import key_slot
 
 from felixresp.tasks import App, JobCancelled, JobStatus, QueueFull, connection
 from felixresp.worker import partition_keys
-from felixresp.worker.client import fields_of
+from tests.support.replies import as_dict
 from tests.support.repository import DOCS
 from tests.support.waiting import until
 
@@ -245,7 +245,7 @@ def test_a_queues_limits_reach_its_group(app, echo):
     echo.enqueue(1)
 
     reply = app.server.call("XGROUP", "CONFIG", "GET", "mail", "workers")
-    assert fields_of(reply).items() >= {
+    assert as_dict(reply).items() >= {
         ("rate", "100 1000"),
         ("key-max-in-flight", "5"),
     }
@@ -297,7 +297,7 @@ def test_a_producer_needs_only_xadd_once_the_queue_exists(app, echo, client, ser
 
 def test_cron_schedules_follow_the_code(app, client, server):
     def crons():
-        listed = map(fields_of, app.server.call("XCRON", "LIST", "default"))
+        listed = map(as_dict, app.server.call("XCRON", "LIST", "default"))
         return [(cron["line"], cron["tz"], cron["fields"]) for cron in listed]
 
     app.cron("0 3 * * *", tz="Europe/Berlin", name="report")(lambda: None)

@@ -9,7 +9,7 @@ import pytest
 from redis import ResponseError
 
 from felixresp.tasks import App, SerializationError
-from felixresp.worker.client import fields_of
+from tests.support.replies import as_dict
 
 
 def add(a: int, b: int) -> int:
@@ -78,7 +78,7 @@ def test_a_misspelt_setting_is_named_and_spares_the_others(app):
         app.task(add).enqueue(1, 2)
 
     reply = app.server.call("XGROUP", "CONFIG", "GET", "default", "workers")
-    assert fields_of(reply)["key-field"] == "key"
+    assert as_dict(reply)["key-field"] == "key"
 
 
 @pytest.mark.parametrize(("line", "tz"), [("61 * * * *", "UTC"), ("0 3 * * *", "Mars")])

@@ -11,7 +11,7 @@ import pytest
 from felixresp.tasks import JobFailed, JobStatus, Retry, TaskContext, current_job
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
-from felixresp.worker.client import fields_of
+from tests.support.replies import as_dict
 from tests.support.waiting import until
 
 
@@ -31,11 +31,11 @@ def poll(app):
 
 def explain(app, run):
     entry_id = run.delivery.entry_id
-    return fields_of(app.server.call("XEXPLAIN", "default", "workers", entry_id))
+    return as_dict(app.server.call("XEXPLAIN", "default", "workers", entry_id))
 
 
 def dead_letters(app):
-    return list(map(fields_of, app.server.call("XDLQ", "LIST", "default", "workers")))
+    return list(map(as_dict, app.server.call("XDLQ", "LIST", "default", "workers")))
 
 
 def test_by_default_a_job_is_retried_for_about_a_day(app, worker):

@@ -1,3 +1,5 @@
+"""Simulated workers of several releases, which run one step at a time."""
+
 from __future__ import annotations
 
 import asyncio
@@ -9,7 +11,8 @@ from felixresp.tasks import App
 from felixresp.tasks.deploy import members
 from felixresp.tasks.deploy.steps import run_steps
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
-from felixresp.worker.client import Client, fields_of
+from felixresp.worker.client import Client
+from tests.support.replies import as_dict
 
 DAILY = "0 3 1 1 *"
 
@@ -85,7 +88,7 @@ class Fleet:
         for cron in queue.crons:
             call(*cron.command(first))
         for stream in {first, "mail"}:
-            for cron in map(fields_of, call("XCRON", "LIST", stream)):
+            for cron in map(as_dict, call("XCRON", "LIST", stream)):
                 if stream != first or cron["fields"][1] not in crons:
                     call("XCRON", "DEL", stream, cron["name"])
         return worker
@@ -110,7 +113,7 @@ class Fleet:
 
     def setting(self, name, stream="mail"):
         if name == "max-backlog":
-            return fields_of(self.admin.call("XCFGGET", stream))[name]
+            return as_dict(self.admin.call("XCFGGET", stream))[name]
         return self.admin.call("XGROUP", "CONFIG", "GET", stream, "workers", name)[1]
 
     def change(self, *words):
@@ -121,7 +124,7 @@ class Fleet:
         return sorted(
             (cron["fields"][1], stream)
             for stream in self.admin.call("KEYS", "mail*")
-            for cron in map(fields_of, self.admin.call("XCRON", "LIST", stream))
+            for cron in map(as_dict, self.admin.call("XCRON", "LIST", stream))
         )
 
     def tasks(self):

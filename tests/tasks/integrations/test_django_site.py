@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from felixresp.worker.client import fields_of
+from tests.support.replies import as_dict
 from tests.support.server_process import environment
 from tests.support.waiting import WAIT_S, until
 
@@ -85,7 +85,7 @@ def test_the_backends_worker_finds_schedules_in_the_settings(python, client):
     key = until(lambda: client.keys("{default}:result:*-0"))[0]
     assert json.loads(client.get(key))["return_value"] is True
     listed = client.execute_command("XCRON LIST default")
-    zones = {(one if isinstance(one, dict) else fields_of(one))["tz"] for one in listed}
+    zones = {(one if isinstance(one, dict) else as_dict(one))["tz"] for one in listed}
     assert zones == {"UTC", "Asia/Tokyo"}
 
 

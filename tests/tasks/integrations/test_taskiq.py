@@ -11,7 +11,7 @@ from taskiq.brokers.inmemory_broker import InmemoryResultBackend
 from taskiq.receiver import Receiver
 
 from felixresp.tasks.taskiq import FelixrespBroker
-from felixresp.worker.client import fields_of
+from tests.support.replies import as_dict
 from tests.support.waiting import WAIT_S, Deadline
 
 
@@ -40,7 +40,7 @@ async def dead_letters(client, count):
     while len(letters := client.execute_command("XDLQ LIST taskiq taskiq")) < count:
         deadline.check()
         await asyncio.sleep(0.01)
-    return [one if isinstance(one, dict) else fields_of(one) for one in letters]
+    return [one if isinstance(one, dict) else as_dict(one) for one in letters]
 
 
 def failing_task(broker, **labels):
@@ -109,7 +109,7 @@ def test_a_stream_that_another_producer_has_recreated_is_set_up_again(broker, cl
     asyncio.run(main())
 
     reply = client.execute_command("XGROUP CONFIG GET taskiq taskiq")
-    settings = reply if isinstance(reply, dict) else fields_of(reply)
+    settings = reply if isinstance(reply, dict) else as_dict(reply)
     assert (settings["max-attempts"], settings["backoff"]) == ("3", "none")
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from felixresp.worker.client import fields_of
 from tests.support.fork_server import Forked
+from tests.support.replies import as_dict
 from tests.support.repository import ROOT
 from tests.support.server_process import environment
 from tests.support.waiting import WAIT_S, until
@@ -85,4 +85,4 @@ def dead_letters(client, count):
     """Waits for that many."""
     until(lambda: client.execute_command("XDLQ LEN default workers") == count)
     letters = client.execute_command("XDLQ LIST default workers")
-    return [one if isinstance(one, dict) else fields_of(one) for one in letters]
+    return [one if isinstance(one, dict) else as_dict(one) for one in letters]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.worker.client import fields_of
+from tests.support.replies import as_dict
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import sample
 
@@ -18,7 +18,7 @@ def configure(client, *settings):
 
 def blocked_by():
     reply = sample.app.server.call("XGROUP", "DESCRIBE", "default", "workers")
-    return fields_of(reply)["blocked-by"]
+    return as_dict(reply)["blocked-by"]
 
 
 def test_a_job_that_is_given_back_unstarted_keeps_its_rate(start, client, tmp_path):
@@ -47,7 +47,7 @@ def test_a_job_that_a_shutdown_interrupts_has_used_its_rate(start, client):
     assert blocked_by() == ["rate"]
     configure(client, "rate", "none")
     ((_, _, info),) = sample.app.server.call("XPOLL", "default", "workers", "next")
-    assert fields_of(info)["attempts"] == 1
+    assert as_dict(info)["attempts"] == 1
 
 
 def test_last_attempts_open_the_breaker(start, client):

@@ -7,8 +7,8 @@ import redis
 
 from felixresp.tasks import JobFailed, JobStatus
 from felixresp.tasks.testing import InlineWorker
-from felixresp.worker.client import fields_of
 from tests.released.test_upgrade import LAST_RELEASE, wrapper_for
+from tests.support.replies import as_dict
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker.expiring import app, double
@@ -36,7 +36,7 @@ def enqueue_long_ago(url, options):
 
 def backlog():
     group = app.server.call("XGROUP", "DESCRIBE", "default", "workers")
-    return fields_of(group)["backlog"]
+    return as_dict(group)["backlog"]
 
 
 @pytest.mark.slow

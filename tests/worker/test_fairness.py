@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from felixresp.worker.polling import Poller
-from tests.worker.running import LIMIT_S
+from tests.support.waiting import WAIT_S
 
 
 class OneSlot:
@@ -36,7 +36,7 @@ class OneSlot:
         self.poller.wake()
 
     async def run(self):
-        async with asyncio.timeout(LIMIT_S):
+        async with asyncio.timeout(WAIT_S):
             await asyncio.gather(*map(self.poller.follow, self.seconds))
         return self.started
 

@@ -5,20 +5,20 @@ from __future__ import annotations
 import pytest
 
 from tests.support.waiting import WAIT_S
-from tests.tasks.worker import troubled
+from tests.tasks.worker import misbehaving
 from tests.tasks.worker.conftest import dead_letters
 
 
 @pytest.fixture
 def worker(start, server):
-    troubled.app.url = server.url
-    yield start(app=troubled.__name__)
-    troubled.app.close()
+    misbehaving.app.url = server.url
+    yield start(app=misbehaving.__name__)
+    misbehaving.app.close()
 
 
 @pytest.mark.slow
 def test_a_failure_hook_has_its_own_time(worker, client):
-    jobs = troubled.fail_slowly.enqueue(), troubled.time_out_slowly.enqueue()
+    jobs = misbehaving.fail_slowly.enqueue(), misbehaving.time_out_slowly.enqueue()
 
     reasons = sorted(letter["reason"] for letter in dead_letters(client, 2))
 
@@ -28,7 +28,7 @@ def test_a_failure_hook_has_its_own_time(worker, client):
 
 
 def test_a_failure_hook_that_crashes_changes_no_outcome(worker, client):
-    troubled.fail_and_crash.enqueue()
+    misbehaving.fail_and_crash.enqueue()
 
     (letter,) = dead_letters(client, 1)
 
@@ -40,20 +40,22 @@ def test_a_failure_hook_that_crashes_changes_no_outcome(worker, client):
 @pytest.mark.slow
 @pytest.mark.usefixtures("worker")
 def test_threads_that_timeouts_leave_behind_starve_no_job(client):
-    first = troubled.use_a_thread.enqueue().result(WAIT_S)
+    first = misbehaving.use_a_thread.enqueue().result(WAIT_S)
 
-    troubled.app.enqueue_many([troubled.leave_a_thread.prepare() for _ in range(8)])
+    misbehaving.app.enqueue_many(
+        [misbehaving.leave_a_thread.prepare() for _ in range(8)]
+    )
     dead_letters(client, 8)
 
-    assert troubled.use_a_thread.enqueue().result(WAIT_S) != first
+    assert misbehaving.use_a_thread.enqueue().result(WAIT_S) != first
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("worker")
 def test_a_loop_that_is_blocked_by_another_jobs_subtask_costs_no_time():
-    calls = troubled.outwait_the_blocker, troubled.block_in_a_subtask
+    calls = misbehaving.outwait_the_blocker, misbehaving.block_in_a_subtask
 
-    jobs = troubled.app.enqueue_many([task.prepare() for task in calls])
+    jobs = misbehaving.app.enqueue_many([task.prepare() for task in calls])
 
     assert [job.result(WAIT_S) for job in jobs] == [None, None]
 
@@ -61,23 +63,25 @@ def test_a_loop_that_is_blocked_by_another_jobs_subtask_costs_no_time():
 @pytest.mark.slow
 @pytest.mark.usefixtures("worker")
 def test_each_job_has_its_own_decimal_context():
-    seen = [troubled.swap_precision.enqueue(3).result(WAIT_S) for _ in range(2)]
+    seen = [misbehaving.swap_precision.enqueue(3).result(WAIT_S) for _ in range(2)]
 
     assert seen == [20, 20]
 
 
 @pytest.mark.slow
 def test_few_descriptors_limit_the_processes_and_a_drain_starts_no_job(start, server):
-    troubled.app.url = server.url
+    misbehaving.app.url = server.url
     few = "import os; s = os.sysconf; os.sysconf = lambda n: 6 if 'OPEN' in n else s(n)"
-    troubled.app.enqueue_many([troubled.wait_for_shutdown.prepare() for _ in range(3)])
-    worker = start(app=troubled.__name__, before=few)
+    misbehaving.app.enqueue_many(
+        [misbehaving.wait_for_shutdown.prepare() for _ in range(3)]
+    )
+    worker = start(app=misbehaving.__name__, before=few)
     worker.pids("waiting")
 
     assert worker.stop() == 0
 
     assert "ulimit -n" in worker.log
     assert len(worker.pids("waiting")) == 1
-    left = troubled.app.server.call("XPOLL", "default", "workers", "next")
+    left = misbehaving.app.server.call("XPOLL", "default", "workers", "next")
     assert [info[:2] for _, _, info in left] == [["attempts", 1]] * 2
-    troubled.app.close()
+    misbehaving.app.close()
