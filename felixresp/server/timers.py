@@ -103,7 +103,7 @@ class Timers:
             self._eviction_ms, self._sample_ms, server.outage_watch.due_ms
         )
         if not dataset.store.saving:
-            self._maintenance_ms = min(self._upkeep_ms, self._heap.check(now_ms))
+            self._maintenance_ms = min(self._maintenance_ms, self._heap.check(now_ms))
         self._scheduler.run()
 
     def _empty_trash(self) -> None:
