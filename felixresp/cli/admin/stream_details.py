@@ -53,7 +53,7 @@ def stream_lines(
         for job in schedules.scheduled
     ]
     yield from _table(terminal, _SCHEDULED, jobs, stream.scheduled)
-    schedules = [
+    crons = [
         (
             *map(printable, (one.name, one.line, one.tz)),
             due(one.next, now) if one.next else "stopped",
@@ -61,7 +61,7 @@ def stream_lines(
         )
         for one in schedules.cron
     ]
-    yield from _table(terminal, _CRON, schedules, stream.cron_schedules)
+    yield from _table(terminal, _CRON, crons, stream.cron_schedules)
     if schedules.refused:
         yield f"To list the schedule, you need +{' +'.join(schedules.refused)}."
 
