@@ -18,6 +18,7 @@ from tests.support.server_process import SETTINGS, ServerProcess
 
 _IN_MEMORY = "/dev/shm"
 _FREE_BYTES_MIN = 4 << 30
+_FREEZE, _UNFREEZE = gc.freeze, gc.unfreeze
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -57,8 +58,28 @@ def pytest_collection(session: pytest.Session):
     try:
         return (yield)
     finally:
-        gc.freeze()  # Or each full collection would visit all tests and modules.
+        _keep_frozen()
         gc.enable()
+
+
+def pytest_runtest_logfinish() -> None:
+    if gc.unfreeze is _UNFREEZE:
+        _keep_frozen()
+
+
+def _keep_frozen() -> None:
+    """Or each full collection would visit all tests and modules, for half a second.
+
+    A server that reloads its data unfreezes everything. That has an effect only in a
+    test that has frozen something.
+    """
+
+    def freeze() -> None:
+        gc.unfreeze = _UNFREEZE
+        _FREEZE()
+
+    _FREEZE()
+    gc.freeze, gc.unfreeze = freeze, lambda: None
 
 
 def _compile_a_share(config: pytest.Config, worker: dict) -> None:
