@@ -105,7 +105,7 @@ def python_client(code: str) -> Any:
     return names["client"]
 
 
-def ends(*ways: str) -> Iterator[tuple[str, int, signal.Signals]]:
+def failures(*ways: str) -> Iterator[tuple[str, int, signal.Signals]]:
     """The owner is killed, and the one that stands by. A client that has a name only
     waits for an owner that stands still; the others find the next one."""
     for way in ways:
@@ -115,7 +115,7 @@ def ends(*ways: str) -> Iterator[tuple[str, int, signal.Signals]]:
             yield way, 0, signal.SIGSTOP
 
 
-class Adding:
+class Producer:
     """Adds entries all the time, so that the end of a server comes amid a request."""
 
     def __init__(self, add: Callable[[], str]) -> None:
@@ -133,7 +133,7 @@ class Adding:
                 self._added.append(entry_id)
                 self._progress.notify()
 
-    def go_on(self) -> None:
+    def wait_for_more(self) -> None:
         """Returns when some more were answered."""
         with self._progress:
             goal = len(self._added) + ENTRIES
@@ -145,23 +145,23 @@ class Adding:
         return self._added
 
 
-def go_through(
+def signal_under_load(
     number: signal.Signals, add: Callable[[], str], servers: Servers, victim: int
 ) -> None:
-    adding = Adding(add)
-    adding.go_on()
+    producer = Producer(add)
+    producer.wait_for_more()
     servers.running[victim].process.send_signal(number)
     if victim == 0:
         until(lambda: any("ready on" in line for line in servers.running[1].lines))
-    adding.go_on()
-    added = adding.stop()
+    producer.wait_for_more()
+    added = producer.stop()
 
     kept = servers.kept(HOSTS[1 - victim])
     assert [entry_id for entry_id in kept if entry_id in added] == added
 
 
 @pytest.mark.parametrize(
-    ("way", "victim", "number"), [*ends("queue.example", "Sentinel", "proxy")]
+    ("way", "victim", "number"), [*failures("queue.example", "Sentinel", "proxy")]
 )
 @pytest.mark.usefixtures("name", "default_timeouts")
 def test_redis_py(
@@ -185,11 +185,11 @@ def test_redis_py(
                     if way != "Sentinel":
                         raise
 
-        go_through(number, add, servers, victim)
+        signal_under_load(number, add, servers, victim)
 
 
 @pytest.mark.parametrize(
-    ("way", "victim", "number"), [*ends("queue.example", "sentinels")]
+    ("way", "victim", "number"), [*failures("queue.example", "sentinels")]
 )
 def test_ioredis(
     way: str, victim: int, number: signal.Signals, servers: Servers, scripts: Path
@@ -202,6 +202,6 @@ def test_ioredis(
         assert it.stdout is not None
         lines = iter(it.stdout)
         try:
-            go_through(number, lambda: next(lines).strip(), servers, victim)
+            signal_under_load(number, lambda: next(lines).strip(), servers, victim)
         finally:
             it.kill()

@@ -53,7 +53,7 @@ def small_sockets(monkeypatch):
         )
 
 
-class Rig(ExitStack):
+class Route(ExitStack):
     """A server, and the port that leads to it on this path."""
 
     def __init__(self, path, directory=None, **settings):
@@ -126,8 +126,8 @@ def send_until_closed(sock, data):
 
 @pytest.mark.parametrize("path", PATHS)
 def test_all_replies_arrive_and_others_are_served_meanwhile(path):
-    with Rig(path) as rig:
-        client, other = rig.connect(), rig.connect()
+    with Route(path) as route:
+        client, other = route.connect(), route.connect()
 
         send(client, ECHO, COUNT)
         send(other, b"PING\r\n")
@@ -138,8 +138,8 @@ def test_all_replies_arrive_and_others_are_served_meanwhile(path):
 
 @pytest.mark.parametrize("path", ["direct", "standby"])
 def test_with_tls(path, tmp_path):
-    with Rig(path, tmp_path) as rig:
-        client = rig.connect()
+    with Route(path, tmp_path) as route:
+        client = route.connect()
 
         send(client, ECHO, COUNT)
 
@@ -181,8 +181,8 @@ def test_with_tls(path, tmp_path):
     ],
 )
 def test_other_kinds_of_requests(path, first, first_reply, each, each_reply):
-    with Rig(path) as rig:
-        client = rig.connect()
+    with Route(path) as route:
+        client = route.connect()
 
         send(client, first)
         send(client, each, COUNT)
@@ -194,13 +194,13 @@ def test_other_kinds_of_requests(path, first, first_reply, each, each_reply):
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("wait", [b"BLPOP %b 0\r\n", b"XREAD BLOCK 0 STREAMS %b $\r\n"])
 def test_a_pipeline_behind_a_blocked_command(path, wait):
-    with Rig(path) as rig:
-        client = rig.connect()
+    with Route(path) as route:
+        client = route.connect()
         send(client, wait % KEYS[0])
-        rig.server.until_blocked(1)
+        route.server.until_blocked(1)
 
         send(client, request([b"SET", KEYS[1], VALUE]), COUNT)
-        rig.server.look(lambda s: [s.unblock(c.id, error=False) for c in s.clients()])
+        route.server.look(lambda s: [s.unblock(c.id, error=False) for c in s.clients()])
 
         expect(client, b"*-1\r\n")
         expect(client, OK, COUNT)
@@ -208,8 +208,8 @@ def test_a_pipeline_behind_a_blocked_command(path, wait):
 
 @pytest.mark.parametrize("path", PATHS)
 def test_a_pipeline_during_a_pause(path):
-    with Rig(path) as rig:
-        client, other = rig.connect(), rig.connect()
+    with Route(path) as route:
+        client, other = route.connect(), route.connect()
         send(other, b"CLIENT PAUSE 3600000 WRITE\r\n")
         expect(other, OK)
 
@@ -222,8 +222,8 @@ def test_a_pipeline_during_a_pause(path):
 @pytest.mark.parametrize("path", ["direct", "router"])
 @pytest.mark.parametrize("size", [7000, 50_000], ids=["in the transport", "queued"])
 def test_what_follows_quit_is_discarded(path, size):
-    with Rig(path) as rig:
-        client, value, count = rig.connect(), b"v" * size, 60
+    with Route(path) as route:
+        client, value, count = route.connect(), b"v" * size, 60
         send(client, request([b"SET", KEYS[0], value]))
 
         send(client, request([b"GET", KEYS[0]]) * count + b"QUIT\r\n")
@@ -235,8 +235,8 @@ def test_what_follows_quit_is_discarded(path, size):
 @pytest.mark.parametrize("path", ["direct", "router"])
 def test_requests_with_short_replies_do_not_pile_up(path):
     """The requests exceed their limit, but the replies do not."""
-    with Rig(path, client_query_buffer_limit=6 * MiB) as rig:
-        client, count = rig.connect(), 2 * KERNEL_BYTES // len(VALUE)
+    with Route(path, client_query_buffer_limit=6 * MiB) as route:
+        client, count = route.connect(), 2 * KERNEL_BYTES // len(VALUE)
 
         send(client, ECHO, count)
         send(client, request([b"SET", KEYS[0], VALUE]), COUNT)
@@ -247,16 +247,16 @@ def test_requests_with_short_replies_do_not_pile_up(path):
 
 @pytest.mark.parametrize("path", PATHS)
 def test_beyond_the_limit_it_is_disconnected(path, capfd):
-    with Rig(path, client_query_buffer_limit=4 * MiB) as rig:
-        send_until_closed(rig.connect(), ECHO)
+    with Route(path, client_query_buffer_limit=4 * MiB) as route:
+        send_until_closed(route.connect(), ECHO)
 
         assert INPUT_LIMIT in capfd.readouterr().err
 
 
 @pytest.mark.parametrize("path", PATHS)
 def test_beyond_the_limit_for_replies_too(path, capfd):
-    with Rig(path, client_output_buffer_limit="normal 2097152 0 0") as rig:
-        client = rig.connect()
+    with Route(path, client_output_buffer_limit="normal 2097152 0 0") as route:
+        client = route.connect()
         send(client, request([b"ECHO", b"v" * 4 * MiB]))
 
         send_until_closed(client, ECHO)
@@ -266,15 +266,15 @@ def test_beyond_the_limit_for_replies_too(path, capfd):
 
 @pytest.mark.parametrize("path", ["direct", "router"])
 def test_a_single_request_beyond_the_limit_is_logged(path, capfd):
-    with Rig(path, client_query_buffer_limit=MiB) as rig:
-        send_until_closed(rig.connect(), request([b"MGET", *[VALUE] * 20]))
+    with Route(path, client_query_buffer_limit=MiB) as route:
+        send_until_closed(route.connect(), request([b"MGET", *[VALUE] * 20]))
 
         assert INPUT_LIMIT in capfd.readouterr().err
 
 
 def test_so_is_a_transaction_that_a_router_keeps(capfd):
-    with Rig("router", client_query_buffer_limit=MiB) as rig:
-        client = rig.connect()
+    with Route("router", client_query_buffer_limit=MiB) as route:
+        client = route.connect()
         send(client, b"MULTI\r\n")
 
         send_until_closed(client, ECHO)
@@ -284,18 +284,20 @@ def test_so_is_a_transaction_that_a_router_keeps(capfd):
 
 @pytest.mark.parametrize("path", PATHS)
 def test_a_client_without_its_password_is_disconnected(path, capfd):
-    with Rig(path, requirepass="secret") as rig:
-        send_until_closed(rig.connect(), request([b"HELLO", b"2", b"x" * 8000]) * 1000)
+    with Route(path, requirepass="secret") as route:
+        send_until_closed(
+            route.connect(), request([b"HELLO", b"2", b"x" * 8000]) * 1000
+        )
 
         assert "have not signed in and do not read" in capfd.readouterr().err
 
 
 def test_a_standby_whose_primary_changes_disconnects_it():
-    with Rig("standby") as rig:
-        client = rig.connect()
+    with Route("standby") as route:
+        client = route.connect()
         send(client, ECHO, COUNT)
 
-        rig.server.look(lambda _: rig.relay.follow(Primary(HOST, rig.port)))
+        route.server.look(lambda _: route.relay.follow(Primary(HOST, route.port)))
 
         send_until_closed(client, ECHO)
 
@@ -311,11 +313,13 @@ def test_short_replies_that_wait_take_little_more_than_their_size():
         tracemalloc.stop()
         return size_bytes
 
-    with Rig("direct") as rig:
-        client, value = rig.connect(), b"v" * 3 * MiB
+    with Route("direct") as route:
+        client, value = route.connect(), b"v" * 3 * MiB
         send(client, request([b"ECHO", value]))
-        rig.server.until(lambda s: any(c.output.unread_bytes for c in s.connections()))
+        route.server.until(
+            lambda s: any(c.output.unread_bytes for c in s.connections())
+        )
         replies = b"".join(b":%d\r\n" % number for number in range(20_000))
 
-        assert rig.server.look(queue_replies) < 3 * len(replies)
+        assert route.server.look(queue_replies) < 3 * len(replies)
         expect(client, b"$%d\r\n%b\r\n" % (len(value), value) + replies)

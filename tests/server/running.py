@@ -1,8 +1,8 @@
-"""A server in this process, on its own thread, and the means to look inside.
+"""A server on a thread of this process, with access to its state.
 
-``look`` runs a function on the server's loop, between its turns, so a test sees
-a state that stands still; ``until`` waits for one. ``stopped`` keeps the loop
-busy while a test sends, so that everything it sent is there at once.
+``look`` runs a function on the server's event loop, between two iterations, and
+``until`` polls one. ``stopped`` blocks the loop while a test sends, so that all
+requests arrive together.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from felixresp.shard_map import OwnShard
 from felixresp.storage.base import Store
 from felixresp.storage.local.store import JournalStore
 from tests.support.memory_store import Deferred, MemoryStore
-from tests.support.waiting import WAIT_S
+from tests.support.waiting import WAIT_S, Deadline
 from tests.support.wire import Lost, Wire
 
 T = TypeVar("T")
@@ -52,7 +52,7 @@ STORES: dict[str, Callable[[Path], JournalStore | MemoryStore]] = {
 
 
 class Peer(Wire):
-    """A client that can also look whether anything came."""
+    """A client that can check for a reply without blocking."""
 
     def has_reply(self) -> bool:
         """Bytes, or the end, are there to be read now."""
@@ -80,7 +80,7 @@ class RunningServer:
         self._thread = threading.Thread(target=self._run)
         self._wires: list[Any] = []
         self._killed = False
-        self.deaths: list[str] = []  # what ended the process, had it been one
+        self.deaths: list[str] = []  # Fatal errors, which would end a process.
         self.server: Server
 
     @property
@@ -93,7 +93,7 @@ class RunningServer:
         return peer
 
     def connect_raw(self, received_bytes: int = 0) -> socket.socket:
-        """With ``received_bytes``, that is all it takes without reading."""
+        """``received_bytes`` is the size of its receive buffer."""
         sock = socket.socket()
         self._wires.append(sock)
         if received_bytes:
@@ -102,6 +102,11 @@ class RunningServer:
         sock.connect(("127.0.0.1", self.port))
         return sock
 
+    def shrink_send_buffers(self) -> None:
+        """For later clients. Or the kernel takes megabytes that they do not read."""
+        for listener in self._listeners:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 32 * 1024)
+
     def look(self, function: Callable[[Server], T]) -> T:
         async def call() -> T:
             return function(self.server)
@@ -109,10 +114,11 @@ class RunningServer:
         return asyncio.run_coroutine_threadsafe(call(), self._loop).result(WAIT_S)
 
     def until(self, holds: Callable[[Server], object]) -> None:
-        give_up = time.monotonic() + WAIT_S
+        deadline, pause_s = Deadline(), 0.001
         while not self.look(holds):
-            assert time.monotonic() < give_up
-            time.sleep(0.001)
+            deadline.check()
+            time.sleep(pause_s)
+            pause_s = min(1.2 * pause_s, 0.02)
 
     def until_processed(self, count: int) -> None:
         self.until(lambda server: server.statistics.total >= count)
@@ -122,7 +128,7 @@ class RunningServer:
 
     @contextmanager
     def stopped(self) -> Iterator[None]:
-        """The loop stands still inside."""
+        """Blocks the event loop for the length of the block."""
         go_on, standing = threading.Event(), threading.Event()
 
         def stand() -> None:
@@ -174,7 +180,8 @@ class RunningServer:
             Certificates(settings) if settings.tls_cert_file else None,
             shard=self._shard,
         )
-        await self.server.listen(await bind(self.server.settings, 0))
+        self._listeners = await bind(self.server.settings, 0)
+        await self.server.listen(self._listeners)
         self._ready.set()
         await self.server.stopped.wait()
         if self._killed:
@@ -185,6 +192,15 @@ class RunningServer:
             await asyncio.sleep(0)  # their sockets are closed
         else:
             await self.server.stop()
+
+
+def read_exactly(sock: socket.socket, count: int) -> bytes:
+    data = bytearray()
+    while len(data) < count:
+        chunk = sock.recv(min(65536, count - len(data)))
+        assert chunk
+        data += chunk
+    return bytes(data)
 
 
 def read_to_end(sock: socket.socket) -> bytes:

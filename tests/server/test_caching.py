@@ -6,6 +6,7 @@ import random
 import re
 import select
 import socket
+from itertools import cycle
 from typing import Any
 
 import hiredis
@@ -14,7 +15,7 @@ import pytest
 from felixresp.commands import tracking
 from felixresp.config import Settings
 from felixresp.server.server import Server
-from tests.server.running import RunningServer
+from tests.server.running import STORES, RunningServer
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.seeds import SEED
 from tests.support.server_process import HOST
@@ -178,7 +179,9 @@ def change_something(dice: random.Random, writers: list[Client]) -> None:
 
 
 @pytest.mark.parametrize(
-    "option", ["NOLOOP", "OPTIN", "OPTOUT", "BCAST", "REDIRECT"], ids=str
+    ("option", "store"),
+    [*zip(["NOLOOP", "OPTIN", "OPTOUT", "BCAST", "REDIRECT"], cycle(reversed(STORES)))],
+    indirect=["store"],
 )
 def test_a_cache_answers_what_the_server_answers(
     running: RunningServer, option: str

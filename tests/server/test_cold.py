@@ -23,8 +23,8 @@ VALUE = b"x" * 1000
 SMALL = {"checkpoint_bytes": 65536, "journal_segment_bytes": 1 << 20}
 
 
-def chilled(running: RunningServer, client: Peer) -> None:
-    """Fill a stream, wait for a checkpoint, and evict every stored node."""
+def fill_and_checkpoint(running: RunningServer, client: Peer) -> None:
+    """Fill a stream, and wait until a checkpoint has stored its nodes."""
     for number in range(1, ENTRIES + 1):
         client.call("XADD", "s", f"{number}-0", "f", VALUE)
 
@@ -57,7 +57,7 @@ def test_claims_on_evicted_entries_lapse_and_die(tmp_path: Path) -> None:
     with RunningServer(store, **settings) as running:
         client = running.connect()
         client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
-        chilled(running, client)
+        fill_and_checkpoint(running, client)
         read = ("XREADGROUP", "GROUP", "g", "dead", "COUNT", 10, "STREAMS", "s", ">")
         client.call(*read)
         client.call("XDEL", "s", "3-0", f"{ENTRIES}-0")  # so each must be looked at
@@ -77,7 +77,7 @@ def test_a_store_that_rested_reads_and_saves_as_before(
 
     with RunningServer(JournalStore(tmp_path, Settings(**SMALL)), **SMALL) as running:
         client = running.connect()
-        chilled(running, client)
+        fill_and_checkpoint(running, client)
         running.until(lambda server: not server.dataset.store.saving)
 
         running.look(lambda server: server.dataset.store.release_memory())
@@ -121,7 +121,7 @@ def damaged(tmp_path: Path) -> Iterator[tuple[RunningServer, Peer, int]]:
     with RunningServer(store, **SMALL) as running:
         client = running.connect()
         client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
-        chilled(running, client)
+        fill_and_checkpoint(running, client)
         yield running, client, running.look(lambda server: damage(server, 7))
 
 
@@ -192,7 +192,7 @@ def test_entries_are_added_behind_a_last_node_that_cannot_be_read(
     tmp_path: Path,
 ) -> None:
     with RunningServer(JournalStore(tmp_path, Settings(**SMALL)), **SMALL) as running:
-        chilled(running, running.connect())
+        fill_and_checkpoint(running, running.connect())
 
     with RunningServer(JournalStore(tmp_path, Settings(**SMALL)), **SMALL) as again:
         lost = again.look(lambda server: damage(server, ENTRIES))

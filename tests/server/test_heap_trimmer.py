@@ -33,11 +33,11 @@ class Machine:
             heap_trimmer, "resident_bytes", lambda: (self.resident_bytes, 0)
         )
         monkeypatch.setattr(heap_trimmer, "cpu_seconds", lambda: self.worked_s)
-        monkeypatch.setattr(heap_trimmer, "Thread", AtOnce)
+        monkeypatch.setattr(heap_trimmer, "Thread", InlineThread)
         monkeypatch.setattr(heap_trimmer, "trim_heap", self.trim)
-        self.heap = HeapTrimmer(0, lambda: self.node_bytes, self.let_go)
+        self.heap = HeapTrimmer(0, lambda: self.node_bytes, self.free_spare)
 
-    def let_go(self) -> None:
+    def free_spare(self) -> None:
         self.free_bytes += self.spare_bytes
         self.spare_bytes = 0
 
@@ -60,7 +60,7 @@ class Machine:
         self.free_bytes += size_bytes
 
 
-class AtOnce:
+class InlineThread:
     """A thread that has done its work when it was started."""
 
     def __init__(self, target: Callable[[], None], *, daemon: bool) -> None:
@@ -156,7 +156,10 @@ def test_a_burst_that_is_over_leaves_a_server_as_it_was(tmp_path: Path) -> None:
         return int(dict(line.split(":") for line in lines[1:])["used_memory"])
 
     add = ("XADD", "key", "*", "field", b"v" * ENTRY_BYTES)
-    with ServerProcess.start(tmp_path) as server, Wire(server.port) as client:
+    with (
+        ServerProcess.start(tmp_path, fork=False) as server,
+        Wire(server.port) as client,
+    ):
         idle_bytes = used_bytes()
         for _ in range(BURST_BYTES // ENTRY_BYTES // 100):
             client.call_many([add] * 100)

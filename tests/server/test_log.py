@@ -7,7 +7,6 @@ import logging
 import os
 import re
 import signal
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,6 +17,7 @@ import pytest
 from felixresp.cli.flags import read
 from felixresp.config import Settings
 from felixresp.log import LogHandler, _Log, log_exception, log_line, open_log, put
+from tests.support import fork_server
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import Deadline
 
@@ -189,10 +189,9 @@ def test_a_log_that_cannot_be_opened_refuses_the_start(
 
 def test_a_start_that_fails_is_told_to_whoever_looks_on_too(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    command = [sys.executable, "-m", "felixresp", "--port", "0"]
-    command += ["--dir", str(tmp_path / "file"), "--logfile", str(tmp_path / "x.log")]
+    flags = "--dir", str(tmp_path / "file"), "--logfile", str(tmp_path / "x.log")
 
-    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+    ended = fork_server.run("--port", "0", *flags)
 
     assert ended.returncode == 1
     assert ended.stderr.startswith("felixresp: cannot")

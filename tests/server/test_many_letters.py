@@ -47,11 +47,11 @@ def running(monkeypatch: pytest.MonkeyPatch, time: Time) -> Iterator[RunningServ
     """A stream of entries of which all but the last are dead."""
     monkeypatch.setattr(xdlq_scan, "STEP", AT_ONCE)
     with RunningServer(MemoryStore(Settings()), SystemClock(time)) as server:
-        bury(server.connect())
+        make_dead_letters(server.connect())
         yield server
 
 
-def bury(client: Peer) -> None:
+def make_dead_letters(client: Peer) -> None:
     client.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
     for id_ in IDS:
         client.call("XADD", "s", id_, "f", "v")

@@ -9,6 +9,7 @@ import pytest
 from conformance import servers, wire
 from tests.server.running import Peer, RunningServer
 from tests.support.needs import REFERENCE_REDIS, require
+from tests.support.replies import as_dict
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.wire import Wire
 
@@ -49,8 +50,7 @@ def test_stats_are_the_numbers_of_info(running: RunningServer) -> None:
     client.call("MSET", "a", 1, "b", 2)
     lines = client.call("INFO", "memory").decode().splitlines()
     fields = dict(line.split(":", 1) for line in lines if ":" in line)
-    answer = client.call("MEMORY", "STATS")
-    told = dict(zip(answer[::2], answer[1::2], strict=True))
+    told = as_dict(client.call("MEMORY", "STATS"))
 
     assert told[b"keys.count"] == 2
     assert told[b"startup.allocated"] == int(fields["used_memory_startup"])

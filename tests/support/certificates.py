@@ -1,4 +1,4 @@
-"""Certificates for tests, made with openssl: an authority, and whom it vouches for."""
+"""A certificate authority for tests, and the certificates that it issues."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ class Authority:
         self.file, self._key = directory / f"{name}.crt", directory / f"{name}.key"
         files = "-keyout", self._key, "-out", self.file
         # Python refuses other authorities from 3.13 on.
-        is_for = "-subj", f"/CN={name}", "-addext", "keyUsage=critical,keyCertSign"
-        run_openssl("req", "-x509", *_KEY, *files, *is_for)
+        subject = "-subj", f"/CN={name}", "-addext", "keyUsage=critical,keyCertSign"
+        run_openssl("req", "-x509", *_KEY, *files, *subject)
 
     def issue(self, name: str) -> Identity:
         """Files with these names are replaced."""
         certificate, key = (self._directory / f"{name}.{x}" for x in ("crt", "key"))
-        is_for = "-subj", f"/CN={name}", "-addext", f"subjectAltName=IP:{HOST}"
-        by = (
+        subject = "-subj", f"/CN={name}", "-addext", f"subjectAltName=IP:{HOST}"
+        issuer = (
             "-CA",
             self.file,
             "-CAkey",
@@ -42,20 +42,20 @@ class Authority:
             "basicConstraints=CA:FALSE",
         )
         files = "-keyout", key, "-out", certificate
-        run_openssl("req", "-x509", *_KEY, *is_for, *by, *files)
+        run_openssl("req", "-x509", *_KEY, *subject, *issuer, *files)
         return Identity(certificate, key)
 
     def expire(self, identity: Identity) -> None:
-        """Its time is over since yesterday."""
+        """Replace the certificate with one that expired yesterday."""
         request = identity.key.with_suffix(".csr")
         words = "-key", identity.key, "-subj", "/CN=expired", "-out", request
         run_openssl("req", "-new", *words)
         files = "-in", request, "-out", identity.certificate
-        by = "-CA", self.file, "-CAkey", self._key, "-CAcreateserial"
-        run_openssl("x509", "-req", *files, *by, "-days", -1)
+        issuer = "-CA", self.file, "-CAkey", self._key, "-CAcreateserial"
+        run_openssl("x509", "-req", *files, *issuer, "-days", -1)
 
     def flags(self, identity: Identity) -> tuple[str, ...]:
-        """The server's, beside its port."""
+        """The TLS flags of a server, except --tls-port."""
         return (
             "--tls-cert-file",
             str(identity.certificate),
@@ -72,15 +72,15 @@ class Authority:
         return context
 
 
-def shake_hands(sock: socket.socket, context: ssl.SSLContext) -> TLSSession:
-    """For what ssl.SSLSocket cannot do: to end one way only."""
+def tls_handshake(sock: socket.socket, context: ssl.SSLContext) -> TLSSession:
+    """A TLS client that can half-close, which ssl.SSLSocket cannot."""
     context.check_hostname = False
-    tunnel = TLSSession(context, server_side=False)
-    done = tunnel.handshake(b"")
+    session = TLSSession(context, server_side=False)
+    done = session.handshake(b"")
     while not done:
-        sock.sendall(tunnel.encrypt(b""))
-        done = tunnel.handshake(sock.recv(65536))
-    return tunnel
+        sock.sendall(session.encrypt(b""))
+        done = session.handshake(sock.recv(65536))
+    return session
 
 
 def run_openssl(*words: object) -> None:

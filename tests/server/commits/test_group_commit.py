@@ -13,7 +13,7 @@ from tests.server.running import RunningServer, read_to_end
 from tests.support.memory_store import MemoryStore
 
 
-class Scene:
+class ManualClockServer:
     """A server whose clock moves only when it is told to."""
 
     def __init__(self) -> None:
@@ -43,65 +43,69 @@ class Scene:
 
 
 @pytest.fixture
-def scene() -> Iterator[Scene]:
-    scene = Scene()
-    with scene.running:
-        yield scene
+def manual() -> Iterator[ManualClockServer]:
+    manual = ManualClockServer()
+    with manual.running:
+        yield manual
 
 
 @pytest.mark.parametrize(("took_ms", "commits_more"), [(0, 0), (100, 1)])
 def test_a_latecomer_shares_the_commit_unless_the_turn_is_long(
-    scene: Scene, took_ms: int, commits_more: int
+    manual: ManualClockServer, took_ms: int, commits_more: int
 ) -> None:
     def come() -> None:
-        scene.ns += took_ms * 10**6
+        manual.ns += took_ms * 10**6
         late.send("INCR", "n")
 
-    late = scene.running.connect()
+    late = manual.running.connect()
 
-    commit = scene.turn(come)
+    commit = manual.turn(come)
 
     assert late.read() == 2
-    assert scene.last_commit() == commit + commits_more
+    assert manual.last_commit() == commit + commits_more
 
 
-def test_a_latecomer_has_the_time_at_which_it_came(scene: Scene) -> None:
+def test_a_latecomer_has_the_time_at_which_it_came(manual: ManualClockServer) -> None:
     def come() -> None:
-        scene.ns += 1
+        manual.ns += 1
         late.send("TIME")
 
-    late = scene.running.connect()
+    late = manual.running.connect()
 
-    scene.turn(come)
+    manual.turn(come)
 
     assert late.read() == [b"1", b"0"]
 
 
-def test_who_ends_its_input_behind_a_poll_gets_its_entries(scene: Scene) -> None:
+def test_who_ends_its_input_behind_a_poll_gets_its_entries(
+    manual: ManualClockServer,
+) -> None:
     def come() -> None:
         worker.sendall(b"XREADGROUP GROUP g c STREAMS s >\r\n")
         worker.shutdown(socket.SHUT_WR)
 
-    client, worker = scene.running.connect(), scene.running.connect_raw()
+    client, worker = manual.running.connect(), manual.running.connect_raw()
     client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
     client.call("XADD", "s", "*", "f", "the job")
 
-    scene.turn(come)
+    manual.turn(come)
 
     assert b"the job" in read_to_end(worker)
 
 
-def test_who_sends_without_end_does_not_put_the_commit_off(scene: Scene) -> None:
+def test_who_sends_without_end_does_not_put_the_commit_off(
+    manual: ManualClockServer,
+) -> None:
     def come() -> None:
-        seen.append(scene.running.server.dataset.committer.durable)
+        seen.append(manual.running.server.dataset.committer.durable)
         if len(seen) < 100:
             chatty.send("DEBUG", "SLEEP", 1)
 
     seen: list[int] = []
-    chatty = scene.running.connect()
+    chatty = manual.running.connect()
     chatty.send("CLIENT", "REPLY", "OFF")
 
-    commit = scene.turn(come)
+    commit = manual.turn(come)
 
-    scene.running.until(lambda _: len(seen) == 100)
+    manual.running.until(lambda _: len(seen) == 100)
     assert 1 < seen.index(commit) < 10

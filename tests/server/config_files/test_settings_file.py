@@ -17,6 +17,7 @@ from felixresp.server.config_files.acl_file import UsersFileError, open_users
 from felixresp.server.config_files.settings_file import BadFile, SettingsFile
 from felixresp.server.config_files.settings_rewrite import rewrite
 from felixresp.server.net.hosts import hosts
+from tests.support import fork_server
 from tests.support.server_process import SETTINGS as VARIABLES
 from tests.support.server_process import ServerProcess
 
@@ -346,11 +347,7 @@ def test_a_process_that_begins_anew_finds_its_standard_input_again(
 
 
 def test_standard_input_may_be_the_file(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "felixresp", "-", "--dir", str(tmp_path)]
-
-    ended = subprocess.run(
-        command, input="\nbogus 1\n", capture_output=True, text=True, check=False
-    )
+    ended = fork_server.run("-", "--dir", str(tmp_path), stdin="\nbogus 1\n")
 
     assert ended.returncode == 2
     assert "standard input:2: bogus is no setting" in ended.stderr

@@ -16,11 +16,11 @@ from tests.support.memory_store import MemoryStore
 LOOKS = 10
 
 
-class Doubt:
-    """Of a shared store, who owns it."""
+class ExpiredLease:
+    """A shared store whose lease has run out, until it is renewed."""
 
     def __init__(self) -> None:
-        self.over = False
+        self.renewed = False
         self.enough = threading.Event()
         self._looks = 0
 
@@ -29,22 +29,22 @@ class Doubt:
         self._looks += 1
         if self._looks == LOOKS:
             self.enough.set()
-        return float("inf") if self.over else 0.0
+        return float("inf") if self.renewed else 0.0
 
 
-def test_in_doubt_it_looks_now_and_then_whatever_is_due() -> None:
-    doubt: Any = Doubt()
+def test_without_a_lease_it_looks_now_and_then_whatever_is_due() -> None:
+    lease: Any = ExpiredLease()
 
     def begin(server: Server) -> None:
-        server.primary_lease = PrimaryLease(server, doubt)
+        server.primary_lease = PrimaryLease(server, lease)
         server.dataset.tick_soon()
 
     with RunningServer(MemoryStore(Settings())) as running:
         running.look(begin)
         began_s = time.monotonic()
-        assert doubt.enough.wait(30)
+        assert lease.enough.wait(30)
         passed_ms = (time.monotonic() - began_s) * 1000
-        doubt.over = True
+        lease.renewed = True
 
         assert running.connect().call("PING") == b"PONG"
     assert passed_ms > _RECHECK_MS * LOOKS / 2

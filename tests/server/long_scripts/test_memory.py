@@ -29,7 +29,10 @@ def peak_bytes(server: ServerProcess) -> int:
 
 def test_moved_jobs_are_copied_only_into_lua_and_the_list(tmp_path: Path) -> None:
     flags = "--checkpoint-bytes=1gb", "--journal-max-bytes=4gb"  # So none begins.
-    with ServerProcess.start(tmp_path, *flags) as server, Wire(server.port) as client:
+    with (
+        ServerProcess.start(tmp_path, *flags, fork=False) as server,
+        Wire(server.port) as client,
+    ):
         for first in range(0, JOBS, 100):
             client.call("EVAL", FILL, 0, first)
         before_bytes = peak_bytes(server)

@@ -16,10 +16,10 @@ import pytest
 from felixresp.config import MiB, Settings, Value
 from felixresp.server.server import Server
 from felixresp.storage.local.store import JournalStore
-from tests.server.running import RunningServer
+from tests.server.running import RunningServer, read_exactly
 from tests.support.memory_store import MemoryStore
 
-ENTRIES = 12_000
+ENTRIES = 2000
 VALUE = b"v" * 1000
 OUTPUT_BYTES = MiB // 4
 CACHE_BYTES = MiB
@@ -59,11 +59,17 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> JournalStore | Memo
 
 
 @pytest.fixture
-def running(store: JournalStore | MemoryStore) -> Iterator[RunningServer]:
-    """A stream of 12 MB, none of it in memory where there is a disk."""
+def entries() -> int:
+    return ENTRIES
+
+
+@pytest.fixture
+def running(store: JournalStore | MemoryStore, entries: int) -> Iterator[RunningServer]:
+    """A stream of megabytes, none of it in memory where there is a disk."""
     with RunningServer(store, durability="none", **LIMITS) as server:
+        server.shrink_send_buffers()
         client = server.connect()
-        for start in range(1, ENTRIES, 1000):
+        for start in range(1, entries, 1000):
             numbers = range(start, start + 1000)
             client.call_many([("XADD", "s", f"{n}-1", "f", VALUE) for n in numbers])
         if isinstance(store, JournalStore):
@@ -99,21 +105,14 @@ def slow_reader(running: RunningServer) -> socket.socket:
     return reader
 
 
-def read_exactly(reader: socket.socket, count: int) -> bytes:
-    data = bytearray()
-    while len(data) < count:
-        chunk = reader.recv(min(65536, count - len(data)))
-        assert chunk
-        data += chunk
-    return bytes(data)
-
-
+@pytest.mark.slow
+@pytest.mark.parametrize("entries", [12_000])  # Far more than SLACK_BYTES.
 def test_a_slow_reader_gets_everything_in_bounded_memory(
-    running: RunningServer, store: JournalStore | MemoryStore
+    running: RunningServer, store: JournalStore | MemoryStore, entries: int
 ) -> None:
     before = running.look(held_bytes)
     reader = slow_reader(running)
-    expected, at, most = reply(ALL), 0, 0
+    expected, at, most = reply(range(1, entries + 1)), 0, 0
 
     while at < len(expected):
         data = read_exactly(reader, min(MiB, len(expected) - at))
@@ -130,7 +129,7 @@ def test_it_shows_the_stream_as_it_was_when_it_asked(
 ) -> None:
     reader, other = slow_reader(running), running.connect()
     expected = reply(ALL)
-    first = read_exactly(reader, MiB)
+    first = read_exactly(reader, OUTPUT_BYTES)
 
     assert other.call("XTRIM", "s", "MAXLEN", 10) == ENTRIES - 10
     for number in (1, 2):
@@ -139,7 +138,7 @@ def test_it_shows_the_stream_as_it_was_when_it_asked(
             done = store.statistics.checkpoints
             running.until(partial(more_checkpoints, store, done))
 
-    assert first + read_exactly(reader, len(expected) - MiB) == expected
+    assert first + read_exactly(reader, len(expected) - len(first)) == expected
     assert other.call("XLEN", "s") == 12
 
 

@@ -13,7 +13,7 @@ import pytest
 from felixresp.config import MiB, Settings
 from felixresp.server.server import Server
 from felixresp.system.file_limit import has_spare_fds
-from tests.server.running import RunningServer, read_to_end
+from tests.server.running import RunningServer, read_exactly, read_to_end
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.waiting import Deadline, until
 
@@ -74,6 +74,7 @@ def test_a_stranger_who_does_not_read_is_closed(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
     with RunningServer(MemoryStore(Settings()), requirepass="pw") as running:
+        running.shrink_send_buffers()
         held = [0]
         for number in (1, 2):
             stranger = running.connect_raw(received_bytes=4096)
@@ -168,12 +169,12 @@ def test_many_small_replies_leave_some_at_a_time() -> None:
         client.sendall(b"GET k\r\n" * 2000)
         running.until_processed(done + 1000)
 
-        output_limits: list[int] = []
+        unread: list[int] = []
         left = 2000 * len(b"$10000\r\n\r\n" + b"v" * 10_000)
         while left:
-            left -= len(client.recv(min(left, MiB)))
-            output_limits.append(
+            left -= len(read_exactly(client, min(left, 100_000)))
+            unread.append(
                 running.look(lambda s: s.connections()[-1].output.unread_bytes)
             )
 
-        assert max(output_limits) < 2 * MiB
+        assert max(unread) < 2 * MiB

@@ -18,7 +18,7 @@ from tests.support.waiting import Deadline
 REPLY_BYTES = 8 * MiB
 
 
-class Pit(asyncio.Transport):
+class UnboundedTransport(asyncio.Transport):
     """Never full."""
 
     def __init__(self) -> None:
@@ -53,19 +53,19 @@ def test_a_reply_that_a_fast_client_drains_lets_others_have_their_turns() -> Non
         loop = asyncio.get_running_loop()
         store = MemoryStore(Settings())
         committer = Committer(store, Settings(), loop, Turn(loop), print)
-        pit = Pit()
-        output = Output(Transport(pit), committer, Slice.bytes, lambda: None)
+        transport = UnboundedTransport()
+        output = Output(Transport(transport), committer, Slice.bytes, lambda: None)
         output.put_parts(long_reply(), ())
         output.put(b"+PONG\r\n")
         output.close()
 
-        sizes = [len(pit.data)]
+        sizes = [len(transport.data)]
         deadline = Deadline()
-        while not pit.closed:
+        while not transport.closed:
             deadline.check()
             await asyncio.sleep(0)  # the others' turn
-            sizes.append(len(pit.data))
-        return sizes, bytes(pit.data)
+            sizes.append(len(transport.data))
+        return sizes, bytes(transport.data)
 
     sizes, data = asyncio.run(scenario())
 
@@ -81,7 +81,7 @@ def test_a_reply_that_a_fast_client_drains_lets_others_have_their_turns() -> Non
 def test_after_a_commit_workers_get_their_entries_before_others_are_answered() -> None:
     async def scenario() -> list[bytes]:
         loop = asyncio.get_running_loop()
-        store, pit = MemoryStore(Settings()), Pit()
+        store, transport = MemoryStore(Settings()), UnboundedTransport()
         committer = Committer(store, Settings(), loop, Turn(loop), print)
         committer.watermark = committer.open_seq
         house = MemoryHouse(Settings())
@@ -89,11 +89,11 @@ def test_after_a_commit_workers_get_their_entries_before_others_are_answered() -
         house.append()
         handout = house.group().pending[house.poll()[0]]
         for name in b"producer", b"worker-1", b"reader", b"acker", b"worker-2":
-            output = Output(Transport(pit), committer, Slice.bytes, lambda: None)
+            output = Output(Transport(transport), committer, Slice.bytes, lambda: None)
             claims = [handout] if name.startswith(b"worker") else []
             output.put_parts([name, b" "], claims)
         store.on_durable(committer.watermark)
-        return bytes(pit.data).split()
+        return bytes(transport.data).split()
 
     order = asyncio.run(scenario())
 
@@ -106,8 +106,8 @@ def test_a_large_string_is_not_copied_for_each_place_in_a_reply() -> None:
         committer = Committer(
             MemoryStore(Settings()), Settings(), loop, Turn(loop), print
         )
-        pit, parts = Pit(), list[object]()
-        output = Output(Transport(pit), committer, Slice.bytes, lambda: None)
+        transport, parts = UnboundedTransport(), list[object]()
+        output = Output(Transport(transport), committer, Slice.bytes, lambda: None)
         encode_parts([value] * 1000, 2, parts)
 
         output.pause()
@@ -116,10 +116,10 @@ def test_a_large_string_is_not_copied_for_each_place_in_a_reply() -> None:
         output.resume()
         output.close()
         deadline = Deadline()
-        while not pit.closed:
+        while not transport.closed:
             deadline.check()
             await asyncio.sleep(0)
-        return {id(part) for part in kept if part == value}, bytes(pit.data)
+        return {id(part) for part in kept if part == value}, bytes(transport.data)
 
     value = b"v" * 100_000
 

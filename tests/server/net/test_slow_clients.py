@@ -19,10 +19,11 @@ LIMIT = "client-output-buffer-limit"
 @pytest.fixture
 def running() -> Iterator[RunningServer]:
     with RunningServer(MemoryStore(Settings())) as server:
+        server.shrink_send_buffers()
         yield server
 
 
-def output_limits(running: RunningServer, line: bytes) -> socket.socket:
+def stalled_client(running: RunningServer, line: bytes) -> socket.socket:
     """A client that sends this line and has no room for the answer."""
     client = running.connect_raw(received_bytes=4096)
     done = running.look(lambda server: server.statistics.total)
@@ -70,10 +71,10 @@ def test_replies_wait_unless_their_clients_have_a_limit(
 ) -> None:
     other = running.connect()
     other.call("SET", "k", b"v" * (24 * MiB))
-    patient = output_limits(running, b"GET k\r\n")
+    patient = stalled_client(running, b"GET k\r\n")
     assert other.call("CONFIG", "SET", LIMIT, "normal 20mb 0 0") == b"OK"
 
-    cut = output_limits(running, b"GET k\r\n")
+    cut = stalled_client(running, b"GET k\r\n")
 
     assert f"{LIMIT} normal" in closed(running, capfd)
     assert len(read_to_end(cut)) < 20 * MiB
@@ -112,7 +113,7 @@ def test_the_soft_limit_leaves_time_to_read(
         quick.close()
 
     other.call("CONFIG", "SET", LIMIT, f"{kind} 0 1mb 0")
-    output_limits(running, b"GET k\r\n" if kind == "normal" else b"SUBSCRIBE c\r\n")
+    stalled_client(running, b"GET k\r\n" if kind == "normal" else b"SUBSCRIBE c\r\n")
     if kind == "pubsub":
         other.call("PUBLISH", "c", value)
 
@@ -124,7 +125,7 @@ def test_who_does_not_read_the_lines_of_monitor_is_named(
 ) -> None:
     other = running.connect()
     other.call("CONFIG", "SET", "client-output-buffer-bytes", "64kb")
-    output_limits(running, b"MONITOR\r\n")
+    stalled_client(running, b"MONITOR\r\n")
 
     deadline = Deadline()
     while running.look(lambda server: server.output_limits.closed) == 0:

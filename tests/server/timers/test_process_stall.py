@@ -38,7 +38,7 @@ def alice(running: RunningServer) -> Peer:
 
 
 @contextmanager
-def standstill(running: RunningServer) -> Iterator[None]:
+def process_stall(running: RunningServer) -> Iterator[None]:
     """All claims are due when the server goes on, and its timer rings first."""
     server = running.server
     ns = server.clock.ns
@@ -59,7 +59,7 @@ def test_an_ack_that_waited_in_its_socket_wins(
     bob.send(*READ, "bob", "BLOCK", 0, "STREAMS", "s", ">")
     running.until_blocked(1)
 
-    with standstill(running):
+    with process_stall(running):
         carol.send(*READ, "carol", "STREAMS", "s", ">")
         alice.send("XACK", "s", "g", "1-1")
 
@@ -76,7 +76,7 @@ def test_without_an_ack_the_entry_goes_to_who_waits(
     bob.send(*READ, "bob", "BLOCK", 0, "STREAMS", "s", ">")
     running.until_blocked(1)
 
-    with standstill(running):
+    with process_stall(running):
         alice.send("PING")
 
     assert entry_ids(bob.read()) == [b"1-1"]
@@ -85,7 +85,7 @@ def test_without_an_ack_the_entry_goes_to_who_waits(
 def test_a_claim_stands_for_who_had_asked_for_more_time(
     running: RunningServer, alice: Peer
 ) -> None:
-    with standstill(running):
+    with process_stall(running):
         alice.send("XEXTEND", "s", "g", 60_000, "IDS", 1, "1-1", "CONSUMER", "alice")
 
     assert alice.read()[0] > 0
@@ -97,7 +97,7 @@ def test_a_wait_gets_what_was_added_before_its_end(running: RunningServer) -> No
     waits.send("XREAD", "BLOCK", LONG_MS // 2, "STREAMS", "s", "$")
     running.until_blocked(1)
 
-    with standstill(running):
+    with process_stall(running):
         adds.send("XADD", "s", "1-1", "f", "v")
 
     assert entry_ids(waits.read()) == [b"1-1"]
@@ -107,7 +107,7 @@ def test_who_had_sent_something_is_not_idle(running: RunningServer) -> None:
     client = running.connect()
     client.call("CONFIG", "SET", "timeout", 60)
 
-    with standstill(running):
+    with process_stall(running):
         client.send("PING")
 
     assert client.read() == b"PONG"
@@ -123,7 +123,7 @@ def test_an_ack_behind_many_requests_or_of_a_new_client_wins_too() -> None:
         bob.send(*READ, "bob", "BLOCK", 0, "STREAMS", "s", ">")
         running.until_blocked(1)
 
-        with standstill(running):
+        with process_stall(running):
             new = running.connect_raw()
             new.sendall(b"XACK s g 1-1\r\n")
             many = running.connect_raw()
@@ -150,7 +150,7 @@ def test_who_sends_without_end_does_not_keep_claims_from_ending(
     try:
         bob.send(*READ, "bob", "BLOCK", 0, "STREAMS", "s", ">")
         running.until_blocked(1)
-        with standstill(running):
+        with process_stall(running):
             pass
         assert entry_ids(bob.read()) == [b"1-1"]
     finally:
@@ -166,7 +166,7 @@ def test_nobody_waits_while_much_is_served_that_came_before_a_deadline() -> None
         waits.send("XREAD", "BLOCK", LONG_MS // 2, "STREAMS", "s", "$")
         running.until_blocked(1)
 
-        with standstill(running):
+        with process_stall(running):
             for client in many:
                 client.sendall(b"INCR n\r\n" * 5000)
             other.send("GET", "n")

@@ -20,7 +20,7 @@ from redis.asyncio import Redis as AsyncRedis
 
 from felixresp.server.tls.handshakes import HANDSHAKE_S
 from tests.server.running import read_to_end
-from tests.support.certificates import Authority, Identity, shake_hands
+from tests.support.certificates import Authority, Identity, tls_handshake
 from tests.support.needs import needs, require
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import WAIT_S, Deadline, until
@@ -175,7 +175,7 @@ def test_who_has_sent_all_still_gets_the_answers(
     server: ServerProcess, authority: Authority, worker: Identity
 ) -> None:
     with socket.create_connection((HOST, server.port), timeout=WAIT_S) as client:
-        tunnel = shake_hands(client, authority.client(worker))
+        tunnel = tls_handshake(client, authority.client(worker))
         requests = tunnel.encrypt(b"PING\r\n" * 1000)
         tunnel.end()
         client.sendall(requests + tunnel.encrypt(b""))

@@ -16,7 +16,7 @@ from redis.retry import Retry
 from redis.sentinel import Sentinel
 
 from tests.server.running import read_to_end
-from tests.support.certificates import Authority, shake_hands
+from tests.support.certificates import Authority, tls_handshake
 from tests.support.needs import needs
 from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
@@ -100,7 +100,7 @@ def test_who_has_sent_all_still_gets_the_answers_through_another_server(
     else:
         context = authority.client(authority.issue("worker"))
         with socket.create_connection((HOST, other.port), WAIT_S) as client:
-            tunnel = shake_hands(client, context)
+            tunnel = tls_handshake(client, context)
             sealed = tunnel.encrypt(requests)
             tunnel.end()
             client.sendall(sealed + tunnel.encrypt(b""))
