@@ -21,6 +21,7 @@ from tests.support.postgresql import store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
 
 _READY = re.compile(r"\) ready on \S+?:(\d+)")
+_ROLE = re.compile(r"(router|_process)[\0 ](\d+)[\0\n]\Z")
 _ROWS = range(9216, 11_000 - 32, 32)  # Below the ports of free_port().
 
 
@@ -84,8 +85,10 @@ class Node:
         *,
         file=None,
         wrapper=(),
+        fork=True,
     ):
         self.wrapper = wrapper  # It goes before the command.
+        self._fork = fork
         self.port = free_port()
         self.redirect_port, self._guard = reserve_ports()
         self.command = [
@@ -110,7 +113,8 @@ class Node:
         """Raises server_process.DidNotStart."""
         if self.server is not None:
             self._earlier += self.server.lines
-        self.server = ServerProcess([*self.wrapper, *self.command], _READY)
+        command = [*self.wrapper, *self.command]
+        self.server = ServerProcess(command, _READY, fork=self._fork)
 
     def shard_port(self, shard):
         return self.redirect_port + shard
@@ -127,12 +131,13 @@ class Node:
         """The process IDs by name, such as "shard 0" and "router 0"."""
         found, parent = {}, [str(self.server.pid)]
         for child in filter(str.isdigit, os.listdir("/proc")):
-            if _read(f"/proc/{child}/stat").rpartition(")")[2].split()[1:2] != parent:
+            stat = _read(f"/proc/{child}/stat").rpartition(")")[2].split()
+            if stat[1:2] != parent or stat[0] == "Z":
                 continue
-            words = _read(f"/proc/{child}/cmdline").split("\0")
-            if len(words) > 3 and words[-2].isdigit():
-                kind = "router" if words[-3].endswith("router") else "shard"
-                found[f"{kind} {words[-2]}"] = int(child)
+            for file in ("cmdline", "comm"):  # See forked_children.py.
+                if role := _ROLE.search(_read(f"/proc/{child}/{file}")):
+                    kind = "router" if role[1] == "router" else "shard"
+                    found[f"{kind} {role[2]}"] = int(child)
         return found
 
     def kill(self):

@@ -34,9 +34,11 @@ _PRELOADED = (
     "felixresp.app",
     "felixresp.cli.failures",
     "felixresp.cli.flags",
+    "felixresp.router.router",
     "felixresp.shards.supervisor",
     "felixresp.storage.postgresql.store",
     "lupa.lua51",
+    "tests.support.forked_children",
 )
 _REQUEST_BYTES_MAX = 1 << 17
 _RUN_TIMEOUT_S = 300
@@ -199,5 +201,8 @@ def _load_subcommand(words: list[str]) -> None:
 if __name__ == "__main__":
     _serve()
     from felixresp.cli import main
+    from tests.support.forked_children import fork_spares
 
+    if any(word.startswith("--shards") for word in sys.argv):
+        fork_spares()
     raise SystemExit(main())
