@@ -147,7 +147,7 @@ def finish_map_change(directory: Path) -> MapFile:
     """Finish a pending change, and check all folders against the map. The caller has
     locked the directory. Raises StoreError, OSError."""
     found = read_map(directory)
-    for id_, folder in _used_folders(directory).items():
+    for id_, folder in sorted(_used_folders(directory).items()):
         if id_ >= len(found.shards) and not (folder / NEW_FOLDER).exists():
             msg = (
                 f"{folder} has data that is not in the map; put the current"
