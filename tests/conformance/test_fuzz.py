@@ -41,6 +41,7 @@ def test_random_commands_are_answered_as_by_redis(
     assert [str(one) for one in found if isinstance(one, Found)] == []
 
 
+@pytest.mark.slow
 def test_scheduling_settings_that_do_not_apply_change_no_reply() -> None:
     require(REFERENCE_REDIS)
     start = partial(servers.felixresp, "redis", flags=SCHEDULING_FLAGS)

@@ -6,12 +6,15 @@ every case in both protocols beside both.
 
 from __future__ import annotations
 
+import pytest
+
 from conformance import divergences, runner, script, servers
 from tests.support.needs import REFERENCE_REDIS, require
 
 FAMILIES = ("blocking", "claims", "dead_letters", "groups")
 
 
+@pytest.mark.slow
 def test_groups_of_mode_redis_are_as_in_redis() -> None:
     require(REFERENCE_REDIS)
     authority = servers.authority()

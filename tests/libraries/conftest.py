@@ -20,7 +20,8 @@ def scripts(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("node")
     for path in (*HERE.glob("*.mjs"), HERE / "package.json"):
         shutil.copy(path, directory)
-    install = "npm", "install", "--silent", "--fetch-retries=1", "--fetch-timeout=60000"
+    install = "npm", "install", "--silent", "--no-audit"
+    install += "--fetch-retries=1", "--fetch-timeout=60000"
     if subprocess.run(install, cwd=directory, check=False).returncode:
         pytest.skip("needs npm's registry: try npm install in tests/libraries")
     return directory

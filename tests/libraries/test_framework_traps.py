@@ -63,6 +63,7 @@ def test_no_message_is_lost_while_others_subscribe_and_leave(running):
         waiting.call("UNSUBSCRIBE", channel)
 
 
+@pytest.mark.slow
 def test_a_former_primary_hands_out_no_job(database, tmp_path):
     with ExitStack() as stack:
         old, new = (

@@ -15,6 +15,7 @@ from tests.support.postgresql import store_flags
 from tests.support.server_process import ServerProcess, free_port
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 1], ids=["by the owner", "by another"])
 def test_jobs_and_messages_go_on_with_the_next_owner(
     first: int, scripts: Path, database: str, tmp_path: Path

@@ -161,7 +161,11 @@ def signal_under_load(
 
 
 @pytest.mark.parametrize(
-    ("way", "victim", "number"), [*failures("queue.example", "Sentinel", "proxy")]
+    ("way", "victim", "number"),
+    [
+        pytest.param(*each, marks=pytest.mark.slow if at else ())
+        for at, each in enumerate(failures("queue.example", "Sentinel", "proxy"))
+    ],
 )
 @pytest.mark.usefixtures("name", "default_timeouts")
 def test_redis_py(
@@ -188,6 +192,7 @@ def test_redis_py(
         signal_under_load(number, add, servers, victim)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("way", "victim", "number"), [*failures("queue.example", "sentinels")]
 )

@@ -13,6 +13,8 @@ from tests.support.certificates import Authority
 from tests.support.needs import needs
 from tests.support.server_process import HOST, ServerProcess, free_port
 
+pytestmark = pytest.mark.slow  # For npm install.
+
 JOBS, LOST = 50, 7  # as in jobs.mjs
 VISIBILITY_MS = 500
 

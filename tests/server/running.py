@@ -24,6 +24,7 @@ from felixresp.server.server import Server
 from felixresp.server.tls.certificates import Certificates
 from felixresp.shard_map import OwnShard
 from felixresp.storage.base import Store
+from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.store import JournalStore
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.waiting import WAIT_S, Deadline
@@ -32,8 +33,12 @@ from tests.support.wire import Lost, Wire
 T = TypeVar("T")
 
 
-def _journal(directory: Path) -> JournalStore:
-    return JournalStore(directory, Settings(journal_segment_bytes=1 << 20))
+def journal_store(
+    directory: Path, disk: Disk | None = None, /, **settings: Value
+) -> JournalStore:
+    """With small segments: each is filled with zeros ahead of its use."""
+    small = Settings(journal_segment_bytes=1 << 20, **settings)
+    return JournalStore(directory, small, disk or Disk())
 
 
 def _memory(_: Path) -> MemoryStore:
@@ -45,7 +50,7 @@ def _late(_: Path) -> MemoryStore:
 
 
 STORES: dict[str, Callable[[Path], JournalStore | MemoryStore]] = {
-    "journal": _journal,
+    "journal": journal_store,
     "memory": _memory,
     "memory late": _late,
 }

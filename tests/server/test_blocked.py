@@ -46,6 +46,7 @@ def test_waiters_of_a_group_are_served_in_the_order_of_blocking(
     assert not waiters[2].has_reply()
 
 
+@pytest.mark.slow
 def test_a_long_line_is_served_in_turn_again_and_again() -> None:
     with RunningServer(MemoryStore(Settings())) as running:
         client = running.connect()
@@ -271,6 +272,7 @@ def test_a_higher_cap_of_the_server_wakes_who_waits_at_the_old_one(
     assert ids(waiter.read()) == [b"2-1"]
 
 
+@pytest.mark.slow
 def test_waits_that_ended_early_leave_nothing_behind(running: RunningServer) -> None:
     day_ms = 86_400_000
     with running.connect() as reader, running.connect() as writer:

@@ -149,6 +149,7 @@ def test_a_server_that_begins_to_work_after_a_rest_is_not_held_up(
     assert machine.trims == 0
 
 
+@pytest.mark.slow
 @needs("glibc")
 def test_a_burst_that_is_over_leaves_a_server_as_it_was(tmp_path: Path) -> None:
     def used_bytes() -> int:

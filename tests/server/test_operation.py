@@ -13,8 +13,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.server.effects import end_pause
 from felixresp.server.server import Server
 from felixresp.storage.base import Recovered, StoreError
-from felixresp.storage.local.store import JournalStore
-from tests.server.running import Peer, RunningServer, read_to_end
+from tests.server.running import Peer, RunningServer, journal_store, read_to_end
 from tests.storage.harness import copy_directory
 from tests.support.memory_store import MemoryStore
 from tests.support.wire import Lost, Refused, entry_ids, named
@@ -53,7 +52,7 @@ def test_everything_is_there_after_a_reload_and_goes_on(running: RunningServer) 
 
 
 def test_claims_stand_after_a_reload_as_after_a_clean_restart(tmp_path: Path) -> None:
-    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+    with RunningServer(journal_store(tmp_path)) as running:
         client = running.connect()
         client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
         client.call("XADD", "s", "1-1", "f", "v")
@@ -110,7 +109,7 @@ def _no_space(*_: object) -> bytes:
 def test_a_reload_that_cannot_store_everything_forgets_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+    with RunningServer(journal_store(tmp_path)) as running:
         client = running.connect()
         client.call("XADD", "s", "1-1", "f", "v")
         monkeypatch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
@@ -129,7 +128,7 @@ def test_a_claim_before_a_reload_that_failed_is_not_doubled_by_a_crash(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data, left = tmp_path / "data", tmp_path / "left"
-    with RunningServer(JournalStore(data, Settings())) as running:
+    with RunningServer(journal_store(data)) as running:
         client, reader = running.connect(), running.connect()
         client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
         reader.send("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")
@@ -146,7 +145,7 @@ def test_a_claim_before_a_reload_that_failed_is_not_doubled_by_a_crash(
         running.until(lambda server: not server.dataset.store.saving)
         copy_directory(data, left)
 
-    with RunningServer(JournalStore(left, Settings())) as running:
+    with RunningServer(journal_store(left)) as running:
         pending = running.connect().call("XPENDING", "s", "g")
         assert pending == [1, b"1-1", b"1-1", [[b"c", b"1"]]]
 
@@ -155,7 +154,7 @@ def test_claims_that_a_crash_ended_are_written_down_without_a_command(
     tmp_path: Path,
 ) -> None:
     data, left = tmp_path / "data", tmp_path / "left"
-    with RunningServer(JournalStore(data, Settings())) as running:
+    with RunningServer(journal_store(data)) as running:
         client = running.connect()
         client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
         client.call("XADD", "s", "1-1", "f", "v")
@@ -163,7 +162,7 @@ def test_claims_that_a_crash_ended_are_written_down_without_a_command(
         client.call("WAITAOF", 1, 0, 0)
         copy_directory(data, left)
 
-    store = JournalStore(left, Settings())
+    store = journal_store(left)
     with RunningServer(store) as running:
         # else a checkpoint would overtake them
         running.until(lambda server: not server.dataset.keyspace.ledger.changes)
@@ -172,7 +171,7 @@ def test_claims_that_a_crash_ended_are_written_down_without_a_command(
 
 
 def test_save_is_done_when_it_answers(tmp_path: Path) -> None:
-    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+    with RunningServer(journal_store(tmp_path)) as running:
         client = running.connect()
         client.call("SET", "a", 1)
         assert info(client, "persistence")["rdb_changes_since_last_save"] == "1"
@@ -185,7 +184,7 @@ def test_save_is_done_when_it_answers(tmp_path: Path) -> None:
 
 
 def test_bgsave_is_done_soon(tmp_path: Path) -> None:
-    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+    with RunningServer(journal_store(tmp_path)) as running:
         client = running.connect()
         client.call("SET", "a", 1)
 
@@ -468,7 +467,7 @@ def test_a_wait_counts_nothing_that_was_reset_since(running: RunningServer) -> N
 
 
 def test_waitaof_makes_lazy_writes_durable(tmp_path: Path) -> None:
-    store = JournalStore(tmp_path, Settings())
+    store = journal_store(tmp_path)
     with RunningServer(store, durability="interval 60000") as running:
         client = running.connect()
         client.call("SET", "a", 1)

@@ -51,7 +51,8 @@ class Network:
 
     @contextmanager
     def on(self, machine):
-        """This thread's new sockets and processes are that machine's."""
+        """This thread's new sockets and processes are that machine's. Start servers
+        with ``fork=False``: the fork server is in the host's network."""
         with (
             Path("/proc/thread-self/ns/net").open() as before,
             Path("/run/netns", self._name(machine)).open() as namespace,

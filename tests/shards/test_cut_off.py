@@ -43,7 +43,7 @@ class Cluster:
         self.nodes = {}
         for machine in MACHINES:
             with network.on(machine):
-                node = Node(directory, shards=2, store=url, flags=FLAGS)
+                node = Node(directory, shards=2, store=url, flags=FLAGS, fork=False)
                 self.nodes[machine] = stack.enter_context(node)
         self.acknowledged = {stream: set() for stream in STREAMS}
 
@@ -80,6 +80,7 @@ def cluster(tmp_path, monkeypatch):
         print(*(node.log for node in cluster.nodes.values()), sep="\n\n")
 
 
+@pytest.mark.slow
 @needs("network namespaces", "initdb")
 def test_a_node_that_is_cut_off_serves_nothing_and_loses_nothing(cluster):
     cluster.produce(*MACHINES)

@@ -42,6 +42,7 @@ def _targets(links):
     return []
 
 
+@pytest.mark.slow
 def test_a_node_serves_restarts_a_child_and_dies_as_a_whole(tmp_path):
     with Node(tmp_path, shards=2, routers=0, fork=False) as node:
         ports = node.shard_port(0), node.shard_port(1)

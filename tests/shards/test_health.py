@@ -46,6 +46,7 @@ def test_a_silent_shard_has_failed_until_it_answers(store, request, tmp_path):
         until(lambda: slots(wire) == [b"ok", b"16384", b"0"])
 
 
+@pytest.mark.slow
 def test_a_shard_has_failed_while_its_postgresql_is_away(postgres, database, tmp_path):
     with new_database(postgres) as second, Proxy(postgres.port) as proxy:
         create(database, 1)

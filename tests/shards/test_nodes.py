@@ -64,6 +64,7 @@ def answer(call, *words):
     return until(once)[0]
 
 
+@pytest.mark.slow
 def test_shards_spread_over_two_nodes_and_fail_over(tmp_path, database):
     keys = [key_in(shard, 2) for shard in (0, 1)]
     with ExitStack() as stack:
@@ -98,6 +99,7 @@ def test_shards_spread_over_two_nodes_and_fail_over(tmp_path, database):
         assert second.stop() == 0
 
 
+@pytest.mark.slow
 def test_a_server_is_replaced_by_a_node_with_one_shard(tmp_path, database):
     with ServerProcess.start(tmp_path, *store_flags(database)) as old:
         with Wire(old.port) as wire:

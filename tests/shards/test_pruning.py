@@ -97,6 +97,7 @@ def test_hidden_streams_hold_up_no_job_that_is_due(later):
     assert driver.run([b"XLEN", b"b"]) == 1
 
 
+@pytest.mark.slow
 def test_a_serving_shard_shows_nothing_of_the_keys_that_it_has_yet_to_drop(
     database, monkeypatch
 ):

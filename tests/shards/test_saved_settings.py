@@ -62,6 +62,7 @@ def test_all_shards_restart_with_what_was_saved(tmp_path, has_acl_file):
                 assert client.config_get("slowlog-max-len") == {"slowlog-max-len": "7"}
 
 
+@pytest.mark.slow
 @needs("openssl")
 def test_routers_and_shards_take_the_saved_certificate(tmp_path, database):
     def name_at(port):

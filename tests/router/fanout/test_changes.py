@@ -6,6 +6,7 @@ import os
 import signal
 from contextlib import ExitStack, suppress
 
+import pytest
 from redis import Redis
 
 from tests.shards.nodes import Node, owners, shards_list
@@ -53,6 +54,7 @@ def test_changes_outlast_a_router_and_each_shard_of_a_directory(tmp_path):
         assert "Traceback" not in node.log
 
 
+@pytest.mark.slow
 def test_users_reach_the_shards_of_another_node_and_their_standbys(tmp_path, database):
     with ExitStack() as stack:
         nodes = [stack.enter_context(Node(tmp_path, 2, database)) for _ in range(2)]

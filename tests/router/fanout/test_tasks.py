@@ -26,6 +26,7 @@ def worker(node, client, tmp_path):  # noqa: ARG001
     app.close()
 
 
+@pytest.mark.slow
 def test_a_queue_with_partitions_runs_over_all_shards(node, client, worker, tool):
     def at_each(*words):
         return client.call_many([(*words[:2], key, *words[2:]) for key in STREAMS])

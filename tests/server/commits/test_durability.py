@@ -16,8 +16,7 @@ from felixresp.server.dataset import TICK_MS
 from felixresp.server.server import Server
 from felixresp.storage.base import Batch
 from felixresp.storage.local.disk import Disk
-from felixresp.storage.local.store import JournalStore
-from tests.server.running import RunningServer
+from tests.server.running import RunningServer, journal_store
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.postgresql import store_flags
 from tests.support.server_process import ServerProcess, free_port
@@ -362,7 +361,7 @@ def test_the_disk_writes_the_entry_that_woke_a_reader(
 ) -> None:
     settings: dict[str, Value] = {"group_durable_claims": durable_claims}
     disk = WatchingDisk()
-    store = JournalStore(tmp_path, Settings(**settings), disk)
+    store = journal_store(tmp_path, disk, **settings)
     with RunningServer(store, **settings) as running:
         reader, writer = running.connect(), running.connect()
         writer.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
@@ -390,7 +389,7 @@ def test_the_disk_writes_the_entry_that_woke_a_reader(
         running.until(lambda server: server.dataset.committer.idle)  # the claim too
 
     keyspace = Keyspace(Settings())
-    again = JournalStore(tmp_path, Settings())
+    again = journal_store(tmp_path)
     again.open(keyspace)
     again.close()
     stream = keyspace.stream(0, b"s")
@@ -403,14 +402,12 @@ def test_what_was_answered_is_there_after_a_clean_stop(
     tmp_path: Path, durability: str
 ) -> None:
     settings: dict[str, Value] = {"durability": durability}
-    with RunningServer(
-        JournalStore(tmp_path, Settings(**settings)), **settings
-    ) as running:
+    with RunningServer(journal_store(tmp_path, **settings), **settings) as running:
         client = running.connect()
         for number in range(1, 51):
             client.call("XADD", "s", f"{number}-1", "f", "v")
 
-    again = JournalStore(tmp_path, Settings(**settings))
+    again = journal_store(tmp_path, **settings)
     keyspace = Keyspace(Settings())
     found = again.open(keyspace)
     again.close()
@@ -424,7 +421,7 @@ def test_changes_reach_the_journal_soon_without_being_waited_for(
 ) -> None:
     settings: dict[str, Value] = {"durability": durability}
     disk = CountingDisk()
-    store = JournalStore(tmp_path, Settings(**settings), disk)
+    store = journal_store(tmp_path, disk, **settings)
     with RunningServer(store, **settings) as running:
         client = running.connect()
         syncs = running.look(lambda _: disk.syncs[get_ident()])
@@ -440,7 +437,7 @@ def test_changes_reach_the_journal_soon_without_being_waited_for(
 
 def test_a_checkpoint_that_a_commit_began_goes_on_at_once(tmp_path: Path) -> None:
     settings: dict[str, Value] = {"checkpoint_bytes": 64 * 1024}
-    store = JournalStore(tmp_path, Settings(**settings))
+    store = journal_store(tmp_path, **settings)
 
     def next_tick_ms(server: Server) -> int:
         due_ms = server.dataset.tick_due_ms
@@ -475,7 +472,7 @@ def test_replies_have_left_when_the_store_may_wait() -> None:
 
 def test_the_replies_leave_before_the_journals_end_is_noted(tmp_path: Path) -> None:
     disk = WatchingDisk()
-    with RunningServer(JournalStore(tmp_path, Settings(), disk)) as running:
+    with RunningServer(journal_store(tmp_path, disk)) as running:
         reader, writer = running.connect(), running.connect()
         reader.send("XREAD", "BLOCK", 0, "STREAMS", "s", "0")
         running.until_blocked(1)

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.server.server import Server
@@ -97,6 +99,7 @@ def test_waiters_on_many_keys_get_every_entry_once_and_in_order(
     assert [producer.read() for _ in entries] == [id_.encode() for _, id_ in entries]
 
 
+@pytest.mark.slow
 def test_what_was_answered_is_durable() -> None:
     store = MemoryStore(Settings(), deferred=Deferred(ticks=2))
     keys = [b"k%d" % number for number in range(16)]

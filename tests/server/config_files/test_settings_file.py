@@ -328,6 +328,7 @@ def test_a_flag_wins_over_a_variable_and_that_over_the_file(
         assert client.info("server")["config_file"] == str(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("missing", ["", "memfd_create"])
 def test_a_process_that_begins_anew_finds_its_standard_input_again(
     missing: str,

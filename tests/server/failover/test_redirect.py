@@ -71,6 +71,7 @@ def work(client: Any) -> list[str]:
     return added
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reads", [None, LoadBalancingStrategy.ROUND_ROBIN])
 def test_redis_py_goes_on_with_the_next_owner(
     start: Callable[..., Started], reads: LoadBalancingStrategy | None
@@ -116,6 +117,7 @@ def test_the_manuals_client_survives_two_failovers(start: Callable[..., Started]
         assert client.xlen("jobs") >= 3
 
 
+@pytest.mark.slow
 def test_a_listener_at_any_server_hears_what_is_published_at_any(
     start: Callable[..., Started],
 ) -> None:
@@ -141,6 +143,7 @@ def test_a_listener_at_any_server_hears_what_is_published_at_any(
     assert heard["data"] == "all is well"
 
 
+@pytest.mark.slow
 @needs("redis-cli")
 def test_redis_cli_is_led_to_the_owner(start: Callable[..., Started]) -> None:
     def cli(port: int, *words: str) -> str:
@@ -163,6 +166,7 @@ def test_redis_cli_is_led_to_the_owner(start: Callable[..., Started]) -> None:
         )
 
 
+@pytest.mark.slow
 def test_who_waited_where_the_next_owner_is_has_come_to_it(
     start: Callable[..., Started],
 ) -> None:
@@ -252,6 +256,7 @@ def real_pair() -> Iterator[tuple[int, int]]:
         yield master.port, replica.port
 
 
+@pytest.mark.slow
 def test_a_server_that_stands_by_answers_as_a_replica(
     start: Callable[..., Started],
 ) -> None:

@@ -131,6 +131,7 @@ def behaviour(port: int) -> dict[str, Any]:
     return seen
 
 
+@pytest.mark.slow
 def test_primary_and_standby_answer_other_commands_as_a_real_sentinel(
     real: int, start: Callable[[], Server]
 ) -> None:
@@ -203,6 +204,7 @@ def test_whoever_has_signed_in_may_ask(tmp_path: Path) -> None:
     assert answered.endswith(b"%d\r\n+OK\r\n" % server.port)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP, signal.SIGTERM])
 def test_those_that_stood_by_tell_who_listens_of_the_new_master(
     number: signal.Signals, start: Callable[[], Server]

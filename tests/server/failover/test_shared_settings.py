@@ -100,6 +100,7 @@ def test_what_was_set_is_there_on_the_next_owner(
     assert not any("new" in line for line in [*owner.lines, *other.lines])
 
 
+@pytest.mark.slow
 def test_claims_come_back_as_the_settings_of_run_time_say(start: Start) -> None:
     owner, other = start(), start()
     run(
@@ -115,6 +116,7 @@ def test_claims_come_back_as_the_settings_of_run_time_say(start: Start) -> None:
     assert run(other, "XREADGROUP GROUP g d STREAMS s >") == [[]]
 
 
+@pytest.mark.slow
 def test_a_flag_that_changed_since_wins(start: Start) -> None:
     owner = start("--timeout", "5", "--requirepass", "first")
     run(
@@ -175,6 +177,7 @@ def test_users_of_an_acl_file_that_changed_since_are_those_of_the_file(
     }
 
 
+@pytest.mark.slow
 def test_what_postgresql_does_not_answer_is_refused_and_changes_nothing(
     database: str, start: Start
 ) -> None:

@@ -28,6 +28,7 @@ def start(database: str, tmp_path: Path) -> Iterator[Callable[[], ServerProcess]
         )
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("postgresql")
 def test_an_outage_of_postgresql_moves_nothing(tmp_path: Path) -> None:
     with Postgres() as postgres, ExitStack() as stack:

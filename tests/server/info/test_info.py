@@ -12,8 +12,7 @@ import pytest
 from conformance import servers
 from felixresp.config import Settings
 from felixresp.server.server import Server
-from felixresp.storage.local.store import JournalStore
-from tests.server.running import Peer, RunningServer
+from tests.server.running import Peer, RunningServer, journal_store
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.needs import REFERENCE_REDIS, require
 from tests.support.waiting import Deadline, until
@@ -124,6 +123,7 @@ def test_bytes_of_clients_that_are_gone_stay_counted(running: RunningServer) -> 
     assert int(counted["total_net_output_bytes"]) < 1000
 
 
+@pytest.mark.slow
 def test_a_reply_that_nobody_reads_has_not_been_sent(running: RunningServer) -> None:
     client, slow = running.connect(), running.connect_raw(4096)
     size_bytes = 20_000_000
@@ -210,7 +210,7 @@ def test_the_largest_buffers_are_told(running: RunningServer) -> None:
 
 
 def test_the_journal_grows_until_a_checkpoint(tmp_path: Path) -> None:
-    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+    with RunningServer(journal_store(tmp_path)) as running:
         client = running.connect()
         client.call("SET", "a", b"x" * 100_000)
         assert int(info(client, "persistence")["aof_current_size"]) > 100_000
@@ -220,7 +220,7 @@ def test_the_journal_grows_until_a_checkpoint(tmp_path: Path) -> None:
 
 def test_commits_are_timed_until_they_are_durable(tmp_path: Path) -> None:
     late = MemoryStore(Settings(), deferred=Deferred(ticks=2))
-    for store in (JournalStore(tmp_path, Settings()), late):
+    for store in (journal_store(tmp_path), late):
         with RunningServer(store) as running:
             client = running.connect()
             before = int(info(client, "persistence")["commits"])
@@ -442,6 +442,7 @@ def hits_and_misses(client: Wire, line: str) -> tuple[int, int]:
     return int(fields["keyspace_hits"]), int(fields["keyspace_misses"])
 
 
+@pytest.mark.slow
 def test_keys_that_are_read_count_as_in_redis(real_port: int) -> None:
     with RunningServer(
         MemoryStore(Settings()), group_mode="redis", group_auto_create="no"
@@ -479,7 +480,7 @@ def test_hits_stay_counted_after_a_reload(running: RunningServer) -> None:
 
 
 def test_the_time_of_a_save_is_told(tmp_path: Path) -> None:
-    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+    with RunningServer(journal_store(tmp_path)) as running:
         client = running.connect()
         names = ("rdb_last_bgsave_time_sec", "rdb_current_bgsave_time_sec", "rdb_saves")
         assert list(shown(client, names).values()) == ["-1", "-1", "0"]

@@ -82,6 +82,7 @@ def test_the_usable_memory_is_the_lowest_limit(
     assert usable_bytes(tmp_path) == wanted
 
 
+@pytest.mark.slow
 @needs("prlimit")
 def test_the_default_memory_limit_follows_that_of_the_process(tmp_path: Path) -> None:
     hard = resource.getrlimit(resource.RLIMIT_DATA)[1]
@@ -96,6 +97,7 @@ def test_the_default_memory_limit_follows_that_of_the_process(tmp_path: Path) ->
             client.call("EVAL", text, 0, 250)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [1, -1], ids=["old to new", "new to old"])
 def test_an_upgrade_keeps_limits_that_were_set_at_run_time(
     tmp_path: Path, database: str, order: int

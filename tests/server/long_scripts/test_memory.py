@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from felixresp.config import MiB, Settings
 from tests.server.running import RunningServer
 from tests.support.memory_store import MemoryStore
@@ -27,6 +29,7 @@ def peak_bytes(server: ServerProcess) -> int:
     return int(status.partition("VmHWM:")[2].split()[0]) * 1024
 
 
+@pytest.mark.slow
 def test_moved_jobs_are_copied_only_into_lua_and_the_list(tmp_path: Path) -> None:
     flags = "--checkpoint-bytes=1gb", "--journal-max-bytes=4gb"  # So none begins.
     with (

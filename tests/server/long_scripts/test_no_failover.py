@@ -37,6 +37,7 @@ def wait_for_heartbeats(database: str, port: int, count: int) -> None:
     until(lambda: beats() >= wanted)
 
 
+@pytest.mark.slow
 @needs("openssl")
 @pytest.mark.parametrize("text", [SPIN, "while true do redis.call('get', 'k') end"])
 def test_a_standby_does_not_take_over_and_passes_script_kill_on(
@@ -87,6 +88,7 @@ def test_heartbeats_go_on_during_one_long_call_of_a_library(
         wait_for_heartbeats(database, server.port, 3)
 
 
+@pytest.mark.slow
 def test_large_commands_let_the_heartbeat_run() -> None:
     """Another thread can get the GIL only in interpreted code."""
     driver, members = Driver(), [b"%d" % number for number in range(10_000)]

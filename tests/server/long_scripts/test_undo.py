@@ -92,6 +92,7 @@ class CountingStore:
         return getattr(self._store, name)
 
 
+@pytest.mark.slow
 def test_the_old_data_is_freed_before_the_new_is_loaded(running: RunningServer) -> None:
     dataset = running.server.dataset
     with_group(running, "rate", "9 1000").call_many([["SET", "old", 1], ["SAVE"]])

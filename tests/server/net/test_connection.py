@@ -67,10 +67,11 @@ def test_a_large_value_arrives_whole(running: RunningServer) -> None:
 def test_a_client_that_does_not_read_stops_being_served_until_it_does(
     running: RunningServer,
 ) -> None:
-    client, other = running.connect_raw(), running.connect()
-    other.call("CONFIG", "SET", "client-output-buffer-bytes", 1 << 20)
-    other.call("SET", "k", b"x" * 100_000)
-    reply = b"$100000\r\n%b\r\n" % (b"x" * 100_000)
+    running.shrink_send_buffers()
+    client, other = running.connect_raw(received_bytes=65536), running.connect()
+    other.call("CONFIG", "SET", "client-output-buffer-bytes", 100_000)
+    other.call("SET", "k", b"x" * 10_000)
+    reply = b"$10000\r\n%b\r\n" % (b"x" * 10_000)
 
     client.sendall(command(b"GET", b"k") * 1000)
     running.until_processed(10)
@@ -82,7 +83,7 @@ def test_a_client_that_does_not_read_stops_being_served_until_it_does(
     client.shutdown(socket.SHUT_WR)
 
     assert stuck < 1500
-    assert most < 1_500_000
+    assert most < 150_000
     assert read_to_end(client) == reply * 1000
 
 
@@ -150,6 +151,7 @@ def test_what_follows_auth_in_one_write_has_its_limits() -> None:
         assert read_to_end(client) == b"+OK\r\n:0\r\n+OK\r\n"
 
 
+@pytest.mark.slow
 def test_a_flood_without_auth_is_answered_a_piece_at_a_time() -> None:
     count = 100_000
     with RunningServer(MemoryStore(Settings()), requirepass="pw") as running:

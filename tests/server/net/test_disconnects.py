@@ -105,6 +105,7 @@ def load_all(store: JournalStore, keyspace: Keyspace) -> None:
                 store.read(value, [node for node in value.nodes if not node.resident])
 
 
+@pytest.mark.slow
 def test_clients_that_vanish_leave_nothing_but_what_they_wrote(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -16,7 +16,7 @@ import pytest
 from felixresp.config import MiB, Settings, Value
 from felixresp.server.server import Server
 from felixresp.storage.local.store import JournalStore
-from tests.server.running import RunningServer, read_exactly
+from tests.server.running import RunningServer, journal_store, read_exactly
 from tests.support.memory_store import MemoryStore
 
 ENTRIES = 2000
@@ -51,10 +51,10 @@ LIMITS: dict[str, Value] = {
 }
 
 
-@pytest.fixture(params=["journal", "memory"])
+@pytest.fixture(params=["journal", pytest.param("memory", marks=pytest.mark.slow)])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> JournalStore | MemoryStore:
     if request.param == "journal":
-        return JournalStore(tmp_path, Settings(**LIMITS))
+        return journal_store(tmp_path, **LIMITS)
     return MemoryStore(Settings(**LIMITS))
 
 
@@ -152,6 +152,7 @@ def test_it_outlives_its_stream(running: RunningServer) -> None:
     assert read_exactly(reader, len(expected)) == expected
 
 
+@pytest.mark.slow
 def test_two_readers_and_a_writer_share_the_server(running: RunningServer) -> None:
     readers = [slow_reader(running) for _ in range(2)]
     other = running.connect()
@@ -188,6 +189,7 @@ def test_what_is_behind_it_waits_for_its_turn(running: RunningServer) -> None:
     assert reader.recv(1) == b""
 
 
+@pytest.mark.slow
 def test_what_waits_to_be_read_counts_against_the_limit(running: RunningServer) -> None:
     reader = slow_reader(running)
     reader.sendall(XRANGE * 500)

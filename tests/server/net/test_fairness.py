@@ -45,6 +45,7 @@ def test_what_asks_for_nothing_takes_a_turn_too(
     assert many.recv(4) == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_who_asks_for_little_does_not_wait_for_all_who_ask_for_much(
     slow: RunningServer,
 ) -> None:

@@ -66,6 +66,7 @@ def test_the_limit_of_listeners_can_be_set_and_who_is_closed_is_told(
     assert "client 1 at 127.0.0.1:" in said
 
 
+@pytest.mark.slow
 def test_replies_wait_unless_their_clients_have_a_limit(
     running: RunningServer, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -20,6 +20,7 @@ from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire
 
 
+@pytest.mark.slow
 def test_with_few_files_clients_leave_the_journals_alone(tmp_path: Path) -> None:
     require("prlimit")
     limit = [str(shutil.which("prlimit")), "--nofile=100:100"]

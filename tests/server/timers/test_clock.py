@@ -10,8 +10,7 @@ import pytest
 
 from felixresp.clock import SystemClock
 from felixresp.config import Settings
-from felixresp.storage.local.store import JournalStore
-from tests.server.running import Peer, RunningServer
+from tests.server.running import Peer, RunningServer, journal_store
 from tests.support.memory_store import MemoryStore
 from tests.support.waiting import until
 from tests.support.wire import entry_ids
@@ -151,13 +150,13 @@ def test_a_clean_restart_on_a_clock_that_was_set_back_keeps_what_was_claimed(
     tmp_path: Path,
 ) -> None:
     ahead = SystemClock(wall_ns=lambda: time.time_ns() + HOUR_MS * 10**6)
-    with RunningServer(JournalStore(tmp_path, Settings()), ahead) as running:
+    with RunningServer(journal_store(tmp_path), ahead) as running:
         client = running.connect()
         client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
         ids = [client.call("XADD", "s", "*", "f", "v") for _ in range(3)]
         client.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
 
-    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+    with RunningServer(journal_store(tmp_path)) as running:
         client = running.connect()
         rows = client.call("XPENDING", "s", "g", "-", "+", 10)
         assert len(rows) == 3
@@ -239,7 +238,7 @@ def test_many_idle_groups_leave_memory_some_at_a_time(tmp_path: Path) -> None:
             left.append(dataset.keyspace.ledger.counts["groups_evicted"])
         return left
 
-    with RunningServer(JournalStore(tmp_path, Settings())) as running:
+    with RunningServer(journal_store(tmp_path)) as running:
         client = running.connect()
         made = [("XGROUP", "CREATE", key, "g", "0", "MKSTREAM") for key in range(500)]
         client.call_many([*made, ("SAVE",)])

@@ -115,6 +115,7 @@ def test_a_reader_waits_and_a_listener_hears(
     assert heard["data"] == b"done"
 
 
+@pytest.mark.slow
 def test_a_hundred_come_at_once(
     server: ServerProcess, authority: Authority, worker: Identity
 ) -> None:

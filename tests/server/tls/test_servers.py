@@ -85,6 +85,7 @@ def test_a_client_is_passed_on_and_goes_on_with_the_next_owner(
     assert shown["laddr"] == f"{HOST}:{owner.port}"  # the servers' link has TLS, too
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plain", [True, False])
 def test_who_has_sent_all_still_gets_the_answers_through_another_server(
     plain: bool, start: Callable[..., Started], authority: Authority
@@ -109,6 +110,7 @@ def test_who_has_sent_all_still_gets_the_answers_through_another_server(
     assert answers == b"+PONG\r\n" * PINGS
 
 
+@pytest.mark.slow
 def test_clients_of_sentinel_are_told_of_the_port_for_tls(
     start: Callable[..., Started], options: dict[str, Any]
 ) -> None:
@@ -120,6 +122,7 @@ def test_clients_of_sentinel_are_told_of_the_port_for_tls(
     assert sentinel.discover_master("mymaster") == (HOST, owner.port)
 
 
+@pytest.mark.slow
 def test_clients_of_redis_cluster_are_led_to_the_owner(
     start: Callable[..., Started], options: dict[str, Any]
 ) -> None:
@@ -134,6 +137,7 @@ def test_clients_of_redis_cluster_are_led_to_the_owner(
     assert "tls-port" in str(shard)
 
 
+@pytest.mark.slow
 def test_servers_do_not_trust_those_of_another_authority(
     start: Callable[..., Started], tmp_path: Path
 ) -> None:

@@ -197,6 +197,7 @@ def test_restore_refuses_files_under_each_others_names(tmp_path, backup, capsys)
     assert "the file of shard 0" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_refused_restore_gives_a_database_no_map(backup, database, capsys):
     allow = f"--store-allow={ALONE[0]}"
     assert main(["restore", str(backup / "shard-0.1.backup"), database, allow]) == 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from threading import Event, Thread
 
+import pytest
 from redis.exceptions import RedisError
 
 from felixresp.cli import main
@@ -27,6 +28,7 @@ def add_until(stop, port, key, answered):
             stop.wait(0.05)
 
 
+@pytest.mark.slow
 def test_a_serving_node_grows_onto_a_second_database(postgres, database, tmp_path):
     """Checkpoints come all the time, and would delete frames that the clone lacks."""
     key, stop, answered = key_in(1, 2, "busy"), Event(), []
@@ -66,6 +68,7 @@ def test_a_serving_node_grows_onto_a_second_database(postgres, database, tmp_pat
         assert query(database, "select to_regnamespace('felixresp_1')") == [(None,)]
 
 
+@pytest.mark.slow
 def test_a_directory_grows_and_goes_through_backup_restore_and_move(database, tmp_path):
     old, backup, new = (str(tmp_path / name) for name in ("old", "backup", "new"))
     with ServerProcess.start(old) as server:

@@ -118,7 +118,13 @@ def keys_of_all(url):
     return found
 
 
-@pytest.mark.parametrize("last", STEPS)
+@pytest.mark.parametrize(
+    "last",
+    [
+        pytest.param(s, marks=() if s == "take_over" else pytest.mark.slow)
+        for s in STEPS
+    ],
+)
 def test_grow_and_the_owner_die_after_a_step(store, last):
     with closing(ShardHouse(store)) as house:
         house.everything()
@@ -143,6 +149,7 @@ def test_grow_and_the_owner_die_after_a_step(store, last):
     assert keys_of_all(store) == before
 
 
+@pytest.mark.slow
 def test_a_clone_outlasts_checkpoints_and_a_crash_of_the_owner(store):
     with closing(ShardHouse(store)) as house, splitting(store) as run:
         house.everything()
@@ -235,6 +242,7 @@ def test_a_server_that_takes_over_before_the_commit_prevents_it(store, sharded):
     assert query(store, SLOTS) == [(0, 0, 16383)]
 
 
+@pytest.mark.slow
 def test_half_of_the_shards_go_to_the_second_database(postgres, store):
     with closing(ShardHouse(store)) as house:
         house.work()

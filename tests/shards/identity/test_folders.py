@@ -270,6 +270,7 @@ def answers(node, key):
     return None
 
 
+@pytest.mark.slow
 def test_a_node_drops_keys_only_after_a_split_and_outlives_a_shards_fault(data):
     assert grow(data, 4) == 0
     with Node(data, 4) as node:

@@ -96,6 +96,7 @@ def test_a_store_without_its_map_is_not_made_anew(database, mistake, refusal):
         create(database, 1)
 
 
+@pytest.mark.slow
 def test_a_schema_from_before_a_split_is_refused_each_time(database):
     create(database, 2)
     write_key(database, 1)
@@ -132,6 +133,7 @@ def test_old_schemas_get_an_identity_only_in_their_places(database):
     assert query(database, identity) == [(b"1 8192 12287",)]
 
 
+@pytest.mark.slow
 def test_a_copy_of_the_map_reaches_no_shard_of_the_original(postgres, database):
     with new_database(postgres) as second, new_database(postgres) as copy:
         create(database, 1)
@@ -152,6 +154,7 @@ def test_a_copy_of_the_map_reaches_no_shard_of_the_original(postgres, database):
             open_store(database, away)
 
 
+@pytest.mark.slow
 def test_a_copy_of_both_databases_is_a_store_of_its_own(postgres, database):
     with (
         new_database(postgres) as second,
@@ -168,6 +171,7 @@ def test_a_copy_of_both_databases_is_a_store_of_its_own(postgres, database):
             assert house.keyspace.size(0) == 1
 
 
+@pytest.mark.slow
 def test_a_node_starts_while_the_second_postgresql_is_silent(
     postgres, database, tmp_path
 ):
