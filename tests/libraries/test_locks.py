@@ -12,7 +12,9 @@ from redis.asyncio import Redis as AsyncRedis
 from redis.exceptions import LockError
 
 from conformance import servers
+from felixresp.config import Settings
 from tests.server.running import RunningServer
+from tests.support.memory_store import MemoryStore
 
 MADE: dict[str, Any] = {"timeout": 100_000, "blocking": False}
 # What a holder does one after the other, and what somebody else does meanwhile.
@@ -80,14 +82,15 @@ async def async_outcomes(port: int) -> dict[str, object]:
     return found
 
 
-def test_a_lock_of_redis_py_has_the_outcomes_of_a_real_server(
-    running: RunningServer,
-) -> None:
+def test_a_lock_of_redis_py_has_the_outcomes_of_a_real_server() -> None:
     real_server = servers.authority() or servers.older_server()
     if real_server is None:
         pytest.skip(servers.MISSING)
 
-    with servers.redis(real_server) as real:
+    with (
+        servers.redis(real_server) as real,
+        RunningServer(MemoryStore(Settings())) as running,
+    ):
         expected = outcomes(real.port)
         assert expected["release another's"] not in (None, True)
         assert expected["extend"] is True

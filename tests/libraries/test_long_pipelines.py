@@ -136,6 +136,7 @@ def test_all_replies_arrive_and_others_are_served_meanwhile(path):
         expect(client, ECHOED, COUNT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["direct", "standby"])
 def test_with_tls(path, tmp_path):
     with Route(path, tmp_path) as route:
@@ -146,6 +147,7 @@ def test_with_tls(path, tmp_path):
         expect(client, ECHOED, COUNT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["direct", "router"])
 @pytest.mark.parametrize(
     ("first", "first_reply", "each", "each_reply"),
@@ -245,6 +247,7 @@ def test_requests_with_short_replies_do_not_pile_up(path):
         expect(client, OK, COUNT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", PATHS)
 def test_beyond_the_limit_it_is_disconnected(path, capfd):
     with Route(path, client_query_buffer_limit=4 * MiB) as route:
@@ -282,6 +285,7 @@ def test_so_is_a_transaction_that_a_router_keeps(capfd):
         assert INPUT_LIMIT in capfd.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", PATHS)
 def test_a_client_without_its_password_is_disconnected(path, capfd):
     with Route(path, requirepass="secret") as route:

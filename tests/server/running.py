@@ -38,7 +38,7 @@ def journal_store(
 ) -> JournalStore:
     """With small segments: each is filled with zeros ahead of its use."""
     small = Settings(journal_segment_bytes=1 << 20, **settings)
-    return JournalStore(directory, small, disk or Disk())
+    return JournalStore(directory, small, disk)
 
 
 def _memory(_: Path) -> MemoryStore:

@@ -6,7 +6,6 @@ import random
 import re
 import select
 import socket
-from itertools import cycle
 from typing import Any
 
 import hiredis
@@ -15,7 +14,7 @@ import pytest
 from felixresp.commands import tracking
 from felixresp.config import Settings
 from felixresp.server.server import Server
-from tests.server.running import STORES, RunningServer
+from tests.server.running import RunningServer
 from tests.support.memory_store import Deferred, MemoryStore
 from tests.support.seeds import SEED
 from tests.support.server_process import HOST
@@ -180,7 +179,13 @@ def change_something(dice: random.Random, writers: list[Client]) -> None:
 
 @pytest.mark.parametrize(
     ("option", "store"),
-    [*zip(["NOLOOP", "OPTIN", "OPTOUT", "BCAST", "REDIRECT"], cycle(reversed(STORES)))],
+    [
+        ("NOLOOP", "memory late"),
+        pytest.param("OPTIN", "memory", marks=pytest.mark.slow),
+        pytest.param("OPTOUT", "journal", marks=pytest.mark.slow),
+        pytest.param("BCAST", "memory late", marks=pytest.mark.slow),
+        pytest.param("REDIRECT", "memory late", marks=pytest.mark.slow),
+    ],
     indirect=["store"],
 )
 def test_a_cache_answers_what_the_server_answers(

@@ -64,6 +64,7 @@ def used(client: Wire) -> int:
     return int(client.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
 
 
+@pytest.mark.slow
 def test_purge_gives_back_what_lies_between_things_that_stay(tmp_path: Path) -> None:
     with ServerProcess.start(tmp_path, "--durability", "none") as server:
         client = Peer(server.port)

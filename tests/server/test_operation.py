@@ -124,6 +124,7 @@ def test_a_reload_that_cannot_store_everything_forgets_nothing(
         assert client.call("XLEN", "s") == 1
 
 
+@pytest.mark.slow
 def test_a_claim_before_a_reload_that_failed_is_not_doubled_by_a_crash(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -150,6 +151,7 @@ def test_a_claim_before_a_reload_that_failed_is_not_doubled_by_a_crash(
         assert pending == [1, b"1-1", b"1-1", [[b"c", b"1"]]]
 
 
+@pytest.mark.slow
 def test_claims_that_a_crash_ended_are_written_down_without_a_command(
     tmp_path: Path,
 ) -> None:

@@ -87,6 +87,7 @@ def test_a_message_alone_waits_for_no_disk(slow_disk: RunningServer) -> None:
     assert client.read() == [b"message", b"c", b"m"]
 
 
+@pytest.mark.slow
 def test_a_listener_that_does_not_read_is_closed_and_the_others_go_on(
     running: RunningServer,
 ) -> None:

@@ -120,10 +120,7 @@ def keys_of_all(url):
 
 @pytest.mark.parametrize(
     "last",
-    [
-        pytest.param(s, marks=() if s == "take_over" else pytest.mark.slow)
-        for s in STEPS
-    ],
+    [pytest.param(s, marks=() if s == "commit" else pytest.mark.slow) for s in STEPS],
 )
 def test_grow_and_the_owner_die_after_a_step(store, last):
     with closing(ShardHouse(store)) as house:
