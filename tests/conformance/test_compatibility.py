@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from conformance import compatibility, divergences, servers
 from tests.support.needs import REFERENCE_REDIS, require
 from tests.support.repository import DOCS
@@ -18,6 +20,7 @@ def test_the_document_is_what_the_command_makes() -> None:
     )
 
 
+@pytest.mark.slow
 def test_the_document_names_what_redis_has_besides() -> None:
     require(REFERENCE_REDIS)
     authority = servers.authority()

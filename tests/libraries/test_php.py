@@ -128,6 +128,7 @@ def test_symfonys_very_first_job_may_take_long(tmp_path):
         assert site.call("XLEN", "messages") == 0
 
 
+@pytest.mark.slow
 @symfony
 @pytest.mark.parametrize(("name", "seconds"), [("two", 30), ("one", 30), ("one", 0)])
 def test_a_killed_symfony_workers_job_runs_again(tmp_path, name, seconds):
@@ -147,6 +148,7 @@ def test_a_killed_symfony_workers_job_runs_again(tmp_path, name, seconds):
         until(lambda: site.call("XLEN", "messages") == 0)
 
 
+@pytest.mark.slow
 @laravel
 def test_laravel_delays_retries_and_reports_what_failed(tmp_path):
     with Site(tmp_path, "laravel") as site:

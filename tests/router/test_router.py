@@ -268,6 +268,7 @@ def test_a_subscriber_of_two_shards_is_one_subscriber(rig):
     assert client.one("PING") == b"+PONG\r\n"
 
 
+@pytest.mark.slow
 def test_a_push_waits_for_the_end_of_another_shards_reply(rig):
     key, channel = new_keys()
     client, value = rig.plain(), b"v" * 20_000_000
@@ -282,6 +283,7 @@ def test_a_push_waits_for_the_end_of_another_shards_reply(rig):
     assert client.read().parts[2].text == b"hi"
 
 
+@pytest.mark.slow
 def test_output_that_is_not_read_waits_at_the_shard(rig):
     key, _ = new_keys()
     client = rig.plain()
@@ -297,12 +299,14 @@ def test_output_that_is_not_read_waits_at_the_shard(rig):
 
 def test_a_client_may_send_a_long_pipeline_before_it_reads(rig):
     keys, client = new_keys(), rig.plain()
-    value = "v" * 30_000
-    client.ask(*[f"SET {key} {value}" for key in keys])
+    value = b"v" * 30_000
+    for key in keys:
+        client.call(b"SET", key.encode(), value)
 
-    replies = client.ask(*[f"GETSET {key} {value}" for key in keys] * 200)
+    for key in keys * 200:
+        client.send(b"GETSET", key.encode(), value)
 
-    assert set(replies) == {b"$30000\r\n%b\r\n" % value.encode()}
+    assert {client.read().raw for _ in keys * 200} == {b"$30000\r\n%b\r\n" % value}
 
 
 def test_bad_input_is_answered_after_the_earlier_requests(rig):
@@ -376,6 +380,7 @@ def test_a_pop_that_the_client_has_got_stays_popped(rig):
     assert rig.shard(1).llen(key) == 0
 
 
+@pytest.mark.slow
 def test_a_pop_that_the_router_could_not_send_is_put_back(rig):
     (_, key), client, job = new_keys(), rig.plain(), b"j" * 12_000_000
     client._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)

@@ -117,7 +117,13 @@ def play(cluster, program):
     return replies, counted(cluster) > before
 
 
-@pytest.mark.parametrize("program", PROGRAMS)
+@pytest.mark.parametrize(
+    "program",
+    [
+        pytest.param(program, marks=pytest.mark.slow if at % 3 else ())
+        for at, program in enumerate(PROGRAMS)
+    ],
+)
 def test_what_differs_with_several_shards_is_counted(clusters, program):
     (alone, is_counted), (spread, _) = (play(each, program) for each in clusters)
 
