@@ -193,6 +193,7 @@ def test_other_kinds_of_requests(path, first, first_reply, each, each_reply):
         expect(client, each_reply, COUNT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("wait", [b"BLPOP %b 0\r\n", b"XREAD BLOCK 0 STREAMS %b $\r\n"])
 def test_a_pipeline_behind_a_blocked_command(path, wait):

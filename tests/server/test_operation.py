@@ -379,6 +379,7 @@ def test_what_subscribe_says_is_sent_without_replies_too(
     )
 
 
+@pytest.mark.slow
 def test_entries_that_are_not_sent_keep_nothing_in_memory(
     running: RunningServer,
 ) -> None:

@@ -70,6 +70,7 @@ def test_a_node_serves_restarts_a_child_and_dies_as_a_whole(tmp_path):
         until(lambda: not any(map(is_open, ports)))
 
 
+@pytest.mark.slow
 def test_old_data_becomes_one_shard_and_each_half_keeps_its_own_keys(tmp_path):
     whole = tmp_path / "whole"
     whole.mkdir()

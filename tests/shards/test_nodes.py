@@ -142,6 +142,7 @@ def test_a_shard_reads_its_slots_from_the_store_after_its_epoch(database):
     assert query(database, f"{epochs} where s.id = 1") == [(1, 1)]
 
 
+@pytest.mark.slow
 def test_a_shard_that_a_restore_took_out_of_the_map_stops(tmp_path, database):
     with Node(tmp_path, 2, database, routers=0) as node:
         until(lambda: all(owners(database)))

@@ -209,6 +209,7 @@ def test_what_was_waited_for_survives_a_kill(
         assert client.call("GET", "k") == b"".join(pieces)
 
 
+@pytest.mark.slow
 def test_a_reload_answers_those_whose_changes_were_on_their_way(
     tmp_path: Path, database: str
 ) -> None:

@@ -27,6 +27,7 @@ def backlogs(server: ServerProcess) -> list[int]:
     return [int(row.split()[3]) for row in rows if f"pid={server.pid}," in row]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "expected"), [((), 511), (("--tcp-backlog=77",), 77)]
 )

@@ -165,6 +165,7 @@ def test_two_readers_and_a_writer_share_the_server(running: RunningServer) -> No
         assert read_exactly(reader, len(expected)) == expected
 
 
+@pytest.mark.slow
 def test_a_reader_that_goes_away_leaves_nothing_pinned(running: RunningServer) -> None:
     slow_reader(running).close()
 
@@ -176,6 +177,7 @@ def test_a_reader_that_goes_away_leaves_nothing_pinned(running: RunningServer) -
     running.until(lambda server: pins(server) == 0)
 
 
+@pytest.mark.slow
 def test_what_is_behind_it_waits_for_its_turn(running: RunningServer) -> None:
     reader = slow_reader(running)
     reader.sendall(b"PING\r\n" + XRANGE + b"QUIT\r\n")

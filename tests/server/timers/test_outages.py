@@ -151,6 +151,7 @@ def test_an_outage_adds_no_more_than_the_grace_period(stack, outage):
     assert queue.is_redelivered()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("outage", "up_ms"), [(Queue.crash, 2000), (Queue.skip, 0), (Queue.hold_commits, 0)]
 )

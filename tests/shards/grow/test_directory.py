@@ -208,6 +208,7 @@ def test_a_refused_restore_gives_a_database_no_map(backup, database, capsys):
     assert query(database, "select to_regclass('felixresp.shard')") == [(None,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["directory", "database"])
 def test_a_restore_that_died_leaves_a_store_that_is_refused(
     tmp_path, backup, monkeypatch, request, kind

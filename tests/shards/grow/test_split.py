@@ -221,6 +221,7 @@ def test_a_standby_of_an_earlier_attempt_never_sees_half_a_copy(store, monkeypat
     assert seen == {0, len(query(store, CLONED))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sharded", [True, False])
 def test_a_server_that_takes_over_before_the_commit_prevents_it(store, sharded):
     """With a second PostgreSQL the lock on the shard can go while the map's stays."""

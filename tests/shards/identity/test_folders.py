@@ -204,6 +204,7 @@ def test_a_change_that_is_killed_is_finished_later(
         start(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_pruned", [False, True])
 @pytest.mark.parametrize("keys", [KEYS, KEYS[:1], KEYS[3:]], ids=["all", "0", "3"])
 def test_old_folders_get_an_identity_only_in_their_places(tmp_path, keys, is_pruned):
