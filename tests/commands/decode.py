@@ -1,4 +1,4 @@
-"""Replies as tests like to read them: strings, integers, lists and None.
+"""Decodes replies to strings, integers, lists and None.
 
 An error is its text after ``!``; the null array is ``NIL``.
 """

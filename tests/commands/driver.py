@@ -1,4 +1,4 @@
-"""Requests against a keyspace, as the server would dispatch them, without one.
+"""Dispatches requests to a keyspace, without a server.
 
 ``Driver.run("SET a 1")`` returns the handler's answer; time stands still unless
 a test moves ``now_ms`` and ``wall_ms``.

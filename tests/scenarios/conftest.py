@@ -1,4 +1,4 @@
-"""A server to tell the scenarios on the wire to, and a connection with a group."""
+"""A server for the scenarios over TCP, and a connection with a group."""
 
 from __future__ import annotations
 

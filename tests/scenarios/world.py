@@ -1,4 +1,4 @@
-"""One stream with one group on a virtual clock, for tests that tell a story.
+"""One stream with one group on a fake clock, for scenario tests.
 
 Entries are named by small integers: entry 3 has the ID ``3-0``. What settles
 takes such a number or a receipt. A client is a connection: it has a number, and

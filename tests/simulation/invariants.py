@@ -1,4 +1,4 @@
-"""What must hold after every step, and of every hand-out and restart."""
+"""Invariants that are checked after every step, delivery and restart."""
 
 from __future__ import annotations
 

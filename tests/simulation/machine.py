@@ -1,6 +1,6 @@
-"""The engine and the naive model side by side: what the simulation's rules stand on.
+"""The base of the state machine: it drives the engine and the reference model.
 
-Every verb goes through ``run``: nodes that left memory are brought back when the
+Every operation goes through ``run``: evicted nodes are loaded when the
 engine asks for them, and until then nothing may have changed.
 """
 

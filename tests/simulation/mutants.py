@@ -1,4 +1,4 @@
-"""Bugs, planted one at a time in a copy of the sources: each must be found.
+"""Mutation tests: the simulation must find each bug planted in a copy of the source.
 
 A bug is an exact piece of source text, or several, and what stands there instead.
 A piece that is not there exactly once any more is an error, so that no bug is

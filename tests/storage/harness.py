@@ -1,4 +1,4 @@
-"""A keyspace over a store, with the verbs that tests run, and crashes.
+"""A keyspace over a store, with operations, restarts and crashes for tests.
 
 What is opened is what was stored, claims too, until a test calls ``resume``.
 

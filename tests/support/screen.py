@@ -1,4 +1,4 @@
-"""A program as somebody uses it in a terminal."""
+"""Runs a program in a pseudo-terminal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One connection, spoken to command by command, through redis-py's own socket code.
+"""A low-level client on redis-py's connection class.
 
 Sending and reading are apart, so that a test can pipeline, block, or be killed in
 between. Nothing is retried: what a test did not send was not sent.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from felixresp.engine.groups.stored.eviction import evict
+from tests.support.replies import as_dict
 
 
 @pytest.fixture(autouse=True)
@@ -26,13 +27,9 @@ def _stream(driver):
     """)
 
 
-def named(pairs):
-    return dict(zip(pairs[::2], pairs[1::2], strict=True))
-
-
 def held_by(driver):
-    explained = named(driver.show("XEXPLAIN s h"))
-    row = named(named(driver.show("XOVERVIEW"))["rows"][0])
+    explained = as_dict(driver.show("XEXPLAIN s h"))
+    row = as_dict(as_dict(driver.show("XOVERVIEW"))["rows"][0])
     assert row["retention"] == explained["retention"] == "acked"
     assert row["held-by"] == explained["held-by"]
     return row["held-by"] and " ".join(row["held-by"])

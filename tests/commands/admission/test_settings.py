@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.replies import as_dict
+
 FULL = "FULL The stream has reached its MAX-BACKLOG"
 DEFAULTS = {
     "idmp-duration": 100,
@@ -16,8 +18,7 @@ DEFAULTS = {
 
 
 def settings(driver, key="s"):
-    pairs = driver.show(f"XCFGGET {key}")
-    return dict(zip(pairs[::2], pairs[1::2], strict=True))
+    return as_dict(driver.show(f"XCFGGET {key}"))
 
 
 def test_each_option_changes_only_its_setting(driver):

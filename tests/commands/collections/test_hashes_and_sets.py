@@ -12,6 +12,7 @@ from felixresp.engine.collections.words import pack_words, unpack_words
 from felixresp.engine.errors import BadPayload
 from felixresp.engine.value_set import ValueSet
 from felixresp.protocol.reply import OK, Error
+from tests.support.replies import as_dict
 from tests.support.state import describe
 
 
@@ -47,7 +48,7 @@ def test_hscan_pages_through_a_large_hash(driver):
 
     while not pages or cursor != "0":
         cursor, words = driver.show(f"HSCAN h {cursor} COUNT 100")
-        pages.append(dict(zip(words[::2], words[1::2], strict=True)))
+        pages.append(as_dict(words))
 
     assert 3 < len(pages) <= 11
     found = {field: data for page in pages for field, data in page.items()}

@@ -10,7 +10,8 @@ from felixresp.commands.context import Client
 from felixresp.engine.changes import Configured, Ready, Sought
 from felixresp.protocol.encoder import encode
 from tests.commands.driver import NOW_MS, WALL_MS, Driver
-from tests.commands.held import explained, pairs, read_some, readable
+from tests.commands.pending import explained, read_some, readable
+from tests.support.replies import as_dict
 
 BAD_ID = "!ERR Invalid stream ID specified as stream command argument"
 NOT_INTEGER = "!ERR value is not an integer or out of range"
@@ -32,7 +33,7 @@ def pending(driver: Driver) -> Driver:
 
 
 def described(driver: Driver) -> dict[str, Any]:
-    return pairs(driver.show("XGROUP DESCRIBE s g"))
+    return as_dict(driver.show("XGROUP DESCRIBE s g"))
 
 
 # --- SEEK
@@ -154,7 +155,10 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
 
     shown = described(pending)
 
-    oldest, settings = pairs(shown.pop("oldest-pending")), pairs(shown.pop("settings"))
+    oldest, settings = (
+        as_dict(shown.pop("oldest-pending")),
+        as_dict(shown.pop("settings")),
+    )
     assert shown == {
         "head": "3-1",
         "cursor": "0-0",
@@ -195,7 +199,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
         "holder": "a",
         "attempts": 1,
     }
-    assert settings == pairs(pending.show("XGROUP CONFIG GET s g"))
+    assert settings == as_dict(pending.show("XGROUP CONFIG GET s g"))
 
 
 def test_a_description_is_a_map_in_resp3(pending: Driver) -> None:
@@ -220,7 +224,7 @@ def test_what_lapsed_is_described_as_owed(pending: Driver) -> None:
     shown = described(pending)
 
     assert (shown["claimed"], shown["owed"], shown["lag"]) == (0, 3, 4)
-    assert pairs(shown["oldest-pending"])["age"] == VISIBILITY_MS
+    assert as_dict(shown["oldest-pending"])["age"] == VISIBILITY_MS
 
 
 def test_a_deleted_entry_that_is_owed_is_no_work_that_is_left(pending: Driver) -> None:
@@ -230,7 +234,7 @@ def test_a_deleted_entry_that_is_owed_is_no_work_that_is_left(pending: Driver) -
     shown = described(pending)
 
     assert (shown["owed"], shown["lag"], shown["backlog"]) == (2, 1, 2)
-    assert pairs(pending.show("XINFO GROUPS s")[0])["lag"] == 1
+    assert as_dict(pending.show("XINFO GROUPS s")[0])["lag"] == 1
 
 
 def test_what_was_redriven_before_it_was_handed_out_has_no_age(
@@ -239,7 +243,7 @@ def test_what_was_redriven_before_it_was_handed_out_has_no_age(
     driver.script("XADD s 1-1 f v\n XGROUP CREATE s g 0")
     driver.script("XNACK s g SILENT IDS 1 1-1 FORCE")
 
-    assert pairs(described(driver)["oldest-pending"])["age"] == 0
+    assert as_dict(described(driver)["oldest-pending"])["age"] == 0
 
 
 def test_a_learned_visibility_is_described(pending: Driver) -> None:
@@ -298,7 +302,7 @@ def test_a_group_of_mode_redis_is_described_too(pending: Driver) -> None:
     shown = described(pending)
 
     assert (shown["mode"], shown["next-deadline"]) == ("redis", None)
-    assert pairs(shown["settings"])["mode"] == "redis"
+    assert as_dict(shown["settings"])["mode"] == "redis"
 
 
 # --- XEXPLAIN
@@ -316,7 +320,7 @@ def test_the_history_of_an_entry_says_who_held_it_and_how_that_ended(
 
     shown = explained(pending)
 
-    assert [list(pairs(attempt).values()) for attempt in shown.pop("history")] == [
+    assert [list(as_dict(attempt).values()) for attempt in shown.pop("history")] == [
         ["a", NOW_MS, 10, "fail", "slow"],
         ["b", NOW_MS + 10, VISIBILITY_MS, "lapse", ""],
         ["c", NOW_MS + 10 + VISIBILITY_MS, 7, "standing", ""],
@@ -378,7 +382,7 @@ def test_the_cursor_waits_for_the_lowest_pending_entry(pending: Driver) -> None:
 
     shown = explained(pending, "")
 
-    waits_for = pairs(shown.pop("waits-for"))
+    waits_for = as_dict(shown.pop("waits-for"))
     assert (waits_for["id"], waits_for["consumer"]) == ("1-1", "a")
     assert shown == {
         "cursor": "1-0",

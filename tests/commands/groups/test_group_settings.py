@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from felixresp.config import SETTINGS
 from felixresp.engine.changes import Configured, Ready
 from felixresp.protocol.encoder import encode
 from tests.commands.driver import WALL_MS, Driver
+from tests.support.replies import as_dict
 
 SYNTAX = "!ERR syntax error"
 WRONG_TYPE = "!WRONGTYPE Operation against a key holding the wrong kind of value"
@@ -38,18 +37,14 @@ def pending(driver: Driver) -> Driver:
     return driver
 
 
-def pairs(flat: Any) -> dict[str, Any]:
-    return dict(zip(flat[::2], flat[1::2], strict=True))
-
-
 def until(driver: Driver, id_: str) -> int:
     """The deadline of its claim."""
-    deadline_ms: int = pairs(driver.show(f"XEXPLAIN s g {id_}"))["until"]
+    deadline_ms: int = as_dict(driver.show(f"XEXPLAIN s g {id_}"))["until"]
     return deadline_ms
 
 
 def test_every_setting_of_a_group_is_shown(pending: Driver) -> None:
-    shown = pairs(pending.show("XGROUP CONFIG GET s g"))
+    shown = as_dict(pending.show("XGROUP CONFIG GET s g"))
 
     assert sorted(shown) == sorted(OWN)
     assert (shown["visibility-timeout-ms"], shown["mode"]) == ("30000", "lease")
@@ -68,7 +63,7 @@ def test_every_setting_of_a_group_is_shown(pending: Driver) -> None:
 def test_settings_are_chosen_by_patterns(
     pending: Driver, patterns: str, names: list[str] | None
 ) -> None:
-    shown = pairs(pending.show(f"XGROUP CONFIG GET s g {patterns}"))
+    shown = as_dict(pending.show(f"XGROUP CONFIG GET s g {patterns}"))
 
     wanted = names
     if wanted is None:
@@ -88,16 +83,16 @@ def test_a_group_has_settings_of_its_own(pending: Driver) -> None:
     assert pending.show(line) == "OK"
     assert [type(change) for change in pending.changes] == [Configured, Ready]
     pending.script("CONFIG SET group-max-attempts 9\n XGROUP CREATE s other 0")
-    shown = pairs(pending.show("XGROUP CONFIG GET s g max-attempts backoff"))
+    shown = as_dict(pending.show("XGROUP CONFIG GET s g max-attempts backoff"))
     assert shown == {"max-attempts": "2", "backoff": "fixed 5"}
-    other = pairs(pending.show("XGROUP CONFIG GET s other max-attempts"))
+    other = as_dict(pending.show("XGROUP CONFIG GET s other max-attempts"))
     assert other == {"max-attempts": "9"}
 
 
 def test_of_a_setting_given_twice_the_last_counts(pending: Driver) -> None:
     pending.script("XGROUP CONFIG SET s g max-attempts 2 max-attempts 3")
 
-    shown = pairs(pending.show("XGROUP CONFIG GET s g max-attempts"))
+    shown = as_dict(pending.show("XGROUP CONFIG GET s g max-attempts"))
     assert shown == {"max-attempts": "3"}
 
 

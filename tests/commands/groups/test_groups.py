@@ -16,6 +16,7 @@ from felixresp.engine.changes import (
     HandedBack,
 )
 from tests.commands.driver import Driver
+from tests.support.replies import as_dict
 
 BAD_ID = "!ERR Invalid stream ID specified as stream command argument"
 NOT_INTEGER = "!ERR value is not an integer or out of range"
@@ -36,7 +37,7 @@ def grouped(driver: Driver) -> Driver:
 
 def group(driver: Driver, name: str) -> dict[str, Any]:
     for row in driver.show("XINFO GROUPS s"):
-        fields = dict(zip(row[::2], row[1::2], strict=True))
+        fields = as_dict(row)
         if fields["name"] == name:
             return fields
     raise AssertionError(name)

@@ -11,6 +11,7 @@ from felixresp.commands.context import Answer, Block, Client, Retry
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Error
 from tests.commands.driver import NOW_MS, WALL_MS, Driver
+from tests.support.replies import as_dict
 
 LINE = "XPOLL s g a"
 NOT_INTEGER = "!ERR value is not an integer or out of range"
@@ -39,7 +40,7 @@ def polled(driver: Driver, line: str = LINE, client: Client | None = None) -> An
     """The meta map of each entry, by its ID."""
     found: dict[str, dict[str, Any]] = {}
     for id_, _, meta in driver.show(line, client=client):
-        found[id_] = dict(zip(meta[::2], meta[1::2], strict=True))
+        found[id_] = as_dict(meta)
     return found
 
 

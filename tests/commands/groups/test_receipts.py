@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.commands.driver import Driver
-from tests.commands.held import explained, poll_some, polled, readable, rows
+from tests.commands.pending import explained, poll_some, polled, readable, rows
 
 BAD_ID = "!ERR Invalid stream ID specified as stream command argument"
 FORGED = "1-1:0123456789abcdef"

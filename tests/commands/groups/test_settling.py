@@ -9,7 +9,8 @@ import pytest
 from felixresp.commands.context import Client
 from felixresp.engine.changes import Extended
 from tests.commands.driver import WALL_MS, Driver
-from tests.commands.held import explained, pairs, poll_some, read_some, readable, rows
+from tests.commands.pending import explained, poll_some, read_some, readable, rows
+from tests.support.replies import as_dict
 
 BAD_ID = "!ERR Invalid stream ID specified as stream command argument"
 NOT_INTEGER = "!ERR value is not an integer or out of range"
@@ -44,10 +45,7 @@ def receipts(driver: Driver) -> dict[str, str]:
 
 def listed(driver: Driver) -> list[list[Any]]:
     """XDLQ LIST: id, attempts, cause, reason, consumer."""
-    letters = [
-        dict(zip(row[::2], row[1::2], strict=True))
-        for row in driver.show("XDLQ LIST s g")
-    ]
+    letters = [as_dict(row) for row in driver.show("XDLQ LIST s g")]
     wanted = "id", "attempts", "cause", "reason", "last-consumer"
     return [[letter[name] for name in wanted] for letter in letters]
 
@@ -270,7 +268,7 @@ def test_only_the_newest_long_reason_stays_whole(
         pending.show(f"XNACK s g FAIL IDS 1 1-1 DELAY 0 REASON '{reason}'")
         pending.script("XREADGROUP GROUP g a COUNT 1 STREAMS s >")
 
-    older, newer, _ = (pairs(a)["reason"] for a in explained(pending)["history"])
+    older, newer, _ = (as_dict(a)["reason"] for a in explained(pending)["history"])
     assert [older, newer] == [t.encode().decode("latin-1") for t in (kept, reason)]
 
 

@@ -9,48 +9,48 @@ import pytest
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
 from felixresp.engine.rates import MINUTE_MS
+from tests.commands.clock import ClockedDriver
 from tests.commands.driver import Driver
-from tests.commands.held import pairs
-from tests.commands.moving import Moving
+from tests.support.replies import as_dict
 
 VISIBILITY_MS = 30_000
 NO_GROUP = "NOGROUP No such consumer group 'nog' for key name 's'"
 
 
 @pytest.fixture
-def moving() -> Moving:
+def clocked() -> ClockedDriver:
     """a has 1-0 and 2-0; a second later b got 3-0; c has nothing; 4-0 is new."""
-    moving = Moving()
+    clocked = ClockedDriver()
     for number in range(1, 5):
-        moving.driver.script(f"XADD s {number}-0 f v")
-    moving.driver.script(
+        clocked.driver.script(f"XADD s {number}-0 f v")
+    clocked.driver.script(
         """
         XGROUP CREATE s g 0
         XGROUP CREATECONSUMER s g c
         XREADGROUP GROUP g a COUNT 2 STREAMS s >
         """
     )
-    moving.on(1000)
-    moving.driver.script("XREADGROUP GROUP g b COUNT 1 STREAMS s >")
-    return moving
+    clocked.advance(1000)
+    clocked.driver.script("XREADGROUP GROUP g b COUNT 1 STREAMS s >")
+    return clocked
 
 
 def workers(driver: Driver, options: str = "") -> list[dict[str, Any]]:
-    return [pairs(row) for row in driver.show(f"XGROUP WORKERS s g {options}")]
+    return [as_dict(row) for row in driver.show(f"XGROUP WORKERS s g {options}")]
 
 
 def claims(driver: Driver, options: str) -> list[dict[str, Any]]:
-    return [pairs(row) for row in driver.show(f"XGROUP CLAIMS s g {options}")]
+    return [as_dict(row) for row in driver.show(f"XGROUP CLAIMS s g {options}")]
 
 
 def described(driver: Driver) -> dict[str, Any]:
-    return pairs(driver.show("XGROUP DESCRIBE s g"))
+    return as_dict(driver.show("XGROUP DESCRIBE s g"))
 
 
-def test_who_holds_something_for_longest_comes_first(moving: Moving) -> None:
-    began_ms = moving.began_ms
+def test_who_holds_something_for_longest_comes_first(clocked: ClockedDriver) -> None:
+    began_ms = clocked.began_ms
 
-    first, second, third = workers(moving.driver)
+    first, second, third = workers(clocked.driver)
 
     assert first == {
         "name": "a",
@@ -69,8 +69,8 @@ def test_who_holds_something_for_longest_comes_first(moving: Moving) -> None:
     }
 
 
-def test_a_claim_that_has_ended_is_not_held(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_claim_that_has_ended_is_not_held(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     driver.script("XACK s g 1-0")
     assert workers(driver)[0]["oldest"] == "2-0"
 
@@ -85,34 +85,34 @@ def test_a_claim_that_has_ended_is_not_held(moving: Moving) -> None:
     assert claims(driver, "a") == []
 
 
-def test_workers_come_in_pages(moving: Moving) -> None:
-    driver = moving.driver
+def test_workers_come_in_pages(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     assert [w["name"] for w in workers(driver, "SKIP 1 COUNT 1")] == ["b"]
     assert workers(driver, "SKIP 100000") == []
     assert len(workers(driver, "COUNT 9223372036854775807")) == 3
 
 
-def test_claims_are_listed_as_they_lapse(moving: Moving) -> None:
-    driver = moving.driver
+def test_claims_are_listed_as_they_lapse(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     driver.script("XEXTEND s g 60000 IDS 1 1-0 CONSUMER a")
 
     found = claims(driver, "a")
 
     until_ms = driver.now_ms + 60_000
     assert [(claim["id"], claim["until"]) for claim in found] == [
-        ("2-0", moving.began_ms + VISIBILITY_MS),
+        ("2-0", clocked.began_ms + VISIBILITY_MS),
         ("1-0", until_ms),
     ]
-    assert {claim["since"] for claim in found} == {moving.began_ms}
+    assert {claim["since"] for claim in found} == {clocked.began_ms}
     assert claims(driver, "a COUNT 1") == found[:1]
     assert claims(driver, "nobody") == []
 
 
-def test_in_mode_redis_no_claim_lapses(moving: Moving) -> None:
-    moving.driver.script("XGROUP CONFIG SET s g mode redis")
+def test_in_mode_redis_no_claim_lapses(clocked: ClockedDriver) -> None:
+    clocked.driver.script("XGROUP CONFIG SET s g mode redis")
 
-    assert claims(moving.driver, "b")[0]["until"] == 0
-    assert workers(moving.driver)[0]["until"] == 0
+    assert claims(clocked.driver, "b")[0]["until"] == 0
+    assert workers(clocked.driver)[0]["until"] == 0
 
 
 @pytest.mark.parametrize(
@@ -131,8 +131,8 @@ def test_in_mode_redis_no_claim_lapses(moving: Moving) -> None:
         ("HOUR s g x", "ERR wrong number of arguments for 'xgroup|hour' command"),
     ],
 )
-def test_what_is_wrong_is_refused(moving: Moving, line: str, text: str) -> None:
-    assert moving.driver.error(f"XGROUP {line}") == text
+def test_what_is_wrong_is_refused(clocked: ClockedDriver, line: str, text: str) -> None:
+    assert clocked.driver.error(f"XGROUP {line}") == text
 
 
 def test_many_claims_are_looked_at_in_steps(driver: Driver) -> None:
@@ -153,13 +153,13 @@ def test_many_claims_are_looked_at_in_steps(driver: Driver) -> None:
     assert turns == 2
 
 
-def test_the_hour_of_a_group(moving: Moving) -> None:
-    moving.driver.script("XACK s g 1-0 2-0 3-0")
-    moving.on(2 * MINUTE_MS)
+def test_the_hour_of_a_group(clocked: ClockedDriver) -> None:
+    clocked.driver.script("XACK s g 1-0 2-0 3-0")
+    clocked.advance(2 * MINUTE_MS)
 
-    found = pairs(moving.driver.show("XGROUP HOUR s g"))
+    found = as_dict(clocked.driver.show("XGROUP HOUR s g"))
 
-    assert found["until"] == moving.driver.wall_ms // MINUTE_MS * MINUTE_MS
+    assert found["until"] == clocked.driver.wall_ms // MINUTE_MS * MINUTE_MS
     assert found["added"][-2:] == [4, 0]
     assert found["finished"][-2:] == [3, 0]
     assert len(found["added"]) == len(found["finished"]) == 60
@@ -168,11 +168,11 @@ def test_the_hour_of_a_group(moving: Moving) -> None:
 # --- DESCRIBE
 
 
-def test_describe_says_the_state_as_the_overview_does(moving: Moving) -> None:
-    driver = moving.driver
+def test_describe_says_the_state_as_the_overview_does(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     driver.script("XACK s g 1-0 2-0 3-0\n XGROUP PAUSE s g")
     paused_ms = driver.wall_ms
-    moving.on(5000)
+    clocked.advance(5000)
 
     found = described(driver)
 
@@ -181,14 +181,14 @@ def test_describe_says_the_state_as_the_overview_does(moving: Moving) -> None:
     assert (found["blocked-by"], found["blocked-since"]) == (["paused"], paused_ms)
 
 
-def test_describe_says_since_when_a_limit_is_reached(moving: Moving) -> None:
-    driver = moving.driver
+def test_describe_says_since_when_a_limit_is_reached(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     assert described(driver)["blocked-since"] == 0
     driver.script("XGROUP CONFIG SET s g max-in-flight 3 visibility-timeout-ms 900000")
     driver.script("XCLAIM s g a 0 1-0 2-0 3-0")
-    moving.to_next_minute()
+    clocked.to_next_minute()
     reached_ms = driver.wall_ms
-    moving.on(3 * MINUTE_MS)
+    clocked.advance(3 * MINUTE_MS)
 
     found = described(driver)
 
@@ -213,9 +213,9 @@ def test_describe_says_since_when_a_limit_is_reached(moving: Moving) -> None:
     ],
 )
 def test_describe_says_what_the_user_may_do(
-    moving: Moving, rules: str, expected: str
+    clocked: ClockedDriver, rules: str, expected: str
 ) -> None:
-    driver = moving.driver
+    driver = clocked.driver
     driver.script(f"ACL SETUSER u on nopass {rules}\n AUTH u x")
     before = driver.server.users.refusals.counts.total()
 

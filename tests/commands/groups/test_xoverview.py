@@ -15,10 +15,11 @@ from felixresp.engine.groups.stats import overview as overview_module
 from felixresp.engine.groups.stats.overview import GroupStatus
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.protocol.encoder import encode
+from tests.commands.clock import ClockedDriver
 from tests.commands.decode import plain
 from tests.commands.driver import Driver
-from tests.commands.held import pairs, readable
-from tests.commands.moving import Moving
+from tests.commands.pending import readable
+from tests.support.replies import as_dict
 
 NEEDS_LOOK = (
     "full",
@@ -35,16 +36,16 @@ NEEDS_LOOK = (
 
 
 @pytest.fixture
-def moving() -> Moving:
-    return Moving()
+def clocked() -> ClockedDriver:
+    return ClockedDriver()
 
 
 def overview(driver: Driver, options: str = "") -> dict[str, Any]:
-    found = pairs(driver.show(f"XOVERVIEW {options}"))
-    found["states"] = pairs(found["states"])
-    found["rows"] = [pairs(row) for row in found["rows"]]
+    found = as_dict(driver.show(f"XOVERVIEW {options}"))
+    found["states"] = as_dict(found["states"])
+    found["rows"] = [as_dict(row) for row in found["rows"]]
     for row in found["rows"]:
-        row["groups"] = [pairs(group) for group in row["groups"]]
+        row["groups"] = [as_dict(group) for group in row["groups"]]
     return found
 
 
@@ -81,7 +82,7 @@ def test_the_worst_are_told_beside_any_page(driver: Driver, page: str) -> None:
 
     for count, worst in ((2, ["c", "d"]), (9, ["c", "d", "b"])):
         found = overview(driver, f"{page} WORST {count}")
-        assert [pairs(row)["key"] for row in found.pop("worst")] == worst
+        assert [as_dict(row)["key"] for row in found.pop("worst")] == worst
         assert found == overview(driver, page)
 
 
@@ -98,9 +99,9 @@ def test_the_hours_of_many_streams_are_added() -> None:
 
 
 def test_a_group_is_idle_until_something_comes_and_again_when_it_is_done(
-    moving: Moving,
+    clocked: ClockedDriver,
 ) -> None:
-    driver = moving.driver
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     assert group(driver)["state"] == "idle"
 
@@ -109,25 +110,27 @@ def test_a_group_is_idle_until_something_comes_and_again_when_it_is_done(
     finish(driver, 2)
     assert group(driver)["state"] == "runs"
 
-    moving.on(2 * MINUTE_MS)
+    clocked.advance(2 * MINUTE_MS)
     found = group(driver)
     assert (found["state"], found["finished"]) == ("idle", 2)
-    assert moving.began_ms < found["since"] <= driver.wall_ms
+    assert clocked.began_ms < found["since"] <= driver.wall_ms
 
 
-def test_a_group_is_unread_when_nobody_asks_for_a_minute(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_group_is_unread_when_nobody_asks_for_a_minute(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
-    moving.on(5 * MINUTE_MS)
+    clocked.advance(5 * MINUTE_MS)
     add(driver, 1)
 
-    moving.on(MINUTE_MS - 1)
+    clocked.advance(MINUTE_MS - 1)
     assert group(driver)["state"] == "runs"
-    moving.on(1)
+    clocked.advance(1)
     found = group(driver)
     assert (found["state"], found["since"]) == ("unread", driver.wall_ms)
     assert found["oldest"] == MINUTE_MS
-    moving.on(5000)
+    clocked.advance(5000)
     assert group(driver)["since"] == driver.wall_ms - 5000
 
     finish(driver, 1)
@@ -144,76 +147,78 @@ def test_a_group_is_unread_when_nobody_asks_for_a_minute(moving: Moving) -> None
     ],
 )
 def test_workers_have_a_minute_to_ask_for_what_is_new_to_their_group(
-    moving: Moving, words: str
+    clocked: ClockedDriver, words: str
 ) -> None:
-    driver = moving.driver
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     add(driver, 2)
     finish(driver, 1)
-    moving.on(9 * MINUTE_MS)
+    clocked.advance(9 * MINUTE_MS)
     assert group(driver)["state"] == "unread"
 
     driver.script(words)
 
-    moving.on(MINUTE_MS - 1)
+    clocked.advance(MINUTE_MS - 1)
     assert group(driver)["state"] == "runs"
-    moving.on(1)
+    clocked.advance(1)
     found = group(driver)
     assert (found["state"], found["since"]) == ("unread", driver.wall_ms)
 
 
 def test_a_worker_with_a_long_job_does_not_leave_its_group_unread(
-    moving: Moving,
+    clocked: ClockedDriver,
 ) -> None:
-    driver = moving.driver
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     driver.script("XGROUP CONFIG SET s g visibility-timeout-ms 600000")
     add(driver, 2)
     driver.script("XREADGROUP GROUP g a COUNT 1 STREAMS s >")
 
-    moving.on(5 * MINUTE_MS)
+    clocked.advance(5 * MINUTE_MS)
     assert group(driver)["state"] == "runs"
 
-    moving.on(5 * MINUTE_MS)  # It is gone: the claim has lapsed.
+    clocked.advance(5 * MINUTE_MS)  # It is gone: the claim has lapsed.
     found = group(driver)
     assert (found["state"], found["waiting"], found["owed"]) == ("unread", 2, 1)
 
 
-def test_a_group_is_behind_when_more_comes_in_for_five_minutes(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_group_is_behind_when_more_comes_in_for_five_minutes(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
-    moving.to_next_minute()
+    clocked.to_next_minute()
     for _ in range(5):
         assert group(driver)["state"] in ("idle", "runs")
         add(driver, 4)
-        moving.on(MINUTE_MS // 2)
+        clocked.advance(MINUTE_MS // 2)
         finish(driver, 1)
-        moving.on(MINUTE_MS // 2)
+        clocked.advance(MINUTE_MS // 2)
 
     found = group(driver)
     assert (found["state"], found["since"]) == ("behind", driver.wall_ms)
     assert (found["waiting"], found["finished-rate"]) == (15, "0.017")
 
-    moving.on(MINUTE_MS // 2)
+    clocked.advance(MINUTE_MS // 2)
     finish(driver, 1)
-    moving.on(MINUTE_MS // 2)  # In this minute, more got done than came in.
+    clocked.advance(MINUTE_MS // 2)  # In this minute, more got done than came in.
     assert group(driver)["state"] == "runs"
 
 
-def test_a_single_burst_leaves_no_group_behind(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_single_burst_leaves_no_group_behind(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     add(driver, 50)
     for _ in range(7):
-        moving.on(MINUTE_MS // 2)
+        clocked.advance(MINUTE_MS // 2)
         finish(driver, 2)
-        moving.on(MINUTE_MS // 2)
+        clocked.advance(MINUTE_MS // 2)
 
         assert group(driver)["state"] == "runs"
 
 
-def test_a_group_is_at_its_cap_while_others_wait(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_group_is_at_its_cap_while_others_wait(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     driver.script("XGROUP CONFIG SET s g max-in-flight 2 visibility-timeout-ms 900000")
     add(driver, 2)
@@ -224,12 +229,14 @@ def test_a_group_is_at_its_cap_while_others_wait(moving: Moving) -> None:
     found = group(driver)
     assert (found["state"], found["in-work"], found["waiting"]) == ("cap", 2, 1)
     since = found["since"]
-    moving.on(3 * MINUTE_MS)
+    clocked.advance(3 * MINUTE_MS)
     assert group(driver)["since"] == since == driver.wall_ms - 3 * MINUTE_MS
 
 
-def test_a_group_is_stuck_when_too_much_is_done_out_of_turn(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_group_is_stuck_when_too_much_is_done_out_of_turn(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     driver.script("XGROUP CONFIG SET s g max-acked-ahead-ranges 2")
     add(driver, 8)
@@ -243,8 +250,10 @@ def test_a_group_is_stuck_when_too_much_is_done_out_of_turn(moving: Moving) -> N
     assert driver.server.loaded == []
 
 
-def test_a_group_is_full_when_its_list_of_dead_letters_is(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_group_is_full_when_its_list_of_dead_letters_is(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     driver.script("XGROUP CONFIG SET s g max-dead-letters 2")
     add(driver, 3)
@@ -258,7 +267,7 @@ def test_a_group_is_full_when_its_list_of_dead_letters_is(moving: Moving) -> Non
         1,
         1,
     )
-    moving.on(1000)
+    clocked.advance(1000)
     driver.script(f"XNACK s g FATAL IDS 1 {second}")
     found = group(driver)
     assert (found["state"], found["since"]) == ("full", driver.wall_ms)
@@ -268,9 +277,9 @@ def test_a_group_is_full_when_its_list_of_dead_letters_is(moving: Moving) -> Non
 
 
 def test_a_group_stops_dying_after_an_hour_or_when_nothing_is_listed(
-    moving: Moving,
+    clocked: ClockedDriver,
 ) -> None:
-    driver = moving.driver
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     add(driver, 2)
     read: Any = driver.show("XREADGROUP GROUP g a STREAMS s >")
@@ -281,24 +290,26 @@ def test_a_group_stops_dying_after_an_hour_or_when_nothing_is_listed(
     driver.script(f"XDLQ REDRIVE s g {first}")
     assert group(driver)["dead-hour"] == 1
     finish(driver, 1)
-    moving.on(59 * MINUTE_MS)
+    clocked.advance(59 * MINUTE_MS)
     assert group(driver)["state"] == "dying"
-    moving.on(2 * MINUTE_MS)
+    clocked.advance(2 * MINUTE_MS)
     found = group(driver)
     assert (found["state"], found["dead-letters"], found["dead-hour"]) == ("idle", 1, 0)
 
 
-def test_a_paused_group_needs_a_look_only_while_entries_wait(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_paused_group_needs_a_look_only_while_entries_wait(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM\n XGROUP PAUSE s g")
     paused_ms = driver.wall_ms
-    moving.on(5 * MINUTE_MS)
+    clocked.advance(5 * MINUTE_MS)
 
     found = group(driver)
     assert (found["state"], found["since"]) == ("paused", paused_ms)
     assert overview(driver)["states"]["look"] == 0
     add(driver, 1)
-    moving.on(5 * MINUTE_MS)
+    clocked.advance(5 * MINUTE_MS)
     assert group(driver)["state"] == "paused"
     assert overview(driver)["states"]["look"] == 1
 
@@ -306,9 +317,9 @@ def test_a_paused_group_needs_a_look_only_while_entries_wait(moving: Moving) -> 
     assert group(driver)["state"] == "unread"
 
 
-def test_a_paused_group_says_so_whatever_else_is_wrong(moving: Moving) -> None:
+def test_a_paused_group_says_so_whatever_else_is_wrong(clocked: ClockedDriver) -> None:
     """Somebody pauses a group because its jobs fail, and forgets it."""
-    driver = moving.driver
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     driver.script("XGROUP CONFIG SET s g max-in-flight 1")
     add(driver, 3)
@@ -329,20 +340,20 @@ def test_a_paused_group_says_so_whatever_else_is_wrong(moving: Moving) -> None:
 # --- figures
 
 
-def test_rates_and_the_hour(moving: Moving) -> None:
-    driver = moving.driver
-    moving.to_next_minute()
+def test_rates_and_the_hour(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
+    clocked.to_next_minute()
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     add(driver, 6)
     finish(driver, 3)
     assert overview(driver)["added-rate"] == "0.1"
 
-    moving.on(MINUTE_MS)
+    clocked.advance(MINUTE_MS)
     add(driver, 3)
     assert overview(driver)["added-rate"] == "0.15"
-    moving.on(MINUTE_MS // 2)  # Half of the first minute is over for a minute.
+    clocked.advance(MINUTE_MS // 2)  # Half of the first minute is over for a minute.
     assert overview(driver)["added-rate"] == "0.1"
-    moving.on(MINUTE_MS * 3 // 2)
+    clocked.advance(MINUTE_MS * 3 // 2)
     found = overview(driver, "HOUR")
     [row] = found["rows"]
 
@@ -350,18 +361,20 @@ def test_rates_and_the_hour(moving: Moving) -> None:
     assert row["added"] == 9
     assert found["added-hour"] == row["added-hour"] == [0] * 57 + [6, 3, 0]
     assert found["finished-hour"] == row["finished-hour"] == [0] * 57 + [3, 0, 0]
-    moving.on(57 * MINUTE_MS)
+    clocked.advance(57 * MINUTE_MS)
     assert overview(driver, "HOUR")["added-hour"] == [6, 3] + [0] * 58
-    moving.on(2 * MINUTE_MS)
+    clocked.advance(2 * MINUTE_MS)
     assert overview(driver, "HOUR")["added-hour"] == [0] * 60
 
 
-def test_the_group_that_finished_least_speaks_for_its_stream(moving: Moving) -> None:
-    driver = moving.driver
+def test_the_group_that_finished_least_speaks_for_its_stream(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM\n XGROUP CREATE s slow 0")
     add(driver, 3)
     finish(driver, 3)
-    moving.on(MINUTE_MS)
+    clocked.advance(MINUTE_MS)
 
     [row] = overview(driver, "HOUR")["rows"]
 
@@ -371,8 +384,8 @@ def test_the_group_that_finished_least_speaks_for_its_stream(moving: Moving) -> 
     assert [each["finished"] for each in row["groups"]] == [0, 3]
 
 
-def test_what_needs_no_ack_is_finished_at_once(moving: Moving) -> None:
-    driver = moving.driver
+def test_what_needs_no_ack_is_finished_at_once(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     add(driver, 3)
 
@@ -383,19 +396,21 @@ def test_what_needs_no_ack_is_finished_at_once(moving: Moving) -> None:
     assert found["last-poll"] == driver.wall_ms
 
 
-def test_a_counter_that_is_set_adds_nothing_to_the_rates(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_counter_that_is_set_adds_nothing_to_the_rates(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
     add(driver, 6)
     driver.script("XSETID s 1800000000000-1 ENTRIESADDED 5000\n COPY s copied")
 
     found = overview(driver)
     assert (found["added-rate"], found["rows"][0]["added"]) == ("0.1", 5000)
-    moving.on(MINUTE_MS)
+    clocked.advance(MINUTE_MS)
     assert sum(overview(driver, "HOUR")["added-hour"]) == 6
 
 
-def test_owed_entries_that_were_deleted_do_not_wait(moving: Moving) -> None:
-    driver = moving.driver
+def test_owed_entries_that_were_deleted_do_not_wait(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     add(driver, 3)
     read: Any = driver.show("XREADGROUP GROUP g a COUNT 2 STREAMS s >")
@@ -405,14 +420,14 @@ def test_owed_entries_that_were_deleted_do_not_wait(moving: Moving) -> None:
     found = group(driver)
 
     assert (found["owed"], found["waiting"]) == (2, 2)
-    assert pairs(driver.show("XGROUP DESCRIBE s g"))["lag"] == 2
+    assert as_dict(driver.show("XGROUP DESCRIBE s g"))["lag"] == 2
 
 
 def test_what_was_taken_out_of_turn_does_not_wait(
-    moving: Moving, monkeypatch: pytest.MonkeyPatch
+    clocked: ClockedDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It is counted in two ways: one is exact, the other quick where it is much."""
-    driver = moving.driver
+    driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     add(driver, 12)
     read: Any = driver.show("XREADGROUP GROUP g a COUNT 8 STREAMS s >")
@@ -430,13 +445,13 @@ def test_what_was_taken_out_of_turn_does_not_wait(
     assert group(driver)["waiting"] == before == 3
 
 
-def test_nothing_is_read_for_it(moving: Moving) -> None:
-    driver = moving.driver
+def test_nothing_is_read_for_it(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     driver.settings.stream_node_max_entries = 10
     driver.script("XGROUP CREATE s g 0 MKSTREAM")
     for _ in range(25):
         add(driver, 1)
-        moving.on(10)
+        clocked.advance(10)
     driver.script("XREADGROUP GROUP g a COUNT 23 STREAMS s >")
     driver.script("XADD s * f v\n XTRIM s MAXLEN 20")
     driver.chill(b"s")
@@ -453,9 +468,9 @@ def test_nothing_is_read_for_it(moving: Moving) -> None:
 
 
 @pytest.fixture
-def many(moving: Moving) -> Driver:
+def many(clocked: ClockedDriver) -> Driver:
     """Streams k0 to k4 with as many new entries; k2 is paused, k3 has no group."""
-    driver = moving.driver
+    driver = clocked.driver
     for number in range(5):
         key = f"k{number}"
         driver.script(f"XADD {key} 1-0 f v\n XGROUP CREATE {key} g $")
@@ -498,11 +513,11 @@ def test_rows_are_chosen_and_ordered(
 
 
 def test_the_pages_together_are_the_whole(
-    moving: Moving, monkeypatch: pytest.MonkeyPatch
+    clocked: ClockedDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(xoverview, "_SORTED", 5)  # Much is to be put together.
     monkeypatch.setattr(xoverview, "_KEYS", 5)
-    driver = moving.driver
+    driver = clocked.driver
     for number in range(90):
         driver.script(f"XGROUP CREATE k{number * 7 % 90:02} g 0 MKSTREAM")
         add(driver, number % 4, f"k{number * 7 % 90:02}")
@@ -538,15 +553,15 @@ def test_a_wrong_word_is_refused(driver: Driver, options: str, text: str) -> Non
     assert driver.error(f"XOVERVIEW {options}") == text
 
 
-def test_names_need_not_be_text(moving: Moving) -> None:
-    driver = moving.driver
+def test_names_need_not_be_text(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     key, name = b"\xff\x00\r\n", b"\x80 \x1b[31m"
     driver.run([b"XGROUP", b"CREATE", key, name, b"0", b"MKSTREAM"])
 
-    found = pairs(driver.show([b"XOVERVIEW", b"MATCH", b"\xff*"]))
+    found = as_dict(driver.show([b"XOVERVIEW", b"MATCH", b"\xff*"]))
 
-    row = pairs(found["rows"][0])
-    names = row["key"], pairs(row["groups"][0])["name"]
+    row = as_dict(found["rows"][0])
+    names = row["key"], as_dict(row["groups"][0])["name"]
     assert names == (key.decode("latin-1"), name.decode("latin-1"))
 
 
@@ -560,8 +575,8 @@ def test_rows_are_maps_in_resp3(many: Driver) -> None:
     assert b"$6\r\ngroups\r\n*1\r\n%26\r\n$4\r\nname\r\n" in wire
 
 
-def test_a_row_has_its_twenty_worst_groups(moving: Moving) -> None:
-    driver = moving.driver
+def test_a_row_has_its_twenty_worst_groups(clocked: ClockedDriver) -> None:
+    driver = clocked.driver
     add(driver, 1)
     for number in range(70):
         driver.script(f"XGROUP CREATE s g{number:02} $")
@@ -651,7 +666,7 @@ def test_one_stream_is_found_among_many_at_once(driver: Driver) -> None:
     answer = dispatch(driver.context(), [b"XOVERVIEW", b"MATCH", rb"jobs\*1"])
     among_all = dispatch(driver.context(), [b"XOVERVIEW", b"MATCH", b"jobs*"])
 
-    assert [pairs(row)["key"] for row in pairs(plain(answer))["rows"]] == ["jobs*1"]
+    assert [as_dict(row)["key"] for row in as_dict(plain(answer))["rows"]] == ["jobs*1"]
     assert isinstance(among_all, Unfinished)
 
 
@@ -666,6 +681,6 @@ def test_streams_may_come_and_go_meanwhile(driver: Driver) -> None:
     while isinstance(answer := dispatch(context, [b"XOVERVIEW"]), Unfinished):
         context.unfinished = answer
 
-    first, second, *_ = map(pairs, pairs(plain(answer))["rows"])
+    first, second, *_ = map(as_dict, as_dict(plain(answer))["rows"])
     assert (first["key"], first["group-count"]) == ("k001", 0)
     assert second["key"] == "k003"

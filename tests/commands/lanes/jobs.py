@@ -5,7 +5,6 @@ Entry n has the ID n-0, and tests name it by n.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any
 
 from felixresp.engine.errors import NotResident
@@ -13,12 +12,9 @@ from felixresp.engine.groups.group import Group
 from tests.commands.decode import NIL
 from tests.commands.driver import Driver, FakeServer
 from tests.storage.harness import House
+from tests.support.replies import as_dict
 
 POLL = "XREADGROUP GROUP g w COUNT {} {} STREAMS s >"
-
-
-def pairs(flat: Sequence[Any]) -> dict[str, Any]:
-    return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
 def numbers(reply: Any) -> list[int]:
@@ -104,13 +100,13 @@ class Jobs(Driver):
         assert self.show(f"XNACK s g {mode} IDS 1 {entry} {options}") == 1
 
     def describe(self) -> dict[str, Any]:
-        return pairs(self.show("XGROUP DESCRIBE s g"))
+        return as_dict(self.show("XGROUP DESCRIBE s g"))
 
     def info(self) -> dict[str, Any]:
-        return pairs(self.show("XINFO GROUPS s")[0])
+        return as_dict(self.show("XINFO GROUPS s")[0])
 
     def explain(self, entry: int) -> dict[str, Any]:
-        return pairs(self.show(f"XEXPLAIN s g {entry}"))
+        return as_dict(self.show(f"XEXPLAIN s g {entry}"))
 
     def wait(self, ms: int = 10) -> bool:
         """Let time pass and run the timers. Returns whether readers were woken."""

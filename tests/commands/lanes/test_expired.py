@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from .jobs import Jobs, pairs
+from tests.support.replies import as_dict
+
+from .jobs import Jobs
 
 with_and_without_lanes = pytest.mark.parametrize("lanes", ["", "priority-field p"])
 
@@ -143,4 +145,4 @@ def test_without_an_age_limit_the_option_changes_nothing() -> None:
     jobs.add("a")
 
     ((_, _, meta),) = jobs.show("XPOLL s g w EXPIRED")
-    assert "expired" not in pairs(meta)
+    assert "expired" not in as_dict(meta)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from felixresp.engine.groups.poll import has_nothing
+from tests.support.replies import as_dict
 
-from .jobs import POLL, Jobs, numbers, pairs
+from .jobs import POLL, Jobs, numbers
 
 
 def test_a_key_has_one_entry_in_flight_and_entries_without_one_have_no_limit() -> None:
@@ -185,7 +186,7 @@ def test_describe_and_the_overview_show_blocked_keys() -> None:
     found = jobs.describe()
     assert [found[name] for name in ("keys", "keys-ready", "unseen")] == [1, 0, 0]
     assert (found["blocked-by"], found["state"]) == (["keys"], "runs")
-    row = pairs(pairs(pairs(jobs.show("XOVERVIEW"))["rows"][0])["groups"][0])
+    row = as_dict(as_dict(as_dict(jobs.show("XOVERVIEW"))["rows"][0])["groups"][0])
     assert (row["blocked-by"], row["keys-blocked"]) == (["keys"], 1)
     assert (row["key-rate"], row["waiting"]) == ("1 3600000", 1)
 

@@ -1,14 +1,9 @@
-"""Replies as the tests of the schedule read them."""
+"""Queries that the scheduling tests share."""
 
 from __future__ import annotations
 
-from typing import Any
-
 from tests.commands.driver import Driver
-
-
-def as_dict(flat: list[Any]) -> dict[str, Any]:
-    return dict(zip(flat[::2], flat[1::2], strict=True))
+from tests.support.replies import as_dict
 
 
 def values(driver: Driver, field: str = "n", key: str = "s") -> list[str]:

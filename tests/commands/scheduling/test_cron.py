@@ -12,8 +12,9 @@ from felixresp.engine.scheduling.cron_times import next_time
 from felixresp.engine.scheduling.due_entries import SLICE, append_due
 from felixresp.system.time_zones import find_zone
 from tests.commands.driver import Driver
+from tests.support.replies import as_dict
 
-from .replies import as_dict, values
+from .replies import values
 
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 NOON_MS = int(datetime(2030, 1, 1, 12, tzinfo=UTC).timestamp()) * 1000

@@ -16,8 +16,9 @@ from felixresp.engine.scheduling.schedule import schedule_entry
 from felixresp.engine.streams.nodes import decode_fields
 from felixresp.system.time_zones import find_zone
 from tests.commands.driver import WALL_MS, Driver
+from tests.support.replies import as_dict
 
-from .replies import as_dict, events, tickets, values
+from .replies import events, tickets, values
 
 BAD_DUE = (
     "ERR The due field must be unix time in milliseconds,"

@@ -10,6 +10,7 @@ from redis.lock import Lock
 from felixresp.engine.scripts import sha1_of
 from felixresp.protocol.reply import OK
 from tests.commands.driver import WALL_MS, Driver
+from tests.support.replies import as_dict
 
 RELEASE = b"c3f8721cbb97f72bc19e972846bd7aaf91901658"
 EXTEND = b"a4e8783852e6b949f9ef3a97212805108459a890"
@@ -172,7 +173,7 @@ def test_a_script_does_only_what_its_user_may(driver: Driver) -> None:
     assert "ACL failure in script: User u has no permissions to run the 'del'" in denied
     assert elsewhere == "!NOPERM No permissions to access a key"
     assert driver.run("EXISTS lock") == 1
-    logged = [dict(zip(e[::2], e[1::2], strict=True)) for e in driver.show("ACL LOG")]
+    logged = [as_dict(e) for e in driver.show("ACL LOG")]
     assert [(entry["context"], entry["object"]) for entry in logged] == [
         ("toplevel", "other"),
         ("lua", "del"),

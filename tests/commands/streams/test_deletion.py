@@ -6,7 +6,7 @@ import pytest
 
 from felixresp.engine.keys.events import events
 from tests.commands.driver import Driver
-from tests.commands.held import poll_some, read_some
+from tests.commands.pending import poll_some, read_some
 
 STALE = "1-1:0123456789abcdef"
 MANY = 250  # more than are deleted at once

@@ -6,6 +6,7 @@ import pytest
 
 from felixresp.engine.changes import Appended, ProducersSet, Remembered, Repeated
 from tests.commands.driver import WALL_MS, Driver
+from tests.support.replies import as_dict
 
 SYNTAX = "!ERR syntax error"
 BAD_ID = "!ERR Invalid stream ID specified as stream command argument"
@@ -19,7 +20,7 @@ TWICE = SYNTAX + ", IDMP/IDMPAUTO specified multiple times"
 def counts(driver: Driver, key: str = "s", full: str = "") -> dict[str, int]:
     """The six fields of XINFO STREAM."""
     words = driver.show(f"XINFO STREAM {key} {full}")
-    rows = dict(zip(words[::2], words[1::2], strict=True))
+    rows = as_dict(words)
     return {name: rows[name] for name in rows if "idmp" in name or "ds-" in name}
 
 

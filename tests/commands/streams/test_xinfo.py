@@ -9,6 +9,7 @@ import pytest
 from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.protocol.encoder import encode
 from tests.commands.driver import NOW_MS, Driver
+from tests.support.replies import as_dict
 
 NOT_INTEGER = "!ERR value is not an integer or out of range"
 NO_KEY = "!ERR no such key"
@@ -30,10 +31,6 @@ def grouped(driver: Driver) -> Driver:
     driver.now_ms += 5
     driver.script("XGROUP CREATECONSUMER s g b")
     return driver
-
-
-def fields(row: list[Any]) -> dict[str, Any]:
-    return dict(zip(row[::2], row[1::2], strict=True))
 
 
 def test_an_empty_stream_has_no_entries_to_show(driver: Driver) -> None:
@@ -62,7 +59,7 @@ def test_a_stream_shows_its_counters_and_its_ends(grouped: Driver) -> None:
 
 
 def test_a_stream_in_full_shows_entries_groups_and_claims(grouped: Driver) -> None:
-    full = fields(grouped.show("XINFO STREAM s FULL"))
+    full = as_dict(grouped.show("XINFO STREAM s FULL"))
 
     assert list(full)[-2:] == ["entries", "groups"]
     assert [entry[0] for entry in full["entries"]] == ["1-1", "2-1", "3-1"]
@@ -91,9 +88,9 @@ def test_a_stream_in_full_shows_entries_groups_and_claims(grouped: Driver) -> No
 def test_what_nobody_holds_is_counted_as_nacked(grouped: Driver) -> None:
     grouped.script("XGROUP DELCONSUMER s g a")
 
-    (row,) = fields(grouped.show("XINFO STREAM s FULL"))["groups"]
+    (row,) = as_dict(grouped.show("XINFO STREAM s FULL"))["groups"]
 
-    group = fields(row)
+    group = as_dict(row)
     assert group["nacked-count"] == 2
     assert group["pending"] == [["1-1", "", 0, 1], ["2-1", "", 0, 1]]
 
@@ -114,10 +111,10 @@ def test_a_full_view_is_as_long_as_it_is_asked_to_be(
         driver.script(f"XADD s {number}-1 f v")
     driver.script("XGROUP CREATE s g 0\n XREADGROUP GROUP g a COUNT 11 STREAMS s >")
 
-    full = fields(driver.show(f"XINFO STREAM s FULL {words}"))
+    full = as_dict(driver.show(f"XINFO STREAM s FULL {words}"))
 
-    group = fields(full["groups"][0])
-    consumer = fields(group["consumers"][0])
+    group = as_dict(full["groups"][0])
+    consumer = as_dict(group["consumers"][0])
     assert len(full["entries"]) == entries
     assert len(group["pending"]) == len(consumer["pending"]) == pending
     assert (group["pel-count"], consumer["pel-count"]) == (11, 11)
@@ -130,7 +127,7 @@ def test_a_cold_stream_can_be_looked_at(driver: Driver) -> None:
     driver.script("XDEL s 5-1")
     driver.chill(b"s")
 
-    shown = fields(driver.show("XINFO STREAM s"))
+    shown = as_dict(driver.show("XINFO STREAM s"))
 
     assert shown["radix-tree-keys"] == 2
     assert shown["first-entry"] == ["1-1", ["f", "1"]]
@@ -140,7 +137,7 @@ def test_a_cold_stream_can_be_looked_at(driver: Driver) -> None:
 def test_groups_are_listed_in_the_order_of_their_names(grouped: Driver) -> None:
     grouped.script("XGROUP CREATE s a $\n XGROUP CREATE s Z 0")
 
-    rows = [fields(row) for row in grouped.show("XINFO GROUPS s")]
+    rows = [as_dict(row) for row in grouped.show("XINFO GROUPS s")]
 
     assert [row["name"] for row in rows] == ["Z", "a", "g"]
     assert rows[2] == {
@@ -157,7 +154,7 @@ def test_the_lag_counts_what_is_owed_too(grouped: Driver) -> None:
     grouped.now_ms += 30_000
     grouped.keyspace.run_due_timers(grouped.now_ms)
 
-    assert fields(grouped.show("XINFO GROUPS s")[0])["lag"] == 3
+    assert as_dict(grouped.show("XINFO GROUPS s")[0])["lag"] == 3
 
 
 def test_consumers_show_when_they_were_seen_and_active(grouped: Driver) -> None:
@@ -254,10 +251,10 @@ def test_what_full_looks_at_does_not_grow_with_what_is_pending(driver: Driver) -
     assert stream is not None
     pending = stream.groups[b"g"].pending = Asked(stream.groups[b"g"].pending)
 
-    (group,) = fields(driver.show("XINFO STREAM s FULL COUNT 2"))["groups"]
+    (group,) = as_dict(driver.show("XINFO STREAM s FULL COUNT 2"))["groups"]
 
     assert pending.times < 100
-    first, second = map(fields, fields(group)["consumers"])
+    first, second = map(as_dict, as_dict(group)["consumers"])
     assert [row[0] for row in first["pending"]] == ["6-0", "7-0"]
     assert [row[0] for row in second["pending"]] == ["1-0", "2-0"]
     assert (first["pel-count"], second["pel-count"]) == (3995, 5)

@@ -11,6 +11,7 @@ from hypothesis import given
 from felixresp.commands.context import Close, Kill, Outcome
 from felixresp.protocol.reply import OK
 from tests.commands.driver import Driver
+from tests.support.replies import as_dict
 
 WRONGPASS = "WRONGPASS invalid username-password pair or user is disabled."
 UNCHANGED = (
@@ -40,7 +41,7 @@ def limited(driver: Driver) -> Driver:
 def log(driver: Driver) -> list[dict[str, Any]]:
     """As the first client sees it."""
     shown = driver.show("ACL LOG 100", client=driver.server.connected[0])
-    return [dict(zip(entry[::2], entry[1::2], strict=True)) for entry in shown]
+    return [as_dict(entry) for entry in shown]
 
 
 def test_a_log_entry_says_who_when_and_what(limited: Driver) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
@@ -15,6 +14,7 @@ from felixresp.commands.command import Command
 from felixresp.commands.table import COMMANDS
 from felixresp.protocol.reply import OK, Error
 from tests.commands.driver import Driver
+from tests.support.replies import as_dict
 from tests.support.repository import DOCS
 
 PAGE = DOCS / "operate/acl.md"
@@ -211,7 +211,7 @@ def test_a_refused_group_is_told_and_logged(driver: Driver) -> None:
 
     driver.script("DISCARD\nACL SETUSER u -xgroup|destroy")
     driver.run("XGROUP DESTROY s h")
-    entries = [pairs(entry) for entry in driver.show("ACL LOG")]
+    entries = [as_dict(entry) for entry in driver.show("ACL LOG")]
     seen = [(e["reason"], e["context"], e["object"]) for e in entries]
     assert seen == [
         ("command", "toplevel", "xgroup|destroy"),
@@ -253,11 +253,11 @@ def test_the_rules_survive_being_written_down(driver: Driver) -> None:
 def test_getuser_shows_groups_where_they_are_limited(driver: Driver) -> None:
     driver.script("ACL SETUSER u group:a/b group:c/d '(resetgroups)'")
 
-    shown = pairs(driver.show("ACL GETUSER u"))
+    shown = as_dict(driver.show("ACL GETUSER u"))
 
     assert shown["groups"] == "group:a/b group:c/d"
-    assert pairs(shown["selectors"][0])["groups"] == "resetgroups"
-    assert "groups" not in pairs(driver.show("ACL GETUSER default"))
+    assert as_dict(shown["selectors"][0])["groups"] == "resetgroups"
+    assert "groups" not in as_dict(driver.show("ACL GETUSER default"))
 
 
 @pytest.mark.parametrize(
@@ -345,7 +345,3 @@ def test_the_docs_put_each_command_into_its_category(driver: Driver) -> None:
             named |= {name.lower() for name in names or [container]}
 
         assert named == set(driver.show(f"ACL CAT {category}"))
-
-
-def pairs(flat: list[Any]) -> dict[str, Any]:
-    return dict(zip(flat[::2], flat[1::2], strict=True))

@@ -1,4 +1,4 @@
-"""Random bytes for a server: requests, and what looks like them; half are damaged."""
+"""Random inputs for the parser: valid and malformed requests; half are corrupted."""
 
 from __future__ import annotations
 

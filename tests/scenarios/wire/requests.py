@@ -1,4 +1,4 @@
-"""What the scenarios on the wire ask of a server, about one group of one stream.
+"""Commands for one group of one stream, for the scenarios over TCP.
 
 Nothing here guesses how long something takes: ``until`` and ``until_passed`` ask the
 server itself.
@@ -17,7 +17,7 @@ POLL_S = 0.01
 WAITS_S = 60.0
 
 
-class Given(NamedTuple):
+class Delivery(NamedTuple):
     """An entry that XPOLL handed out."""
 
     number: int
@@ -65,19 +65,19 @@ def until(wire: Wire, name: str, value: int) -> None:
         time.sleep(POLL_S)
 
 
-def xpoll(wire: Wire, consumer: str, *words: str | int) -> list[Given]:
+def xpoll(wire: Wire, consumer: str, *words: str | int) -> list[Delivery]:
     wire.send("XPOLL", "jobs", "workers", consumer, *words)
     return given(wire.read())
 
 
-def given(reply: Any) -> list[Given]:
+def given(reply: Any) -> list[Delivery]:
     """What an XPOLL answered."""
     assert isinstance(reply, list)
     found = []
     for id_, _, flat in reply:
         meta = named(flat)
         told = meta["attempts"], meta["receipt"], meta["last-reason"]
-        found.append(Given(int(id_.split(b"-")[0]), *told))
+        found.append(Delivery(int(id_.split(b"-")[0]), *told))
     return found
 
 

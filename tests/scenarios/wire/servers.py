@@ -1,4 +1,4 @@
-"""Where the scenarios on the wire run: a process, or a server in this one.
+"""Starts the servers for the scenarios over TCP: as a process, or in this one.
 
 A site outlives its servers: one started after a kill finds what its store kept.
 """

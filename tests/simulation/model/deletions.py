@@ -1,4 +1,4 @@
-"""The model's deletions that look at what groups still need."""
+"""The model's deletions that depend on the groups' references."""
 
 from __future__ import annotations
 

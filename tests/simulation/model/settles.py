@@ -1,4 +1,4 @@
-"""The model's settling, its dead letters, and what managers do."""
+"""The model's acks, nacks, dead letters and admin commands."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Streams' groups as docs/concepts.md tells them, in the plainest Python.
+"""The reference model of consumer groups: docs/concepts.md in plain Python.
 
-Every call scans everything it needs, nothing is indexed, nothing is shared. What
-the engine does cleverly must come out the same as what is done here stupidly.
-The verbs stand in model_polls.py and model_settles.py.
+Every call scans everything it needs, nothing is indexed, nothing is shared. The
+engine must give the same results. The operations are in polls.py, settles.py and
+deletions.py.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the model counts with."""
+"""The model's constants and types."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Rules: the stream becomes a copy of itself, or goes through other places; the run
-goes on with it."""
+"""Rules: the stream is copied, renamed or moved, and the run continues with it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Rules: crashes and clean stops. What was written makes a new keyspace.
+"""Rules: crashes and clean stops, after which the journal is replayed.
 
-It must tell what the one before told; then its clocks start again, and the run
-goes on with it.
+The new keyspace must equal the old one. Then its timers restart, and the run
+continues with it.
 """
 
 from __future__ import annotations

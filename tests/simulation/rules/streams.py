@@ -1,4 +1,4 @@
-"""Rules: what happens to the stream, and to its nodes."""
+"""Rules: changes to the stream and to its nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Check each entry of a poll's reply against the model, and hand it out there too.
+"""Checks each entry of a poll's reply against the model, and delivers it there too.
 
 The model does not predict which of two equal lanes goes first. It says what may go.
 """

@@ -21,6 +21,7 @@ from tests.simulation.scheduling.model import (
 )
 from tests.simulation.scheduling.node import Node
 from tests.simulation.scheduling.polls import Turns
+from tests.support.replies import as_dict
 
 KEY = "jobs"
 CLOCK_ERROR_MS = 3 * 3600 * 1000  # Set back further, cron computes its times anew.
@@ -29,10 +30,6 @@ CLOCK_ERROR_MS = 3 * 3600 * 1000  # Set back further, cron computes its times an
 def parse_id(text: str) -> int:
     ms, seq = map(int, text.split("-"))
     return ms << 64 | seq
-
-
-def as_map(flat: list[Any]) -> dict[str, Any]:
-    return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
 def next_run_ms(period_s: int, wall_ms: int) -> int:
@@ -70,7 +67,7 @@ class World:
             self.durable, self.node.committed = copy.deepcopy(self.model), False
 
     def state(self, name: str, id_: int) -> str:
-        return as_map(self.node.call("XEXPLAIN", KEY, name, format_id(id_)))["state"]
+        return as_dict(self.node.call("XEXPLAIN", KEY, name, format_id(id_)))["state"]
 
     # --- what the engine does by itself
 
@@ -97,7 +94,7 @@ class World:
         """Find what was appended or deleted, and check that it was allowed."""
         model = self.model
         rows = self.node.call("XRANGE", KEY, "-", "+")
-        found = {parse_id(id_): as_map(fields) for id_, fields in rows}
+        found = {parse_id(id_): as_dict(fields) for id_, fields in rows}
         for id_ in model.entries.keys() - found.keys():
             allowed = model.retention == "queue" and not model.is_needed(id_)
             require(Promise.NEEDED_KEPT, allowed, id_)
@@ -137,7 +134,7 @@ class World:
         """A next time also moves without an entry: a waiting one absorbed the run, or
         the clock was set far back."""
         wall_ms = self.node.wall_ms
-        rows = map(as_map, self.node.call("XCRON", "LIST", KEY))
+        rows = map(as_dict, self.node.call("XCRON", "LIST", KEY))
         times = {row["name"]: row["next"] for row in rows}
         for name, cron in self.model.cron.items():
             twin = self.model.absorber(cron.fields, wall_ms)
@@ -157,8 +154,8 @@ class World:
     def check_stream(self) -> None:
         model = self.model
         self.follow_stream()
-        rows = map(as_map, self.node.call("XSCHEDULE", "LIST", KEY, "COUNT", 1000))
-        scheduled = {parse_id(r["id"]): (r["due"], as_map(r["fields"])) for r in rows}
+        rows = map(as_dict, self.node.call("XSCHEDULE", "LIST", KEY, "COUNT", 1000))
+        scheduled = {parse_id(r["id"]): (r["due"], as_dict(r["fields"])) for r in rows}
         same(Promise.DUE_ONCE, scheduled, model.scheduled)
         same(Promise.COUNTS, self.node.call("XSCHEDULE", "LEN", KEY), len(scheduled))
         for id_ in model.unique.values():
@@ -169,12 +166,12 @@ class World:
         self.note_commit()
 
     def check_groups(self) -> None:
-        for row in map(as_map, self.node.call("XINFO", "GROUPS", KEY)):
+        for row in map(as_dict, self.node.call("XINFO", "GROUPS", KEY)):
             self._check_group(row["name"], parse_id(row["last-delivered-id"]))
 
     def _check_group(self, name: str, last_delivered: int) -> None:
         group: Group = self.model.groups[name]
-        shown = as_map(self.node.call("XGROUP", "DESCRIBE", KEY, name))
+        shown = as_dict(self.node.call("XGROUP", "DESCRIBE", KEY, name))
         highest = max(
             last_delivered, parse_id(shown["head"]), parse_id(shown["cursor"])
         )

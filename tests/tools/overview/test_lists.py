@@ -12,9 +12,9 @@ from redis import Connection
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
 from felixresp.engine.rates import MINUTE_MS
+from tests.commands.clock import ClockedDriver
 from tests.commands.decode import plain
-from tests.commands.held import pairs
-from tests.commands.moving import Moving
+from tests.support.replies import as_dict
 from tests.support.server_process import HOST
 from tests.support.waiting import until
 
@@ -22,55 +22,55 @@ SIX = "a b c d e f"
 
 
 @pytest.fixture
-def moving():
-    moving = Moving()
-    moving.to_next_minute()
-    return moving
+def clocked():
+    clocked = ClockedDriver()
+    clocked.to_next_minute()
+    return clocked
 
 
 def lists(driver, options=""):
     """Each list's length, and its rates per minute."""
-    found = pairs(pairs(driver.show(f"XOVERVIEW LISTS {options}"))["lists"])
+    found = as_dict(as_dict(driver.show(f"XOVERVIEW LISTS {options}"))["lists"])
     return {
         row["key"]: (
             row["length"],
             *(round(60 * float(row[name])) for name in ("added-rate", "removed-rate")),
         )
-        for row in map(pairs, found["rows"])
+        for row in map(as_dict, found["rows"])
     }
 
 
-def test_rates_outlive_the_key_and_fade_within_a_minute(moving):
-    driver = moving.driver
+def test_rates_outlive_the_key_and_fade_within_a_minute(clocked):
+    driver = clocked.driver
     for _ in range(2):
         driver.script(f"LPUSH q {SIX}\n RPOP q 6")
     assert lists(driver) == {"q": (0, 12, 12)}
 
-    moving.on(MINUTE_MS + MINUTE_MS // 2)
+    clocked.advance(MINUTE_MS + MINUTE_MS // 2)
     driver.script("LPUSH q a\n RPOP q\n LPUSH q a b")
     assert lists(driver) == {"q": (2, 6 + 3, 6 + 1)}
     driver.script("RPOP q 2")
-    moving.on(MINUTE_MS + MINUTE_MS // 2)
+    clocked.advance(MINUTE_MS + MINUTE_MS // 2)
     assert lists(driver) == {}
 
 
-def test_a_list_that_never_empties_has_rates_too(moving):
-    driver = moving.driver
+def test_a_list_that_never_empties_has_rates_too(clocked):
+    driver = clocked.driver
     for _ in range(4):
-        moving.to_next_minute()
+        clocked.to_next_minute()
         driver.script(f"LPUSH q {SIX}\n LMOVE q r RIGHT LEFT\n LREM q 1 b")
-    moving.on(MINUTE_MS // 2)
+    clocked.advance(MINUTE_MS // 2)
 
     assert lists(driver, "MATCH q") == {"q": (16, 9, 3)}
-    moving.on(2 * MINUTE_MS)
+    clocked.advance(2 * MINUTE_MS)
     assert lists(driver) == {"q": (16, 0, 0), "r": (4, 0, 0)}
 
 
 @pytest.mark.parametrize("then", ["FLUSHALL", "FLUSHDB", "SELECT 1", "SET q v"])
-def test_what_is_no_list_here_any_more_is_left_out(moving, then):
-    moving.driver.script(f"LPUSH q a\n RPOP q\n {then}")
+def test_what_is_no_list_here_any_more_is_left_out(clocked, then):
+    clocked.driver.script(f"LPUSH q a\n RPOP q\n {then}")
 
-    assert lists(moving.driver) == {}
+    assert lists(clocked.driver) == {}
 
 
 @pytest.mark.parametrize(
@@ -83,24 +83,24 @@ def test_what_is_no_list_here_any_more_is_left_out(moving, then):
         ("MATCH [ab]", "ba"),
     ],
 )
-def test_lists_are_chosen_and_ordered(moving, options, keys):
-    moving.driver.script(f"LPUSH a {SIX}")
-    moving.on(2 * MINUTE_MS)
-    moving.driver.script("LPUSH b x\n RPOP b\n LPUSH c x")
+def test_lists_are_chosen_and_ordered(clocked, options, keys):
+    clocked.driver.script(f"LPUSH a {SIX}")
+    clocked.advance(2 * MINUTE_MS)
+    clocked.driver.script("LPUSH b x\n RPOP b\n LPUSH c x")
 
-    assert "".join(lists(moving.driver, options)) == keys
-
-
-def test_a_reply_without_the_option_does_not_change(moving):
-    before = moving.driver.show("XOVERVIEW")
-    moving.driver.script("LPUSH q a")
-
-    assert moving.driver.show("XOVERVIEW") == before
-    assert moving.driver.show("XOVERVIEW LISTS")[:-2] == before
+    assert "".join(lists(clocked.driver, options)) == keys
 
 
-def test_many_lists_take_many_turns_and_each_counts_once(moving):
-    driver = moving.driver
+def test_a_reply_without_the_option_does_not_change(clocked):
+    before = clocked.driver.show("XOVERVIEW")
+    clocked.driver.script("LPUSH q a")
+
+    assert clocked.driver.show("XOVERVIEW") == before
+    assert clocked.driver.show("XOVERVIEW LISTS")[:-2] == before
+
+
+def test_many_lists_take_many_turns_and_each_counts_once(clocked):
+    driver = clocked.driver
     for number in range(1500):
         driver.script(f"LPUSH q{number} a")
     driver.script("LPUSH busy a\n RPOP busy")
@@ -111,7 +111,7 @@ def test_many_lists_take_many_turns_and_each_counts_once(moving):
         context.unfinished, turns = answer, turns + 1
 
     assert turns > 5
-    assert pairs(pairs(plain(answer))["lists"])["count"] == 1501
+    assert as_dict(as_dict(plain(answer))["lists"])["count"] == 1501
 
 
 @pytest.fixture

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from felixresp.engine.rates import MINUTE_MS
+from tests.commands.clock import ClockedDriver
 from tests.commands.groups.test_xoverview import add, finish, group, overview
-from tests.commands.moving import Moving
 
 
 def started(settings):
-    moving = Moving()
-    moving.driver.script("XGROUP CREATE s g 0 MKSTREAM")
-    moving.driver.script(f"XGROUP CONFIG SET s g backoff none {settings}")
-    return moving, moving.driver
+    clocked = ClockedDriver()
+    clocked.driver.script("XGROUP CREATE s g 0 MKSTREAM")
+    clocked.driver.script(f"XGROUP CONFIG SET s g backoff none {settings}")
+    return clocked, clocked.driver
 
 
 @pytest.mark.parametrize(
@@ -30,30 +30,30 @@ def started(settings):
 def test_a_growing_backlog_is_behind_only_if_more_workers_would_help(
     settings, keys, state
 ):
-    moving, driver = started(settings)
+    clocked, driver = started(settings)
     for _ in range(14):
         for key in keys:
             driver.script(f"XADD s * k {key}")
         finish(driver, 1)
-        moving.on(MINUTE_MS // 2)
+        clocked.advance(MINUTE_MS // 2)
 
     found = group(driver)
     assert (found["blocked-by"], found["state"]) == ([], state)
 
 
 def test_a_queue_of_scheduled_jobs_is_idle():
-    moving, driver = started("")
+    clocked, driver = started("")
     driver.script("XCFGSET s DUE-FIELD due\n XADD s * due +86400000")
-    moving.on(10 * MINUTE_MS)
+    clocked.advance(10 * MINUTE_MS)
 
     assert (group(driver)["state"], overview(driver)["scheduled"]) == ("idle", 1)
 
 
 def test_an_open_breaker_needs_attention_until_a_probe_is_acknowledged():
-    moving, driver = started("breaker '1 1000'")
+    clocked, driver = started("breaker '1 1000'")
     driver.script("XADD s 1-0 f v\n XPOLL s g a\n XNACK s g FAIL IDS 1 1-0")
     opened_ms = driver.wall_ms
-    moving.on(5 * MINUTE_MS)
+    clocked.advance(5 * MINUTE_MS)
     assert (group(driver)["state"], group(driver)["since"]) == ("breaker", opened_ms)
     states = overview(driver, "STATE breaker")["states"]
     assert list(states.items())[9:12] == [("look", 1), ("dead", 0), ("breaker", 1)]

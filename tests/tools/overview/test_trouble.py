@@ -6,7 +6,7 @@ from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
 from felixresp.engine.rates import MINUTE_MS
 from tests.commands.groups.test_xoverview import add, group, overview
-from tests.commands.held import pairs
+from tests.support.replies import as_dict
 from tests.tools.overview.test_states import started
 
 HOUR_MS = 60 * MINUTE_MS
@@ -18,16 +18,16 @@ def poll(driver, options=""):
 
 @pytest.mark.parametrize("settings", ["max-attempts 0", "key-field f"])
 def test_a_long_job_is_overdue_once_others_have_waited(settings):
-    moving, driver = started(settings)
+    clocked, driver = started(settings)
     add(driver, 1)
     id_ = poll(driver, f"VISIBILITY {HOUR_MS}")
-    moving.on(24 * MINUTE_MS)
+    clocked.advance(24 * MINUTE_MS)
     assert group(driver)["state"] == "runs"
 
     add(driver, 1)
-    moving.on(MINUTE_MS - 1)
+    clocked.advance(MINUTE_MS - 1)
     assert group(driver)["state"] == "runs"
-    moving.on(1)
+    clocked.advance(1)
     found = group(driver)
     assert (found["state"], found["longest-run-id"]) == ("overdue", id_)
     assert found["longest-run"] == 25 * MINUTE_MS
@@ -39,12 +39,12 @@ def test_a_long_job_is_overdue_once_others_have_waited(settings):
 
 
 def test_an_expired_claim_is_no_running_job():
-    moving, driver = started("max-attempts 0")
+    clocked, driver = started("max-attempts 0")
     add(driver, 2)
     poll(driver, "VISIBILITY 1000")
-    moving.on(500)
+    clocked.advance(500)
     second = poll(driver, f"VISIBILITY {HOUR_MS}")
-    moving.on(1000)
+    clocked.advance(1000)
 
     found = group(driver)
 
@@ -52,14 +52,14 @@ def test_an_expired_claim_is_no_running_job():
 
 
 def test_a_job_is_failing_from_long_retries_until_it_is_done():
-    moving, driver = started("max-attempts 0")
+    clocked, driver = started("max-attempts 0")
     add(driver, 1)
     first_ms = driver.wall_ms
     for delay_ms, state in ((1000, "runs"), (1000, "runs"), (HOUR_MS, "failing")):
         id_ = poll(driver)
         driver.script(f"XNACK s g FAIL IDS 1 {id_} DELAY {delay_ms} REASON 'down 17'")
         assert group(driver)["state"] == state
-        moving.on(delay_ms)
+        clocked.advance(delay_ms)
 
     poll(driver)
     found = group(driver)
@@ -81,18 +81,21 @@ def test_an_earlier_attempt_keeps_the_exception_of_its_traceback():
         nack = f"XNACK s g FAIL IDS 1 {id_} DELAY 0 REASON".encode().split()
         driver.run([*nack, trace])
 
-    history = pairs(driver.show(f"XEXPLAIN s g {id_}"))["history"]
+    history = as_dict(driver.show(f"XEXPLAIN s g {id_}"))["history"]
 
-    assert [pairs(each)["reason"] for each in history] == ["OSError: x", trace.decode()]
+    assert [as_dict(each)["reason"] for each in history] == [
+        "OSError: x",
+        trace.decode(),
+    ]
 
 
 def test_an_outage_is_not_a_lack_of_workers():
-    moving, driver = started("max-attempts 0")
+    clocked, driver = started("max-attempts 0")
     for _ in range(7):
         add(driver, 2)
         for id_, *_ in driver.show("XPOLL s g a COUNT 100"):
             driver.script(f"XNACK s g FAIL IDS 1 {id_} DELAY {3 * MINUTE_MS}")
-        moving.on(MINUTE_MS - 1)
+        clocked.advance(MINUTE_MS - 1)
     add(driver, 1)
 
     assert group(driver)["waiting"] == 3
@@ -109,13 +112,13 @@ def test_an_outage_is_not_a_lack_of_workers():
     ],
 )
 def test_a_claim_is_known_to_be_renewed(settings, renewal, renewed):
-    moving, driver = started(settings)
+    clocked, driver = started(settings)
     driver.script("XADD s 1-0 f v\n XPOLL s g a")
-    moving.on(10)
+    clocked.advance(10)
 
     driver.script(renewal)
 
-    assert pairs(driver.show("XEXPLAIN s g 1-0"))["renewed"] == renewed
+    assert as_dict(driver.show("XEXPLAIN s g 1-0"))["renewed"] == renewed
 
 
 def test_patterns_are_counted_and_matched_in_small_steps():
@@ -131,7 +134,7 @@ def test_patterns_are_counted_and_matched_in_small_steps():
         while isinstance(answer := dispatch(context, request), Unfinished):
             context.unfinished, steps = answer, steps + 1
         assert steps == 450 // 25
-    rows = [pairs(row) for row in driver.show("XDLQ REASONS s g BYPATTERN")]
+    rows = [as_dict(row) for row in driver.show("XDLQ REASONS s g BYPATTERN")]
     assert [(row["pattern"], row["count"], row["varies"]) for row in rows] == [
         ("OSError: request *", 300, 1),
         ("KeyError: *", 150, 1),

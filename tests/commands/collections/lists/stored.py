@@ -1,4 +1,4 @@
-"""Commands over a real store, whose cache keeps next to nothing."""
+"""A command driver over a real store with a minimal cache."""
 
 from felixresp.commands.context import Block
 from felixresp.engine.collections.list_value import ListValue

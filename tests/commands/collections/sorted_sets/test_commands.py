@@ -6,6 +6,7 @@ from felixresp.commands.ports import PortKind
 from felixresp.engine.collections.deltas import PUT
 from felixresp.engine.collections.sorted_set import SortedSet, pack_score
 from felixresp.engine.unconfirmed_pops import put_back
+from tests.support.replies import as_dict
 
 SIZE = 3000
 NAMES = [f"m{number:04}" for number in range(SIZE)]
@@ -35,7 +36,7 @@ def test_a_scan_returns_every_member_with_its_score(large):
         cursor, more = large.show(f"ZSCAN z {cursor}")
         words += more
 
-    scores = dict(zip(words[::2], words[1::2], strict=True))
+    scores = as_dict(words)
     assert scores == {name: str(at // 2) for at, name in enumerate(NAMES)}
 
 

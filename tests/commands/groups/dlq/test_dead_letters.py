@@ -10,6 +10,7 @@ from felixresp.commands.groups.dlq import xdlq_scan
 from felixresp.engine.changes import Died, Discarded, Redriven
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from tests.commands.driver import NOW_MS, Driver
+from tests.support.replies import as_dict
 
 SYNTAX = "!ERR syntax error"
 BAD_ID = "!ERR Invalid stream ID specified as stream command argument"
@@ -52,10 +53,7 @@ def polled(driver: Driver) -> list[str]:
 def test_the_list_says_why_each_entry_is_dead(dead: Driver) -> None:
     dead.script("XDEL s 2-1")
 
-    rows = [
-        dict(zip(row[::2], row[1::2], strict=True))
-        for row in dead.show("XDLQ LIST s g")
-    ]
+    rows = [as_dict(row) for row in dead.show("XDLQ LIST s g")]
 
     assert rows[0] == {
         "id": "1-1",

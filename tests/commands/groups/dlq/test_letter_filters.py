@@ -15,6 +15,7 @@ from felixresp.commands.groups.dlq import xdlq, xdlq_reasons, xdlq_scan
 from felixresp.engine.changes import Died
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
 from tests.commands.driver import Driver
+from tests.support.replies import as_dict
 
 ENTRIES = 30
 WORDS = ("", "a", "ab", "b", "\r\n", "$1", "1-0")  # Some are in every raw entry.
@@ -115,13 +116,9 @@ class Group:
         while True:
             cursor, _, rows = self.ask(f"SCAN {cursor}", "COUNT", count, **chosen)
             assert len(rows) <= count
-            yield from map(pairs, rows)
+            yield from map(as_dict, rows)
             if cursor == "0":
                 return
-
-
-def pairs(row: Sequence[Any]) -> Mapping[str, Any]:
-    return dict(zip(row[::2], row[1::2], strict=True))
 
 
 @contextmanager
@@ -276,7 +273,7 @@ def test_large_entries_are_cut() -> None:
     group = Group([Dead(1, "", "attempts", 1, ("f", "v" * 1001))])
     group.driver.script("XNACK s g FATAL IDS 1 2-0")
 
-    (small, large) = map(pairs, group.ask("SCAN 0")[2])
+    (small, large) = map(as_dict, group.ask("SCAN 0")[2])
 
     assert (small["fields"], small["cut"]) == (["f", "v"], 0)
     assert (large["fields"], large["cut"]) == (["f", "v" * 1000], 1)

@@ -1,4 +1,4 @@
-"""A driver whose time goes on: claims end, and each minute is counted."""
+"""A driver with a clock that tests advance: claims expire, and rates are sampled."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from felixresp.engine.rates import next_minute
 from .driver import WALL_MS, Driver
 
 
-class Moving:
+class ClockedDriver:
     """Both clocks show the same."""
 
     def __init__(self) -> None:
@@ -18,19 +18,19 @@ class Moving:
         self.driver.keyspace.ledger.start_counting(WALL_MS)
         self._due_ms = next_minute(WALL_MS)
 
-    def on(self, passed_ms: int) -> None:
+    def advance(self, passed_ms: int) -> None:
         """What the server's timer does happens at its time."""
         until_ms = self.driver.now_ms + passed_ms
         while self._due_ms <= until_ms:
-            self._be(self._due_ms)
+            self._set_time(self._due_ms)
             ledger = self.driver.keyspace.ledger
             self._due_ms = self._minutes.run(ledger, self.driver.now_ms)
-        self._be(until_ms)
+        self._set_time(until_ms)
 
     def to_next_minute(self) -> None:
-        self.on(next_minute(self.driver.now_ms) - self.driver.now_ms)
+        self.advance(next_minute(self.driver.now_ms) - self.driver.now_ms)
 
-    def _be(self, now_ms: int) -> None:
+    def _set_time(self, now_ms: int) -> None:
         self.driver.now_ms = self.driver.wall_ms = now_ms
         keyspace = self.driver.keyspace
         keyspace.ledger.caught_up_ms = now_ms

@@ -1,8 +1,10 @@
-"""Entries 1 to 4 of s: a holds 1 and 2, b holds 3; 4 is new."""
+"""Four entries in ``s``: 1 and 2 are pending for a, 3 for b, and 4 is undelivered."""
 
 from __future__ import annotations
 
 from typing import Any
+
+from tests.support.replies import as_dict
 
 from .driver import Driver
 
@@ -31,11 +33,7 @@ def rows(driver: Driver) -> dict[str, Any]:
 
 
 def explained(driver: Driver, words: str = "1-1") -> dict[str, Any]:
-    return pairs(driver.show(f"XEXPLAIN s g {words}"))
-
-
-def pairs(flat: Any) -> dict[str, Any]:
-    return dict(zip(flat[::2], flat[1::2], strict=True))
+    return as_dict(driver.show(f"XEXPLAIN s g {words}"))
 
 
 def readable(driver: Driver) -> list[str]:
