@@ -7,6 +7,7 @@ import re
 import tomllib
 from collections.abc import Iterator
 from configparser import ConfigParser
+from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
 
@@ -71,9 +72,26 @@ MAY_LOAD = {  # within a part: the rooms that each room builds on
 KNOWS_HANDLERS = ("table", "dispatch", "fast_path")
 
 
+@cache
+def parsed(path: Path) -> ast.Module:
+    return ast.parse(path.read_text())
+
+
+@cache
+def nodes(path: Path) -> list[ast.AST]:
+    return list(ast.walk(parsed(path)))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _free_the_trees() -> Iterator[None]:
+    yield
+    parsed.cache_clear()
+    nodes.cache_clear()
+
+
 def imported(path: Path) -> Iterator[str]:
     """Top-level names of absolute imports."""
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in nodes(path):
         if isinstance(node, ast.Import):
             yield from (alias.name.split(".")[0] for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and not node.level and node.module:
@@ -99,7 +117,7 @@ def test_the_clock_is_read_in_one_file() -> None:
 
 def test_only_the_server_is_asynchronous() -> None:
     for path in SOURCES:
-        tree = ast.walk(ast.parse(path.read_text()))
+        tree = nodes(path)
 
         found = any(isinstance(node, ast.AsyncFunctionDef | ast.Await) for node in tree)
 
@@ -120,7 +138,7 @@ def imports_on_loading(path: Path) -> Iterator[str]:
         for child in ast.iter_child_nodes(node):
             yield from walk(child)
 
-    return walk(ast.parse(path.read_text()))
+    return walk(parsed(path))
 
 
 def place(path: Path) -> str:
@@ -169,7 +187,7 @@ def test_a_groups_journaled_fields_are_written_where_its_changes_are_applied() -
     writers = {
         (place(path), ast.unparse(node))
         for path in SOURCES
-        for node in ast.walk(ast.parse(path.read_text()))
+        for node in nodes(path)
         if isinstance(node, ast.Attribute)
         and isinstance(node.ctx, ast.Store | ast.Del)
         and ast.unparse(node.value).split(".")[-1] == "group"
@@ -184,7 +202,7 @@ def test_functions_stay_small() -> None:
     too_long = [
         f"{place(path)}: {node.name}"
         for path in SOURCES
-        for node in ast.walk(ast.parse(path.read_text()))
+        for node in nodes(path)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
         and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX
     ]
@@ -239,4 +257,4 @@ def test_every_module_says_what_it_is_for() -> None:
     for path in SOURCES:
         text = path.read_text()
         if text.strip() and path.name != "__init__.py":
-            assert ast.get_docstring(ast.parse(text)), path
+            assert ast.get_docstring(parsed(path)), path

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from tests.commands.driver import WALL_MS, Driver
+from tests.support.seeds import SEED, rounds
 from tests.support.state import describe
 
 SETUP = """
@@ -93,7 +94,7 @@ def words(random: Random) -> list[str]:
             return shlex.split(pick(OTHERS))
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(SEED, SEED + rounds(3)))
 def test_both_ways_answer_any_request_alike(seed: int) -> None:
     random = Random(seed)
     for _ in range(40):

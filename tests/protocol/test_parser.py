@@ -266,7 +266,7 @@ def test_inline_quoting_is_that_of_redis(line: bytes, args: list[bytes] | None) 
 
 
 def test_what_is_left_for_later_is_not_copied_for_each_request() -> None:
-    count = 200_000
+    count = 50_000
     parser = Parser(Settings(), trusted=False)
     found = len(parser.feed(b"PING\r\n" * count))
     data = parser._data

@@ -1,8 +1,8 @@
 """The engine's promises by name, so that a failure says which one was broken.
 
-The first group speaks for itself: each is what docs/concepts.md promises. The second
-says where the model told another story. When several break at once the first of
-the step is told, so what is most particular is looked at first.
+The first group is what docs/concepts.md promises. The second says where the model
+differs. Only the first failure of a step is reported, so the most specific checks
+come first.
 """
 
 from __future__ import annotations

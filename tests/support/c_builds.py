@@ -42,7 +42,7 @@ def repeat_checked(test_file: str) -> None:
         "ASAN_OPTIONS": "detect_leaks=0",
         "PYTHONMALLOC": "malloc",
     }
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "", "-p", "no:cacheprovider"]
     done = subprocess.run(
         [*command, "--capture=sys", test_file],  # A finding goes to descriptor 2.
         env=environment,

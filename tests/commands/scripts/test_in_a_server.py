@@ -183,6 +183,7 @@ def test_a_proxied_client_is_judged_by_its_own_address(tmp_path: Path) -> None:
             assert b"--enable-scripts yes" in replies.readline()
 
 
+@pytest.mark.slow
 def test_over_postgresql_a_long_script_is_undone_and_a_new_primary_has_the_scripts(
     tmp_path: Path, database: str
 ) -> None:

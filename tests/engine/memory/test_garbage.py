@@ -22,7 +22,6 @@ def only_new_objects():
         yield
     finally:
         gc.enable()
-        gc.unfreeze()
 
 
 @pytest.mark.parametrize(

@@ -228,6 +228,7 @@ def test_reading_many_streams_leaves_no_memory_outside_the_cache(data):
 
 
 @pytest.mark.parametrize("shape", ["small sorted sets", "a stream for each job"])
+@pytest.mark.slow
 def test_a_full_server_has_grown_by_about_its_limit(tmp_path, shape):
     limit = 16 * 2**20
     flags = "--maxmemory", str(limit), "--durability", "none"

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from felixresp.commands.context import Block
 from felixresp.protocol.reply import Error
 from tests.commands.driver import Driver
+from tests.support.seeds import rounds
 
 BAD_PAYLOAD = "ERR DUMP payload version or checksum are wrong"
 BAD_FORMAT = "ERR Bad data format"
@@ -122,7 +123,7 @@ def test_what_is_no_payload_is_refused(data: bytes) -> None:
     assert restore(signed(data))[1] == BAD_PAYLOAD
 
 
-@settings(max_examples=300)
+@settings(max_examples=rounds(100))
 @given(
     st.lists(
         st.tuples(

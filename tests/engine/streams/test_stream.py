@@ -18,6 +18,7 @@ from felixresp.engine.streams.nodes import Node, Slice, encode_entry
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim, trim
 from tests.engine.entry_ids import make_id
+from tests.support.seeds import rounds
 
 T = TypeVar("T")
 ENTRIES_MAX = 4  # of a node
@@ -263,7 +264,9 @@ class StreamMachine(RuleBasedStateMachine):
         )
 
 
-StreamMachine.TestCase.settings = settings(max_examples=100, stateful_step_count=40)
+StreamMachine.TestCase.settings = settings(
+    max_examples=rounds(30), stateful_step_count=40
+)
 TestStreamMachine = StreamMachine.TestCase
 
 

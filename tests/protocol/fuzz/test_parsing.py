@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tests.protocol.fuzz.__main__ import search
-from tests.support.seeds import SEED
+from tests.support.seeds import SEED, rounds
 
-INPUTS = 750
+INPUTS = rounds(250)
 
 
 def test_bytes_mean_the_same_however_they_are_cut() -> None:

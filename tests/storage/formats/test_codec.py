@@ -260,7 +260,7 @@ def _plain(value: object) -> object:
 
 @pytest.mark.parametrize("kind", DURABLE, ids=lambda kind: kind.__name__)
 @given(data=st.data())
-def test_a_change_reads_back_as_it_was_written(
+def test_a_change_reads_back_as_it_was_written_and_is_refused_if_cut_short(
     kind: type[Change], data: st.DataObject
 ) -> None:
     targets = Targets()
@@ -271,18 +271,7 @@ def test_a_change_reads_back_as_it_was_written(
 
     (read,) = Decoder(targets.keyspace).changes(written)
     assert looks(read) == looks(change)
-
-
-@pytest.mark.parametrize("kind", DURABLE, ids=lambda kind: kind.__name__)
-@given(data=st.data())
-def test_a_change_that_is_cut_short_is_refused(
-    kind: type[Change], data: st.DataObject
-) -> None:
-    targets = Targets()
-    fields = data.draw(st.fixed_dictionaries(FIELDS[kind]))
-    written = encode_changes([targets.change(kind, fields)])
     length = data.draw(st.integers(1, len(written) - 1))
-
     with pytest.raises(Undecodable):
         list(Decoder(targets.keyspace).changes(written[:length]))
 

@@ -4,6 +4,7 @@ that is lacking."""
 from __future__ import annotations
 
 import errno
+import gc
 import re
 import tracemalloc
 from collections.abc import Callable
@@ -31,6 +32,7 @@ TEXT = bytes(20_000)
 
 
 def peak_bytes(run: Callable[[], object]) -> int:
+    gc.freeze()  # Or each collection would visit all that pytest holds.
     tracemalloc.start()
     try:
         run()
@@ -156,6 +158,7 @@ def test_a_start_without_memory_says_so(
     assert not re.search("space|backup", str(refusal.value).rpartition(": ")[2])
 
 
+@pytest.mark.slow
 def test_a_server_saves_stops_and_starts_within_the_limit_that_it_ran_in(
     tmp_path: Path,
 ) -> None:
