@@ -103,6 +103,7 @@ def test_a_job_can_be_made_by_hand() -> None:
 
 
 @pytest.mark.parametrize(("options", "servers"), [((), 1), (("-n2",), 2)])
+@pytest.mark.slow
 def test_each_test_begins_with_an_empty_server(
     environment: dict[str, str], options: tuple[str, ...], servers: int
 ) -> None:
@@ -113,6 +114,7 @@ def test_each_test_begins_with_an_empty_server(
 
 
 @pytest.mark.parametrize("is_on_pythonpath", [False, True])
+@pytest.mark.slow
 def test_modules_of_the_project_do_not_reach_the_server(
     environment: dict[str, str], tmp_path: Path, is_on_pythonpath: bool
 ) -> None:
@@ -128,6 +130,7 @@ def test_modules_of_the_project_do_not_reach_the_server(
 
 
 @pytest.mark.parametrize("first_line", ["", "import queue"])
+@pytest.mark.slow
 def test_the_client_works_beside_a_queue_py(
     environment: dict[str, str], tmp_path: Path, first_line: str
 ) -> None:

@@ -13,7 +13,7 @@ from tests.support.postgresql import store_flags
 from tests.support.wire import Wire
 
 
-@pytest.fixture(params=[*SITES, "postgresql"])
+@pytest.fixture(params=[*SITES, pytest.param("postgresql", marks=pytest.mark.slow)])
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Site:
     if request.param == "postgresql":
         url = request.getfixturevalue("database")

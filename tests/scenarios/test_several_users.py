@@ -11,11 +11,17 @@ from collections.abc import Iterator
 import pytest
 
 from tests.scenarios.wire.requests import LONG_MS, ack, add, explain, poll, xpoll
-from tests.scenarios.wire.servers import Running
+from tests.scenarios.wire.servers import MemorySite, Running, Site
 from tests.support.wire import Refused, Wire
 
 GROUP = "jobs", "workers"
 WORKER = "on", "nopass", "~jobs", "+@consume"
+
+
+@pytest.fixture
+def site() -> Site:
+    """Permissions do not depend on the store."""
+    return MemorySite()
 
 
 @pytest.fixture

@@ -209,10 +209,17 @@ def plant(mutant: Mutant, root: Path) -> None:
     without = shutil.ignore_patterns("__pycache__", ".*", "*.so")
     for package in ("felixresp", "tests"):
         shutil.copytree(ROOT / package, root / package, ignore=without)
+    for file, source in mutated_sources(mutant).items():
+        (root / ENGINE / file).write_text(source)
+
+
+def mutated_sources(mutant: Mutant) -> dict[str, str]:
+    """The engine's files that the bug changes, by name."""
+    sources: dict[str, str] = {}
     for edit in mutant.edits:
-        file = root / ENGINE / edit.file
-        source = file.read_text()
+        source = sources.get(edit.file) or (ROOT / ENGINE / edit.file).read_text()
         if source.count(edit.right) != 1:
             msg = f"{mutant.bug}: {edit.file} has not this text once:\n{edit.right}"
             raise LookupError(msg)
-        file.write_text(source.replace(edit.right, edit.wrong))
+        sources[edit.file] = source.replace(edit.right, edit.wrong)
+    return sources

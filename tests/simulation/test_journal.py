@@ -22,7 +22,7 @@ from tests.simulation.promises import Promise, same
 from tests.simulation.test_machine import RUNS as ALL_RUNS
 from tests.simulation.test_machine import GroupMachine, run_settings
 
-RUNS = ALL_RUNS // 10
+RUNS = ALL_RUNS // 3
 
 
 class StillDisk(Disk):

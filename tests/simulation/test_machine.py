@@ -6,8 +6,6 @@ promises.py must hold. ``python -m tests.simulation 20000`` runs many more.
 
 from __future__ import annotations
 
-import os
-
 import hypothesis.strategies as st
 from hypothesis import HealthCheck, settings
 from hypothesis.stateful import initialize
@@ -23,8 +21,9 @@ from tests.simulation.rules.keys import KeyRules
 from tests.simulation.rules.polls import RARELY, PollRules
 from tests.simulation.rules.restarts import RestartRules
 from tests.simulation.rules.streams import StreamRules
+from tests.support.seeds import rounds
 
-RUNS = int(os.environ.get("FELIXRESP_SIMULATION_RUNS", "100"))
+RUNS = rounds(30)
 SLACK = idle_module._SLACK
 USUAL_BACK_MS = following_module._RECONNECT_GRACE_MS
 

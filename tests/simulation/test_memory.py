@@ -18,7 +18,7 @@ from tests.simulation.test_machine import RUNS as ALL_RUNS
 from tests.simulation.test_machine import GroupMachine, run_settings
 from tests.support.memory_store import Deferred, MemoryStore
 
-RUNS = ALL_RUNS // 4
+RUNS = ALL_RUNS // 3
 ALL = 1_000_000  # batches: every one that waits
 
 

@@ -3,17 +3,16 @@ every one of them still can be planted."""
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
-from tests.simulation.mutants import MUTANTS, Mutant, hunt, plant
+from tests.simulation.mutants import MUTANTS, Mutant, hunt, mutated_sources
 from tests.simulation.promises import Promise
 
 QUICK = {"stale receipt accepted": "RECEIPT_STALE", "cap off by one": "CAP"}
 
 
 @pytest.mark.parametrize("bug", QUICK)
+@pytest.mark.slow
 def test_a_planted_bug_is_found_by_the_promise_it_breaks(bug: str) -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.bug == bug)
 
@@ -24,8 +23,8 @@ def test_a_planted_bug_is_found_by_the_promise_it_breaks(bug: str) -> None:
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.bug)
-def test_every_bug_can_be_planted(mutant: Mutant, tmp_path: Path) -> None:
-    plant(mutant, tmp_path)
+def test_every_bug_can_be_planted(mutant: Mutant) -> None:
+    sources = mutated_sources(mutant)
 
     for edit in mutant.edits:
-        assert edit.wrong in (tmp_path / "felixresp/engine" / edit.file).read_text()
+        assert edit.wrong in sources[edit.file]

@@ -166,6 +166,7 @@ def test_a_checkpoint_starts_when_the_journal_has_grown(tmp_path: Path) -> None:
     house.store.close()
 
 
+@pytest.mark.slow
 def test_where_many_keys_change_a_checkpoint_comes_later(tmp_path: Path) -> None:
     """It writes them all, and should not take longer than the commands did."""
     lengths = {}
@@ -609,6 +610,7 @@ def test_a_damaged_record_is_refused_with_its_key(name: str, tmp_path: Path) -> 
         house._start()
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_anywhere_in_a_record_is_refused_with_its_key(
     tmp_path: Path,
 ) -> None:

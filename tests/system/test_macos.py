@@ -50,12 +50,14 @@ assert grow.enqueue(0).result(timeout=100) == fresh
 def mac(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Simulated]:
     """Every process that the test starts is simulated, and none uses a plain fsync."""
     simulated = Simulated("darwin", tmp_path)
+    monkeypatch.setattr(ServerProcess, "forks", False)
     for name, value in simulated.variables.items():
         monkeypatch.setenv(name, value)
     yield simulated
     assert simulated.noted("fsync") == []
 
 
+@pytest.mark.slow
 def test_the_tutorial_prints_what_it_says(mac: Simulated) -> None:
     (session,) = sessions((DOCS / "tutorial.md").read_text())
 
@@ -68,6 +70,7 @@ def test_the_tutorial_prints_what_it_says(mac: Simulated) -> None:
     assert len(mac.noted("started")) >= len(programs) + 2
 
 
+@pytest.mark.slow
 def test_the_worker_recycles_isolates_and_serves_http(
     mac: Simulated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,6 +111,7 @@ def test_a_write_is_flushed_before_its_reply_and_survives(mac: Simulated) -> Non
     assert not [line for line in server.lines if "compiled core" in line]
 
 
+@pytest.mark.slow
 def test_the_tools_and_the_dashboard_work(mac: Simulated) -> None:
     settings = mac.directory / "felixresp.conf"
     settings.write_text("maxclients 100\n")
@@ -137,6 +141,7 @@ def test_the_tools_and_the_dashboard_work(mac: Simulated) -> None:
         assert client.xlen("mail") == 1
 
 
+@pytest.mark.slow
 def test_what_needs_linux_says_so(mac: Simulated) -> None:
     shards = mac.felixresp("--shards", "2", "--port", "0", status=1)
     grow = mac.felixresp("shards", "grow", ".", "2", status=1)

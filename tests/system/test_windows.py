@@ -100,6 +100,7 @@ def windows(
     return Simulated("win32", tmp_path)
 
 
+@pytest.mark.slow
 def test_jobs_are_enqueued_and_their_results_read(
     windows: Simulated, client: redis.Redis
 ) -> None:
@@ -113,6 +114,7 @@ def test_jobs_are_enqueued_and_their_results_read(
     assert client.xlen("taskiq") == 1
 
 
+@pytest.mark.slow
 def test_django_enqueues_and_its_worker_refuses(
     windows: Simulated, client: redis.Redis
 ) -> None:
@@ -172,6 +174,7 @@ def test_what_cannot_run_says_why(windows: Simulated) -> None:
     assert not (windows.directory / "felixresp-data").exists()
 
 
+@pytest.mark.slow
 def test_pytest_runs_and_the_fixtures_need_a_server(windows: Simulated) -> None:
     (windows.directory / "test_plain.py").write_text(
         "def test_without(): pass\ndef test_with(felixresp_url): pass"

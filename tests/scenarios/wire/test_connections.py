@@ -187,6 +187,7 @@ def stretch(pid: int, wire: Wire) -> tuple[float, int]:
     return spent, info(wire, "total_commands_processed") - commands
 
 
+@pytest.mark.slow
 def test_a_thousand_idle_waiters_cost_nothing(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -46,6 +46,7 @@ def test_bgrewriteaof_shrinks_the_directory(tmp_path: Path) -> None:
         assert client.lrange("jobs", 0, -1) == [bytes(10_000)]
 
 
+@pytest.mark.slow
 def test_vacuum_full_shrinks_the_tables_under_a_running_server(
     tmp_path: Path, database: str
 ) -> None:

@@ -107,6 +107,7 @@ def test_a_kill_after_a_checkpoint_of_the_replay_loses_nothing(
         assert copy.describe() == house.describe()
 
 
+@pytest.mark.slow
 def test_a_load_from_postgresql_fetches_few_large_values_at_once(
     database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

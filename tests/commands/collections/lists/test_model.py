@@ -188,6 +188,7 @@ def test_lists_follow_the_model_with_a_cache_of_one_chunk(tmp_path, seed):
     assert run.cold_steps > 10
 
 
+@pytest.mark.slow
 def test_lists_follow_the_model_over_postgresql(database):
     run = play(PostgresHouse(database, one_chunk()), 2, 150)
 
