@@ -206,7 +206,7 @@ def hunt(mutant: Mutant, examples: int, first_seed: int) -> Report:
 def plant(mutant: Mutant, root: Path) -> None:
     """Copy the sources to ``root``, with the bug in them."""
     # compiled modules would win over the sources, which have the bug
-    without = shutil.ignore_patterns("__pycache__", ".*", "*.so")
+    without = shutil.ignore_patterns(".*", "*.so")
     for package in ("felixresp", "tests"):
         shutil.copytree(ROOT / package, root / package, ignore=without)
     for file, source in mutated_sources(mutant).items():

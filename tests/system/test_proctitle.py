@@ -23,7 +23,9 @@ from tests.support.server_process import ServerProcess
 def test_the_list_of_processes_shows_no_password(
     tmp_path: Path, flags: tuple[str, ...], shown: list[str]
 ) -> None:
-    with ServerProcess.start(tmp_path, *flags, "--maxclients", "9") as server:
+    with ServerProcess.start(
+        tmp_path, *flags, "--maxclients", "9", fork=False
+    ) as server:
         listed = Path(f"/proc/{server.pid}/cmdline").read_text().split("\0")
 
     assert listed[-len(shown) - 3 :] == [*shown, "--maxclients", "9", ""]
