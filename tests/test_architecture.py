@@ -89,13 +89,16 @@ def _free_the_trees() -> Iterator[None]:
     nodes.cache_clear()
 
 
-def imported(path: Path) -> Iterator[str]:
+@cache
+def imported(path: Path) -> set[str]:
     """Top-level names of absolute imports."""
+    names: set[str] = set()
     for node in nodes(path):
         if isinstance(node, ast.Import):
-            yield from (alias.name.split(".")[0] for alias in node.names)
+            names.update(alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and not node.level and node.module:
-            yield node.module.split(".")[0]
+            names.add(node.module)
+    return {name.split(".")[0] for name in names}
 
 
 @pytest.mark.parametrize(("library", "rooms"), HOMES.items())
@@ -136,7 +139,8 @@ def imports_on_loading(path: Path) -> Iterator[str]:
             files = (name.with_suffix(".py") for name in names)
             yield from (place(file) for file in files if file.is_file())
         for child in ast.iter_child_nodes(node):
-            yield from walk(child)
+            if not isinstance(child, ast.expr):
+                yield from walk(child)
 
     return walk(parsed(path))
 

@@ -25,7 +25,8 @@ import types
 from importlib.machinery import FileFinder, SourceFileLoader
 
 SYSTEM, LOG = os.environ["SIMULATED_SYSTEM"], os.environ["SIMULATION_LOG"]
-LINUX_PATH = re.compile(r"/(proc|sys|dev/shm)(/|$)")
+TEMPORARY = re.escape(os.environ.get("TMPDIR", "/tmp"))  # It may be in /dev/shm.
+LINUX_PATH = re.compile(f"(?!{TEMPORARY})/(proc|sys|dev/shm)(/|$)")
 LINUX_FUNCTIONS = {"prctl", "syscall", "malloc_trim", "mallopt", "memfd_create"}
 ONLY_LINUX = {
     os: r"fdatasync|posix_f.*|POSIX_FADV_.*|memfd_create|MFD_.*|.*xattr|XATTR_.*"
