@@ -53,6 +53,7 @@ def test_a_search_looks_at_what_is_new_however_much_there_is(
     assert max(searches.looked_at) < len(kept) // 5
 
 
+@pytest.mark.slow
 def test_what_was_kept_for_long_is_found_once_enough_was_let_go(
     searches: Searches,
 ) -> None:

@@ -152,6 +152,7 @@ def test_what_needs_linux_says_so(mac: Simulated) -> None:
     assert "the compiled core needs Linux" in mac.build("compiled", status=1)
 
 
+@pytest.mark.slow
 def test_memory_clock_and_anonymous_files(mac: Simulated) -> None:
     mac.run(
         "-c",
@@ -176,6 +177,7 @@ assert mmap.mmap(file, 0)[:] == b"secret" and os.fstat(file).st_nlink == 0
     )
 
 
+@pytest.mark.slow
 def test_a_process_ends_with_its_parent(mac: Simulated) -> None:
     parent = """
 import os, signal

@@ -124,6 +124,7 @@ def test_django_enqueues_and_its_worker_refuses(
     assert client.xlen("default") == 1
 
 
+@pytest.mark.slow
 def test_the_tools_that_talk_to_a_server_work(
     windows: Simulated, server: ServerProcess, client: redis.Redis
 ) -> None:

@@ -45,6 +45,7 @@ def random_request(random: Random) -> list[bytes]:
     return [name, key, *(elements if name == b"PFADD" else others)]
 
 
+@pytest.mark.slow
 def test_random_commands_give_the_replies_and_registers_of_redis(
     driver: Driver, redis: wire.Connection
 ) -> None:

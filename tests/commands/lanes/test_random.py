@@ -90,6 +90,7 @@ def pending_of(jobs: Jobs) -> list[int]:
 
 
 @pytest.mark.parametrize(("seed", "size"), [(1, 1), (2, 4), (3, 500), (4, 500)])
+@pytest.mark.slow
 def test_replies_are_the_same_with_no_node_in_memory(seed, size) -> None:
     rng, both = Random(seed), [Jobs("key-field k priority-field p") for _ in range(2)]
     warm, cold = both

@@ -111,6 +111,7 @@ def test_the_last_possible_id_ends_a_stream(driver: Driver) -> None:
         assert driver.show(f"XADD s {word} f v") == EXHAUSTED
 
 
+@pytest.mark.slow
 def test_an_entry_over_a_gibibyte_is_refused(driver: Driver) -> None:
     half = bytes(1024) * (512 * 1024)
 

@@ -136,6 +136,7 @@ def test_claims_that_noack_finishes_make_room_under_the_cap() -> None:
 
 @pytest.mark.parametrize("batch", [1, 4000])
 @pytest.mark.parametrize("make", [leased, redis])
+@pytest.mark.slow
 def test_taking_claims_one_by_one_costs_the_same_for_each(
     make: Callable[[int], World], batch: int
 ) -> None:

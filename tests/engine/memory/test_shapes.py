@@ -97,6 +97,7 @@ def allocated(work) -> int:
 
 
 @pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.slow
 def test_the_count_is_near_the_memory_and_goes_with_the_data(data, shape):
     data.keyspace.ledger.maintenance.unpacked.count_max = (
         1  # Their share has a test of its own.
@@ -184,6 +185,7 @@ def test_a_library_counts_until_it_is_deleted(data):
 
 
 @pytest.mark.parametrize("order", ["whole", "field by field", "read"])
+@pytest.mark.slow
 def test_unpacked_collections_take_only_a_share(data, order):
     data.script("CONFIG SET maxmemory 1mb")
     keys = [b"k%d" % number for number in range(100)]

@@ -56,6 +56,7 @@ def cold(house: JournalHouse, key: bytes = b"jobs") -> list[Node]:
     "size", [500, 800, 1000, 1200, 1365, 1500, 2000, 2050, 2300, 2620, 2950, 3120, 4000]
 )
 @pytest.mark.parametrize("streams", [1, 50])
+@pytest.mark.slow
 def test_entries_take_little_more_than_their_size(
     streams: int, size: int, tmp_path: Path
 ) -> None:

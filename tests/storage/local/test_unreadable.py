@@ -70,6 +70,7 @@ def test_a_module_named_lmdb_does_not_hide_a_cut(
         refuse_truncated(database, whole_bytes, 20)
 
 
+@pytest.mark.slow
 def test_a_database_without_its_first_pages_is_refused(
     house: JournalHouse, tmp_path: Path
 ) -> None:

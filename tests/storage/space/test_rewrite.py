@@ -156,6 +156,7 @@ def rest(house: JournalHouse, seconds: int) -> None:
 
 @pytest.mark.parametrize("asked", [False, True])
 @pytest.mark.parametrize("fill", [fill_stream, fill_dropped, fill_keys, fill_hash])
+@pytest.mark.slow
 def test_the_space_of_a_backlog_comes_back(
     house: JournalHouse,
     monkeypatch: pytest.MonkeyPatch,
@@ -197,6 +198,7 @@ def test_half_empty_pages_are_filled(house: JournalHouse) -> None:
 
 
 @pytest.mark.parametrize("asked", [False, True])
+@pytest.mark.slow
 def test_spare_segments_are_deleted(drained: JournalHouse, asked: bool) -> None:
     def segments() -> int:
         return len(list(drained.directory.glob("journal-*")))

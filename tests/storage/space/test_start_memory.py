@@ -65,6 +65,7 @@ def deleted_streams(house: House, key: bytes) -> None:
     ("write", "kept"),
     [(hashes, 1), (entries, 0), (deleted_strings, 0), (deleted_streams, 0)],
 )
+@pytest.mark.slow
 def test_a_start_needs_only_the_memory_of_what_it_keeps(
     house: JournalHouse,
     tmp_path: Path,
