@@ -1,12 +1,13 @@
-"""A PostgreSQL of its own for tests, alone or as a pair: started, crashed, promoted.
+"""Temporary PostgreSQL servers, single or with a standby, to start, crash and promote.
 
-It will not run as root: there it runs as the user that its package made.
+PostgreSQL refuses to run as root: there it runs as the user that its package made.
 POSTGRESQL_BIN may name a folder with the programs of another version.
 """
 
 from __future__ import annotations
 
 import asyncio
+import atexit
 import os
 import shutil
 import subprocess
@@ -14,6 +15,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from functools import cache
 from itertools import count
 from pathlib import Path
 from typing import Any, Self
@@ -44,13 +46,16 @@ DISCONNECT_OTHERS = (
 
 
 class Postgres:
-    """``url`` is an administrator's. Ends with the ``with`` block, and is gone then."""
+    """``url`` is an administrator's. The end of the ``with`` block deletes it.
+
+    All are copies of one template, so they have the same system identifier.
+    """
 
     def __init__(self, *settings: str, port: int = 0, trusts: str = "") -> None:
         """``trusts`` is a subnet whose clients are let in, besides this machine's."""
         require("initdb")
-        self._make_directory(port or free_port())
-        self._run("initdb", "-A", "trust", "-U", _ADMIN, "--no-sync", "-D", self._data)
+        self._data, self.port = _new_data_path(), port or free_port()
+        subprocess.run(["cp", "-a", _template(), self._data], check=True)
         self._configure(_SETTINGS, *settings)
         hba = self._data / "pg_hba.conf"
         subnets = filter(None, ("127.0.0.1/32", trusts))
@@ -60,12 +65,12 @@ class Postgres:
         self.start()
 
     def standby(self, name: str, port: int = 0) -> Self:
-        """Another one, which follows this one."""
+        """A new server that replicates this one."""
         other = object.__new__(type(self))
-        other._make_directory(port or free_port())
+        other._data, other.port = _new_data_path(), port or free_port()
         source = f"host={HOST} port={self.port} user={_ADMIN} application_name={name}"
         words = "-D", other._data, "-R", "-X", "stream", "-c", "fast", "-d", source
-        other._run("pg_basebackup", "--no-sync", *words)
+        _run("pg_basebackup", "--no-sync", *words)
         other._configure()
         other.start()
         return other
@@ -96,31 +101,12 @@ class Postgres:
             self.stop("immediate")
         shutil.rmtree(self._data.parent)
 
-    def _make_directory(self, port: int) -> None:
-        directory = Path(tempfile.mkdtemp(prefix="felixresp-"))
-        if os.geteuid() == 0:
-            shutil.chown(directory, _ADMIN)
-        self._data = directory / "data"
-        self.port = port
-
     def _configure(self, *settings: str) -> None:
         with (self._data / "postgresql.conf").open("a") as file:
             file.write("\n".join([*settings, f"port = {self.port}", ""]))
 
     def _control(self, action: str, *words: object) -> None:
-        self._run("pg_ctl", action, "-w", "-D", self._data, *words)
-
-    def _run(self, program: str, *words: object) -> None:
-        options: Any = {"user": _ADMIN, "group": _ADMIN} if os.geteuid() == 0 else {}
-        subprocess.run(
-            [path_of(program), *map(str, words)],
-            check=True,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            cwd="/",
-            extra_groups=[] if options else None,
-            **options,
-        )
+        _run("pg_ctl", action, "-w", "-D", self._data, *words)
 
 
 class Pair:
@@ -173,6 +159,35 @@ def path_of(program: str) -> str:
     return str(Path(folder, program).absolute()) if folder else find(program)
 
 
+def _run(program: str, *words: object) -> None:
+    options: Any = {"user": _ADMIN, "group": _ADMIN} if os.geteuid() == 0 else {}
+    subprocess.run(
+        [path_of(program), *map(str, words)],
+        check=True,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        cwd="/",
+        extra_groups=[] if options else None,
+        **options,
+    )
+
+
+def _new_data_path() -> Path:
+    directory = Path(tempfile.mkdtemp(prefix="felixresp-"))
+    if os.geteuid() == 0:
+        shutil.chown(directory, _ADMIN)
+    return directory / "data"
+
+
+@cache
+def _template() -> Path:
+    """An empty cluster. A copy costs a tenth of initdb."""
+    data = _new_data_path()
+    atexit.register(shutil.rmtree, data.parent, ignore_errors=True)
+    _run("initdb", "-A", "trust", "-U", _ADMIN, "--no-sync", "-D", data)
+    return data
+
+
 def store_flags(url: str) -> Sequence[str]:
     """For a server whose data is there, without a standby."""
     return f"--store={url}", f"--store-allow={ALONE[0]}"
@@ -180,7 +195,7 @@ def store_flags(url: str) -> Sequence[str]:
 
 @contextmanager
 def new_database(postgres: Postgres) -> Iterator[str]:
-    """The URL of an empty one."""
+    """The URL of an empty database."""
     name = f"test_{next(_numbers)}"
     execute(postgres.url, f"create database {name}")
     yield postgres.url.rpartition("/")[0] + f"/{name}"
