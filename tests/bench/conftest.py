@@ -1,6 +1,8 @@
-"""Nobody looks at the numbers of a test: it need not wait until a server rests."""
+"""Smoke tests ignore the numbers, so they skip what keeps a measurement steady."""
 
 from __future__ import annotations
+
+import os
 
 import pytest
 
@@ -10,3 +12,4 @@ from tests.bench.harness import process
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "LOOK_EVERY_S", 0.01)
+    monkeypatch.setattr(os, "sync", lambda: None)

@@ -1,8 +1,9 @@
-"""What measures growth runs, on tiny budgets; numbers are not looked at."""
+"""Smoke tests: each benchmark runs at a tiny size; numbers are not looked at."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 import pytest
 
@@ -22,7 +23,7 @@ from tests.bench.streams import (
 from tests.bench.tasks import coroutines
 from tests.support.needs import REFERENCE_REDIS, needs
 
-pytestmark = needs("gcc", REFERENCE_REDIS)
+pytestmark = [needs("gcc", REFERENCE_REDIS), pytest.mark.slow]
 
 # fmt: off
 RUNS: dict[str, Callable[[], Iterator[str]]] = {
@@ -49,7 +50,9 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
 
 
 @pytest.mark.parametrize("name", RUNS)
-def test_it_runs_to_its_end(name: str) -> None:
+def test_it_runs_to_its_end(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backup, "_LOAD", replace(backup._LOAD, messages=200))
+
     assert list(RUNS[name]())
 
 

@@ -44,7 +44,7 @@ def train(venvs: Path) -> Iterator[str]:
     """A line for each load. The counts are written when the server ends in order."""
     with tempfile.TemporaryDirectory() as folder:
         directory = Path(folder)
-        program = build(directory)
+        program = build()
         with ServerProcess.start(directory / "data") as server:
             with Wire(server.port) as wire:
                 for number, shape in enumerate(SHAPES):

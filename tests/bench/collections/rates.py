@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.bench.harness.load import generator, repeated, run
+from tests.bench.harness.load import build, repeated, run
 from tests.bench.harness.requests import LOAD_SCRIPT, RUN_SCRIPT, VALUE, Command
 from tests.bench.harness.rounds import (
     FELIXRESP,
@@ -32,7 +32,8 @@ COMMANDS: dict[str, Command] = {
 def measure(rounds: int, messages: int) -> Iterator[str]:
     yield f"| {CLIENTS} clients | ratio | commands/s | peer | which |"
     yield "|---|---|---|---|---|"
-    with generator() as program, running([FELIXRESP, *peer_sides()]) as servers:
+    program = build()
+    with running([FELIXRESP, *peer_sides()]) as servers:
         for pipeline, suffix in ((1, ""), (16, ", 16 pipelined")):
             turns = [
                 [_round(program, server, messages, pipeline) for server in servers]

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from felixresp.config import MiB, Settings
-from tests.bench.harness.load import command, generator, repeated, run
+from tests.bench.harness.load import build, command, repeated, run
 from tests.bench.harness.process import info_number, memory_mb, wait_until_quiet
 from tests.bench.harness.requests import JOB, VALUE, Command
 from tests.bench.harness.rounds import FELIXRESP, Side, best_peer, peer_sides, running
@@ -35,21 +35,21 @@ _ADDS: Mapping[str, Command] = {
 def many_members(members: int, types: Sequence[str] = tuple(_ADDS)) -> Iterator[str]:
     yield f"| {members:,} members | felixresp | peer | which |"
     yield "|---|---|---|---|"
-    with generator() as program:
-        for name in types:
-            found = []
-            for side in (FELIXRESP, *peer_sides()):
-                with running([side]) as (server,):
-                    found.append(dict(_life(program, server, _ADDS[name], members)))
-            yield from _rows(f"{name}: ", *found)
+    program = build()
+    for name in types:
+        found = []
+        for side in (FELIXRESP, *peer_sides()):
+            with running([side]) as (server,):
+                found.append(dict(_life(program, server, _ADDS[name], members)))
+        yield from _rows(f"{name}: ", *found)
 
 
 def many_keys(keys: int) -> Iterator[str]:
     yield f"| {keys:,} hashes of 260 bytes | felixresp | peer | which |"
     yield "|---|---|---|---|"
-    with generator() as program:
-        sides = FELIXRESP, *peer_sides()
-        yield from _rows("", *(dict(_jobs(program, side, keys)) for side in sides))
+    program = build()
+    sides = FELIXRESP, *peer_sides()
+    yield from _rows("", *(dict(_jobs(program, side, keys)) for side in sides))
 
 
 def long_list(elements: int) -> Iterator[str]:
@@ -61,7 +61,8 @@ def long_list(elements: int) -> Iterator[str]:
     yield "|---|---|---|"
     push = repeated(("LPUSH", "key", VALUE), elements, 4, 500)
     pop = repeated(("RPOP", "key", _POPPED), -(-elements // _POPPED), 1, 1)
-    with generator() as program, running([FELIXRESP]) as (server,):
+    program = build()
+    with running([FELIXRESP]) as (server,):
         for name, shape in (("pushed", push), ("popped", pop)):
             began = time.monotonic()
             most_mb = _most_mb(server, command(program, server.port, "-", shape))

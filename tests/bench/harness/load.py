@@ -1,12 +1,13 @@
-"""Builds what is written in C, and runs the load generator, load.c."""
+"""Compiles the C programs, and runs the load generator, load.c."""
 
 from __future__ import annotations
 
+import atexit
+import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 from tests.bench.harness.requests import Command
@@ -51,28 +52,19 @@ class Measured:
         return self.messages / self.seconds
 
 
-def build(directory: Path, name: str = "load") -> Path:
-    """Compile the generator, or another program, into ``directory``. Needs gcc."""
-    program = directory / name
-    source = Path(__file__).with_name(f"{name}.c")
-    subprocess.run(["gcc", "-O2", "-o", str(program), str(source)], check=True)
+@cache
+def build(name: str = "load", *options: str) -> Path:
+    """The load generator, or another C program of this folder. Needs gcc."""
+    directory = tempfile.mkdtemp(prefix="felixresp-")
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    program, source = Path(directory, name), Path(__file__).with_name(f"{name}.c")
+    subprocess.run(["gcc", "-O2", *options, "-o", program, source], check=True)
     return program
 
 
-@contextmanager
-def generator() -> Iterator[Path]:
-    """The load generator, in a directory of its own."""
-    with tempfile.TemporaryDirectory() as name:
-        yield build(Path(name))
-
-
-def build_slow_disk(directory: Path) -> Path:
-    """A library for LD_PRELOAD: syncing takes 3 ms longer. Needs gcc."""
-    library = directory / "slow.so"
-    source = Path(__file__).with_name("slow.c")
-    options = ["-O2", "-shared", "-fPIC", "-o", str(library)]
-    subprocess.run(["gcc", *options, str(source)], check=True)
-    return library
+def build_slow_disk() -> Path:
+    """A library for LD_PRELOAD: an fsync takes 3 ms longer."""
+    return build("slow", "-shared", "-fPIC")
 
 
 def command(program: Path, port: int, key: str, shape: Shape) -> list[str]:

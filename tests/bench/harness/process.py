@@ -1,4 +1,4 @@
-"""What is known of a running server from outside: its memory, whether it rests."""
+"""A running server's memory use, and a wait until it is idle."""
 
 from __future__ import annotations
 

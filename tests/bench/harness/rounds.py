@@ -15,14 +15,7 @@ from pathlib import Path
 from statistics import median
 from typing import TypeVar
 
-from tests.bench.harness.load import (
-    Measured,
-    Shape,
-    build,
-    build_slow_disk,
-    generator,
-    run,
-)
+from tests.bench.harness.load import Measured, Shape, build, build_slow_disk, run
 from tests.bench.harness.peers import Peer, peers
 from tests.support.server_process import ADDRESS, ServerProcess
 from tests.support.wire import Wire
@@ -41,11 +34,7 @@ class Side:
     def start(self, directory: Path, wrapper: Sequence[str] = ()) -> ServerProcess:
         directory.mkdir(exist_ok=True)
         if self is BOUND:
-            command = [
-                *wrapper,
-                str(build(directory, "bound")),
-                str(directory / "file"),
-            ]
+            command = [*wrapper, str(build("bound")), str(directory / "file")]
             return ServerProcess(command, ADDRESS)
         if self.peer:
             return self.peer.start(directory, *self.flags, wrapper=wrapper)
@@ -97,7 +86,7 @@ def running(
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         wrapper = []
         if slow_disk:
-            wrapper = ["env", f"LD_PRELOAD={build_slow_disk(Path(name))}"]
+            wrapper = ["env", f"LD_PRELOAD={build_slow_disk()}"]
         yield [
             stack.enter_context(side.start(Path(name, str(number)), wrapper))
             for number, side in enumerate(sides)
@@ -108,7 +97,8 @@ def in_turns(
     sides: Sequence[Side], shape: Shape, rounds: int, *, slow_disk: bool = False
 ) -> list[list[Run]]:
     """The runs of each side, round by round."""
-    with generator() as program, running(sides, slow_disk=slow_disk) as servers:
+    program = build()
+    with running(sides, slow_disk=slow_disk) as servers:
         turns = [
             [_load(program, server, f"bench:{number}", shape) for server in servers]
             for number in range(rounds + 1)

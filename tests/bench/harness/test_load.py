@@ -17,7 +17,7 @@ pytestmark = needs("gcc")
 @pytest.mark.parametrize("pipeline", [1, 16])
 def test_a_loop_acks_every_message(tmp_path: Path, pipeline: int) -> None:
     shape = Shape(producers=5, consumers=3, pipeline=pipeline, messages=500)
-    program = build(tmp_path)
+    program = build()
     data = tmp_path / "data"
     with ServerProcess.start(data) as server, Wire(server.port) as wire:
         wire.call("XGROUP", "CREATE", "key", "g", "0", "MKSTREAM")
@@ -31,7 +31,7 @@ def test_a_loop_acks_every_message(tmp_path: Path, pipeline: int) -> None:
 
 def test_xadd_alone_adds_every_message(tmp_path: Path) -> None:
     shape = Shape("xadd", producers=3, pipeline=8, messages=500)
-    program = build(tmp_path)
+    program = build()
     data = tmp_path / "data"
     with ServerProcess.start(data) as server, Wire(server.port) as wire:
         run(program, server.port, "key", shape)

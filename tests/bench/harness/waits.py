@@ -15,8 +15,9 @@ BETWEEN_PINGS_S = 0.001
 def longest_wait_ms(port: int, disturb: Callable[[], object]) -> float:
     """The pings come from a process of their own, so only the server holds them up."""
     own, other = multiprocessing.Pipe()
-    spawn = multiprocessing.get_context("spawn")
-    pinging = spawn.Process(target=_ping, args=(port, other), daemon=True)
+    context = multiprocessing.get_context("forkserver")
+    context.set_forkserver_preload([__name__])
+    pinging = context.Process(target=_ping, args=(port, other), daemon=True)
     pinging.start()
     own.recv()  # It says that it has begun.
     disturb()

@@ -37,7 +37,7 @@ def measure(entries: int, rounds: int) -> Iterator[str]:
                 Path(name, "data"), "--durability", durability
             ) as server,
         ):
-            waits = _waits_ms(build(Path(name)), server.port, entries, rounds)
+            waits = _waits_ms(build(), server.port, entries, rounds)
         cells = [
             f"{statistics.median(some):.0f} | {max(some):.0f}"
             for some in zip(*waits, strict=True)

@@ -27,8 +27,7 @@ def measure(journal_bytes: Sequence[int]) -> Iterator[str]:
     for size in journal_bytes:
         entries = max(size // _ENTRY_BYTES, 1000)
         with tempfile.TemporaryDirectory() as name:
-            directory = Path(name)
-            program, data = build(directory), directory / "data"
+            program, data = build(), Path(name, "data")
             with ServerProcess.start(data, *_NO_CHECKPOINT) as server:
                 with Wire(server.port) as wire:
                     wire.call("XGROUP", "CREATE", KEY, "g", "0", "MKSTREAM")

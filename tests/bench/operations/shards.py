@@ -21,7 +21,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from tests.bench.harness.load import Shape, generator, run
+from tests.bench.harness.load import Shape, build, run
 from tests.bench.harness.peers import circumstances
 from tests.bench.harness.rounds import ratio
 from tests.shards.nodes import Node, key_in
@@ -138,7 +138,8 @@ PARTS = {"costs": costs, "delayed": delayed, "cores": cores}
 def measure(parts: Sequence[str], rounds: int, messages: int) -> Iterator[str]:
     """Lines to print, as they become known."""
     yield f"{circumstances()}:"
-    with generator() as program, tempfile.TemporaryDirectory() as home:
+    program = build()
+    with tempfile.TemporaryDirectory() as home:
         for name in parts:
             yield ""
             yield from PARTS[name](program, Path(home), rounds, messages)

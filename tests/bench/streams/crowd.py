@@ -34,7 +34,7 @@ def measure(
     """The sums have what is rare, such as checkpoints; the median has not."""
     start = peers()[0].start if redis else ServerProcess.start
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
-        program = build(Path(name))
+        program = build()
         servers = [stack.enter_context(start(Path(name, each))) for each in "ab"]
         turns = [
             _open(stack, program, server, count)

@@ -30,7 +30,7 @@ def compare(entries: int, rounds: int, consumers: int, count: int) -> Iterator[s
     rates["felixresp"] = []
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        program = build(directory)
+        program = build()
         for server in rates:
             (directory / server).mkdir()
             with _start(server, directory) as started:

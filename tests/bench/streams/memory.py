@@ -28,7 +28,7 @@ def measure(entries: int, seed: int = 0) -> Iterator[str]:
     """Lines to print, as they become known."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        program = build(directory)
+        program = build()
         data = directory / "data"
         shape = Shape("xadd", producers=4, pipeline=500, messages=entries)
         with ServerProcess.start(data, *FLAGS) as server:
@@ -61,7 +61,7 @@ def table(sizes: Sequence[int]) -> Iterator[str]:
         shape = Shape("xadd", producers=4, pipeline=500, messages=entries)
         with tempfile.TemporaryDirectory() as name:
             directory = Path(name)
-            program = build(directory)
+            program = build()
             found_mb = [
                 _loaded_mb(program, directory / "kept", shape, "1024gb"),
                 _loaded_mb(program, directory / "stored", shape, "1mb"),

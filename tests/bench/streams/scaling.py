@@ -81,11 +81,10 @@ def rows(scale: float = 1.0) -> Sequence[Row]:
 def measure(names: Sequence[str], rounds: int, scale: float = 1.0) -> Iterator[str]:
     """Lines to print, of the rows that have one of ``names`` in theirs."""
     yield f"{'':<36}{'messages a second, slower':<38}us of CPU a message, dearer"
-    with tempfile.TemporaryDirectory() as name:
-        program = build(Path(name))
-        for row in rows(scale):
-            if any(word in row.name for word in names) or not names:
-                yield _compare(program, row, rounds, scale)
+    program = build()
+    for row in rows(scale):
+        if any(word in row.name for word in names) or not names:
+            yield _compare(program, row, rounds, scale)
 
 
 def _compare(program: Path, row: Row, rounds: int, scale: float) -> str:

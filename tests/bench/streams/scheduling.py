@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from felixresp.config import MiB
-from tests.bench.harness.load import VALUE_BYTES, Shape, generator, repeated, run
+from tests.bench.harness.load import VALUE_BYTES, Shape, build, repeated, run
 from tests.bench.harness.process import memory_mb, wait_until_quiet
 from tests.bench.harness.requests import call_all
 from tests.bench.harness.rounds import FELIXRESP, Side, in_turns, rates, ratio, running
@@ -67,8 +67,8 @@ def lateness(entries: int) -> Iterator[str]:
 
 def sizes(counts: Sequence[int]) -> Iterator[str]:
     """A column for each number of entries, which all belong to one tenant."""
-    with generator() as program:
-        columns = [dict(_with_entries(program, count)) for count in counts]
+    program = build()
+    columns = [dict(_with_entries(program, count)) for count in counts]
     yield f"| entries | {' | '.join(f'{count:,}' for count in counts)} |"
     yield "|---" * (1 + len(counts)) + "|"
     for name in columns[0]:
