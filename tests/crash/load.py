@@ -6,6 +6,7 @@ redis-py as it is: it connects again by itself, and sends again what got no answ
 
 from __future__ import annotations
 
+import math
 import random
 import threading
 import time
@@ -30,6 +31,10 @@ BLOCK_MS = 200
 ABANDONED = 0.05  # of what a worker receives: not acked, comes back by lapse
 RETRIES = 50
 PROGRESS_TIMEOUT_S = 60.0
+# Producers slow down when the clients are so many answers past the last wait.
+# Tests set it, to save CPU while a server starts.
+LEAD_MAX = math.inf
+_SLOW_TURN_S = 0.05
 _ERRORS_MAX = 20  # a client that meets more ends
 
 
@@ -87,7 +92,7 @@ class Load:
         self._queues = () if only_streams else QUEUES
         self._retries = retries
         self._producing, self._working = threading.Event(), threading.Event()
-        self._answers = 0
+        self._answers = self._goal = 0
         self._progress = threading.Condition()
         self._histories: list[History] = []
         self._seed = seed
@@ -135,7 +140,8 @@ class Load:
 
     def wait(self, answers: int) -> None:
         """Until the clients got so many more. Raises Broken."""
-        self._wait_for(self._answers + answers)
+        self._goal = self._answers + answers
+        self._wait_for(self._goal)
 
     def meet(self, happenings: Sequence[Happening]) -> list[Event]:
         """One after the other, in any order. Raises Broken."""
@@ -200,6 +206,9 @@ class Load:
             turn = role(client, history, name)
             with client.redis:
                 while going.is_set() and len(history.errors) < _ERRORS_MAX:
+                    is_ahead = self._answers > self._goal + LEAD_MAX
+                    if is_ahead and going is self._producing:
+                        time.sleep(_SLOW_TURN_S)
                     try:
                         turn()
                     except RedisError as error:

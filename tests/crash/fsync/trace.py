@@ -24,7 +24,6 @@ _LINE = re.compile(r"(\d+) +(?:<\.\.\. (\w+) resumed>|(\w+)\()(.*)")
 _UNFINISHED = " <unfinished ...>"
 _TARGET = re.compile(r"\d+<(TCP(?:v6)?:\[[^\]]*\]|[^>]*)>")
 _PEER = re.compile(r":(\d+)\]$")
-_STRING = re.compile(r'"((?:[^"\\]|\\.)*)"(\.\.\.)?')
 _ENTRY_ID = re.compile(rb"\r\n(\d+-\d+)(?=\r\n)")
 
 
@@ -32,10 +31,10 @@ def strace(output: Path) -> list[str]:
     """The command that runs another one under strace, as its direct child."""
     calls = ",".join((*_WRITES, *_READS, *_SYNCS))
     command = ["strace", "-D", "-f", "-yy", "-s", str(_STRING_MAX_BYTES)]
-    return [*command, "-e", f"trace={calls}", "-o", str(output)]
+    return [*command, "--seccomp-bpf", "-e", f"trace={calls}", "-o", str(output)]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Call:
     """``began`` and ``ended`` are lines of the trace: one order over all threads."""
 
@@ -46,7 +45,7 @@ class Call:
     began: int
     ended: int
 
-    @property
+    @cached_property
     def peer(self) -> int:
         """The port on the other side, 0 for a file."""
         found = _PEER.search(self.target) if self.target.startswith("TCP") else None
@@ -209,8 +208,7 @@ def _calls(lines: Iterable[str]) -> Iterator[Call]:
 
 
 def _data(arguments: str) -> bytes:
-    strings = []
-    for content, cut in _STRING.findall(arguments):
-        assert not cut, "strace cut a string"
-        strings.append(content)
-    return "".join(strings).encode().decode("unicode_escape").encode("latin-1")
+    # Octal for backslashes and quotes: each quote that is left delimits a string.
+    parts = arguments.replace("\\\\", r"\134").replace(r"\"", r"\042").split('"')
+    assert not any(p.startswith("...") for p in parts[2::2]), "strace cut a string"
+    return "".join(parts[1::2]).encode().decode("unicode_escape").encode("latin-1")

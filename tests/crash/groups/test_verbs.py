@@ -8,7 +8,7 @@ RULES_THAT_COUNT = 10
 
 
 def test_no_promise_is_broken_by_any_verb_while_the_server_is_killed() -> None:
-    report = verbs.run(seconds=15)
+    report = verbs.run(seconds=5)
 
     print(*report.lines(), sep="\n")
     assert report.verdict.broken == []

@@ -275,6 +275,8 @@ def _drain(client: Client, load: Load) -> None:
                 client.ask(autoclaim(turn))
             if (settled := ack(turn)) is not None:
                 client.ask(settled)
+            else:
+                time.sleep(0.02)
     client.close()
 
 
