@@ -10,6 +10,7 @@ from hashlib import sha1, sha256
 from pathlib import Path
 from typing import Any
 
+from tests.support.replies import as_dict
 from tests.support.wire import Refused, Wire
 
 _SCRIPT = b"return redis.call('LLEN', KEYS[1])"
@@ -44,8 +45,7 @@ def ask(wire: Wire, command: str, name: str = "") -> Iterator[str]:
 
 def _collections(wire: Wire, release: Path) -> Iterator[str]:
     for size in ("small", "large"):
-        pairs = wire.call("HGETALL", f"hash-{size}")
-        fields = sorted(zip(pairs[::2], pairs[1::2], strict=True))
+        fields = sorted(as_dict(wire.call("HGETALL", f"hash-{size}")).items())
         contents = {
             "hash": [b"=".join(pair) for pair in fields],
             "list": wire.call("LRANGE", f"list-{size}", 0, -1),

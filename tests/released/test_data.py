@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import gzip
 import subprocess
-import sys
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -17,6 +16,7 @@ import pytest
 
 from tests.released.state import POLL_OF_LANES, ask, state
 from tests.shards.nodes import Node
+from tests.support import fork_server
 from tests.support.needs import find, require
 from tests.support.postgresql import store_flags
 from tests.support.server_process import ServerProcess
@@ -41,8 +41,7 @@ def install(store: Path, directory: Path, request: pytest.FixtureRequest):
         unpack(store, directory)
         return USERS
     if store.suffix == ".backup":
-        restore = sys.executable, "-m", "felixresp", "restore", store, directory
-        subprocess.run(restore, check=True)
+        fork_server.run("restore", str(store), str(directory)).check_returncode()
         return ()
     require("psql")
     url = request.getfixturevalue("database")

@@ -27,13 +27,19 @@ from tests.shards.nodes import Node, key_in, owners
 from tests.support.needs import require
 from tests.support.postgresql import ALONE, execute, query, store_flags
 from tests.support.repository import ROOT
-from tests.support.server_process import DidNotStart, ServerProcess, free_port
+from tests.support.server_process import (
+    START_TIMEOUT_S,
+    DidNotStart,
+    ServerProcess,
+    free_port,
+)
 from tests.support.waiting import until
 
 LAST_RELEASE = "ff5d7148b669812ea2ff1eca8b1a0e0d618f1056"  # 0.3.0
 FORMAT_1_RELEASE = "fbdb3e1934ca429b25f64cb1857f998a9551872b"  # 0.2.0
 NEW = ()  # no wrapper: the code under test
 ANSWERS = 200  # that the clients get between two steps
+RETRIES = 500  # They outlast the start of a server on a busy machine.
 ROLLBACKS = """
 select xact_rollback from pg_stat_database where datname = current_database()
 """
@@ -78,7 +84,8 @@ class Deployment:
     def begin(self, *releases) -> None:
         for port, release in zip(self.ports, releases, strict=True):
             self._start(port, release)
-        self._load = self._stack.enter_context(Load(self.ports, only_streams=True))
+        clients = Load(self.ports, retries=RETRIES, only_streams=True)
+        self._load = self._stack.enter_context(clients)
         self._expect_primary(self.ports[0])
 
     def replace(self, port: int, release, *, kill: bool = False) -> None:
@@ -113,7 +120,8 @@ def primary_behind(port: int) -> int:
 
 
 @pytest.fixture
-def servers(database: str, tmp_path: Path) -> Iterator[Deployment]:
+def servers(database: str, tmp_path: Path, monkeypatch) -> Iterator[Deployment]:
+    monkeypatch.setattr("tests.crash.load.LEAD_MAX", ANSWERS)
     with ExitStack() as stack:
         yield Deployment(stack, tmp_path, database)
 
@@ -177,7 +185,10 @@ def test_a_rolling_upgrade_of_nodes_with_shards_loses_nothing(last, database, tm
             )
 
         def settle() -> None:
-            until(each_node_owns_a_shard)
+            give_up_at = time.monotonic() + START_TIMEOUT_S  # A shard has to start.
+            while not each_node_owns_a_shard():
+                assert time.monotonic() < give_up_at, "a node owns no shard"
+                time.sleep(0.3)
             for load in loads:
                 load.wait(20)
             for sender, receiver in (ports, ports[::-1]):
