@@ -1,4 +1,4 @@
-"""Each file of the data directory is lost, cut off, or another's.
+"""Each file of the data directory is deleted, truncated or replaced.
 
 Two outcomes are allowed: all is there, or the start is refused with a line that names
 the file and says what to do next. The directory comes from a server that was killed

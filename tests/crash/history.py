@@ -1,4 +1,4 @@
-"""What the clients of a crashing server saw, and what must hold of it.
+"""The history that clients record in a crash run, and its invariants.
 
 Only the clients' own notes count, and one clock for all of them. A command whose
 reply was lost proves nothing: it may or may not have happened.

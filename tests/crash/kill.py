@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.crash.load import Happening, Load, read_final
+from tests.crash.load import Fault, Load, read_final
 from tests.crash.report import Report
 from tests.support.server_process import ServerProcess
 
@@ -41,7 +41,7 @@ def run(
 
         try:
             with Load([server.port], producers, workers, seed) as load:
-                events = load.meet([Happening("kills", crash, False)] * kills)
+                events = load.inject([Fault("kills", crash, False)] * kills)
                 history = load.finish()
             crash()
             final = read_final(server.port)

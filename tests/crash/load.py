@@ -1,4 +1,4 @@
-"""Producers and workers at a queue, and what each of them saw.
+"""Producers and workers that load a server, and record each reply.
 
 They run in threads of this process, so that all notes bear one clock. Their client is
 redis-py as it is: it connects again by itself, and sends again what got no answer.
@@ -42,11 +42,11 @@ class Broken(Exception):
     """The run cannot go on: no progress in a minute, or the group is gone."""
 
 
-class Happening(NamedTuple):
-    """What the clients should hardly notice."""
+class Fault(NamedTuple):
+    """A crash, a stop or an outage, which clients must survive."""
 
     name: str
-    happen: Callable[[], object]
+    inject: Callable[[], object]
     claims_stand: bool
 
 
@@ -143,16 +143,16 @@ class Load:
         self._goal = self._answers + answers
         self._wait_for(self._goal)
 
-    def meet(self, happenings: Sequence[Happening]) -> list[Event]:
+    def inject(self, faults: Sequence[Fault]) -> list[Event]:
         """One after the other, in any order. Raises Broken."""
         dice = random.Random(self._seed)
         events = []
-        for happening in dice.sample(happenings, len(happenings)):
+        for fault in dice.sample(faults, len(faults)):
             self.wait(dice.randrange(1, 500))
             began_ns = time.monotonic_ns()
-            happening.happen()
+            fault.inject()
             times_ns = began_ns, time.monotonic_ns()
-            events.append(Event(happening.name, *times_ns, happening.claims_stand))
+            events.append(Event(fault.name, *times_ns, fault.claims_stand))
         self.wait(100)
         return events
 

@@ -1,4 +1,4 @@
-"""What a run under load tells: how often what happened, and what became of the work."""
+"""The report of a crash run: its faults, counts and violations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several servers over one PostgreSQL: the one that owns the data ends or stands still.
+"""Several servers over one PostgreSQL: the primary is killed, stopped or frozen.
 
 Clients are at all of them. PostgreSQL may be away too: then nobody takes over.
 """
@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Self
 
-from tests.crash.load import Broken, Client, Happening, Load, read_final
+from tests.crash.load import Broken, Client, Fault, Load, read_final
 from tests.crash.report import Report
 from tests.support.postgresql import Pair
 from tests.support.server_process import ServerProcess, free_port
@@ -97,14 +97,14 @@ def run(kills: int, pauses: int, stops: int, outages: int = 0, seed: int = 0) ->
                 msg = "a server took over because PostgreSQL was away"
                 raise Broken(msg)
 
-        happenings = [
-            *[Happening("kills", servers.kill, False)] * kills,
-            *[Happening("pauses", servers.pause, False)] * pauses,
-            *[Happening("stops", servers.stop, True)] * stops,
-            *[Happening("outages of PostgreSQL", be_away, True)] * outages,
+        faults = [
+            *[Fault("kills", servers.kill, False)] * kills,
+            *[Fault("pauses", servers.pause, False)] * pauses,
+            *[Fault("stops", servers.stop, True)] * stops,
+            *[Fault("outages of PostgreSQL", be_away, True)] * outages,
         ]
         with Load(servers.ports, producers=6, workers=6, seed=seed) as load:
-            events = load.meet(happenings)
+            events = load.inject(faults)
             history = load.finish()
         servers.kill()
         final = read_final(servers.ports[0])

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.crash.kill import FLAGS, VISIBILITY_MS
-from tests.crash.load import Happening, Load, read_final
+from tests.crash.load import Fault, Load, read_final
 from tests.crash.report import Report
 from tests.support.postgresql import Pair
 from tests.support.server_process import ServerProcess
@@ -37,16 +37,16 @@ def run(
 ) -> Report:
     """Raises Broken."""
     with tempfile.TemporaryDirectory() as directory, Pair() as pair:
-        happenings = [
-            *[Happening("crashes of the primary", pair.crash, True)] * crashes,
-            *[Happening("promotions", pair.promote, True)] * promotions,
+        faults = [
+            *[Fault("crashes of the primary", pair.crash, True)] * crashes,
+            *[Fault("promotions", pair.promote, True)] * promotions,
         ]
         flags = *FLAGS, f"--store={pair.url}"
         with (
             ServerProcess.start(Path(directory), *flags, wrapper=wrapper) as server,
             Load([server.port], seed=seed, retries=0) as load,
         ):
-            events = load.meet(happenings)
+            events = load.inject(faults)
             history = load.finish()
         with ServerProcess.start(Path(directory), *flags) as server:
             final = read_final(server.port)

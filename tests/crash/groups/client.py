@@ -1,4 +1,4 @@
-"""A client that notes what it asked, when, and what the answers let it know."""
+"""A client that records its requests, their times, and the facts in their replies."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 from redis.exceptions import RedisError
 
 from tests.crash.groups.facts import Fact, History
-from tests.crash.groups.operations import Ask
+from tests.crash.groups.operations import Request
 from tests.support.wire import Lost, Refused, Wire
 
 _SEEK_OUTSIDE = "The ID is outside the stream"
@@ -60,7 +60,7 @@ class Client:
             self._wire.close()
         self._wire = None
 
-    def ask(self, ask: Ask, *, may_not_be_there: bool = False) -> Any:
+    def ask(self, ask: Request, *, may_not_be_there: bool = False) -> Any:
         """Ask and note; None where it was refused. Raises Lost."""
         assert self._wire is not None
         began_ns = time.monotonic_ns()
@@ -77,13 +77,13 @@ class Client:
             return None
         except Lost:
             self._note(ask, "lost")
-            for fact in ask.feared:
+            for fact in ask.if_lost:
                 fact.began_ns = began_ns
-            self._lost += ask.feared
+            self._lost += ask.if_lost
             raise
         ended_ns = time.monotonic_ns()
         self._note(ask, "answered")
-        self._learn(ask.learn(reply), began_ns, ended_ns)
+        self._learn(ask.facts_of(reply), began_ns, ended_ns)
         return reply
 
     def _learn(self, facts: Iterable[Fact], began_ns: int, ended_ns: int) -> None:
@@ -91,5 +91,5 @@ class Client:
             fact.began_ns, fact.ended_ns = began_ns, ended_ns
             self.history.facts.append(fact)
 
-    def _note(self, ask: Ask, how: str) -> None:
+    def _note(self, ask: Request, how: str) -> None:
         self.history.answers[ask.verb, how] += 1

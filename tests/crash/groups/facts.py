@@ -1,6 +1,6 @@
-"""What the clients of a crashing server noted, one fact for each thing learned.
+"""The history of a crash run: the facts that its clients recorded.
 
-All of them bear one clock. A fact that is not ``sure`` belongs to a command whose
+All use one clock. A fact that is not ``sure`` belongs to a command whose
 answer was lost: it happened at some moment of its span, or never.
 """
 

@@ -1,6 +1,6 @@
-"""Who asks what of a group, and what the answer lets them know.
+"""Group operations for the crash runs, and the facts that each reply proves.
 
-An ask says before it is sent what may have happened if its answer is lost.
+A request also lists what may have happened if its reply is lost.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Held:
 
 
 @dataclass(frozen=True, slots=True)
-class Use:
+class Profile:
     """One group: how it is set up, and how often each verb is used on it."""
 
     stream: str
@@ -76,16 +76,16 @@ class Shared:
 
 @dataclass(slots=True)
 class Turn:
-    """Who asks, about which group."""
+    """The consumer and the group of one request."""
 
-    use: Use
+    profile: Profile
     shared: Shared
     dice: random.Random
     consumer: str
     reclaimed: set[str]  # groups in which this connection reclaims
 
     def fact(self, kind: Kind, id_: bytes | None = None, **more: Any) -> Fact:
-        return Fact(kind, self.use.label, entry_id(id_) if id_ else None, **more)
+        return Fact(kind, self.profile.label, entry_id(id_) if id_ else None, **more)
 
     def unsure(self, kind: Kind, *ids: bytes, **more: Any) -> list[Fact]:
         return [self.fact(kind, id_, sure=False, **more) for id_ in ids]
@@ -105,14 +105,14 @@ class Turn:
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class Request:
     verb: str
     words: Sequence[Word]
-    learn: Callable[[Any], Iterable[Fact]]  # from an answer
-    feared: Sequence[Fact] = ()  # what may have happened when the answer is lost
+    facts_of: Callable[[Any], Iterable[Fact]]  # from an answer
+    if_lost: Sequence[Fact] = ()  # what may have happened without a reply
 
 
-Verb = Callable[[Turn], Ask | None]
+Verb = Callable[[Turn], Request | None]
 
 
 def nothing(_reply: Any) -> Iterable[Fact]:

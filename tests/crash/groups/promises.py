@@ -1,4 +1,4 @@
-"""What must hold of the facts that clients noted, one rule each.
+"""The invariants of groups, checked against the history of a crash run.
 
 A rule finds what looks broken, then asks for an excuse: another fact that may have
 happened in between, its answer lost or not. ``checked`` counts the facts that each

@@ -19,9 +19,16 @@ from tests.crash.groups.client import Client
 from tests.crash.groups.consuming import CONSUMING, ack, autoclaim, read
 from tests.crash.groups.facts import End, Fact, GroupEnd, History, Id, Kind, entry_id
 from tests.crash.groups.managing import MANAGING, create, resume
-from tests.crash.groups.operations import CONSUMERS, Ask, Shared, Turn, Use, nothing
+from tests.crash.groups.operations import (
+    CONSUMERS,
+    Profile,
+    Request,
+    Shared,
+    Turn,
+    nothing,
+)
+from tests.crash.groups.profiles import PROFILES
 from tests.crash.groups.promises import Verdict, judge
-from tests.crash.groups.uses import USES
 from tests.support.server_process import ServerProcess
 from tests.support.wire import Wire, entry_ids, named
 
@@ -57,9 +64,9 @@ class Load:
 
     def __post_init__(self) -> None:
         known: dict[str, deque[bytes]] = {}
-        for use in USES:
-            ids = known.setdefault(use.stream, deque(maxlen=1000))
-            self.shared[use.label] = Shared(ids)
+        for profile in PROFILES:
+            ids = known.setdefault(profile.stream, deque(maxlen=1000))
+            self.shared[profile.label] = Shared(ids)
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +143,7 @@ def run(seconds: float, seed: int = 0) -> Report:
     for client in clients:
         history.merge(client.history)
     history.drift_ns = abs(_offset_ns() - offset_ns)
-    rules = {use.label: use.rules for use in USES}
+    rules = {profile.label: profile.rules for profile in PROFILES}
     verdict = judge(history, rules, end)
     return Report(seed, ends[False], ends[True], history, end, verdict)
 
@@ -184,16 +191,16 @@ def _offset_ns() -> int:
 
 def _set_up(port: int) -> None:
     with Wire(port) as wire:
-        for use in USES:
-            wire.call("XGROUP", "CREATE", use.stream, use.name, "0", "MKSTREAM")
-            if use.settings:
-                names = use.stream, use.name
-                wire.call("XGROUP", "CONFIG", "SET", *names, *use.settings)
+        for profile in PROFILES:
+            wire.call("XGROUP", "CREATE", profile.stream, profile.name, "0", "MKSTREAM")
+            if profile.settings:
+                names = profile.stream, profile.name
+                wire.call("XGROUP", "CONFIG", "SET", *names, *profile.settings)
 
 
 def _threads(load: Load) -> tuple[list[threading.Thread], list[Client]]:
     threads, clients = [], []
-    streams = sorted({use.stream for use in USES})
+    streams = sorted({profile.stream for profile in PROFILES})
     for number in range(CONSUMERS + PRODUCERS):
         client = Client(load.port, load.up)
         if number < CONSUMERS:
@@ -211,7 +218,7 @@ def _threads(load: Load) -> tuple[list[threading.Thread], list[Client]]:
 class _Producer:
     def __init__(self, load: Load, client: Client, name: str, stream: str) -> None:
         self.client, self.name, self.stream = client, name, stream
-        groups = [use.label for use in USES if use.stream == stream]
+        groups = [profile.label for profile in PROFILES if profile.stream == stream]
         self.shared = [load.shared[label] for label in groups]
 
     def turn(self) -> None:
@@ -222,12 +229,14 @@ class _Producer:
         payload = f"{self.name}-{len(history.sent)}".encode()
         history.sent[payload] = time.monotonic_ns()
 
-        def learn(id_: Any) -> Iterable[Fact]:
+        def facts_of(id_: Any) -> Iterable[Fact]:
             history.added[stream, entry_id(id_)] = payload
             self.shared[0].known.append(id_)
             return ()
 
-        self.client.ask(Ask("XADD", ("XADD", stream, "*", "payload", payload), learn))
+        self.client.ask(
+            Request("XADD", ("XADD", stream, "*", "payload", payload), facts_of)
+        )
         time.sleep(0.004)
 
 
@@ -236,8 +245,8 @@ class _Worker:
         self.client = client
         self.dice = random.Random(f"{load.seed} {name}")
         self.turns = [
-            Turn(use, load.shared[use.label], self.dice, name, client.reclaimed)
-            for use in USES
+            Turn(profile, load.shared[profile.label], self.dice, name, client.reclaimed)
+            for profile in PROFILES
         ]
 
     def turn(self) -> None:
@@ -245,33 +254,33 @@ class _Worker:
             self.client.history.reconnects += 1
             self.client.connect()
         turn = self.dice.choice(self.turns)
-        verbs = turn.use.verbs
+        verbs = turn.profile.verbs
         (verb,) = self.dice.choices(list(verbs), list(verbs.values()))
         ask = _VERBS[verb](turn)
         if ask is not None:
-            self.client.ask(ask, may_not_be_there=turn.use.comes_and_goes)
+            self.client.ask(ask, may_not_be_there=turn.profile.comes_and_goes)
 
 
 def _drain(client: Client, load: Load) -> None:
     """Take and settle what is left; delays and claims end by themselves."""
     dice = random.Random(load.seed)
     client.connect()
-    for use in USES:
-        drained = replace(use, visibility_ms=DRAIN_VISIBILITY_MS)
-        turn = Turn(drained, load.shared[use.label], dice, "last", client.reclaimed)
-        if use.comes_and_goes:
+    for profile in PROFILES:
+        drained = replace(profile, visibility_ms=DRAIN_VISIBILITY_MS)
+        turn = Turn(drained, load.shared[profile.label], dice, "last", client.reclaimed)
+        if profile.comes_and_goes:
             client.ask(create(turn), may_not_be_there=True)
         client.ask(resume(turn))
         reset = ("visibility-timeout-ms", DRAIN_VISIBILITY_MS, "max-in-flight", 1000)
         more = ("max-dead-letters", 100000, "claims-follow", "timer")
-        words = ("XGROUP", "CONFIG", "SET", use.stream, use.name, *reset, *more)
-        client.ask(Ask("XGROUP CONFIG SET", words, nothing))
+        words = ("XGROUP", "CONFIG", "SET", profile.stream, profile.name, *reset, *more)
+        client.ask(Request("XGROUP CONFIG SET", words, nothing))
         give_up_at = time.monotonic() + DRAIN_TIMEOUT_S
-        while _backlog(client, use):
+        while _backlog(client, profile):
             if time.monotonic() > give_up_at:
                 break  # what is left is a violation
             client.ask(read(turn))
-            if not use.leases:
+            if not profile.leases:
                 client.ask(autoclaim(turn))
             if (settled := ack(turn)) is not None:
                 client.ask(settled)
@@ -280,9 +289,9 @@ def _drain(client: Client, load: Load) -> None:
     client.close()
 
 
-def _backlog(client: Client, use: Use) -> int:
-    words = ("XGROUP", "DESCRIBE", use.stream, use.name)
-    told = named(client.ask(Ask("XGROUP DESCRIBE", words, nothing)))
+def _backlog(client: Client, profile: Profile) -> int:
+    words = ("XGROUP", "DESCRIBE", profile.stream, profile.name)
+    told = named(client.ask(Request("XGROUP DESCRIBE", words, nothing)))
     backlog: int = told["backlog"]
     return backlog
 
@@ -291,18 +300,18 @@ def _end(port: int) -> End:
     entries: dict[str, dict[Id, bytes]] = {}
     groups: dict[str, GroupEnd] = {}
     with Wire(port) as wire:
-        for use in USES:
-            names = use.stream, use.name
-            if use.stream not in entries:
-                entries[use.stream] = {
+        for profile in PROFILES:
+            names = profile.stream, profile.name
+            if profile.stream not in entries:
+                entries[profile.stream] = {
                     entry_id(id_): fields[1]
-                    for id_, fields in wire.call("XRANGE", use.stream, "-", "+")
+                    for id_, fields in wire.call("XRANGE", profile.stream, "-", "+")
                 }
             told = named(wire.call("XGROUP", "DESCRIBE", *names))
             letters = wire.call("XDLQ", "LIST", *names)
-            words = ("XREADGROUP", "GROUP", use.name, "last", "COUNT", 1000)
-            returned = entry_ids(wire.call(*words, "STREAMS", use.stream, ">"))
-            groups[use.label] = GroupEnd(
+            words = ("XREADGROUP", "GROUP", profile.name, "last", "COUNT", 1000)
+            returned = entry_ids(wire.call(*words, "STREAMS", profile.stream, ">"))
+            groups[profile.label] = GroupEnd(
                 frozenset(entry_id(named(row)["id"]) for row in letters),
                 told["backlog"] - told["lag"],
                 told["lag"],

@@ -109,13 +109,13 @@ def _run(
 
         for _ in range(options.kills):
             node = dice.choice(cluster.nodes)
-            for name, happen in (
+            for name, inject in (
                 ("kills", cluster.kill),
                 ("returns", cluster.bring_back),
             ):
                 flow()
                 began_ns = time.monotonic_ns()
-                happen(node)
+                inject(node)
                 took_s = (time.monotonic_ns() - began_ns) / 1e9
                 print(f"{name}: settled in {took_s:.1f} s", file=sys.stderr)
                 events.append(

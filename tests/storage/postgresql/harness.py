@@ -1,4 +1,4 @@
-"""A house on a database of its own, in a PostgreSQL that the tests share."""
+"""The store harness on a database of its own, in the tests' shared PostgreSQL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The groups of the run with every verb: how each is set up, used and judged.
+"""The groups of the crash run: the settings, commands and invariants of each.
 
 A group whose cursor is never sought, or whose settings stay, promises more than
 one where everything is done to it: so each kind of use has a group of its own.
@@ -7,7 +7,7 @@ one where everything is done to it: so each kind of use has a group of its own.
 from __future__ import annotations
 
 from tests.crash.groups.facts import Rules
-from tests.crash.groups.operations import Use
+from tests.crash.groups.operations import Profile
 
 KEPT, CUT = "verbs:kept", "verbs:cut"  # from CUT entries are deleted and trimmed
 
@@ -21,8 +21,8 @@ _MANAGE = {"pause": 0.3, "resume": 1.5, "delconsumer": 0.7, "createconsumer": 0.
 _ALL = _READ | _POLL | _SETTLE | _TAKE | _LETTERS | _LOOK | _MANAGE
 _CUT = {"delete": 0.5, "trim": 0.5}
 
-USES = (
-    Use(
+PROFILES = (
+    Profile(
         KEPT,
         "plain",
         _ALL | {"fatal": 1, "read_noack": 0.5},
@@ -30,7 +30,7 @@ USES = (
         ("backoff", "fixed 300", "max-attempts", 0),
         backoff_ms=300,
     ),
-    Use(
+    Profile(
         KEPT,
         "bound",
         {**_ALL, "silent": 0, "fail": 12, "fatal": 2},
@@ -39,7 +39,7 @@ USES = (
         visibility_ms=250,
         all_letters=True,
     ),
-    Use(
+    Profile(
         KEPT,
         "durable",
         _READ | _POLL | _SETTLE | _LOOK,
@@ -47,7 +47,7 @@ USES = (
         ("visibility-timeout-ms", 3000, "max-attempts", 0, "durable-claims", "yes"),
         visibility_ms=3000,
     ),
-    Use(
+    Profile(
         KEPT,
         "redis",
         {
@@ -58,7 +58,7 @@ USES = (
         ("mode", "redis"),
         leases=False,
     ),
-    Use(
+    Profile(
         CUT,
         "sought",
         _ALL | _CUT | {"fatal": 2, "seek": 0.7, "setid": 0.5, "claim_force": 2},
@@ -66,13 +66,13 @@ USES = (
         forces=True,
         all_letters=True,
     ),
-    Use(
+    Profile(
         CUT,
         "configured",
         _ALL | _CUT | {"fatal": 2, "read_noack": 1, "config": 4},
         all_letters=True,
     ),
-    Use(
+    Profile(
         CUT,
         "fleeting",
         _ALL | {"fatal": 2, "destroy": 0.5, "create": 2},
