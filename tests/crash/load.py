@@ -29,7 +29,7 @@ STREAM, GROUP = "kill:stream", "kill:group"
 COUNT = 10
 BLOCK_MS = 200
 ABANDONED = 0.05  # of what a worker receives: not acked, comes back by lapse
-RETRIES = 50
+RETRIES = 240  # Two minutes: they outlast the start of a server on a busy machine.
 PROGRESS_TIMEOUT_S = 60.0
 # Producers slow down when the clients are so many answers past the last wait.
 # Tests set it, to save CPU while a server starts.

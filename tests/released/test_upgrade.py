@@ -39,7 +39,6 @@ LAST_RELEASE = "ff5d7148b669812ea2ff1eca8b1a0e0d618f1056"  # 0.3.0
 FORMAT_1_RELEASE = "fbdb3e1934ca429b25f64cb1857f998a9551872b"  # 0.2.0
 NEW = ()  # no wrapper: the code under test
 ANSWERS = 200  # that the clients get between two steps
-RETRIES = 500  # They outlast the start of a server on a busy machine.
 ROLLBACKS = """
 select xact_rollback from pg_stat_database where datname = current_database()
 """
@@ -84,8 +83,7 @@ class Deployment:
     def begin(self, *releases) -> None:
         for port, release in zip(self.ports, releases, strict=True):
             self._start(port, release)
-        clients = Load(self.ports, retries=RETRIES, only_streams=True)
-        self._load = self._stack.enter_context(clients)
+        self._load = self._stack.enter_context(Load(self.ports, only_streams=True))
         self._expect_primary(self.ports[0])
 
     def replace(self, port: int, release, *, kill: bool = False) -> None:
