@@ -25,7 +25,10 @@ from tests.support.wire import Wire, entry_ids, named
 HERE = Path(__file__).parent
 USERS = ("--aclfile", "users.acl")
 STORES = [
-    str(path.relative_to(HERE))
+    pytest.param(
+        str(path.relative_to(HERE)),
+        marks=pytest.mark.slow if "shards" in path.name or "clean" in path.name else (),
+    )
     for ending in ("tar.gz", "backup", "sql.gz")
     for path in sorted(HERE.glob(f"*/*.{ending}"))
 ]

@@ -128,8 +128,15 @@ def stored_format(url: str) -> int:
     return query(url, "select format from felixresp.cluster")[0][0]
 
 
-@pytest.mark.parametrize("kill", [False, True], ids=["stopped", "killed"])
-@pytest.mark.parametrize("release", ["last", "old"])
+@pytest.mark.parametrize(
+    ("release", "kill"),
+    [
+        pytest.param("last", False, id="last-stopped"),
+        pytest.param("last", True, id="last-killed", marks=pytest.mark.slow),
+        pytest.param("old", False, id="old-stopped", marks=pytest.mark.slow),
+        pytest.param("old", True, id="old-killed", marks=pytest.mark.slow),
+    ],
+)
 def test_a_rolling_upgrade_loses_nothing(request, release, servers, database, kill):
     first, second = servers.ports
     servers.begin(*[request.getfixturevalue(release)] * 2)
@@ -150,6 +157,7 @@ def test_a_rolling_upgrade_loses_nothing(request, release, servers, database, ki
         assert client.acl_getuser("worker") == user
 
 
+@pytest.mark.slow
 def test_the_last_release_takes_over_again_after_a_rollback(last, servers):
     first, second = servers.ports
     servers.begin(NEW, NEW)
@@ -160,6 +168,7 @@ def test_the_last_release_takes_over_again_after_a_rollback(last, servers):
     assert servers.violations() == []
 
 
+@pytest.mark.slow
 def test_a_rolling_upgrade_of_nodes_with_shards_loses_nothing(last, database, tmp_path):
     """In between, routers and shards of both releases talk to each other."""
     keys, events = [key_in(shard, 2) for shard in (0, 1)], []
@@ -221,6 +230,7 @@ def expect_a_message(sender: int, receiver: int) -> None:
         )
 
 
+@pytest.mark.slow
 def test_a_new_standby_can_be_rolled_back(old, servers, database):
     first, second = servers.ports
     servers.begin(old, NEW)
@@ -233,6 +243,7 @@ def test_a_new_standby_can_be_rolled_back(old, servers, database):
     assert servers.violations() == []
 
 
+@pytest.mark.slow
 def test_an_old_standby_never_takes_over_upgraded_data(old, database, tmp_path):
     """The wrong order: the old standby proxies, and tries in vain when it is alone."""
     with ExitStack() as stack:
@@ -266,6 +277,7 @@ def test_an_old_standby_never_takes_over_upgraded_data(old, database, tmp_path):
         ServerProcess.start(tmp_path, *store_flags(database), wrapper=old)
 
 
+@pytest.mark.slow
 def test_a_role_that_could_not_upgrade_the_tables_is_told_as_a_standby(
     old, database, tmp_path
 ):
@@ -277,6 +289,7 @@ def test_a_role_that_could_not_upgrade_the_tables_is_told_as_a_standby(
             ServerProcess.start(tmp_path, *flags)
 
 
+@pytest.mark.slow
 def test_a_release_without_shards_refuses_several_shards(old, database, tmp_path):
     for settings in (
         Settings(dir=str(tmp_path)),

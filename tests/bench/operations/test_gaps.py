@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.bench.operations import gaps
 from tests.support.needs import REFERENCE_REDIS, needs
 
 pytestmark = needs(REFERENCE_REDIS)
 
 
+@pytest.mark.slow
 def test_a_row_has_the_wait_of_both_servers() -> None:
     *_, row = gaps.measure(["XPENDING"], scale=0.001)
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.bench.operations import pages
 
 
+@pytest.mark.slow
 def test_each_page_has_a_row_for_both_kinds_of_reasons(monkeypatch) -> None:
     monkeypatch.setattr(pages, "longest_wait_ms", lambda _, load: load() or 0)
     monkeypatch.setattr(pages, "wait_until_quiet", lambda _: None)

@@ -11,6 +11,7 @@ pytestmark = needs("gcc", REFERENCE_REDIS)
 
 
 @pytest.mark.parametrize("name", ["XADD 50 pipelined", "loop 40/10 slow disk"])
+@pytest.mark.slow
 def test_every_side_of_a_goal_has_a_row(name: str) -> None:
     lines = goals.measure([name], rounds=1, messages=200)
 

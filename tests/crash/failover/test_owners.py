@@ -8,6 +8,7 @@ from tests.crash.failover import owners
 
 
 @pytest.mark.usefixtures("postgresql")
+@pytest.mark.slow
 def test_nothing_answered_is_lost_when_the_owner_ends_or_stands_still() -> None:
     report = owners.run(kills=1, pauses=1, stops=1)
 

@@ -215,7 +215,9 @@ def work(run: Run, ack: Callable[[Wire, list[bytes]], int]) -> None:
                 run.left -= finished
 
 
-@pytest.mark.parametrize("load", [one_connection, fifty_connections])
+@pytest.mark.parametrize(
+    "load", [one_connection, pytest.param(fifty_connections, marks=pytest.mark.slow)]
+)
 def test_no_reply_that_must_wait_leaves_before_its_sync(
     tmp_path: Path, load: Callable[[Run], None]
 ) -> None:

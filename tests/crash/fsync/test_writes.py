@@ -54,6 +54,7 @@ def test_each_command_that_writes_has_a_line() -> None:
 
 @needs("ptrace")
 @pytest.mark.parametrize("mode", MODES)
+@pytest.mark.slow
 def test_what_a_command_wrote_is_durable_when_it_answers(
     tmp_path: Path, mode: str
 ) -> None:

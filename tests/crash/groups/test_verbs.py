@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.crash.groups import verbs
 
 RULES_THAT_COUNT = 10
 
 
+@pytest.mark.slow
 def test_no_promise_is_broken_by_any_verb_while_the_server_is_killed() -> None:
     report = verbs.run(seconds=5)
 

@@ -19,6 +19,7 @@ def test_each_entry_comes_once_and_none_early_when_the_server_is_killed() -> Non
 
 
 @pytest.mark.usefixtures("postgresql")
+@pytest.mark.slow
 def test_each_entry_comes_once_and_none_early_through_a_failover() -> None:
     with Pair() as pair:
         outcome = run.with_failover(pair.url, kills=1)

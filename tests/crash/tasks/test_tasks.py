@@ -10,6 +10,7 @@ import pytest
 from tests.crash.tasks import run, sample
 
 
+@pytest.mark.slow
 def test_every_job_ends_as_done_or_dead_and_none_starts_needlessly() -> None:
     outcome = run.on_one_server(["server", "worker", "process"])
 
@@ -18,6 +19,7 @@ def test_every_job_ends_as_done_or_dead_and_none_starts_needlessly() -> None:
 
 
 @pytest.mark.usefixtures("postgresql")
+@pytest.mark.slow
 def test_a_failover_starts_no_job_again() -> None:
     outcome = run.with_failover(["server"])
 

@@ -145,6 +145,7 @@ def assert_counted(keyspace):
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.slow
 def test_each_takeover_continues_from_the_primarys_state(database, seed):
     house = PostgresHouse(database, small(checkpoint_bytes=2**30))
     house.open()
