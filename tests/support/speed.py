@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import os
 import shutil
@@ -21,7 +22,7 @@ _FREE_BYTES_MIN = 4 << 30
 _FREEZE, _UNFREEZE = gc.freeze, gc.unfreeze
 
 
-def pytest_configure(config: pytest.Config) -> None:
+def pytest_configure() -> None:
     # The tests start thousands of servers. Each would zero 128 MiB ahead of its
     # journal, import everything anew, and compile it too where no bytecode is written.
     SETTINGS["FELIX_JOURNAL_SEGMENT_BYTES"] = "1mb"
@@ -33,7 +34,7 @@ def pytest_configure(config: pytest.Config) -> None:
         folder = tempfile.tempdir = tempfile.mkdtemp(dir=_IN_MEMORY)
         os.environ["TMPDIR"] = folder
         Path(folder).chmod(0o1777)  # PostgreSQL runs as another user.
-        config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
+        atexit.register(shutil.rmtree, folder, ignore_errors=True)  # After its users.
 
 
 def _has_room_in_memory() -> bool:
