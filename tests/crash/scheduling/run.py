@@ -165,8 +165,9 @@ def _under_load(
         ]
         try:
             for _ in range(kills):
-                wanted = len(outcome.added) + chance.randrange(50, 300)
-                until(lambda: len(outcome.added) >= wanted or threads[0].done())  # noqa: B023
+                first = len(outcome.added)
+                for job in range(first, first + chance.randrange(50, 300)):
+                    until(lambda: job in outcome.added or threads[0].done())  # noqa: B023
                 crash()
             done.set()
             for thread in threads:
