@@ -128,15 +128,9 @@ def stored_format(url: str) -> int:
     return query(url, "select format from felixresp.cluster")[0][0]
 
 
-@pytest.mark.parametrize(
-    ("release", "kill"),
-    [
-        pytest.param("last", False, id="last-stopped"),
-        pytest.param("last", True, id="last-killed", marks=pytest.mark.slow),
-        pytest.param("old", False, id="old-stopped", marks=pytest.mark.slow),
-        pytest.param("old", True, id="old-killed", marks=pytest.mark.slow),
-    ],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("kill", [False, True], ids=["stopped", "killed"])
+@pytest.mark.parametrize("release", ["last", "old"])
 def test_a_rolling_upgrade_loses_nothing(request, release, servers, database, kill):
     first, second = servers.ports
     servers.begin(*[request.getfixturevalue(release)] * 2)
@@ -243,7 +237,6 @@ def test_a_new_standby_can_be_rolled_back(old, servers, database):
     assert servers.violations() == []
 
 
-@pytest.mark.slow
 def test_an_old_standby_never_takes_over_upgraded_data(old, database, tmp_path):
     """The wrong order: the old standby proxies, and tries in vain when it is alone."""
     with ExitStack() as stack:

@@ -66,7 +66,11 @@ def test_adding_is_refused_and_deleting_goes_on(
     assert_recovers(server, database)
 
 
-@pytest.mark.parametrize("size", [10, 3_000_000], ids=["no reserve", "too large"])
+@pytest.mark.parametrize(
+    "size",
+    [10, pytest.param(3_000_000, marks=pytest.mark.slow)],
+    ids=["no reserve", "too large"],
+)
 def test_a_change_that_does_not_fit_is_undone_and_reads_go_on(
     server: ServerProcess, database: str, size: int
 ) -> None:

@@ -115,7 +115,9 @@ def test_writes_wait_while_a_setting_is_unsafe(start: Start, name: str) -> None:
 
 
 @needs("pg_dump", "psql")
-@pytest.mark.parametrize("how", ["--single-transaction", "--quiet"])
+@pytest.mark.parametrize(
+    "how", ["--single-transaction", pytest.param("--quiet", marks=pytest.mark.slow)]
+)
 def test_a_restore_under_running_servers_is_noticed_without_a_write(
     database: str, start: Start, how: str
 ) -> None:
@@ -181,6 +183,7 @@ def test_servers_start_together_whatever_the_database_has_as_defaults(
     assert call(servers[0], "SAVE") == b"OK"
 
 
+@pytest.mark.slow
 def test_a_long_transaction_elsewhere_does_not_make_commits_dearer(
     database: str,
 ) -> None:
