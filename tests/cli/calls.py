@@ -1,4 +1,4 @@
-"""Calls of felixresp as a user makes them: from a script, or typed in a terminal."""
+"""Runs the command-line tools as a user does: from a script, or in a terminal."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Done = subprocess.CompletedProcess[str]
 
 
 class Calls:
-    """Those that ask one server."""
+    """Runs tools against one server."""
 
     def __init__(self, url: str) -> None:
         self.environment = {
@@ -30,13 +30,13 @@ class Calls:
         return fork_server.run(*words, env=self.environment)
 
     def lines(self, *words: str | bytes) -> list[str]:
-        """What a call that went well prints."""
+        """The output of a call that must succeed."""
         done = self(*words)
         assert done.returncode == 0, done.stderr
         return done.stdout.splitlines()
 
     def json(self, *words: str | bytes) -> Any:
-        """The only line."""
+        """The one line that ``--json`` prints, parsed."""
         (line,) = self(*words, "--json").stdout.splitlines()
         return json.loads(line)
 

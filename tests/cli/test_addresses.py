@@ -28,8 +28,8 @@ OPTIONS = (
 )
 
 
-class Doors:
-    """Two servers: one has all kinds of addresses, the other is empty."""
+class Addresses:
+    """The URLs of a server that listens on TCP, TLS and a Unix socket."""
 
     def __init__(self, directory: Path, first: ServerProcess, tls_port: int) -> None:
         options = {
@@ -45,7 +45,7 @@ class Doors:
 
 
 @pytest.fixture
-def doors(tmp_path: Path) -> Iterator[Doors]:
+def addresses(tmp_path: Path) -> Iterator[Addresses]:
     require("openssl")
     authority, tls_port = Authority(tmp_path), free_port()
     authority.issue("client")
@@ -54,32 +54,32 @@ def doors(tmp_path: Path) -> Iterator[Doors]:
     flags = *tls, *others
     with ServerProcess.start(tmp_path / "first", *flags, port=free_port()) as first:
         Redis(HOST, first.port, password="secret").set("a", 1)
-        yield Doors(tmp_path, first, tls_port)
+        yield Addresses(tmp_path, first, tls_port)
 
 
 @pytest.mark.parametrize("scheme", ["rediss", "unix"])
 def test_any_address_will_do(
-    scheme: str, doors: Doors, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    scheme: str, addresses: Addresses, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FELIXRESP_SOURCE_PASSWORD", "secret")
     monkeypatch.setenv("FELIXRESP_PASSWORD", "secret")
     notes, file = str(tmp_path / "notes"), tmp_path / "backup"
 
     with ServerProcess.start(tmp_path / "second") as second:
-        assert copying.run([doors.urls[scheme], second.url, "--notes", notes]) == 0
+        assert copying.run([addresses.urls[scheme], second.url, "--notes", notes]) == 0
         assert Redis(HOST, second.port).get("a") == b"1"
-    assert backup.run([doors.urls[scheme], str(file)]) == 0
+    assert backup.run([addresses.urls[scheme], str(file)]) == 0
     BackupFile(file)
 
 
 @pytest.mark.parametrize("scheme", ["rediss", "unix"])
 def test_the_url_of_an_application_works_in_every_tool(
-    scheme: str, doors: Doors, tmp_path: Path
+    scheme: str, addresses: Addresses, tmp_path: Path
 ) -> None:
-    base = doors.urls[scheme]
+    base = addresses.urls[scheme]
     bare = f"{base}{'&' if '?' in base else '?'}{OPTIONS}&db=2"
     url = f"{bare}&username=default&password=secret"
-    client = Redis.from_url(doors.plain, password="secret", db=2)
+    client = Redis.from_url(addresses.plain, password="secret", db=2)
     client.xgroup_create("jobs", "workers", mkstream=True)
     call = Calls(url)
 
@@ -98,7 +98,7 @@ def test_the_url_of_an_application_works_in_every_tool(
     assert asyncio.run(ask_as_the_pages_do()) == [b"jobs"]
     notes = str(tmp_path / "notes")
     assert call.lines("copy", url, url.replace("db=2", "db=3"), "--notes", notes)
-    assert Redis.from_url(doors.plain, password="secret", db=3).keys() == [b"jobs"]
+    assert Redis.from_url(addresses.plain, password="secret", db=3).keys() == [b"jobs"]
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_a_tls_option_that_cannot_be_used_is_named(option: str) -> None:
 
 
 def test_who_sits_at_a_terminal_is_asked_for_the_password(
-    doors: Doors, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    addresses: Addresses, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = []
 
@@ -123,5 +123,5 @@ def test_who_sits_at_a_terminal_is_asked_for_the_password(
     monkeypatch.setattr("felixresp.client.connection.getpass", answer)
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
 
-    assert backup.run([doors.plain, str(tmp_path / "backup")]) == 0
-    assert asked == [f"password for {doors.plain}: "]
+    assert backup.run([addresses.plain, str(tmp_path / "backup")]) == 0
+    assert asked == [f"password for {addresses.plain}: "]

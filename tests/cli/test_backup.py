@@ -26,11 +26,12 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
 from tests.storage.harness import JournalHouse, small
 from tests.storage.postgresql.harness import PostgresHouse
+from tests.support import fork_server
 from tests.support.needs import needs
 from tests.support.postgresql import ALONE, Postgres, new_database, path_of, store_flags
 from tests.support.repository import DOCS, ROOT
 from tests.support.server_process import HOST, ServerProcess
-from tests.support.waiting import Deadline, until
+from tests.support.waiting import WAIT_S, Deadline, until
 
 MANUAL = (DOCS / "operate/backup.md").read_text()
 
@@ -38,14 +39,7 @@ MANUAL = (DOCS / "operate/backup.md").read_text()
 def back_up(
     server: ServerProcess, file: Path, user: str = ""
 ) -> subprocess.CompletedProcess[str]:
-    url = f"redis://{user}{HOST}:{server.port}"
-    return subprocess.run(
-        [sys.executable, "-m", "felixresp", "backup", url, str(file)],
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    return fork_server.run("backup", f"redis://{user}{HOST}:{server.port}", str(file))
 
 
 def test_a_backup_of_a_busy_server_is_of_one_moment(tmp_path: Path) -> None:
@@ -72,7 +66,7 @@ def test_a_backup_of_a_busy_server_is_of_one_moment(tmp_path: Path) -> None:
             client.set(f"padding {number}", "x" * 10_000)
         writer = threading.Thread(target=write, args=(server.port,))
         writer.start()
-        begun.wait()
+        assert begun.wait(WAIT_S)
         rights = re.search(r"SETUSER (keeper .+)", MANUAL)
         assert rights is not None
         client.execute_command("ACL", "SETUSER", *shlex.split(rights[1]))

@@ -10,6 +10,7 @@ import pytest
 from felixresp.cli import completion
 from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.config import SETTINGS
+from tests.support import fork_server
 from tests.support.needs import require
 
 # What bash sets when somebody presses the tab key behind the last word.
@@ -22,12 +23,9 @@ printf '%s\\n' "${COMPREPLY[@]}"
 
 @pytest.fixture(scope="module")
 def script() -> str:
-    return subprocess.run(
-        [sys.executable, "-m", "felixresp", "completion", "bash"],
-        capture_output=True,
-        text=True,
-        check=True,
-    ).stdout
+    done = fork_server.run("completion", "bash")
+    done.check_returncode()
+    return done.stdout
 
 
 @pytest.mark.parametrize(

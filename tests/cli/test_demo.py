@@ -7,9 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.repository import ROOT
 
 
+@pytest.mark.slow
 def test_the_demo_shows_the_main_job(tmp_path: Path) -> None:
     """In a project whose modules have the names of those that the demo needs."""
     for name in ("queue", "socket", "lmdb"):

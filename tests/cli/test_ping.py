@@ -19,8 +19,9 @@ from felixresp.cli.ping import NotReady, check_ready
 from felixresp.client.url import own_url
 from felixresp.protocol.probe import STANDING_BY
 from tests.support.certificates import Authority
+from tests.support.fork_server import FELIXRESP
 from tests.support.needs import needs, require
-from tests.support.server_process import ServerProcess, free_port
+from tests.support.server_process import SETTINGS, ServerProcess, free_port
 
 
 @contextmanager
@@ -110,7 +111,8 @@ def test_an_encrypted_server_is_asked_with_the_options_of_redis_py(
 
     def make(name: str, *words: str) -> tuple[str, str]:
         certificate, key = str(tmp_path / name), str(tmp_path / f"{name}.key")
-        command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes"]
+        command = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec"]
+        command += ["-pkeyopt", "ec_paramgen_curve:P-256"]
         files = ["-subj", f"/CN={name}", "-keyout", key, "-out", certificate]
         subprocess.run([*command, *files, *words], check=True, capture_output=True)
         return certificate, key
@@ -166,7 +168,9 @@ def test_without_a_url_it_asks_this_machines_server(
 
 
 @pytest.mark.parametrize("only", ["tls", "tls with client certificates", "socket"])
-def test_it_finds_a_server_that_has_no_plain_port(only: str, tmp_path: Path) -> None:
+def test_it_finds_a_server_that_has_no_plain_port(
+    only: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     settings = {"unixsocket": str(tmp_path / "a socket")}
     if only != "socket":
         require("openssl")
@@ -183,12 +187,12 @@ def test_it_finds_a_server_that_has_no_plain_port(only: str, tmp_path: Path) -> 
         f"FELIX_{name.upper().replace('-', '_')}": value
         for name, value in settings.items()
     }
-    variables = [f"{name}={value}" for name, value in environment.items()]
-    command = ["env", *variables, sys.executable, "-m", "felixresp"]
+    for name, value in environment.items():
+        monkeypatch.setitem(SETTINGS, name, value)
     # Checked first, so that a fault asks no other server of this machine.
     assert not own_url(environment).startswith("redis:")
 
-    with ServerProcess(command, re.compile("ready on")):
+    with ServerProcess(FELIXRESP, re.compile("ready on")):
         check_ready([], environment)
     with pytest.raises(NotReady, match="cannot reach"):
         check_ready([], environment)

@@ -1,4 +1,4 @@
-"""A real browser, which speaks to nobody but the pages."""
+"""Headless Chromium, with its background networking off."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ PHONE, DESK = 390, 1440
 
 
 @contextmanager
-def chromium(directory: Path) -> Iterator[Chrome]:
+def chromium(directory: Path, *flags: str) -> Iterator[Chrome]:
     require("chromium", "chromedriver")
     options = ChromeOptions()
     options.binary_location = find("chromium")
-    for flag in (*_FLAGS, f"--user-data-dir={directory}"):
+    for flag in (*_FLAGS, *flags, f"--user-data-dir={directory}"):
         options.add_argument(flag)
     if os.geteuid() == 0:
         options.add_argument("--no-sandbox")  # Without it root cannot start it.
@@ -52,12 +52,12 @@ def show_as(browser: Chrome, width: int, colours: str = "light") -> None:
 
 
 def complaints(browser: Chrome) -> list[str]:
-    """Of the browser: errors of scripts, what the policy stopped, what is missing."""
+    """The console's log: script errors, CSP violations and missing files."""
     return [line["message"] for line in browser.get_log("browser")]
 
 
 def hosts(browser: Chrome) -> set[str]:
-    """Whom the pages made it ask since the last call."""
+    """The hosts that the pages requested since the last call."""
     lines = (json.loads(line["message"]) for line in browser.get_log("performance"))
     sent: Iterator[Mapping[str, Any]] = (line["message"] for line in lines)
     return {

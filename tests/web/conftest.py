@@ -1,4 +1,4 @@
-"""A real server, and a reader of the pages about it."""
+"""A real server, and a client of its dashboard."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
 
 @pytest.fixture
 def redis(server: ServerProcess) -> Iterator[Redis]:
-    """Of an empty server, without users but the first."""
+    """A client of the emptied server."""
     with Redis(HOST, server.port) as client:
         client.flushall()
         yield client

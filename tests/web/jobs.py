@@ -20,11 +20,16 @@ def bury(
     ask = redis.execute_command
     if not redis.exists(key) or group not in _groups(redis, key):
         ask("XGROUP", "CREATE", key, group, "0", "MKSTREAM")
-    added = [redis.xadd(key, dict(fields or {"job": "resize"})) for _ in reasons]
-    found = [row[0] for row in ask("XPOLL", key, group, "w1", "COUNT", 1000)]
-    assert found == added
-    for id_, reason in zip(found, reasons, strict=True):
-        ask("XNACK", key, group, "FATAL", "IDS", 1, id_, "REASON", reason)
+    with redis.pipeline(transaction=False) as pipeline:
+        for _ in reasons:
+            pipeline.xadd(key, dict(fields or {"job": "resize"}))
+        added = pipeline.execute()
+        found = [row[0] for row in ask("XPOLL", key, group, "w1", "COUNT", 2000)]
+        assert found == added
+        for id_, reason in zip(found, reasons, strict=True):
+            words = "FATAL", "IDS", 1, id_, "REASON", reason
+            pipeline.execute_command("XNACK", key, group, *words)
+        pipeline.execute()
     return found
 
 
@@ -34,8 +39,7 @@ def _groups(redis: Redis, key: Name) -> Sequence[Name]:
 
 
 def is_connected(redis: Redis, user: str) -> bool:
-    """Still so after many turns of the server: it sees a moment later that a connection
-    has ended."""
+    """Whether the user stays connected: the server notices a close a moment later."""
     return all(
         user in {one["user"] for one in redis.client_list()} for _ in range(1000)
     )

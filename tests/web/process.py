@@ -14,7 +14,7 @@ _READY = re.compile(rf"http://{re.escape(HOST)}:(\d+)")
 
 @contextmanager
 def pages(server: str, *flags: str) -> Iterator[str]:
-    """The address of the pages about a server."""
+    """Yields the URL of the dashboard for a server."""
     command = sys.executable, "-m", "felixresp", "web", server, "--port", "0", *flags
     with ServerProcess(command, _READY) as running:
         yield f"http://{HOST}:{running.port}"

@@ -1,17 +1,21 @@
-"""Somebody who reads the pages, without a browser."""
+"""An HTTP client for a dashboard that runs in this process, and its parsed pages."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from html.parser import HTMLParser
-from types import TracebackType
+from types import CodeType, TracebackType
 from typing import Self
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 from aiohttp import CookieJar
 from aiohttp.test_utils import TestClient, TestServer
+from jinja2 import Environment
+from jinja2.bccache import Bucket, BytecodeCache
 from yarl import URL
 
 from felixresp.web.access.public_url import PublicURL
@@ -22,7 +26,7 @@ Fields = Sequence[tuple[str, str]]
 
 @dataclass(frozen=True)
 class Form:
-    """With what is chosen in it at first; buttons are left out."""
+    """The initial values of a form, without its buttons."""
 
     action: str
     fields: Fields
@@ -77,12 +81,29 @@ def _is_sent(field: Mapping[str, str]) -> bool:
     return field.get("type") not in ("checkbox", "radio") or "checked" in field
 
 
+class _CompiledTemplates(BytecodeCache):
+    """Each test has its own application, which would compile the templates again."""
+
+    def __init__(self) -> None:
+        self._code: dict[str, CodeType | None] = {}
+
+    def load_bytecode(self, bucket: Bucket) -> None:
+        bucket.code = self._code.get(bucket.key)
+
+    def dump_bytecode(self, bucket: Bucket) -> None:
+        self._code[bucket.key] = bucket.code
+
+
+_ENVIRONMENT = partial(Environment, bytecode_cache=_CompiledTemplates())
+
+
 class Reader:
-    """With cookies of its own. It follows where it is sent."""
+    """Keeps cookies and follows redirects."""
 
     def __init__(self, url: str, address: PublicURL | None = None) -> None:
         self._runner = asyncio.Runner()
-        app = Application(url, address or PublicURL()).build()
+        with patch("felixresp.web.rendering.Environment", _ENVIRONMENT):
+            app = Application(url, address or PublicURL()).build()
         self._runner.run(self._start(app))
 
     async def _start(self, app: object) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
 from redis import Redis
 
 from felixresp.web.backend import Backend
@@ -31,6 +32,7 @@ def test_the_last_figures_stay_and_say_how_old_they_are(tmp_path: Path) -> None:
             assert reader.get("/").status == 200
 
 
+@pytest.mark.slow
 def test_an_answer_may_take_longer_than_redis_py_waits_by_itself(
     tmp_path: Path,
 ) -> None:

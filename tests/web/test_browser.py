@@ -21,6 +21,15 @@ LIMIT_S = 60
 _LOOKS = """
 const style = getComputedStyle(document.body), page = document.documentElement
 return [page.scrollWidth, style.backgroundColor, style.color]"""
+# Even without a window, Chromium renders its own toolbar and keeps old pages alive.
+_UNUSED = (
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIReloadButton,"
+    "InitialWebUI,BackForwardCache,RenderDocument,SpareRendererForSitePerProcess",
+    "--disable-software-rasterizer",
+    "--kiosk",
+)
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +40,7 @@ def address(server: ServerProcess) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chrome]:
-    with chromium(tmp_path_factory.mktemp("browser")) as one:
+    with chromium(tmp_path_factory.mktemp("browser"), *_UNUSED) as one:
         yield one
 
 
@@ -133,12 +142,11 @@ def test_an_open_page_takes_fresh_figures(
 
 
 @pytest.mark.parametrize("width", [PHONE, DESK])
-@pytest.mark.parametrize("colours", ["light", "dark"])
 def test_every_page_fits(
-    browser: Chrome, address: str, ids: list[str], width: int, colours: str
+    browser: Chrome, address: str, ids: list[str], width: int
 ) -> None:
     place = "key=webhook&group=deliver"
-    show_as(browser, width, colours)
+    show_as(browser, width)
     for path in (
         "",
         f"queue?{place}",
@@ -150,9 +158,12 @@ def test_every_page_fits(
         "sign-in",
     ):
         browser.get(f"{address}/{path}")
-        needed, ground, letters = browser.execute_script(_LOOKS)
-        assert needed <= width, path
-        assert (brightness(ground) < brightness(letters)) == (colours == "dark"), path
+        for colours in "dark", "light":
+            show_as(browser, width, colours)
+            needed, ground, letters = browser.execute_script(_LOOKS)
+            assert needed <= width, path
+            is_dark = brightness(ground) < brightness(letters)
+            assert is_dark == (colours == "dark"), path
 
 
 def brightness(colour: str) -> int:

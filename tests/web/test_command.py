@@ -2,23 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from urllib.request import urlopen
 
 import pytest
 
+from tests.support import fork_server
 from tests.support.server_process import HOST, ServerProcess
 from tests.web.process import pages
-
-
-def call(*words: str, code: str = "") -> subprocess.CompletedProcess[str]:
-    main = f"{code}\nfrom felixresp.cli import main\nraise SystemExit(main())"
-    command = [sys.executable, "-c", main, "web", *words]
-    return subprocess.run(
-        command, capture_output=True, text=True, check=False, env=dict(os.environ)
-    )
 
 
 def test_it_serves_the_pages_until_it_is_told_to_end(server: ServerProcess) -> None:
@@ -29,7 +21,11 @@ def test_it_serves_the_pages_until_it_is_told_to_end(server: ServerProcess) -> N
 
 @pytest.mark.parametrize("package", ["aiohttp", "jinja2", "redis", "prometheus_client"])
 def test_without_its_packages_it_says_what_to_install(package: str) -> None:
-    done = call(code=f"import sys; sys.modules[{package!r}] = None")
+    code = f"import sys; sys.modules[{package!r}] = None"
+    main = f"{code}\nfrom felixresp.cli import main\nraise SystemExit(main())"
+    command = [sys.executable, "-c", main, "web"]
+
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
 
     assert done.returncode == 1
     assert "pip install '.[web]'" in done.stderr
@@ -49,7 +45,7 @@ def test_without_its_packages_it_says_what_to_install(package: str) -> None:
     ],
 )
 def test_a_wrong_call_is_told(words: list[str], reason: str) -> None:
-    done = call(*words)
+    done = fork_server.run("web", *words)
 
     assert done.returncode == 1
     assert reason in done.stderr
@@ -58,7 +54,7 @@ def test_a_wrong_call_is_told(words: list[str], reason: str) -> None:
 
 
 def test_a_port_that_is_taken_is_told(server: ServerProcess) -> None:
-    done = call("--port", str(server.port))
+    done = fork_server.run("web", "--port", str(server.port))
 
     assert done.returncode == 1
     place = f"{HOST}:{server.port}"

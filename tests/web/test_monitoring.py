@@ -20,6 +20,7 @@ import redis
 from tests.support.needs import require
 from tests.support.repository import ROOT
 from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.support.waiting import until
 from tests.web.process import pages
 
 EXAMPLES = ROOT / "examples"
@@ -116,11 +117,11 @@ def work(client: redis.Redis) -> None:
 def test_every_query_of_the_board_finds_something(
     server: ServerProcess, prometheus: Prometheus
 ) -> None:
-    empty, until = set(queries()), time.monotonic() + LIMIT_S
+    empty, deadline = set(queries()), time.monotonic() + LIMIT_S
     assert empty
     with redis.Redis(port=server.port) as client:
         client.xgroup_create("jobs", "workers", mkstream=True)
-        while empty and time.monotonic() < until:
+        while empty and time.monotonic() < deadline:
             work(client)
             empty = {query for query in empty if not prometheus.has(query)}
             time.sleep(0.1)
@@ -154,10 +155,8 @@ def test_the_exporter_for_redis_finds_all_it_asks_for(server: ServerProcess) -> 
     address = f"{HOST}:{free_port()}"
     command = [name, f"--redis.addr={server.url}", f"--web.listen-address={address}"]
 
-    told, until = "", time.monotonic() + LIMIT_S
     with ServerProcess(command, re.compile("Providing metrics")):  # It listens later.
-        while not told and time.monotonic() < until:
-            told = read(f"http://{address}/metrics")
+        told = until(lambda: read(f"http://{address}/metrics"))
 
     lines = told.splitlines()
     assert "redis_up 1" in lines

@@ -12,6 +12,7 @@ from redis import Redis
 from tests.cli.calls import Calls
 from tests.docs.rules import printed
 from tests.support.server_process import HOST, ServerProcess
+from tests.web.jobs import bury
 
 HOSTILE = "\x1b[2J\u202eevil\x07"
 SHOWN = r"\x1b[2J\u202eevil\x07"
@@ -77,9 +78,8 @@ def test_a_list_has_reasons_and_then_letters(queue: Queue, call: Calls) -> None:
 def test_numbers_are_true_with_more_reasons_than_the_server_tells(
     queue: Queue, call: Calls
 ) -> None:
-    for number in range(1005):
-        name = "".join(chr(ord("g") + int(digit)) for digit in str(number))
-        queue.kill(f"no order {name}")
+    names = ["".join(chr(ord("g") + int(x)) for x in str(n)) for n in range(1005)]
+    bury(queue.client, "mail", "senders", [f"no order {name}" for name in names])
 
     lines = call.lines("dead", "list", "mail")
     chosen = call.lines("dead", "list", "mail", "--reason", "no")

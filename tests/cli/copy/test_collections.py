@@ -8,8 +8,16 @@ import socket
 import pytest
 
 from felixresp.client.endpoint import Endpoint
-from tests.cli.copy.test_limits import FELIXRESP, NEW, OLD
-from tests.cli.copy.test_streams import Copier, describe, pairs, raw
+from tests.cli.copy.servers import (
+    FELIXRESP,
+    NEW,
+    OLD,
+    Copier,
+    Raw,
+    describe,
+    routes,
+)
+from tests.support.replies import as_dict
 from tests.support.waiting import until
 
 ROUTES = [
@@ -47,10 +55,10 @@ def skipped(copy):
     return sorted(re.findall("^skipped (.*?): ", copy.left, re.MULTILINE))
 
 
-@pytest.mark.parametrize("kinds", ROUTES, ids="-".join)
+@routes(*ROUTES)
 def test_collections_of_any_size_follow_their_source(kinds, pair, tmp_path):
     source, target = pair(*kinds)
-    copy, ask = Copier(tmp_path, source, target), raw(source)
+    copy, ask = Copier(tmp_path, source, target), Raw(source)
     sizes = {"small ": 8, "page ": 1000, "large ": 1300}
     for prefix, count in sizes.items():
         fill(ask, prefix, count)
@@ -73,10 +81,10 @@ def test_collections_of_any_size_follow_their_source(kinds, pair, tmp_path):
     assert describe(target) == describe(source)
 
 
-@pytest.mark.parametrize("kinds", ROUTES[1:], ids="-".join)
+@routes(*ROUTES[1:])
 def test_fields_keep_their_expiry_or_the_loss_is_named(kinds, pair, tmp_path):
     source, target = pair(*kinds)
-    copy, ask = Copier(tmp_path, source, target), raw(source)
+    copy, ask = Copier(tmp_path, source, target), Raw(source)
     names = [f"f{number}" for number in range(1200)]
     for key, fields in (("large", names), ("small", names[:3])):
         ask("HSET", key, *(word for name in fields for word in (name, 1)))
@@ -89,12 +97,12 @@ def test_fields_keep_their_expiry_or_the_loss_is_named(kinds, pair, tmp_path):
         assert ("without the expiry of its fields" in copy.output) == (kinds[1] == OLD)
         for key in ("large", "small") if kinds[1] != OLD else ():
             times = "HPEXPIRETIME", key, "FIELDS", len(names), *names
-            assert raw(target)(*times) == ask(*times)
+            assert Raw(target)(*times) == ask(*times)
 
 
 def test_a_field_that_expired_in_the_target_is_no_foreign_change(pair, tmp_path):
     source, target = pair(NEW, FELIXRESP)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     for key in ("expired", "theirs"):
         ask("HSET", key, "stays", 1, "goes", 1)
         ask("HPEXPIREAT", key, FAR_MS, "FIELDS", 1, "goes")
@@ -112,7 +120,7 @@ def test_a_field_that_expired_in_the_target_is_no_foreign_change(pair, tmp_path)
 
 def test_collections_that_others_changed_are_left(pair, tmp_path):
     source, target = pair(OLD, FELIXRESP)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     fill(ask, "", 3)
     copy()
     there("RPUSH", "list", "theirs")
@@ -132,7 +140,7 @@ def test_a_list_of_large_elements_goes_in_bounded_steps_and_resumes(
 ):
     source, target = pair(OLD, FELIXRESP)
     copy, send, sizes = Copier(tmp_path, source, target), Endpoint.send, []
-    raw(source)("RPUSH", "list", *(b"%0200000d" % number for number in range(60)))
+    Raw(source)("RPUSH", "list", *(b"%0200000d" % number for number in range(60)))
 
     def cutting(end, data):
         sizes.extend([len(data)] * (b"RPUSH" in data))
@@ -143,7 +151,7 @@ def test_a_list_of_large_elements_goes_in_bounded_steps_and_resumes(
     monkeypatch.setattr(Endpoint, "send", cutting)
     copy()
     assert copy.status == 1
-    assert 0 < raw(target)("LLEN", "list") < 60
+    assert 0 < Raw(target)("LLEN", "list") < 60
     copy()
 
     assert (copy.status, describe(target)) == (0, describe(source))
@@ -153,37 +161,33 @@ def test_a_list_of_large_elements_goes_in_bounded_steps_and_resumes(
 @pytest.mark.parametrize("kinds", ROUTES, ids="-".join)
 def test_libraries_follow_their_source_and_foreign_ones_stay(kinds, pair, tmp_path):
     source, target = pair(*kinds)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     for name in ("kept", "changed", "gone", "theirs"):
         ask("FUNCTION", "LOAD", LIBRARY.format(name, name, 1))
     there("FUNCTION", "LOAD", LIBRARY.format("theirs", "theirs", 7))
-    try:
-        assert copy("--match", "jobs*") == {}
-        assert copy()["libraries written"] == 3
-        ask("FUNCTION", "DELETE", "gone")
-        ask("FUNCTION", "LOAD", "REPLACE", LIBRARY.format("changed", "gone", 2))
 
-        assert copy() == {"libraries deleted": 1, "libraries written": 1}
-        assert skipped(copy) == ["library theirs"]
-        assert [there("FCALL", f, 0) for f in ("kept", "gone", "theirs")] == [1, 2, 7]
-        copy("--replace")
-        assert (copy.status, there("FCALL", "theirs", 0)) == (0, 1)
-    finally:
-        ask("FUNCTION", "FLUSH")
-        there("FUNCTION", "FLUSH")
+    assert copy("--match", "jobs*") == {}
+    assert copy()["libraries written"] == 3
+    ask("FUNCTION", "DELETE", "gone")
+    ask("FUNCTION", "LOAD", "REPLACE", LIBRARY.format("changed", "gone", 2))
+
+    assert copy() == {"libraries deleted": 1, "libraries written": 1}
+    assert skipped(copy) == ["library theirs"]
+    assert [there("FCALL", f, 0) for f in ("kept", "gone", "theirs")] == [1, 2, 7]
+    copy("--replace")
+    assert (copy.status, there("FCALL", "theirs", 0)) == (0, 1)
 
 
 @pytest.mark.parametrize("kind", [OLD, FELIXRESP])
 def test_the_scripts_of_felixresp_are_copied(kind, pair, tmp_path):
     source, target = pair(FELIXRESP, kind)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     padding = "-" * 2**21  # Three of these are more than a page.
     loaded = [ask("SCRIPT", "LOAD", f"return {n} {padding}") for n in range(3)]
     ask("SCRIPT", "LOAD", f"return 3 {padding}")
-    assert len(pairs(ask("SCRIPT", "LIST"))) == 2
+    assert len(as_dict(ask("SCRIPT", "LIST"))) == 2
     ask("EVAL", "return 'evaluated'", 0)
 
     assert copy() == {"scripts written": 5}
     assert [there("EVALSHA", sha1, 0) for sha1 in loaded] == [0, 1, 2]
     assert copy() == {}
-    ask("SCRIPT", "FLUSH")

@@ -4,57 +4,32 @@ from __future__ import annotations
 
 import re
 import socket
-import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from conformance import servers
 from felixresp.cli.copy import stream_copy
 from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import ReplyError
-from tests.cli.copy.test_streams import Copier, describe, pairs, raw
-from tests.support.needs import REFERENCE_REDIS, require
-from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.cli.copy.servers import (
+    FELIXRESP,
+    NEW,
+    OLD,
+    Copier,
+    Pair,
+    Raw,
+    add,
+    describe,
+    hand_out,
+    launch,
+    routes,
+)
+from tests.support.replies import as_dict
+from tests.support.server_process import free_port
+from tests.support.waiting import until
 
-OLD, NEW, FELIXRESP = "redis", "reference", "felixresp"
 TOP = f"{2**64 - 1}-{2**64 - 1}"
-Ask = Callable[..., Any]
-Pair = Callable[[str, str], tuple[ServerProcess, ServerProcess]]
-
-
-def launch(kind: str, directory: Path, *flags: str) -> ServerProcess:
-    if kind == FELIXRESP:
-        lasting = "--group-visibility-timeout-ms=3600000"  # No claim expires in a test.
-        return ServerProcess.start(directory, lasting, *flags)
-    require(REFERENCE_REDIS if kind == NEW else "redis-server")
-    program = str(servers.authority()) if kind == NEW else "redis-server"
-    port = free_port()
-    place = "--port", str(port), "--bind", HOST, "--dir", str(directory)
-    server = ServerProcess(
-        [program, *flags, *place], re.compile("Ready to|Sentinel ID")
-    )
-    server.port = port
-    return server
-
-
-@pytest.fixture(scope="module")
-def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    """An empty source and an empty target. The tests share the processes."""
-    running: dict[tuple[str, int], ServerProcess] = {}
-    with ExitStack() as stack:
-
-        def emptied(kind: str, side: int) -> ServerProcess:
-            if (kind, side) not in running:
-                started = launch(kind, tmp_path_factory.mktemp(kind))
-                running[kind, side] = stack.enter_context(started)
-            raw(running[kind, side])("FLUSHALL")
-            return running[kind, side]
-
-        yield lambda source, target: (emptied(source, 0), emptied(target, 1))
 
 
 @pytest.fixture
@@ -63,18 +38,7 @@ def in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stream_copy, "_DUMP_MAX_BYTES", 0)
 
 
-def add(ask: Ask, key: str | bytes, *ids: str, value: object = 1) -> None:
-    for id_ in ids:
-        ask("XADD", key, id_, "a", value)
-
-
-def hand_out(ask: Ask, key: str, *ids: str) -> None:
-    add(ask, key, *ids)
-    ask("XGROUP", "CREATE", key, "workers", 0)
-    ask("XREADGROUP", "GROUP", "workers", "alice", "STREAMS", key, ">")
-
-
-def fill_with_unusual_streams(ask: Ask) -> None:
+def fill_with_unusual_streams(ask: Raw) -> None:
     hand_out(ask, "extreme", "0-1", f"0-{2**64 - 1}", f"{2**63}-0", TOP)
     hand_out(ask, "a page", *(f"{number}-0" for number in range(1, 1000)), TOP)
     hand_out(ask, "rewound", "1-0", "2-0", "3-0")
@@ -98,37 +62,33 @@ def fill_with_unusual_streams(ask: Ask) -> None:
 
 
 @pytest.mark.usefixtures("in_pieces")
-@pytest.mark.parametrize(
-    "kinds",
-    [(OLD, FELIXRESP), (NEW, FELIXRESP), (FELIXRESP, OLD), (FELIXRESP, FELIXRESP)],
-    ids="-".join,
-)
+@routes((OLD, FELIXRESP), (NEW, FELIXRESP), (FELIXRESP, OLD), (FELIXRESP, FELIXRESP))
 def test_any_valid_stream_is_copied(
     kinds: tuple[str, str], pair: Pair, tmp_path: Path
 ) -> None:
     source, target = pair(*kinds)
     copy = Copier(tmp_path, source, target)
-    fill_with_unusual_streams(raw(source))
+    fill_with_unusual_streams(Raw(source))
 
     for _ in range(2):
         copy()
         assert (copy.status, copy.left) == (0, "")
         expected, copied = describe(source), describe(target)
         assert [key for key in expected if copied.get(key) != expected[key]] == []
-        raw(source)("XACK", "a page", "workers", "5-0")
-        raw(source)("XDEL", "ahead", "1-0")
+        Raw(source)("XACK", "a page", "workers", "5-0")
+        Raw(source)("XDEL", "ahead", "1-0")
 
 
 def test_pending_entries_that_were_deleted_are_counted(
     pair: Pair, tmp_path: Path
 ) -> None:
     source, target = pair(OLD, FELIXRESP)
-    hand_out(raw(source), "jobs", "1-0", "2-0")
-    raw(source)("XDEL", "jobs", "1-0")
+    hand_out(Raw(source), "jobs", "1-0", "2-0")
+    Raw(source)("XDEL", "jobs", "1-0")
 
     assert Copier(tmp_path, source, target)()["pending without an entry"] == 1
 
-    assert raw(target)("XPENDING", "jobs", "workers")[:3] == [1, b"2-0", b"2-0"]
+    assert Raw(target)("XPENDING", "jobs", "workers")[:3] == [1, b"2-0", b"2-0"]
 
 
 def test_entries_that_redis_was_given_back_stay_unclaimed(
@@ -136,19 +96,19 @@ def test_entries_that_redis_was_given_back_stay_unclaimed(
 ) -> None:
     source, target = pair(NEW, FELIXRESP)
     copy = Copier(tmp_path, source, target)
-    hand_out(raw(source), "jobs", "1-0", "2-0", "3-0")
+    hand_out(Raw(source), "jobs", "1-0", "2-0", "3-0")
     for id_, mode in (("1-0", "SILENT"), ("2-0", "FAIL"), ("3-0", "FATAL")):
-        raw(source)("XNACK", "jobs", "workers", mode, "IDS", 1, id_)
+        Raw(source)("XNACK", "jobs", "workers", mode, "IDS", 1, id_)
 
     for _ in range(2):
         copy()
         assert (copy.status, copy.left) == (0, "")
         pending = "XPENDING", "jobs", "workers", "-", "+", 9
-        assert raw(target)(*pending) == raw(source)(*pending)
+        assert Raw(target)(*pending) == Raw(source)(*pending)
 
     read = "XREADGROUP", "GROUP", "workers", "bob", "STREAMS", "jobs", ">"
-    assert [id_ for id_, _ in raw(target)(*read)[0][1]] == [b"1-0", b"2-0"]
-    assert raw(target)("XDLQ", "LEN", "jobs", "workers") == 1
+    assert [id_ for id_, _ in Raw(target)(*read)[0][1]] == [b"1-0", b"2-0"]
+    assert Raw(target)("XDLQ", "LEN", "jobs", "workers") == 1
 
 
 def test_a_stream_that_began_anew_with_the_same_ids_is_replaced(
@@ -157,8 +117,8 @@ def test_a_stream_that_began_anew_with_the_same_ids_is_replaced(
     source, target = pair(OLD, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     for value in ("first", "second"):
-        raw(source)("DEL", "jobs")
-        add(raw(source), "jobs", "1-0", "2-0", value=value)
+        Raw(source)("DEL", "jobs")
+        add(Raw(source), "jobs", "1-0", "2-0", value=value)
         copy()
 
     assert describe(target) == describe(source)
@@ -170,7 +130,7 @@ def test_an_entry_that_the_target_refused_leaves_no_gap(
     """A server that is short of room may take the next entry again."""
     source, target = pair(OLD, FELIXRESP)
     copy = Copier(tmp_path, source, target)
-    add(raw(source), "jobs", "1-0", "2-0", "3-0")
+    add(Raw(source), "jobs", "1-0", "2-0", "3-0")
     ask_all = Endpoint.ask_all
 
     def refusing(end: Endpoint, requests: list[Any]) -> list[Any]:
@@ -192,7 +152,7 @@ def test_an_entry_that_is_too_large_for_the_target_names_the_setting(
     pair: Pair, tmp_path: Path
 ) -> None:
     source = pair(OLD, FELIXRESP)[0]
-    add(raw(source), "jobs", "1-0", value=b"x" * 20 * 2**20)
+    add(Raw(source), "jobs", "1-0", value=b"x" * 20 * 2**20)
     with launch(FELIXRESP, tmp_path, "--proto-max-bulk-len", "1mb") as target:
         copy = Copier(tmp_path, source, target)
         copy()
@@ -214,14 +174,14 @@ def test_idempotent_ids_and_their_settings_are_copied_or_named(
     kinds: tuple[str, str], omitted: list[str], pair: Pair, tmp_path: Path
 ) -> None:
     source, target = pair(*kinds)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     job = "XADD", "jobs", "IDMP", "shop", "order-17", "*", "a", 1
     add(ask, "jobs", "1-0")
     copy()
     ask("XCFGSET", "jobs", "IDMP-DURATION", 3600, "IDMP-MAXSIZE", 7)
     copy()
     if kinds[1] == FELIXRESP:
-        facts = pairs(there("XINFO", "STREAM", "jobs"))
+        facts = as_dict(there("XINFO", "STREAM", "jobs"))
         assert (facts[b"idmp-duration"], facts[b"idmp-maxsize"]) == (3600, 7)
     id_ = ask(*job)
 
@@ -241,7 +201,7 @@ def test_settings_and_pauses_of_groups_follow_the_source(
     monkeypatch.setattr(stream_copy, "_DUMP_MAX_BYTES", whole_bytes)
     source, target = pair(FELIXRESP, FELIXRESP)
     copy, group = Copier(tmp_path, source, target), ("jobs", "workers")
-    hand_out(raw(source), "jobs", "1-0")
+    hand_out(Raw(source), "jobs", "1-0")
 
     for change in (
         ("XGROUP", "PAUSE", *group),
@@ -250,11 +210,11 @@ def test_settings_and_pauses_of_groups_follow_the_source(
         ("XGROUP", "CONFIG", "SET", *group, "max-attempts", 9),
         ("XGROUP", "RESUME", *group),
     ):
-        raw(source)(*change)
+        Raw(source)(*change)
         copy()
         assert (copy.status, copy.left) == (0, "")
         old, new = (
-            pairs(raw(s)("XGROUP", "DESCRIBE", *group)) for s in (source, target)
+            as_dict(Raw(s)("XGROUP", "DESCRIBE", *group)) for s in (source, target)
         )
         for name in (b"paused", b"settings", b"claimed"):
             assert new[name] == old[name], change
@@ -278,9 +238,9 @@ def test_a_user_copies_what_its_rights_allow_and_the_rest_is_named(
     kind: str, side: int, rules: str, left: set[str], pair: Pair, tmp_path: Path
 ) -> None:
     ends = source, target = pair(kind, FELIXRESP)
-    hand_out(raw(source), "jobs", "1-0")
-    raw(source)("MSET", "jobs:last", 1, "theirs", 2)
-    raw(ends[side])("ACL", "SETUSER", "mover", "reset", "on", ">pw", *rules.split())
+    hand_out(Raw(source), "jobs", "1-0")
+    Raw(source)("MSET", "jobs:last", 1, "theirs", 2)
+    Raw(ends[side])("ACL", "SETUSER", "mover", "reset", "on", ">pw", *rules.split())
     copy = Copier(tmp_path, source, target)
     copy.urls[side] += "?username=mover&password=pw"
 
@@ -296,15 +256,15 @@ def test_without_info_a_server_is_not_replaced_by_itself(
     pair: Pair, tmp_path: Path
 ) -> None:
     server = pair(OLD, FELIXRESP)[0]
-    add(raw(server), "jobs", "1-0")
-    raw(server)("ACL", "SETUSER", "mover", "reset", "on", ">pw", "~*", "+@all", "-info")
+    add(Raw(server), "jobs", "1-0")
+    Raw(server)("ACL", "SETUSER", "mover", "reset", "on", ">pw", "~*", "+@all", "-info")
     copy = Copier(tmp_path, server, server)
     copy.urls[0] += "?username=mover&password=pw"
 
     copy("--replace")
 
     assert "+info" in copy.left
-    assert raw(server)("XLEN", "jobs") == 1
+    assert Raw(server)("XLEN", "jobs") == 1
 
 
 def test_databases_named_by_an_option_have_notes_of_their_own(
@@ -314,8 +274,8 @@ def test_databases_named_by_an_option_have_notes_of_their_own(
     source, target = pair(OLD, FELIXRESP)
     copy = Copier(tmp_path, source, target)
     for number in (1, 2):
-        raw(source)("SET", number, "value")
-        raw(source)("MOVE", number, number)
+        Raw(source)("SET", number, "value")
+        Raw(source)("MOVE", number, number)
         copy.urls[0] = f"{source.url}?db={number}"
         copy()
 
@@ -330,13 +290,11 @@ def test_one_node_of_a_cluster_is_copied_only_on_request(
     cluster = "--cluster-enabled", "yes", "--cluster-require-full-coverage", "no"
     bus = "--cluster-port", str(free_port())
     with launch(OLD, tmp_path, *cluster, *bus) as node:
-        raw(node)("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
-        deadline = time.monotonic() + 60
-        while b"cluster_state:ok" not in raw(node)("CLUSTER", "INFO"):
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
-        raw(node)("SET", "b", 1)
-        raw(node)("SET", "c", 2)
+        ask = Raw(node)
+        ask("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
+        until(lambda: b"cluster_state:ok" in ask("CLUSTER", "INFO"))
+        ask("SET", "b", 1)
+        ask("SET", "c", 2)
         copy, back = Copier(tmp_path, node, target), Copier(tmp_path, target, node)
 
         for refused in (copy, back):
@@ -363,7 +321,7 @@ def test_a_run_that_loses_its_connection_says_how_to_go_on(
 ) -> None:
     source, target = pair(OLD, FELIXRESP)
     copy = Copier(tmp_path, source, target)
-    add(raw(source), "jobs", *(f"{number}-0" for number in range(1, 30)))
+    add(Raw(source), "jobs", *(f"{number}-0" for number in range(1, 30)))
     send = Endpoint.send
 
     def cutting(end: Endpoint, data: bytes) -> None:

@@ -5,8 +5,17 @@ from __future__ import annotations
 import pytest
 
 from felixresp.cli.copy import stream_copy
-from tests.cli.copy.test_limits import FELIXRESP, NEW, OLD, add, hand_out
-from tests.cli.copy.test_streams import Copier, describe, pairs, raw
+from tests.cli.copy.servers import (
+    FELIXRESP,
+    NEW,
+    OLD,
+    Copier,
+    Raw,
+    add,
+    describe,
+    hand_out,
+)
+from tests.support.replies import as_dict
 from tests.support.waiting import until
 
 GROUP = "jobs", "workers"
@@ -53,7 +62,7 @@ def pass_over(ask):
 def test_a_stream_with_a_schedule_and_lanes_goes_whole(pair, tmp_path, monkeypatch):
     monkeypatch.setattr(stream_copy, "_DUMP_MAX_BYTES", 0)
     source, target = pair(FELIXRESP, FELIXRESP)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     pass_over(ask)
     ask("XCFGSET", "jobs", *SETTINGS, "MAX-BACKLOG", 50)
     later = "XADD", "jobs", "*", "name", "remind", "due", "+86400000"
@@ -86,7 +95,7 @@ def test_a_stream_with_a_schedule_and_lanes_goes_whole(pair, tmp_path, monkeypat
 @pytest.mark.parametrize("kind", [FELIXRESP, OLD, NEW])
 def test_in_steps_no_waiting_entry_is_lost_and_the_key_is_named(kind, pair, tmp_path):
     source, target = pair(FELIXRESP, kind)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     pass_over(ask)
     if kind != FELIXRESP:
         ask("XDLQ", "DISCARD", *GROUP, "5-0")
@@ -111,7 +120,7 @@ def test_in_steps_no_waiting_entry_is_lost_and_the_key_is_named(kind, pair, tmp_
 def test_in_steps_the_settings_come_last(pair, tmp_path):
     """They would refuse these entries, and delete what the second group needs."""
     source, target = pair(FELIXRESP, FELIXRESP)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     hand_out(ask, "jobs", "1-0", "2-0")
     ask("XGROUP", "CREATE", "jobs", "younger", 0)
     ask("XACK", *GROUP, "1-0", "2-0")
@@ -130,20 +139,20 @@ def test_in_steps_the_settings_come_last(pair, tmp_path):
 
 def test_the_targets_defaults_apply_after_a_copy_from_redis(pair, tmp_path):
     source, target = pair(OLD, FELIXRESP)
-    copy, there = Copier(tmp_path, source, target), raw(target)
-    add(raw(source), "jobs", "1-0", "2-0")
+    copy, there = Copier(tmp_path, source, target), Raw(target)
+    add(Raw(source), "jobs", "1-0", "2-0")
     there("CONFIG", "SET", "stream-max-backlog", 1)
     copy()
     there("CONFIG", "SET", "stream-max-backlog", 0)
 
     assert (copy.status, describe(target)) == (0, describe(source))
-    assert pairs(there("XCFGGET", "jobs"))[b"max-backlog"] == 1
+    assert as_dict(there("XCFGGET", "jobs"))[b"max-backlog"] == 1
 
 
 def test_what_the_target_appends_by_itself_is_no_foreign_change(pair, tmp_path):
     """The source is paused, as during a switch, so its entries do not come due."""
     source, target = pair(FELIXRESP, FELIXRESP)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     pass_over(ask)
     ask("XCFGSET", "jobs", *SETTINGS)
     ask("XCRON", "SET", "jobs", "t", "* * * * * *", "STAMP", "at", "FIELDS", "a", 1)
@@ -170,7 +179,7 @@ def test_a_copy_in_steps_does_not_continue_after_the_targets_own_ids(
     pair, tmp_path, monkeypatch
 ):
     source, target = pair(FELIXRESP, FELIXRESP)
-    copy, ask, there = Copier(tmp_path, source, target), raw(source), raw(target)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
     add(ask, "jobs", "1-0")
     ask("XCFGSET", "jobs", "DUE-FIELD", "due")
     ask("XADD", "jobs", "*", "due", "+300")

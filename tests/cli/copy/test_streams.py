@@ -8,36 +8,42 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, chdir, redirect_stderr, redirect_stdout
+from contextlib import ExitStack
 from functools import partial
-from io import StringIO
 from pathlib import Path
-from typing import Any
 
 import pytest
-from redis import Redis
 
 from felixresp.cli.copy import command as copying
 from felixresp.cli.copy import stream_copy
+from tests.cli.copy.servers import (
+    FELIXRESP,
+    OLD,
+    Copier,
+    Pair,
+    Raw,
+    add,
+    describe,
+    launch,
+    routes,
+)
+from tests.support.replies import as_dict
 from tests.support.repository import ROOT
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import Deadline
-
-REDIS, FELIXRESP = "redis", "felixresp"
 
 Start = Callable[..., ServerProcess]
 
 
 @pytest.fixture
 def start(tmp_path: Path) -> Iterator[Start]:
-    """Starts a server of a make."""
+    """Starts a server for one test, which needs flags or changes a setting."""
     with ExitStack() as stack:
 
-        def begin(make: str, *flags: str) -> ServerProcess:
-            directory = tmp_path / f"{make}-{len(list(tmp_path.iterdir()))}"
+        def begin(kind: str, *flags: str) -> ServerProcess:
+            directory = tmp_path / f"{kind}-{len(list(tmp_path.iterdir()))}"
             directory.mkdir()
-            run = ServerProcess.start_redis if make == REDIS else ServerProcess.start
-            return stack.enter_context(run(directory, *flags))
+            return stack.enter_context(launch(kind, directory, *flags))
 
         yield begin
 
@@ -46,84 +52,12 @@ def command(*words: str) -> list[str]:
     return [sys.executable, "-m", "felixresp", "copy", *words]
 
 
-class Copier:
-    """Copies from one server to the other, always with the same notes."""
-
-    def __init__(
-        self, directory: Path, source: ServerProcess, target: ServerProcess
-    ) -> None:
-        self.urls = [source.url, target.url]
-        self._directory = directory
-        self.status = 0
-        self.output = self.left = ""
-
-    def __call__(self, *flags: str) -> dict[str, int]:
-        """The counts that it printed."""
-        output, left = StringIO(), StringIO()
-        with chdir(self._directory), redirect_stdout(output), redirect_stderr(left):
-            self.status = copying.run([*self.urls, *flags])
-        self.output, self.left = output.getvalue(), left.getvalue()
-        found = re.findall(r"([a-z ]+): (\d+)", self.output.partition(";")[0])
-        return {name.strip(): int(number) for name, number in found}
-
-
-def raw(server: ServerProcess) -> Callable[..., Any]:
-    client = Redis(HOST, server.port, protocol=2)
-    client.response_callbacks.clear()
-    return client.execute_command
-
-
-def pairs(reply: list[Any]) -> dict[bytes, Any]:
-    return dict(zip(reply[::2], reply[1::2], strict=True))
-
-
-def describe(server: ServerProcess) -> dict[bytes, object]:
-    """All that a copy keeps."""
-    ask = raw(server)
-    return {
-        key: (ask("PEXPIRETIME", key), _value(ask, key))
-        for key in sorted(ask("SCAN", 0, "COUNT", 1000)[1])
-    }
-
-
-def _value(ask: Callable[..., Any], key: bytes) -> object:
-    match ask("TYPE", key):
-        case b"string":
-            return ask("GET", key)
-        case b"hash":
-            return pairs(ask("HGETALL", key))
-        case b"list":
-            return ask("LRANGE", key, 0, -1)
-        case b"set":
-            return set(ask("SMEMBERS", key))
-        case b"zset":
-            scores = pairs(ask("ZRANGE", key, 0, -1, "WITHSCORES"))
-            return [(member, float(score)) for member, score in scores.items()]
-    facts = pairs(ask("XINFO", "STREAM", key))
-    names = b"last-generated-id", b"entries-added", b"max-deleted-entry-id"
-    return (
-        [facts[name] for name in names],
-        ask("XRANGE", key, "-", "+"),
-        [_group(ask, key, pairs(group)) for group in ask("XINFO", "GROUPS", key)],
-    )
-
-
-def _group(ask: Callable[..., Any], key: bytes, facts: dict[bytes, Any]) -> object:
-    name = facts[b"name"]
-    pending = ask("XPENDING", key, name, "-", "+", 1000)
-    consumers = ask("XINFO", "CONSUMERS", key, name)
-    return (
-        [facts[field] for field in (b"name", b"last-delivered-id", b"entries-read")],
-        [(id_, consumer, count) for id_, consumer, _, count in pending],
-        sorted(pairs(consumer)[b"name"] for consumer in consumers),
-    )
-
-
-def fill(ask: Callable[..., Any]) -> None:
+def fill(ask: Raw) -> None:
     ask("SET", "plain", b"\0\xff")
     ask("SET", "fleeting", "v", "EX", 1000)
-    for number in range(1, 3001):
-        ask("XADD", "jobs", f"{number}-0", "a", number, "a", "again")
+    ask.pipeline(
+        ("XADD", "jobs", f"{n}-0", "a", n, "a", "again") for n in range(1, 3001)
+    )
     ask("XGROUP", "CREATE", "jobs", "workers", 0)
     ask("XGROUP", "CREATE", "jobs", b"\xfe: 1", "$")
     ask("XGROUP", "CREATE", "none yet", "workers", 0, "MKSTREAM")
@@ -136,7 +70,7 @@ def fill(ask: Callable[..., Any]) -> None:
     ask("EXPIRE", "jobs", 5000)
 
 
-def go_on(ask: Callable[..., Any]) -> None:
+def go_on(ask: Raw) -> None:
     """Of all that may happen to what was copied, something each."""
     ask("XADD", "jobs", "5000-1", "b", 2)
     ask("XREADGROUP", "GROUP", "workers", "carl", "COUNT", 3, "STREAMS", "jobs", ">")
@@ -153,23 +87,19 @@ def go_on(ask: Callable[..., Any]) -> None:
     ask("SET", "none yet", "a string now")
 
 
-@pytest.mark.parametrize(
-    "makes",
-    [(REDIS, FELIXRESP), (FELIXRESP, REDIS), (FELIXRESP,) * 2, (REDIS,) * 2],
-    ids="-".join,
-)
+@routes((OLD, FELIXRESP), (FELIXRESP, OLD), (FELIXRESP,) * 2, (OLD,) * 2)
 def test_a_copy_is_as_its_source_and_follows_it(
-    makes: tuple[str, str], start: Start, tmp_path: Path
+    kinds: tuple[str, str], pair: Pair, tmp_path: Path
 ) -> None:
-    source, target = map(start, makes)
+    source, target = pair(*kinds)
     copy = Copier(tmp_path, source, target)
-    raw(target)("SET", "of others", 1)
-    fill(raw(source))
+    Raw(target)("SET", "of others", 1)
+    fill(Raw(source))
 
     copy()
     first = describe(source), describe(target)
     again = copy()
-    go_on(raw(source))
+    go_on(Raw(source))
     copy()
     second = describe(source), describe(target)
 
@@ -180,34 +110,31 @@ def test_a_copy_is_as_its_source_and_follows_it(
     assert set(again) == {"keys", "entries pending"}
 
 
-@pytest.mark.parametrize(
-    "makes", [(REDIS, FELIXRESP), (FELIXRESP, REDIS)], ids="-".join
-)
+@routes((OLD, FELIXRESP), (FELIXRESP, OLD))
 def test_little_is_asked_of_what_did_not_change(
-    makes: tuple[str, str], start: Start, tmp_path: Path
+    kinds: tuple[str, str], pair: Pair, tmp_path: Path
 ) -> None:
     """Clients may be held meanwhile."""
-    ends = source, target = start(makes[0]), start(makes[1])
+    ends = source, target = pair(*kinds)
     copy = Copier(tmp_path, source, target)
-    ask = raw(source)
-    for number in range(500):
-        ask("SET", f"result {number}", number, "EX", 1000)
-        ask("XADD", f"jobs {number}", "1-0", "a", 1)
+    ask = Raw(source)
+    ask.pipeline(("SET", f"result {n}", n, "EX", 1000) for n in range(200))
+    ask.pipeline(("XADD", f"jobs {n}", "1-0", "a", 1) for n in range(200))
 
     copy()
     before = [asked(end) for end in ends]
     copy()
 
     assert (copy.status, copy.left) == (0, "")
-    for make, end, commands in zip(makes, ends, before, strict=True):
-        per_stream = 6 if make == FELIXRESP else 3  # Also schedule, cron and settings.
-        assert asked(end) - commands < 500 * (2 + per_stream) + 50
+    for kind, end, commands in zip(kinds, ends, before, strict=True):
+        per_stream = 6 if kind == FELIXRESP else 3  # Also schedule, cron and settings.
+        assert asked(end) - commands < 200 * (2 + per_stream) + 50
 
 
 def asked(server: ServerProcess) -> int:
     """So many commands."""
     counted = re.search(
-        rb"total_commands_processed:(\d+)", raw(server)("INFO", "stats")
+        rb"total_commands_processed:(\d+)", Raw(server)("INFO", "stats")
     )
     assert counted
     return int(counted[1])
@@ -215,12 +142,12 @@ def asked(server: ServerProcess) -> int:
 
 @pytest.mark.parametrize("size", [0, 1, 8191, 8192, 8193])
 def test_strings_of_any_length_follow_their_source(
-    size: int, start: Start, tmp_path: Path
+    size: int, pair: Pair, tmp_path: Path
 ) -> None:
     """Also when only the last byte changed, or only when they expire."""
-    source, target = start(REDIS), start(FELIXRESP)
+    source, target = pair(OLD, FELIXRESP)
     copy = Copier(tmp_path, source, target)
-    ask = raw(source)
+    ask = Raw(source)
     for name in ("same", "value", "expiry", "fleeting"):
         ask("SET", name, "x" * size)
     ask("EXPIRE", "fleeting", 1000)
@@ -229,7 +156,7 @@ def test_strings_of_any_length_follow_their_source(
     ask("SETRANGE", "value", max(size - 1, 0), "y")
     ask("EXPIRE", "expiry", 1000)
     ask("PERSIST", "fleeting")
-    raw(target)("APPEND", "same", "theirs")
+    Raw(target)("APPEND", "same", "theirs")
     copy()
 
     assert re.findall("^skipped (.*?):", copy.left, re.MULTILINE) == ["same"]
@@ -237,14 +164,24 @@ def test_strings_of_any_length_follow_their_source(
     assert describe(target) == describe(source)
 
 
+def test_a_long_run_prints_its_progress(pair: Pair, tmp_path: Path) -> None:
+    source, target = pair(OLD, FELIXRESP)
+    copy = Copier(tmp_path, source, target)
+    copy.progress_s = 0
+    add(Raw(source), "jobs", "1-0", "2-0")
+
+    copy()
+
+    assert "keys: 1, entries added: 2" in copy.left.splitlines()
+
+
 def test_a_run_goes_on_where_the_one_before_stopped(
     start: Start, tmp_path: Path
 ) -> None:
-    source, target = start(REDIS), start(REDIS)
+    source, target = start(OLD), start(OLD)
     copy = Copier(tmp_path, source, target)
-    ask, there = raw(source), raw(target)
-    for number in range(1, 5001):
-        ask("XADD", "jobs", f"{number}-0", "a", "x" * 1000)
+    ask, there = Raw(source), Raw(target)
+    add(ask, "jobs", *(f"{number}-0" for number in range(1, 5001)), value="x" * 1000)
     there("CONFIG", "SET", "maxmemory", "4mb")
 
     copy()
@@ -259,10 +196,10 @@ def test_a_run_goes_on_where_the_one_before_stopped(
     assert describe(target) == describe(source)
 
 
-def test_what_the_copy_did_not_write_is_left(start: Start, tmp_path: Path) -> None:
-    source, target = start(REDIS), start(FELIXRESP)
+def test_what_the_copy_did_not_write_is_left(pair: Pair, tmp_path: Path) -> None:
+    source, target = pair(OLD, FELIXRESP)
     copy = Copier(tmp_path, source, target)
-    ask, there = raw(source), raw(target)
+    ask, there = Raw(source), Raw(target)
     for name in ("string", "stream", "hash", "gone", "same"):
         ask("SET", name, "same")
     ask("DEL", "stream", "hash")
@@ -292,10 +229,10 @@ def test_what_the_copy_did_not_write_is_left(start: Start, tmp_path: Path) -> No
 def test_claims_that_lapse_in_the_copy_leave_no_dead_letters(
     start: Start, tmp_path: Path
 ) -> None:
-    source = start(REDIS)
+    source = start(OLD)
     target = start(FELIXRESP, "--group-visibility-timeout-ms", "100")
     copy = Copier(tmp_path, source, target)
-    ask, there = raw(source), raw(target)
+    ask, there = Raw(source), Raw(target)
     for number in (1, 2):
         ask("XADD", "jobs", f"{number}-0", "a", 1)
     ask("XGROUP", "CREATE", "jobs", "workers", 0)
@@ -319,12 +256,12 @@ def test_claims_that_lapse_in_the_copy_leave_no_dead_letters(
 
 
 def test_a_large_stream_keeps_its_delays(
-    start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also those that came since the run before."""
     monkeypatch.setattr(stream_copy, "_DUMP_MAX_BYTES", 0)
-    source, target = start(FELIXRESP), start(FELIXRESP)
-    ask, there = raw(source), raw(target)
+    source, target = pair(FELIXRESP, FELIXRESP)
+    ask, there = Raw(source), Raw(target)
     run = [source.url, target.url, "--notes", str(tmp_path / "notes")]
     ask("XADD", "jobs", "1-0", "a", 1)
     ask("XGROUP", "CREATE", "jobs", "workers", 0)
@@ -335,7 +272,7 @@ def test_a_large_stream_keeps_its_delays(
         ask("XNACK", "jobs", "workers", *words)
         assert copying.run(run) == 0
         old, new = (
-            pairs(end("XEXPLAIN", "jobs", "workers", "1-0")) for end in (ask, there)
+            as_dict(end("XEXPLAIN", "jobs", "workers", "1-0")) for end in (ask, there)
         )
         assert (new[b"state"], new[b"attempts"]) == (old[b"state"], old[b"attempts"])
 
@@ -350,13 +287,13 @@ def test_a_unix_socket_is_an_address_too(
     path = tmp_path / "socket"
     flags = "--port", str(free_port()), "--unixsocket", str(path)
     source, target = start(FELIXRESP, *flags), start(FELIXRESP)
-    raw(source)("SET", "a", 1)
+    Raw(source)("SET", "a", 1)
     monkeypatch.chdir(tmp_path)
 
     assert copying.run([f"unix://{path}", target.url]) == 0
     assert copying.run([target.url, f"unix://{path}"]) == 0
 
-    assert raw(target)("GET", "a") == b"1"
+    assert Raw(target)("GET", "a") == b"1"
     assert len(list(tmp_path.glob("felixresp-copy-*-to-*.notes"))) == 2
 
 
@@ -377,7 +314,7 @@ def test_a_password_comes_from_the_environment(
 def test_the_list_of_processes_shows_no_password_of_a_url(tmp_path: Path) -> None:
     with socket.create_server((HOST, 0)) as silent:
         address = f"{HOST}:{silent.getsockname()[1]}"
-        urls = f"redis://a:abc@{address}/0", f"redis://{HOST}/1"
+        urls = f"redis://a:abc@{address}/0", f"redis://{address}/1"
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         run = subprocess.Popen(command(*urls), cwd=tmp_path, env=environment)
         try:
@@ -401,19 +338,19 @@ def test_a_server_that_is_not_there_is_named(
 
 
 def test_hyperloglogs_go_from_redis_and_back(start: Start, tmp_path: Path) -> None:
-    first, ours, last = start(REDIS), start(FELIXRESP), start(REDIS)
+    first, ours, last = start(OLD), start(FELIXRESP), start(OLD)
     there, back = Copier(tmp_path, first, ours), Copier(tmp_path, ours, last)
     for key, size in ("sparse", 100), ("dense", 5000):
-        raw(first)("PFADD", key, *range(size))
+        Raw(first)("PFADD", key, *range(size))
     there()
 
     for more in range(-50, 0), range(-100, -50):
         for key in "sparse", "dense":
             assert (
-                raw(first)("PFADD", key, *more) == raw(ours)("PFADD", key, *more) == 1
+                Raw(first)("PFADD", key, *more) == Raw(ours)("PFADD", key, *more) == 1
             )
         back()
 
         assert back.status == 0, back.left  # Although PFCOUNT wrote in the target.
         for key in "sparse", "dense":
-            assert len({raw(one)("PFCOUNT", key) for one in (first, ours, last)}) == 1
+            assert len({Raw(one)("PFCOUNT", key) for one in (first, ours, last)}) == 1

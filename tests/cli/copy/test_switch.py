@@ -3,23 +3,22 @@ workers are at work: the commands of the page are run as they stand there."""
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 import subprocess
-import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, chdir, contextmanager
 from pathlib import Path
 
 from redis import Redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
+from tests.support import fork_server
 from tests.support.needs import needs
-from tests.support.repository import DOCS, ROOT
+from tests.support.repository import DOCS
 from tests.support.server_process import HOST, ServerProcess, free_port
 
 PAGE = (DOCS / "guides/from-redis.md").read_text()
@@ -30,7 +29,7 @@ ENOUGH = 50  # So many jobs are to be done before and after each switch.
 pytestmark = needs("redis-server", "redis-cli")
 
 
-class Shop:
+class Workload:
     """Producers and workers, which know one address and keep at it."""
 
     def __init__(self, port: int) -> None:
@@ -115,51 +114,48 @@ class Operator:
                 server = ServerProcess.start(data, port=int(command[2]))
                 self._started[command[2]] = self._stack.enter_context(server)
                 continue
-            if command[0] == "felixresp":
-                command[:1] = [sys.executable, "-m", "felixresp"]
-            done = subprocess.run(
-                command,
-                cwd=self._directory,
-                env={**os.environ, "PYTHONPATH": str(ROOT)},
-                capture_output=True,
-                text=True,
-                check=False,
-            )
+            with chdir(self._directory):
+                if command[0] == "felixresp":
+                    done = fork_server.run(*command[1:])
+                else:
+                    done = subprocess.run(
+                        command, capture_output=True, text=True, check=False
+                    )
             assert done.returncode == 0, (line, done.stdout, done.stderr)
             if command[3:] == ["SHUTDOWN"] and command[2] in self._started:
                 self._started[command[2]].process.wait()
 
 
 @contextmanager
-def at_work(port: int) -> Iterator[Shop]:
-    shop = Shop(port)
+def under_load(port: int) -> Iterator[Workload]:
+    workload = Workload(port)
     try:
-        shop.wait_for_more()
-        yield shop
-        shop.wait_for_more()
+        workload.wait_for_more()
+        yield workload
+        workload.wait_for_more()
     finally:
-        shop.close()
+        workload.close()
 
 
-def check(shop: Shop) -> None:
+def check(workload: Workload) -> None:
     """Every job that was accepted ran once, and none is left."""
-    assert shop.failures == []
-    assert shop.runs == Counter(shop.accepted)
-    with shop.client() as client:
+    assert workload.failures == []
+    assert workload.runs == Counter(workload.accepted)
+    with workload.client() as client:
         (group,) = client.xinfo_groups("jobs")
         assert (group["pending"], group["lag"]) == (0, 0)
-        assert client.xlen("jobs") == len(shop.accepted)
+        assert client.xlen("jobs") == len(workload.accepted)
 
 
 def test_work_moves_to_felixresp(tmp_path: Path) -> None:
     with ExitStack() as stack:
         redis = stack.enter_context(ServerProcess.start_redis(tmp_path))
         operator = Operator(tmp_path, redis.port, free_port(), stack)
-        with at_work(redis.port) as shop:
+        with under_load(redis.port) as workload:
             operator.run(FIRST)
-            shop.wait_for_more()
+            workload.wait_for_more()
             operator.run(SWITCH)
-        check(shop)
+        check(workload)
 
 
 def test_work_moves_back_to_redis(tmp_path: Path) -> None:
@@ -168,8 +164,8 @@ def test_work_moves_back_to_redis(tmp_path: Path) -> None:
         felixresp = stack.enter_context(ServerProcess.start(tmp_path / "new"))
         redis = stack.enter_context(ServerProcess.start_redis(tmp_path))
         operator = Operator(tmp_path, felixresp.port, redis.port, stack)
-        with at_work(felixresp.port) as shop:
+        with under_load(felixresp.port) as workload:
             operator.run(BACK.splitlines()[1])
-            shop.wait_for_more()
+            workload.wait_for_more()
             operator.run(BACK)
-        check(shop)
+        check(workload)

@@ -6,6 +6,7 @@ import pytest
 
 from felixresp.commands.groups import xjob
 from tests.commands.driver import Driver
+from tests.support.replies import as_dict
 
 
 @pytest.fixture
@@ -32,16 +33,12 @@ def busy(driver):
     return driver
 
 
-def mapped(flat):
-    return dict(zip(flat[::2], flat[1::2], strict=True))
-
-
 def scan(driver, state, options="", group="g"):
     """Follow the cursor; return the rows and the number of calls."""
     cursor, rows = "0", []
     for calls in range(1, 1000):
         cursor, more = driver.show(f"XJOB SCAN s {group} {state} {cursor} {options}")
-        rows += map(mapped, more)
+        rows += map(as_dict, more)
         if cursor == "0":
             return rows, calls
     pytest.fail("the scan does not end")
@@ -93,7 +90,7 @@ def test_pages_agree_with_xexplain(driver, seed):
             f"XJOB CANCEL s g {id_}",
         )
         driver.script(chance.choice(steps))
-    stories = [mapped(driver.show(f"XEXPLAIN s g {id_}")) for id_ in every]
+    stories = [as_dict(driver.show(f"XEXPLAIN s g {id_}")) for id_ in every]
     for state, explained in (
         ("WAITING", ("new", "owed")),
         ("RUNNING", ("claimed",)),
@@ -136,7 +133,7 @@ def test_only_scan_cuts_long_values(driver):
     driver.script(f"XADD s 1-0 f {'x' * 1001}")
     (row,), _ = scan(driver, "WAITING")
     assert (row["fields"], row["cut"]) == (["f", "x" * 1000], 1)
-    assert mapped(driver.show("XJOB GET s g 1-0"))["fields"] == ["f", "x" * 1001]
+    assert as_dict(driver.show("XJOB GET s g 1-0"))["fields"] == ["f", "x" * 1001]
 
 
 def test_without_groups_every_entry_waits(driver):
@@ -160,13 +157,13 @@ def test_a_scheduled_job_runs_once_and_stays_unique(driver):
 
 
 def test_a_retrying_job_runs_now_with_its_history(busy):
-    history = mapped(busy.show("XEXPLAIN s g 3-0"))["history"]
+    history = as_dict(busy.show("XEXPLAIN s g 3-0"))["history"]
 
     replies = [busy.show(f"XJOB RUN s g {number}-0") for number in range(1, 8)]
 
     assert replies == [None, None, "3-0", None, None, None, None]
     assert "3-0" in str(busy.show("XPOLL s g bob COUNT 1"))
-    story = mapped(busy.show("XEXPLAIN s g 3-0"))
+    story = as_dict(busy.show("XEXPLAIN s g 3-0"))
     assert (story["attempts"], story["history"][:1]) == (2, history)
 
 
@@ -178,7 +175,7 @@ def test_cancel_spares_jobs_that_run_or_are_over(busy):
     assert replies == [0, 0, 1, 0, 1, 1, 0]
     assert busy.show(f"XJOB CANCEL s g {ticket}") == 1
     assert (ids(busy, "ALL"), ids(busy, "SCHEDULED")) == (["1-0", "2-0", "4-0"], [])
-    assert mapped(busy.show("XGROUP DESCRIBE s g"))["backlog"] == 1
+    assert as_dict(busy.show("XGROUP DESCRIBE s g"))["backlog"] == 1
 
 
 @pytest.mark.parametrize(
