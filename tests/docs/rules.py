@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator
+from functools import lru_cache
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from redis import Redis
 
@@ -69,12 +70,20 @@ def used(admin: Redis) -> set[str]:
     return {name.removeprefix("cmdstat_") for name in admin.info("commandstats")}
 
 
-def allowed(admin: Redis, key: str, group: str = "workers") -> set[str]:
-    """Every command of the server that the user may run, on this key if on any."""
+@lru_cache(maxsize=1)
+def _commands(admin: Redis) -> list[Any]:
+    """The rows of COMMAND, with subcommands in place of their containers."""
     with admin.pipeline(transaction=False) as pipe:
         pipe.response_callbacks = {}
         (rows,) = pipe.execute_command("COMMAND").execute()
-        rows = [one for row in rows for one in row[9] or [row]]
+    return [one for row in rows for one in row[9] or [row]]
+
+
+def allowed(admin: Redis, key: str, group: str = "workers") -> set[str]:
+    """Every command of the server that the user may run, on this key if on any."""
+    rows = _commands(admin)
+    with admin.pipeline(transaction=False) as pipe:
+        pipe.response_callbacks = {}
         for name, arity, _, first, last, *_ in rows:
             words = name.split("|")
             words += [key] * (abs(arity) - len(words))

@@ -44,31 +44,39 @@ def _patterns(node: ast.AST) -> Iterator[str]:
         )
 
 
-def _sources() -> Iterator[ast.AST]:
-    for path in sorted((ROOT / "felixresp").rglob("*.py")):
-        yield from ast.walk(ast.parse(path.read_text()))
-
-
-def _logged() -> list[str]:
+@pytest.fixture(scope="module")
+def nodes() -> list[ast.AST]:
+    """The calls and the texts of all sources."""
     return [
-        pattern
-        for node in _sources()
-        if isinstance(node, ast.Call) and _TELLS.fullmatch(ast.unparse(node.func))
-        for pattern in _patterns(node.args[0])
-        if pattern != _DIFFERS
+        node
+        for path in sorted((ROOT / "felixresp").rglob("*.py"))
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.Call | ast.Constant | ast.JoinedStr)
     ]
 
 
-@pytest.mark.parametrize("pattern", _logged())
-def test_the_tables_have_every_line_that_the_log_may_have(pattern: str) -> None:
-    assert any(re.fullmatch(pattern, line) for line in LINES)
+def test_the_tables_have_every_line_that_the_log_may_have(nodes: list[ast.AST]) -> None:
+    logged = [
+        pattern
+        for node in nodes
+        if isinstance(node, ast.Call) and node.args
+        for pattern in _patterns(node.args[0])
+        if pattern != _DIFFERS and _TELLS.fullmatch(ast.unparse(node.func))
+    ]
+
+    assert logged
+    assert [x for x in logged if not any(map(re.compile(x).fullmatch, LINES))] == []
 
 
-def test_the_tables_have_no_line_that_the_log_never_has() -> None:
-    texts = {text for node in _sources() for text in _patterns(node)}
-    told = [x for x in texts if len(x.replace(_DIFFERS, "")) > _TELLING_LETTERS]
-    # Compiled once: there are more patterns than re caches.
-    searches = [re.compile(text).search for text in told]
+def test_the_tables_have_no_line_that_the_log_never_has(nodes: list[ast.AST]) -> None:
+    texts = {text for node in nodes for text in _patterns(node)}
+    searches = [
+        re.compile(text).search
+        for text in texts
+        if len(text.replace(_DIFFERS, "")) > _TELLING_LETTERS
+        # Compiling is slow, and a text with another word cannot match.
+        and all(word in LOG for word in re.findall("[a-z]+", text))
+    ]
 
     assert LINES
     assert [x for x in LINES if not any(search(x) for search in searches)] == []
