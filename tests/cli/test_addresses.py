@@ -73,6 +73,7 @@ def test_any_address_will_do(
 
 
 @pytest.mark.parametrize("scheme", ["rediss", "unix"])
+@pytest.mark.slow
 def test_the_url_of_an_application_works_in_every_tool(
     scheme: str, addresses: Addresses, tmp_path: Path
 ) -> None:

@@ -120,6 +120,7 @@ def test_a_backup_goes_into_postgresql(
 
 
 @needs("pg_dump", "psql")
+@pytest.mark.slow
 def test_what_is_in_postgresql_is_backed_up_there(
     postgres: Postgres, database: str, tmp_path: Path
 ) -> None:
@@ -143,6 +144,7 @@ def test_what_is_in_postgresql_is_backed_up_there(
         assert Redis(HOST, server.port).get("a") == b"1"
 
 
+@pytest.mark.slow
 def test_damage_is_refused_with_its_place(house: JournalHouse, tmp_path: Path) -> None:
     """Every byte counts, and so does every length."""
     path = tmp_path / "backup"
@@ -226,6 +228,7 @@ def test_a_slow_client_is_cut_off(
 
 
 @pytest.mark.parametrize("name", ["pipe", "-", "stdout"])
+@pytest.mark.slow
 def test_a_backup_goes_into_a_pipe(name: str, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     # The backup is small enough for the pipe's buffer.

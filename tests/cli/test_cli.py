@@ -89,6 +89,7 @@ def test_a_closed_terminal_and_log_rotation_do_not_end_it(
 
 
 @pytest.mark.parametrize("module", ["felixresp.cli.flags", "felixresp.app", "lmdb"])
+@pytest.mark.slow
 def test_ctrl_c_while_it_loads_ends_it_in_silence(tmp_path: Path, module: str) -> None:
     command = [sys.executable, "-c", INTERRUPTED, module, str(tmp_path)]
 
@@ -99,6 +100,7 @@ def test_ctrl_c_while_it_loads_ends_it_in_silence(tmp_path: Path, module: str) -
 
 @needs("user namespaces")
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM"])
+@pytest.mark.slow
 def test_a_container_can_be_stopped_while_it_loads(tmp_path: Path, name: str) -> None:
     script = INTERRUPTED.replace("SIGINT", name)
     command = [*PID_NAMESPACE, sys.executable, "-c", script, "lmdb", str(tmp_path)]
@@ -175,6 +177,7 @@ def test_an_orderly_stop_is_logged_with_who_asked_for_it(
 
 
 @pytest.mark.parametrize("closed", ["2>/dev/full", "2>&-", "2>&- <&-"])
+@pytest.mark.slow
 def test_a_log_that_takes_nothing_does_not_end_it(tmp_path: Path, closed: str) -> None:
     shell = ["sh", "-c", f'exec "$@" {closed}', "sh"]
     with ServerProcess.start(tmp_path, wrapper=shell) as server:

@@ -156,6 +156,7 @@ def process(arguments: list[str], redirect: str = "") -> subprocess.Popen[str]:
 
 
 @pytest.mark.parametrize("call", ["ping URL", "queues URL", "copy URL URL/1"])
+@pytest.mark.slow
 def test_output_may_be_closed_or_full(call: str, server: ServerProcess) -> None:
     def end(redirect: str) -> tuple[int, str]:
         with process(words(call, server.url), redirect) as run:
@@ -179,6 +180,7 @@ def test_a_backup_to_a_closed_output_fails(server: ServerProcess) -> None:
 
 
 @pytest.mark.parametrize("call", TOOLS[:4])
+@pytest.mark.slow
 def test_ctrl_c_ends_a_tool_that_waits(call: str) -> None:
     with socket.create_server((HOST, 0)) as silent:
         silent.settimeout(60)

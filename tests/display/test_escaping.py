@@ -161,6 +161,7 @@ def test_wrapping_loses_nothing(text: str, columns: int) -> None:
 
 
 @given(st.binary().filter(lambda data: b"\0" not in data))
+@pytest.mark.slow
 def test_a_shell_reads_the_same_word(data: bytes) -> None:
     require("bash")
     said = subprocess.run(

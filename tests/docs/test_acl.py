@@ -87,6 +87,7 @@ def test_each_user_of_the_manual_has_a_test():
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: f"{rule.page}-{rule.user}")
 def test_no_rule_reaches_beyond_its_queues(admin, rule):
     rule.create(admin)

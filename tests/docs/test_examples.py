@@ -61,6 +61,7 @@ def program(url: str, *args: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
+@pytest.mark.slow
 def test_the_worker_runs_what_the_producer_enqueues(server, client, tmp_path):
     file = tmp_path / "a.txt"
     file.write_text("hello")
@@ -76,6 +77,7 @@ def test_the_worker_runs_what_the_producer_enqueues(server, client, tmp_path):
     assert [letter["attempts"] for letter in dead_letters(client)] == [1]
 
 
+@pytest.mark.slow
 def test_a_worker_renews_its_claim_and_finishes_its_job_when_it_is_stopped(
     server: ServerProcess, client: redis.Redis, tmp_path: Path
 ) -> None:
@@ -119,6 +121,7 @@ def test_a_worker_gives_a_job_back_with_the_reason(
     heard.close()
 
 
+@pytest.mark.slow
 def test_a_worker_waits_for_its_server_and_obeys_sigterm_meanwhile() -> None:
     with raw_worker(f"redis://127.0.0.1:{free_port()}") as process:
         assert "the server is unavailable" in process.stderr.readline()
@@ -127,6 +130,7 @@ def test_a_worker_waits_for_its_server_and_obeys_sigterm_meanwhile() -> None:
         assert process.wait(LIMIT_S) == 0
 
 
+@pytest.mark.slow
 def test_a_job_is_stored_once_though_its_reply_was_lost(
     server: ServerProcess, client: redis.Redis
 ) -> None:

@@ -83,6 +83,7 @@ def test_the_tables_have_no_line_that_the_log_never_has(nodes: list[ast.AST]) ->
 
 
 @needs("systemd-analyze")
+@pytest.mark.slow
 def test_systemd_takes_the_service(tmp_path: Path) -> None:
     unit = tmp_path / SERVICE.name
     unit.write_text(re.sub("(?<=ExecStart=)[^ ]+", sys.executable, SERVICE.read_text()))
@@ -140,6 +141,7 @@ def test_what_to_watch_is_what_info_shows(tmp_path: Path) -> None:
 
 
 @needs("openssl", "redis-cli")
+@pytest.mark.slow
 def test_the_commands_of_tls_give_a_server_that_answers(tmp_path: Path) -> None:
     page = (DOCS / "operate/security.md").read_text()
     section = page[page.index("\n## TLS") : page.index("In redis-py and ioredis")]

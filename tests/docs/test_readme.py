@@ -13,6 +13,7 @@ from tests.docs.sessions import Stage, Step
 from tests.support.repository import ROOT
 
 
+@pytest.mark.slow
 def test_one_job_of_the_example_succeeds_and_one_is_a_dead_letter(tmp_path):
     text = (ROOT / "README.md").read_text()
     (module,) = re.findall(r"(?ms)^```python\n(.*?)^```", text)

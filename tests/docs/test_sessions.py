@@ -15,7 +15,11 @@ from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 
 SESSIONS = [
-    pytest.param(session, id=f"{document.stem}: {session.heading}")
+    pytest.param(
+        session,
+        id=f"{document.stem}: {session.heading}",
+        marks=[pytest.mark.slow] if session.files else [],  # They start Python.
+    )
     for document in DOCUMENTS
     for session in sessions(document.read_text())
 ]

@@ -24,7 +24,7 @@ def bury(
         for _ in reasons:
             pipeline.xadd(key, dict(fields or {"job": "resize"}))
         added = pipeline.execute()
-        found = [row[0] for row in ask("XPOLL", key, group, "w1", "COUNT", 2000)]
+        found = [row[0] for row in ask("XPOLL", key, group, "w1", "COUNT", 1000)]
         assert found == added
         for id_, reason in zip(found, reasons, strict=True):
             words = "FATAL", "IDS", 1, id_, "REASON", reason

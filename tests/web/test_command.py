@@ -20,6 +20,7 @@ def test_it_serves_the_pages_until_it_is_told_to_end(server: ServerProcess) -> N
 
 
 @pytest.mark.parametrize("package", ["aiohttp", "jinja2", "redis", "prometheus_client"])
+@pytest.mark.slow
 def test_without_its_packages_it_says_what_to_install(package: str) -> None:
     code = f"import sys; sys.modules[{package!r}] = None"
     main = f"{code}\nfrom felixresp.cli import main\nraise SystemExit(main())"

@@ -174,6 +174,7 @@ def test_nothing_chosen_is_told(reader: Reader, ids: Sequence[str]) -> None:  # 
     assert "30 dead letters" in found.text
 
 
+@pytest.mark.slow
 def test_a_text_is_searched_in_turns_that_end(
     reader: Reader, redis: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:

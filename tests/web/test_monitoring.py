@@ -114,6 +114,7 @@ def work(client: redis.Redis) -> None:
     client.execute_command("XNACK", "jobs", "workers", "FAIL", "IDS", 1, ids[7])
 
 
+@pytest.mark.slow
 def test_every_query_of_the_board_finds_something(
     server: ServerProcess, prometheus: Prometheus
 ) -> None:
@@ -132,6 +133,7 @@ def test_every_query_of_the_board_finds_something(
     assert {rule["health"] for rule in rules} <= {"ok", "unknown"}
 
 
+@pytest.mark.slow
 def test_the_alerts_ring_when_they_should() -> None:
     require("promtool")
 

@@ -75,11 +75,13 @@ def test_a_list_has_reasons_and_then_letters(queue: Queue, call: Calls) -> None:
     assert rest[5].endswith("to=ann")
 
 
+@pytest.mark.slow
 def test_numbers_are_true_with_more_reasons_than_the_server_tells(
     queue: Queue, call: Calls
 ) -> None:
     names = ["".join(chr(ord("g") + int(x)) for x in str(n)) for n in range(1005)]
-    bury(queue.client, "mail", "senders", [f"no order {name}" for name in names])
+    for part in names[:1000], names[1000:]:  # XPOLL returns at most 1,000.
+        bury(queue.client, "mail", "senders", [f"no order {name}" for name in part])
 
     lines = call.lines("dead", "list", "mail")
     chosen = call.lines("dead", "list", "mail", "--reason", "no")
@@ -221,6 +223,7 @@ def test_an_entry_that_is_gone_can_only_be_discarded(queue: Queue, call: Calls) 
     assert (done["found"], done["done"]) == (1, 1)
 
 
+@pytest.mark.slow
 def test_rights_as_the_manual_has_them(queue: Queue, call: Calls) -> None:
     """To look, and to put back."""
     id_ = queue.kill("timeout")

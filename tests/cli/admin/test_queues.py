@@ -133,6 +133,7 @@ def test_a_pattern_that_no_queue_has(client: Redis, call: Calls) -> None:
     assert call.lines("queues", "--match", "mial*") == ["No queue matches mial*"]
 
 
+@pytest.mark.slow
 def test_more_queues_than_a_reply_has(client: Redis, call: Calls) -> None:
     with client.pipeline() as pipeline:
         for number in range(1100):
@@ -147,6 +148,7 @@ def test_more_queues_than_a_reply_has(client: Redis, call: Calls) -> None:
     )
 
 
+@pytest.mark.slow
 def test_more_queues_than_a_server_skips(client: Redis, call: Calls) -> None:
     """Those that can be had are shown, and it says that there are others."""
     client.flushall()
@@ -188,6 +190,7 @@ def test_new_dead_letters_say_why(client: Redis, call: Calls) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_terminal_gets_what_fits(client: Redis, call: Calls) -> None:
     """Wide characters take two columns, and colours are never the only sign."""
     name = "注文:" * 30
@@ -221,6 +224,7 @@ def test_watching_goes_on_until_ctrl_c(client: Redis, call: Calls) -> None:
     assert "Paused" not in last
 
 
+@pytest.mark.slow
 def test_old_figures_do_not_look_new(tmp_path: Path) -> None:
     port = free_port()
     with ServerProcess.start(tmp_path, port=port) as server:
@@ -235,6 +239,7 @@ def test_old_figures_do_not_look_new(tmp_path: Path) -> None:
                 assert screen.end() == 0
 
 
+@pytest.mark.slow
 def test_in_a_container_the_server_is_found(tmp_path: Path) -> None:
     """It has the same variables, its password among them."""
     port = free_port()
@@ -254,6 +259,7 @@ def test_in_a_container_the_server_is_found(tmp_path: Path) -> None:
         assert call.lines("queues")[0].startswith("No queues yet")
 
 
+@pytest.mark.slow
 def test_a_reader_that_has_seen_enough(client: Redis, call: Calls) -> None:
     assert client.ping()
     command = f"{sys.executable} -m felixresp queues --all | head -1"

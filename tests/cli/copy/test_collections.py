@@ -135,6 +135,7 @@ def test_collections_that_others_changed_are_left(pair, tmp_path):
     assert describe(target) == describe(source)
 
 
+@pytest.mark.slow
 def test_a_list_of_large_elements_goes_in_bounded_steps_and_resumes(
     pair, tmp_path, monkeypatch
 ):
@@ -179,6 +180,7 @@ def test_libraries_follow_their_source_and_foreign_ones_stay(kinds, pair, tmp_pa
 
 
 @pytest.mark.parametrize("kind", [OLD, FELIXRESP])
+@pytest.mark.slow
 def test_the_scripts_of_felixresp_are_copied(kind, pair, tmp_path):
     source, target = pair(FELIXRESP, kind)
     copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)

@@ -148,6 +148,7 @@ def test_an_entry_that_the_target_refused_leaves_no_gap(
     assert describe(target) == describe(source)
 
 
+@pytest.mark.slow
 def test_an_entry_that_is_too_large_for_the_target_names_the_setting(
     pair: Pair, tmp_path: Path
 ) -> None:
@@ -220,7 +221,7 @@ def test_settings_and_pauses_of_groups_follow_the_source(
             assert new[name] == old[name], change
 
 
-@pytest.mark.parametrize("kind", [OLD, FELIXRESP])
+@pytest.mark.parametrize("kind", [pytest.param(OLD, marks=pytest.mark.slow), FELIXRESP])
 @pytest.mark.parametrize(
     ("side", "rules", "left"),
     [
@@ -282,6 +283,7 @@ def test_databases_named_by_an_option_have_notes_of_their_own(
     assert list(describe(target)) == [b"1", b"2"]
 
 
+@pytest.mark.slow
 def test_one_node_of_a_cluster_is_copied_only_on_request(
     pair: Pair, tmp_path: Path
 ) -> None:

@@ -110,7 +110,8 @@ def test_a_copy_is_as_its_source_and_follows_it(
     assert set(again) == {"keys", "entries pending"}
 
 
-@routes((OLD, FELIXRESP), (FELIXRESP, OLD))
+@pytest.mark.parametrize("kinds", [(OLD, FELIXRESP), (FELIXRESP, OLD)], ids="-".join)
+@pytest.mark.slow
 def test_little_is_asked_of_what_did_not_change(
     kinds: tuple[str, str], pair: Pair, tmp_path: Path
 ) -> None:

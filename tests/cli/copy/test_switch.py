@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, chdir, contextmanager
 from pathlib import Path
 
+import pytest
 from redis import Redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
@@ -158,6 +159,7 @@ def test_work_moves_to_felixresp(tmp_path: Path) -> None:
         check(workload)
 
 
+@pytest.mark.slow
 def test_work_moves_back_to_redis(tmp_path: Path) -> None:
     with ExitStack() as stack:
         (tmp_path / "new").mkdir()

@@ -150,6 +150,7 @@ def test_dump_and_restore_keep_every_key(house):
 
 
 @pytest.mark.parametrize("tool", ["restore", "move"])
+@pytest.mark.slow
 def test_all_state_goes_to_postgresql_and_back(tool, house, database, tmp_path):
     driver = Stored(house)
     fill(driver)

@@ -16,6 +16,7 @@ def server(old, tmp_path):  # noqa: F811
         yield process
 
 
+@pytest.mark.slow
 def test_every_view_works(tools):
     tools.ask("XGROUP CREATE s g 0 MKSTREAM", "XADD s 1-0 f v", "XADD s 2-0 f v")
     tools.ask("XPOLL s g w COUNT 1")

@@ -79,6 +79,7 @@ def test_a_refused_visitor_gets_no_cached_page_while_the_server_is_away(
         assert "mail" not in reader.get("/").links
 
 
+@pytest.mark.slow
 def test_only_an_open_page_keeps_its_figures_while_the_server_is_away(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -145,6 +145,7 @@ def test_a_damaged_link_is_told_and_no_more(reader: Reader, redis: Redis) -> Non
         assert (found.status, found.heading) == (400, "Invalid link")
 
 
+@pytest.mark.slow
 def test_long_entries_take_little_memory(tmp_path: Path) -> None:
     """Pages are kept while the server is away, but not those of long entries."""
     with ServerProcess.start(tmp_path) as server, Reader(server.url) as reader:
