@@ -140,7 +140,6 @@ def _serve() -> None:
     """Returns in a new process, which is set up as its request asked."""
     for name in _PRELOADED:
         importlib.import_module(name)
-    gc.freeze()  # Or a collection would copy every page.
     requests = socket.socket(fileno=os.dup(0))
     reports: dict[int, socket.socket] = {}
     wakeup, waker = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
@@ -161,6 +160,7 @@ def _serve() -> None:
         *stdio, report = descriptors
         command, env, directory, before = pickle.loads(request)
         _load_subcommand(command[3:4])
+        gc.freeze()  # Or a collection would copy every page.
         if not (pid := os.fork()):
             break
         reports[pid] = socket.socket(fileno=report)
