@@ -101,6 +101,7 @@ def write(house: JournalHouse, path: Path) -> bytes:
     return path.read_bytes()
 
 
+@pytest.mark.slow
 def test_a_backup_goes_into_postgresql(
     house: JournalHouse, database: str, tmp_path: Path
 ) -> None:

@@ -111,6 +111,7 @@ def test_a_container_can_be_stopped_while_it_loads(tmp_path: Path, name: str) ->
     assert ended.stderr == b""
 
 
+@pytest.mark.slow
 def test_ctrl_c_after_the_stop_is_too_late_to_disturb(tmp_path: Path) -> None:
     command = [sys.executable, "-c", INTERRUPTED_AT_THE_END]
     flags = ["--port", "0", "--dir", str(tmp_path)]

@@ -55,6 +55,7 @@ def test_data_goes_to_postgresql_and_back(
 
 @pytest.mark.parametrize("store", ["directory", "database"])
 @pytest.mark.parametrize("command", ["move", "restore"])
+@pytest.mark.slow
 def test_keys_that_were_deleted_in_the_target_take_no_new_ones_along(
     command: str,
     store: str,

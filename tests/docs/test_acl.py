@@ -195,6 +195,7 @@ def test_prometheus_reads_the_metrics(server, admin):
 
 
 @pytest.mark.parametrize("user", ["viewer", "ops"])
+@pytest.mark.slow
 def test_the_tools_show_everything(server, admin, mail, user):
     rule = printed("dashboard", user)
     rule.create(admin)

@@ -44,21 +44,16 @@ def _patterns(node: ast.AST) -> Iterator[str]:
         )
 
 
-@pytest.fixture(scope="module")
-def nodes() -> list[ast.AST]:
-    """The calls and the texts of all sources."""
-    return [
-        node
-        for path in sorted((ROOT / "felixresp").rglob("*.py"))
-        for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Call | ast.Constant | ast.JoinedStr)
-    ]
+def _sources() -> Iterator[ast.AST]:
+    for path in sorted((ROOT / "felixresp").rglob("*.py")):
+        yield from ast.walk(ast.parse(path.read_text()))
 
 
-def test_the_tables_have_every_line_that_the_log_may_have(nodes: list[ast.AST]) -> None:
+@pytest.mark.slow
+def test_the_tables_have_every_line_that_the_log_may_have() -> None:
     logged = [
         pattern
-        for node in nodes
+        for node in _sources()
         if isinstance(node, ast.Call) and node.args
         for pattern in _patterns(node.args[0])
         if pattern != _DIFFERS and _TELLS.fullmatch(ast.unparse(node.func))
@@ -68,8 +63,9 @@ def test_the_tables_have_every_line_that_the_log_may_have(nodes: list[ast.AST]) 
     assert [x for x in logged if not any(map(re.compile(x).fullmatch, LINES))] == []
 
 
-def test_the_tables_have_no_line_that_the_log_never_has(nodes: list[ast.AST]) -> None:
-    texts = {text for node in nodes for text in _patterns(node)}
+@pytest.mark.slow
+def test_the_tables_have_no_line_that_the_log_never_has() -> None:
+    texts = {text for node in _sources() for text in _patterns(node)}
     searches = [
         re.compile(text).search
         for text in texts

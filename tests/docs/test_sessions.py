@@ -14,11 +14,16 @@ from tests.docs.terminal import Terminal
 from tests.support.needs import needs
 from tests.support.server_process import ServerProcess
 
+
+def _starts_python(session: Session) -> bool:
+    return any(re.match("python|felixresp [a-z]", x.command) for x in session.steps)
+
+
 SESSIONS = [
     pytest.param(
         session,
         id=f"{document.stem}: {session.heading}",
-        marks=[pytest.mark.slow] if session.files else [],  # They start Python.
+        marks=[pytest.mark.slow] if _starts_python(session) else [],
     )
     for document in DOCUMENTS
     for session in sessions(document.read_text())
@@ -94,6 +99,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
         "GET missing",
     ],
 )
+@pytest.mark.slow
 def test_the_terminal_shows_what_redis_cli_shows(port: int, command: str) -> None:
     done = subprocess.run(
         ["redis-cli", "-3", "--no-raw", "-p", str(port)],

@@ -23,7 +23,6 @@ from tests.cli.copy.servers import (
     describe,
     hand_out,
     launch,
-    routes,
 )
 from tests.support.replies import as_dict
 from tests.support.server_process import free_port
@@ -62,7 +61,12 @@ def fill_with_unusual_streams(ask: Raw) -> None:
 
 
 @pytest.mark.usefixtures("in_pieces")
-@routes((OLD, FELIXRESP), (NEW, FELIXRESP), (FELIXRESP, OLD), (FELIXRESP, FELIXRESP))
+@pytest.mark.parametrize(
+    "kinds",
+    [(OLD, FELIXRESP), (NEW, FELIXRESP), (FELIXRESP, OLD), (FELIXRESP, FELIXRESP)],
+    ids="-".join,
+)
+@pytest.mark.slow
 def test_any_valid_stream_is_copied(
     kinds: tuple[str, str], pair: Pair, tmp_path: Path
 ) -> None:
