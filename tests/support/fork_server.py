@@ -22,7 +22,7 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
-from functools import cache
+from functools import cache, partial
 from tempfile import TemporaryFile
 from typing import IO
 
@@ -43,6 +43,8 @@ _PRELOADED = (
 _REQUEST_BYTES_MAX = 1 << 17
 _RUN_TIMEOUT_S = 300
 _ENVIRONMENT = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}  # No test has changed it.
+_network = partial(os.readlink, "/proc/thread-self/ns/net")
+_NETWORK = _network()
 _starting = threading.Lock()
 
 
@@ -57,6 +59,7 @@ class Forked:
         before: str = "",
     ) -> None:
         """``before`` is Python code that the process runs first."""
+        assert _network() == _NETWORK, "a fork would be outside this network namespace"
         self.args = [*FELIXRESP, *map(os.fsdecode, words)]
         self.returncode: int | None = None
         self._lock = threading.Lock()
