@@ -24,8 +24,8 @@ from felixresp.server.backups import Backups
 from felixresp.server.dataset import Dataset
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
-from tests.storage.harness import JournalHouse, small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.harness import JournalHarness, small
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support import fork_server
 from tests.support.needs import needs
 from tests.support.postgresql import ALONE, Postgres, new_database, path_of, store_flags
@@ -85,35 +85,35 @@ def test_a_backup_of_a_busy_server_is_of_one_moment(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> Iterator[JournalHouse]:
+def harness(tmp_path: Path) -> Iterator[JournalHarness]:
     """It has something of everything, in its last checkpoint."""
-    house = JournalHouse(tmp_path / "house", small())
-    house.open()
-    house.everything()
-    house.checkpoint()
-    yield house
-    house.close()
+    harness = JournalHarness(tmp_path / "harness", small())
+    harness.open()
+    harness.everything()
+    harness.checkpoint()
+    yield harness
+    harness.close()
 
 
-def write(house: JournalHouse, path: Path) -> bytes:
-    with house.store.image.reader() as reader:
+def write(harness: JournalHarness, path: Path) -> bytes:
+    with harness.store.image.reader() as reader:
         path.write_bytes(b"".join(write_chunks(reader)))
     return path.read_bytes()
 
 
 @pytest.mark.slow
 def test_a_backup_goes_into_postgresql(
-    house: JournalHouse, database: str, tmp_path: Path
+    harness: JournalHarness, database: str, tmp_path: Path
 ) -> None:
-    write(house, tmp_path / "backup")
+    write(harness, tmp_path / "backup")
     words = ["restore", str(tmp_path / "backup"), database]
     allow = f"--store-allow={ALONE[0]}"
 
     assert main([*words, allow]) == 0
-    shared = PostgresHouse(database, small())
+    shared = PostgresHarness(database, small())
     shared.open()
 
-    assert shared.describe() == house.describe()
+    assert shared.describe() == harness.describe()
     shared.everything()  # Work goes on, and no number is used twice.
     shared.commit()
     shared.close()
@@ -146,10 +146,12 @@ def test_what_is_in_postgresql_is_backed_up_there(
 
 
 @pytest.mark.slow
-def test_damage_is_refused_with_its_place(house: JournalHouse, tmp_path: Path) -> None:
+def test_damage_is_refused_with_its_place(
+    harness: JournalHarness, tmp_path: Path
+) -> None:
     """Every byte counts, and so does every length."""
     path = tmp_path / "backup"
-    whole = write(house, path)
+    whole = write(harness, path)
     BackupFile(path)
 
     for at in range(0, len(whole), 7):
@@ -162,9 +164,9 @@ def test_damage_is_refused_with_its_place(house: JournalHouse, tmp_path: Path) -
 
 
 def test_it_is_refused_where_there_is_data(
-    house: JournalHouse, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    harness: JournalHarness, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    write(house, tmp_path / "backup")
+    write(harness, tmp_path / "backup")
     words = ["restore", str(tmp_path / "backup"), str(tmp_path / "new")]
 
     assert main(words) == 0
@@ -205,11 +207,11 @@ def test_a_slow_client_is_cut_off(
     passed_ms: int,
     growth: int,
     words: bytes,
-    house: JournalHouse,
+    harness: JournalHarness,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The store cannot use its pages again until then."""
-    dataset: Any = SimpleNamespace(store=house.store, save_requested=False)
+    dataset: Any = SimpleNamespace(store=harness.store, save_requested=False)
     made = Backups(cast(Dataset, dataset))
     monkeypatch.setattr("felixresp.storage.checkpoint.backup_file._CHUNK_BYTES", 1)
 

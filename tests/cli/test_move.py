@@ -10,8 +10,8 @@ import pytest
 from felixresp.cli import main
 from felixresp.config import Settings
 from felixresp.storage.shared import SharedSettings
-from tests.storage.harness import JournalHouse, small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.harness import JournalHarness, small
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import ALONE, store_flags
 from tests.support.server_process import ServerProcess, free_port
 from tests.support.wire import Wire
@@ -22,15 +22,15 @@ ALLOW = f"--store-allow={ALONE[0]}"
 def test_data_goes_to_postgresql_and_back(
     database: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    house = JournalHouse(tmp_path, small())
-    house.open()
-    house.everything()
-    house.commit()
-    before = house.describe()
-    house.store.close()
+    harness = JournalHarness(tmp_path, small())
+    harness.open()
+    harness.everything()
+    harness.commit()
+    before = harness.describe()
+    harness.store.close()
 
-    assert main(["move", str(house.directory), database, ALLOW]) == 0
-    shared = PostgresHouse(database, small())
+    assert main(["move", str(harness.directory), database, ALLOW]) == 0
+    shared = PostgresHarness(database, small())
     shared.open()
     there = shared.describe()
     shared.everything()  # Work goes on.
@@ -43,7 +43,7 @@ def test_data_goes_to_postgresql_and_back(
         }
     )
     shared.close()
-    back = JournalHouse(tmp_path / "back", small())
+    back = JournalHarness(tmp_path / "back", small())
     assert main(["move", database, str(back.directory), ALLOW]) == 0
     back.open()
 
@@ -136,12 +136,12 @@ def test_a_move_that_makes_no_sense_is_refused(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     for name in ("empty", "full", "full too"):
-        house = JournalHouse(tmp_path / name, Settings())
-        house.open()
+        harness = JournalHarness(tmp_path / name, Settings())
+        harness.open()
         if name != "empty":
-            house.append()
-            house.commit()
-        house.store.close()
+            harness.append()
+            harness.commit()
+        harness.store.close()
 
     places = [str(tmp_path / name / "life-0") for name in (source, target)]
     assert main(["move", *places]) == 1

@@ -7,23 +7,28 @@ from pathlib import Path
 
 import pytest
 
-from tests.scenarios.wire.servers import SITES, ProcessSite, Running, Site
+from tests.scenarios.wire.servers import (
+    FACTORIES,
+    ProcessFactory,
+    Running,
+    ServerFactory,
+)
 from tests.scenarios.world import VISIBILITY_MS
 from tests.support.postgresql import store_flags
 from tests.support.wire import Wire
 
 
-@pytest.fixture(params=[*SITES, pytest.param("postgresql", marks=pytest.mark.slow)])
-def site(request: pytest.FixtureRequest, tmp_path: Path) -> Site:
+@pytest.fixture(params=[*FACTORIES, pytest.param("postgresql", marks=pytest.mark.slow)])
+def factory(request: pytest.FixtureRequest, tmp_path: Path) -> ServerFactory:
     if request.param == "postgresql":
         url = request.getfixturevalue("database")
-        return ProcessSite(tmp_path, *store_flags(url))
-    return SITES[request.param](tmp_path)
+        return ProcessFactory(tmp_path, *store_flags(url))
+    return FACTORIES[request.param](tmp_path)
 
 
 @pytest.fixture
-def server(site: Site) -> Iterator[Running]:
-    with site.start(group_visibility_timeout_ms=VISIBILITY_MS) as running:
+def server(factory: ServerFactory) -> Iterator[Running]:
+    with factory.start(group_visibility_timeout_ms=VISIBILITY_MS) as running:
         yield running
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.scenarios.wire.requests import LONG_MS, ack, add, explain, poll, xpoll
-from tests.scenarios.wire.servers import MemorySite, Running, Site
+from tests.scenarios.wire.servers import MemoryFactory, Running, ServerFactory
 from tests.support.wire import Refused, Wire
 
 GROUP = "jobs", "workers"
@@ -19,9 +19,9 @@ WORKER = "on", "nopass", "~jobs", "+@consume"
 
 
 @pytest.fixture
-def site() -> Site:
+def factory() -> ServerFactory:
     """Permissions do not depend on the store."""
-    return MemorySite()
+    return MemoryFactory()
 
 
 @pytest.fixture

@@ -19,11 +19,11 @@ from felixresp.storage.postgresql.store import PostgresStore
 from felixresp.system.time_zones import find_zone
 from tests.commands.driver import Driver
 from tests.server.running import RunningServer
-from tests.shards.grow.test_split import ShardHouse, grow
+from tests.shards.grow.test_split import ShardHarness, grow
 from tests.shards.test_nodes import create
 from tests.shards.test_slot_checks import shard_of
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import ALONE, query
 
 KEYS = [b"key%d" % number for number in range(3000)]
@@ -107,13 +107,13 @@ def test_a_serving_shard_shows_nothing_of_the_keys_that_it_has_yet_to_drop(
     allowed = []
     monkeypatch.setattr(Pruning, "run", run)
     create(database, 1)
-    with closing(ShardHouse(database)) as house:
+    with closing(ShardHarness(database)) as harness:
         for key in KEYS:
-            house.keyspace.set_string(0, key, b"v")
-        house.append(1, b"a")
-        house.append(1, b"b")
-        house.commit()
-        house.finish()
+            harness.keyspace.set_string(0, key, b"v")
+        harness.append(1, b"a")
+        harness.append(1, b"b")
+        harness.commit()
+        harness.finish()
     assert grow(database, 2) == 0
     address = Address(database, ALONE, 0)
     shard = OwnShard(0, "secret", ShardMap(even_shards(2)))
@@ -145,8 +145,8 @@ def test_a_serving_shard_shows_nothing_of_the_keys_that_it_has_yet_to_drop(
 
         client.call("SET", "b", 1)
         assert listener.read()[-1] == b"b"
-    with closing(ShardHouse(database)) as house:
-        assert sorted(house.keyspace.databases[0]) == [b"b", *OWN]
+    with closing(ShardHarness(database)) as harness:
+        assert sorted(harness.keyspace.databases[0]) == [b"b", *OWN]
 
 
 def test_many_deletions_are_stored_in_short_statements(database, monkeypatch):
@@ -162,15 +162,15 @@ def test_many_deletions_are_stored_in_short_statements(database, monkeypatch):
         "felixresp.storage.postgresql.checkpoint.record_table._WRITE_ROWS", 1000
     )
     monkeypatch.setattr(Link, "execute", execute)
-    with closing(PostgresHouse(database, small())) as house:
-        house.open()
-        values = [house.keyspace.set_string(0, key, b"v") for key in KEYS]
-        house.commit()
-        assert house.store.checkpoint(wait=True)
+    with closing(PostgresHarness(database, small())) as harness:
+        harness.open()
+        values = [harness.keyspace.set_string(0, key, b"v") for key in KEYS]
+        harness.commit()
+        assert harness.store.checkpoint(wait=True)
         for value in values[1:]:
-            house.keyspace.drop(value)
-        house.commit()
-        assert house.store.checkpoint(wait=True)
+            harness.keyspace.drop(value)
+        harness.commit()
+        assert harness.store.checkpoint(wait=True)
 
     assert max(rows) == 1000
     assert (
@@ -180,16 +180,16 @@ def test_many_deletions_are_stored_in_short_statements(database, monkeypatch):
 
 def test_a_primary_counts_as_hung_only_after_its_takeover(database):
     def beats_after(stall_s):
-        house.store._alive_s = boot_seconds() - stall_s
-        return house.store._can_serve()
+        harness.store._alive_s = boot_seconds() - stall_s
+        return harness.store._can_serve()
 
-    with closing(PostgresHouse(database, small())) as house:
-        house.open()
-        house.store.port = 6379  # As a server, whose loop has not run yet.
+    with closing(PostgresHarness(database, small())) as harness:
+        harness.open()
+        harness.store.port = 6379  # As a server, whose loop has not run yet.
         assert beats_after(3600)
 
-        house.finish()
+        harness.finish()
         assert not beats_after(11)
-        house.settings.set("hung-primary-ms", "600000")
+        harness.settings.set("hung-primary-ms", "600000")
         assert beats_after(11)
         assert not beats_after(601)

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> Iterator[JournalHouse]:
-    house = JournalHouse(tmp_path / "data", small(checkpoint_bytes=2**30))
-    house.open()
-    yield house
-    house.store.close()
+def harness(tmp_path: Path) -> Iterator[JournalHarness]:
+    harness = JournalHarness(tmp_path / "data", small(checkpoint_bytes=2**30))
+    harness.open()
+    yield harness
+    harness.store.close()

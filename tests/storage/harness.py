@@ -65,7 +65,7 @@ def copy_directory(old: Path, new: Path) -> None:
             return
 
 
-class House:
+class StoreHarness:
     """Subclasses say which store, and what a crash of it is."""
 
     store: JournalStore | MemoryStore
@@ -375,7 +375,7 @@ class House:
         swap(keyspace, 1, 2)
 
 
-class JournalHouse(House):
+class JournalHarness(StoreHarness):
     def __init__(
         self, directory: Path, settings: Settings, disk: Disk | None = None
     ) -> None:
@@ -415,7 +415,7 @@ class JournalHouse(House):
         return self.open()
 
 
-class MemoryHouse(House):
+class MemoryHarness(StoreHarness):
     def __init__(self, settings: Settings, deferred: Deferred | None = None) -> None:
         super().__init__(settings)
         self.store: MemoryStore = MemoryStore(settings, deferred=deferred)

@@ -23,33 +23,33 @@ from felixresp.engine.streams.trimming import Trim
 from felixresp.storage.base import Corrupt, StoreError, Unreadable
 from felixresp.storage.formats.records import RECORD_VERSION
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.support.waiting import Deadline, until
 
 LATER_MS = 40_000  # more than checkpoint-seconds
 
 
-def begin(house: JournalHouse) -> None:
+def begin(harness: JournalHarness) -> None:
     """A cut is made, and not read yet."""
-    house.commit()
-    house.tick()
-    house.tick(LATER_MS)
+    harness.commit()
+    harness.tick()
+    harness.tick(LATER_MS)
 
 
-def end(house: JournalHouse) -> None:
-    before = house.store.statistics.checkpoints
+def end(harness: JournalHarness) -> None:
+    before = harness.store.statistics.checkpoints
     deadline = Deadline()
-    while house.store.statistics.checkpoints == before:
+    while harness.store.statistics.checkpoints == before:
         deadline.check()
-        house.tick()
+        harness.tick()
         sleep(0.0005)
 
 
-def records(house: JournalHouse) -> dict[str, int]:
+def records(harness: JournalHarness) -> dict[str, int]:
     """How many records each part of a stopped store's database has."""
     names = ("values", "nodes", "payloads", "groups", "pending", "garbage")
     with (
-        lmdb.open(str(house.directory / "lmdb"), max_dbs=16) as env,
+        lmdb.open(str(harness.directory / "lmdb"), max_dbs=16) as env,
         env.begin() as txn,
     ):
         return {
@@ -61,109 +61,111 @@ def records(house: JournalHouse) -> dict[str, int]:
 
 
 def test_a_database_that_is_emptied_before_or_after_the_cut_is_so_again(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
     def fill(db: int, value: bytes) -> None:
         for number in range(1000):
-            house.keyspace.set_string(db, b"%d" % number, value)
-        stream = house.keyspace.stream(db, b"stream")
-        stream = stream or house.keyspace.create_stream(db, b"stream")
+            harness.keyspace.set_string(db, b"%d" % number, value)
+        stream = harness.keyspace.stream(db, b"stream")
+        stream = stream or harness.keyspace.create_stream(db, b"stream")
         stream.append(stream.next_id(1), [b"f", value])
 
     for db in (0, 1):
         fill(db, b"old")
-    house.checkpoint()
+    harness.checkpoint()
     fill(0, b"older")
-    house.keyspace.flush(0)
+    harness.keyspace.flush(0)
     fill(0, b"new")
-    begin(house)
-    at_cut = house.describe()
-    house.keyspace.flush(None)
-    end(house)
+    begin(harness)
+    at_cut = harness.describe()
+    harness.keyspace.flush(None)
+    end(harness)
 
-    house.crash()
-    assert house.describe() == at_cut
+    harness.crash()
+    assert harness.describe() == at_cut
 
-    house.keyspace.flush(1)
-    house.commit()
-    left = house.describe()
+    harness.keyspace.flush(1)
+    harness.commit()
+    left = harness.describe()
     assert {db for db, _ in left["keys"]} == {0}
-    house.crash()
-    assert house.describe() == left
-    house.stop()
-    assert house.describe() == left
+    harness.crash()
+    assert harness.describe() == left
+    harness.stop()
+    assert harness.describe() == left
 
 
-def test_the_end_of_many_values_is_noted_some_at_a_time(house: JournalHouse) -> None:
+def test_the_end_of_many_values_is_noted_some_at_a_time(
+    harness: JournalHarness,
+) -> None:
     for number in range(10_000):
-        house.keyspace.set_string(0, b"%d" % number, b"")
-    house.checkpoint()
-    house.keyspace.flush(0)
-    begin(house)
-    checkpoint = house.store._checkpointer._checkpoint
+        harness.keyspace.set_string(0, b"%d" % number, b"")
+    harness.checkpoint()
+    harness.keyspace.flush(0)
+    begin(harness)
+    checkpoint = harness.store._checkpointer._checkpoint
     assert checkpoint is not None
 
     left = [len(checkpoint._dropped_values)]
     while checkpoint._dropped_values:
-        house.tick()
+        harness.tick()
         left.append(len(checkpoint._dropped_values))
 
     assert max(map(sub, left, left[1:])) <= 4000
 
 
-def test_a_checkpoint_holds_the_state_at_its_start(house: JournalHouse) -> None:
-    house.everything()
-    begin(house)
-    at_cut = house.describe()
-    house.append(5)
-    house.delete(house.stream().first_id())
-    house.ack(*house.group().pending)
-    house.keyspace.drop(house.stream(b"second"))
+def test_a_checkpoint_holds_the_state_at_its_start(harness: JournalHarness) -> None:
+    harness.everything()
+    begin(harness)
+    at_cut = harness.describe()
+    harness.append(5)
+    harness.delete(harness.stream().first_id())
+    harness.ack(*harness.group().pending)
+    harness.keyspace.drop(harness.stream(b"second"))
 
-    end(house)  # what came after the cut was never submitted
+    end(harness)  # what came after the cut was never submitted
 
-    house.crash()
-    assert house.describe() == at_cut
+    harness.crash()
+    assert harness.describe() == at_cut
 
 
-def test_changes_after_the_cut_are_replayed_upon_it(house: JournalHouse) -> None:
-    house.everything()
-    begin(house)
-    house.everything()
-    before = house.describe()
+def test_changes_after_the_cut_are_replayed_upon_it(harness: JournalHarness) -> None:
+    harness.everything()
+    begin(harness)
+    harness.everything()
+    before = harness.describe()
 
-    end(house)
+    end(harness)
 
-    house.crash()
-    assert house.describe() == before
+    harness.crash()
+    assert harness.describe() == before
 
 
 def test_no_checkpoint_starts_while_changes_wait_for_their_commit(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
-    house.append()
-    house.commit()
-    house.append()
+    harness.append()
+    harness.commit()
+    harness.append()
 
     for _ in range(20):
-        house.store.tick(house.now_ms, all_submitted=False)
-        house.now_ms += LATER_MS
+        harness.store.tick(harness.now_ms, all_submitted=False)
+        harness.now_ms += LATER_MS
 
-    assert house.store._checkpointer._checkpoint is None
-    house.commit()
-    end(house)
+    assert harness.store._checkpointer._checkpoint is None
+    harness.commit()
+    end(harness)
 
 
 def test_a_checkpoint_starts_when_the_journal_has_grown(tmp_path: Path) -> None:
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=4096))
-    house.open()
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=4096))
+    harness.open()
 
     for _ in range(10):  # of 512 bytes
-        house.append()
-        house.commit()
+        harness.append()
+        harness.commit()
 
-    end(house)
-    house.store.close()
+    end(harness)
+    harness.store.close()
 
 
 @pytest.mark.slow
@@ -171,50 +173,50 @@ def test_where_many_keys_change_a_checkpoint_comes_later(tmp_path: Path) -> None
     """It writes them all, and should not take longer than the commands did."""
     lengths = {}
     for keys in (1, 10_000):
-        house = JournalHouse(tmp_path / str(keys), small(checkpoint_bytes=2**20))
-        house.open()
+        harness = JournalHarness(tmp_path / str(keys), small(checkpoint_bytes=2**20))
+        harness.open()
         number = 0
-        while house.store._checkpointer._checkpoint is None:
+        while harness.store._checkpointer._checkpoint is None:
             for _ in range(100):
-                house.append(1, key=b"%d" % (number % keys))
+                harness.append(1, key=b"%d" % (number % keys))
                 number += 1
-            house.commit()
-        lengths[keys] = house.store._checkpointer._snapshot_bytes
-        end(house)
-        house.store.close()
+            harness.commit()
+        lengths[keys] = harness.store._checkpointer._snapshot_bytes
+        end(harness)
+        harness.store.close()
 
     assert 2**20 <= lengths[1] < 1.1 * 2**20
     assert 3 * 2**20 < lengths[10_000] <= 4 * 2**20
 
 
-def test_a_store_with_nothing_to_do_asks_for_no_tick(house: JournalHouse) -> None:
-    house.append()
-    house.checkpoint()
+def test_a_store_with_nothing_to_do_asks_for_no_tick(harness: JournalHarness) -> None:
+    harness.append()
+    harness.checkpoint()
 
-    assert house.tick() is None
+    assert harness.tick() is None
 
 
 def test_a_commit_past_the_journals_limit_moves_the_checkpoint_on(
     tmp_path: Path,
 ) -> None:
-    house = JournalHouse(tmp_path, small(journal_max_bytes=16 * 1024))
-    house.open()
+    harness = JournalHarness(tmp_path, small(journal_max_bytes=16 * 1024))
+    harness.open()
 
     for _ in range(300):
-        house.append()
-        house.commit()  # never a tick
+        harness.append()
+        harness.commit()  # never a tick
 
-    assert house.store.statistics.checkpoints > 5
-    assert house.store.writable()
-    house.store.close()
+    assert harness.store.statistics.checkpoints > 5
+    assert harness.store.writable()
+    harness.store.close()
 
 
 def test_commits_go_on_while_a_checkpoint_is_late_and_in_time_are_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     limit_bytes, disk_goes_on = 16 * 1024, Event()
-    house = JournalHouse(tmp_path, small(journal_max_bytes=limit_bytes))
-    house.open()
+    harness = JournalHarness(tmp_path, small(journal_max_bytes=limit_bytes))
+    harness.open()
     write = CheckpointFile.write
 
     def stand_still(*args: Any) -> bool:
@@ -222,122 +224,122 @@ def test_commits_go_on_while_a_checkpoint_is_late_and_in_time_are_refused(
         return write(*args)
 
     monkeypatch.setattr(CheckpointFile, "write", stand_still)
-    while house.store._checkpointer.tail_bytes < 3 * limit_bytes:
-        house.append()
-        house.commit()
-        house.tick()
-    assert house.store.writable()
+    while harness.store._checkpointer.tail_bytes < 3 * limit_bytes:
+        harness.append()
+        harness.commit()
+        harness.tick()
+    assert harness.store.writable()
 
-    house.tick(3000)
-    assert not house.store.writable()
-    assert not house.store.exhausted()
-    assert "journal-max-bytes" in house.store.write_error()
+    harness.tick(3000)
+    assert not harness.store.writable()
+    assert not harness.store.exhausted()
+    assert "journal-max-bytes" in harness.store.write_error()
 
     disk_goes_on.set()
-    end(house)
-    assert house.store.writable()
-    house.store.close()
+    end(harness)
+    assert harness.store.writable()
+    harness.store.close()
 
 
 @pytest.mark.parametrize("checkpointed", [False, True])
 def test_a_node_that_a_trim_emptied_is_kept_and_takes_entries(
-    house: JournalHouse, checkpointed: bool
+    harness: JournalHarness, checkpointed: bool
 ) -> None:
-    stream = house.stream()
+    stream = harness.stream()
     for id_ in (5, 6, 7, 8):
         stream.append(id_, [b"f", b"v"])
-    house.delete(7)
-    house.run(lambda: stream.trim_below(7))
-    house.commit()
-    before = house.describe()
+    harness.delete(7)
+    harness.run(lambda: stream.trim_below(7))
+    harness.commit()
+    before = harness.describe()
 
     if checkpointed:
-        house.checkpoint()
-    house.crash()
+        harness.checkpoint()
+    harness.crash()
 
-    assert house.describe() == before
-    assert [node.live for node in house.stream().nodes] == [0, 1]
+    assert harness.describe() == before
+    assert [node.live for node in harness.stream().nodes] == [0, 1]
 
 
 @pytest.mark.parametrize("checkpointed", [False, True])
 def test_ids_that_came_again_below_trimmed_ones_are_found(
-    house: JournalHouse, checkpointed: bool
+    harness: JournalHarness, checkpointed: bool
 ) -> None:
     """The group finished 7 and 8, so XTRIM ACKED takes them; XSETID allows it."""
     for id_ in (5, 7, 8, 9):
-        house.stream().append(id_, [b"f", b"v"])
-    house.poll(4)
-    house.ack(7, 8, 9)
+        harness.stream().append(id_, [b"f", b"v"])
+    harness.poll(4)
+    harness.ack(7, 8, 9)
     take = Trim(0, 0, whole=False, limit=0)
-    at: int | None = house.run(lambda: trim_unneeded(house.stream(), take))[1]
+    at: int | None = harness.run(lambda: trim_unneeded(harness.stream(), take))[1]
     while at is not None:
-        at = house.run(partial(thin, house.stream(), take, at, 0))[1]
-    house.commit()
+        at = harness.run(partial(thin, harness.stream(), take, at, 0))[1]
+    harness.commit()
     if checkpointed:
-        house.checkpoint()
+        harness.checkpoint()
 
-    house.run(lambda: house.stream().set_id(5, 4, 0))
-    house.run(lambda: house.stream().append(6, [b"f", b"w"]))
-    house.commit()
-    house.copy(b"jobs", b"copy", outside=True)
-    house.commit()
-    house.crash()
+    harness.run(lambda: harness.stream().set_id(5, 4, 0))
+    harness.run(lambda: harness.stream().append(6, [b"f", b"w"]))
+    harness.commit()
+    harness.copy(b"jobs", b"copy", outside=True)
+    harness.commit()
+    harness.crash()
 
     for key in (b"jobs", b"copy"):
-        found = house.run(lambda: house.stream(key).read_after(0, 9, 999))  # noqa: B023
+        found = harness.run(lambda: harness.stream(key).read_after(0, 9, 999))  # noqa: B023
         assert found[0] == [5, 6]
-        assert house.run(lambda: house.stream(key).contains(6))  # noqa: B023
+        assert harness.run(lambda: harness.stream(key).contains(6))  # noqa: B023
 
 
 # --- memory
 
 
-def test_stored_nodes_leave_memory_and_come_back(house: JournalHouse) -> None:
-    house.append(30)
-    before = house.describe()
+def test_stored_nodes_leave_memory_and_come_back(harness: JournalHarness) -> None:
+    harness.append(30)
+    before = harness.describe()
 
-    house.checkpoint()
+    harness.checkpoint()
 
-    assert house.keyspace.ledger.cache.bytes == 0
-    assert [node.resident for node in house.stream().nodes] == [False] * 9 + [True]
-    assert house.describe() == before
+    assert harness.keyspace.ledger.cache.bytes == 0
+    assert [node.resident for node in harness.stream().nodes] == [False] * 9 + [True]
+    assert harness.describe() == before
 
 
 def test_a_deletion_in_a_node_that_left_memory_again_is_stored(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
-    house.append(30)
-    house.checkpoint()
-    house.delete(house.stream().nodes[3].first)
-    house.tick()  # shrinks the cache
-    house.checkpoint()
-    before = house.describe()
+    harness.append(30)
+    harness.checkpoint()
+    harness.delete(harness.stream().nodes[3].first)
+    harness.tick()  # shrinks the cache
+    harness.checkpoint()
+    before = harness.describe()
 
-    house.crash()
+    harness.crash()
 
-    assert house.describe() == before
+    assert harness.describe() == before
 
 
 @pytest.mark.parametrize("ways", [("trim",), ("drop",), ("trim", "drop")])
 def test_a_reply_on_its_way_can_still_read_what_was_deleted(
-    ways: tuple[str, ...], house: JournalHouse
+    ways: tuple[str, ...], harness: JournalHarness
 ) -> None:
-    house.append(30)
-    house.checkpoint()
-    stream = house.stream()
-    _, parts = house.run(lambda: stream.range(0, 2**128 - 1, None, reverse=False))
+    harness.append(30)
+    harness.checkpoint()
+    stream = harness.stream()
+    _, parts = harness.run(lambda: stream.range(0, 2**128 - 1, None, reverse=False))
     slices = [part for part in parts if isinstance(part, Slice)]
     if "trim" in ways:
-        house.trim(0)
+        harness.trim(0)
     if "drop" in ways:
-        house.keyspace.drop(stream)
+        harness.keyspace.drop(stream)
 
-    house.checkpoint()
+    harness.checkpoint()
 
     assert len(slices) == 9
     for part in slices:
         if not part.node.resident:
-            house.store.read(part.value, [part.node])
+            harness.store.read(part.value, [part.node])
         assert part.bytes().count(b"field") == 3
         part.release()
 
@@ -349,49 +351,49 @@ def test_a_large_deletion_is_spread_over_checkpoints(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("felixresp.storage.local.lmdb_file._GARBAGE_MAX", 10)
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
-    house.open()
-    house.append(120)
-    house.poll(15)
-    house.keyspace.destroy_group(house.group())
-    house.poll(5)
-    house.checkpoint()
-    house.keyspace.drop(house.stream())
-    house.commit()
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
+    harness.open()
+    harness.append(120)
+    harness.poll(15)
+    harness.keyspace.destroy_group(harness.group())
+    harness.poll(5)
+    harness.checkpoint()
+    harness.keyspace.drop(harness.stream())
+    harness.commit()
 
-    house.stop()
-    house.store.close()
-    after_one = records(house)
-    house._start()
+    harness.stop()
+    harness.store.close()
+    after_one = records(harness)
+    harness._start()
     deadline = Deadline()
-    while house.tick(LATER_MS) is not None:
+    while harness.tick(LATER_MS) is not None:
         deadline.check()
         sleep(0.0005)
 
-    house.store.close()
+    harness.store.close()
     assert after_one["payloads"] > 20
-    assert set(records(house).values()) == {0}
+    assert set(records(harness).values()) == {0}
 
 
 def test_nothing_of_a_dropped_stream_is_found_by_the_next_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("felixresp.storage.local.lmdb_file._GARBAGE_MAX", 1)
-    house = JournalHouse(tmp_path, small())
-    house.open()
-    house.append(30)
-    house.poll(5)
-    house.checkpoint()
-    house.keyspace.drop(house.stream())
-    house.append(2)
-    house.group()
-    house.checkpoint()
+    harness = JournalHarness(tmp_path, small())
+    harness.open()
+    harness.append(30)
+    harness.poll(5)
+    harness.checkpoint()
+    harness.keyspace.drop(harness.stream())
+    harness.append(2)
+    harness.group()
+    harness.checkpoint()
 
-    house.crash()
+    harness.crash()
 
-    assert house.stream().length == 2
-    assert not house.group().pending
-    house.store.close()
+    assert harness.stream().length == 2
+    assert not harness.group().pending
+    harness.store.close()
 
 
 # --- what when it fails
@@ -403,36 +405,36 @@ def test_nothing_of_a_dropped_stream_is_found_by_the_next_one(
 def test_a_failed_checkpoint_is_tried_again_and_loses_nothing(
     error: Exception, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
-    house.open()
-    house.append(50)
-    statistics = house.store.statistics
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
+    harness.open()
+    harness.append(50)
+    statistics = harness.store.statistics
 
     def fail(_: object) -> bytes:
         raise error
 
     with monkeypatch.context() as patch:
         patch.setattr("felixresp.storage.formats.records.encode_node", fail)
-        begin(house)
+        begin(harness)
         deadline = Deadline()
-        while not (statistics.checkpoints or house.store.write_error()):
+        while not (statistics.checkpoints or harness.store.write_error()):
             deadline.check()
-            house.tick()
+            harness.tick()
             sleep(0.0005)
     assert not statistics.checkpoints
-    house.append(5)
-    house.commit()
-    before = house.describe()
+    harness.append(5)
+    harness.commit()
+    before = harness.describe()
 
     deadline = Deadline()
-    while not house.store.writable():
+    while not harness.store.writable():
         deadline.check()
-        house.tick(1000)
+        harness.tick(1000)
         sleep(0.0005)
 
-    house.crash()
-    assert house.describe() == before
-    house.store.close()
+    harness.crash()
+    assert harness.describe() == before
+    harness.store.close()
 
 
 def test_a_full_database_is_a_failed_checkpoint(
@@ -440,103 +442,103 @@ def test_a_full_database_is_a_failed_checkpoint(
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 256 * 1024)
-        house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
-        house.open()
-        house.append(100, size=4000)
-        begin(house)
+        harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
+        harness.open()
+        harness.append(100, size=4000)
+        begin(harness)
         deadline = Deadline()
-        while house.store.writable():
+        while harness.store.writable():
             deadline.check()
-            house.tick()
+            harness.tick()
             sleep(0.0005)
-        house.append(5)
-        house.commit()
-        before = house.describe()
-        house.store.close()
+        harness.append(5)
+        harness.commit()
+        before = harness.describe()
+        harness.store.close()
 
-    found = house._start()
+    found = harness._start()
 
     assert not found.clean
-    assert house.describe() == before
-    house.store.close()
+    assert harness.describe() == before
+    harness.store.close()
 
 
 def test_a_crash_while_a_checkpoint_fails_replays_the_whole_tail(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
-    house.open()
-    house.everything()
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
+    harness.open()
+    harness.everything()
     with monkeypatch.context() as patch:
         patch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
-        begin(house)
+        begin(harness)
         deadline = Deadline()
-        while house.store.writable():
+        while harness.store.writable():
             deadline.check()
-            house.tick()
+            harness.tick()
             sleep(0.0005)
-        house.everything()
-        before = house.describe()
+        harness.everything()
+        before = harness.describe()
         patch.undo()
-        house.crash()
+        harness.crash()
 
-    assert house.describe() == before
-    house.store.close()
+    assert harness.describe() == before
+    harness.store.close()
 
 
 def test_a_store_whose_last_checkpoint_failed_can_be_opened_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
-    house.open()
-    house.append(50)
-    house.commit()
-    before = house.describe()
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
+    harness.open()
+    harness.append(50)
+    harness.commit()
+    before = harness.describe()
     with monkeypatch.context() as patch:
         patch.setattr("felixresp.storage.formats.records.encode_node", _no_space)
-        assert not house.store.checkpoint(wait=True)
-        assert "No space left" in house.store.write_error()
-        house.store.close()
+        assert not harness.store.checkpoint(wait=True)
+        assert "No space left" in harness.store.write_error()
+        harness.store.close()
 
-    house.open()
+    harness.open()
 
-    assert house.store.writable()
-    assert not house.store.saving
-    assert house.describe() == before
-    house.append(5)
-    house.checkpoint()
-    house.store.close()
+    assert harness.store.writable()
+    assert not harness.store.saving
+    assert harness.describe() == before
+    harness.append(5)
+    harness.checkpoint()
+    harness.store.close()
 
 
 def test_what_a_failed_checkpoint_had_and_is_gone_needs_no_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 2**20)
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
-    house.open()
-    text = house.keyspace.set_string(1, b"text", bytes(200_000))
-    house.append(500, size=4000)
-    begin(house)
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
+    harness.open()
+    text = harness.keyspace.set_string(1, b"text", bytes(200_000))
+    harness.append(500, size=4000)
+    begin(harness)
     deadline = Deadline()
-    while house.store.writable():
+    while harness.store.writable():
         deadline.check()
-        house.tick()
+        harness.tick()
         sleep(0.0005)
 
-    house.trim(5)
-    house.keyspace.drop(text)
-    house.commit()
+    harness.trim(5)
+    harness.keyspace.drop(text)
+    harness.commit()
     deadline = Deadline()
-    while not house.store.writable():
+    while not harness.store.writable():
         deadline.check()
-        house.tick(1000)
+        harness.tick(1000)
         sleep(0.0005)
 
-    before = house.describe()
-    found = house.crash()
-    assert house.describe() == before
+    before = harness.describe()
+    found = harness.crash()
+    assert harness.describe() == before
     assert found.changes_replayed == 0
-    house.store.close()
+    harness.store.close()
 
 
 def fail_meta_pages(database: Path) -> None:
@@ -552,32 +554,32 @@ def fail_meta_pages(database: Path) -> None:
 
 @pytest.mark.parametrize("read_before", [False, True])
 def test_a_database_that_lmdb_gave_up_is_opened_anew(
-    read_before: bool, house: JournalHouse
+    read_before: bool, harness: JournalHarness
 ) -> None:
-    house.append(50)
-    house.checkpoint()
-    fail_meta_pages(database_path(house.directory))
-    house.append(5)
-    begin(house)
+    harness.append(50)
+    harness.checkpoint()
+    fail_meta_pages(database_path(harness.directory))
+    harness.append(5)
+    begin(harness)
     deadline = Deadline()
     while (
-        not (checkpoint := house.store._checkpointer._checkpoint)
+        not (checkpoint := harness.store._checkpointer._checkpoint)
         or not checkpoint.started
     ):
         deadline.check()
-        house.tick()
+        harness.tick()
     until(lambda: not checkpoint.running)
 
     if read_before:  # The store did not see yet that it failed.
-        house.describe()
-    house.tick()
-    assert "cannot write" in house.store.write_error()
-    before = house.describe()
-    end(house)
+        harness.describe()
+    harness.tick()
+    assert "cannot write" in harness.store.write_error()
+    before = harness.describe()
+    end(harness)
 
-    assert house.store.writable()
-    house.crash()
-    assert house.describe() == before
+    assert harness.store.writable()
+    harness.crash()
+    assert harness.describe() == before
 
 
 def _no_space(_: object) -> bytes:
@@ -595,11 +597,11 @@ PARTS = (
 
 @pytest.mark.parametrize("name", PARTS)
 def test_a_damaged_record_is_refused_with_its_key(name: str, tmp_path: Path) -> None:
-    house = JournalHouse(tmp_path, small())
-    house.open()
-    house.everything()
-    house.store.close()
-    with lmdb.open(str(house.directory / "lmdb"), max_dbs=16) as env:
+    harness = JournalHarness(tmp_path, small())
+    harness.open()
+    harness.everything()
+    harness.store.close()
+    with lmdb.open(str(harness.directory / "lmdb"), max_dbs=16) as env:
         db = env.open_db(name.encode())
         with env.begin(write=True) as txn, txn.cursor(db) as cursor:
             assert cursor.first()
@@ -607,18 +609,18 @@ def test_a_damaged_record_is_refused_with_its_key(name: str, tmp_path: Path) -> 
             txn.put(key, bytes(cursor.value())[:1], db=db)
 
     with pytest.raises(Corrupt, match=key.hex()):
-        house._start()
+        harness._start()
 
 
 @pytest.mark.slow
 def test_a_flipped_bit_anywhere_in_a_record_is_refused_with_its_key(
     tmp_path: Path,
 ) -> None:
-    house = JournalHouse(tmp_path, small())
-    house.open()
-    house.everything()
-    house.store.close()
-    database = CheckpointFile(house.directory)
+    harness = JournalHarness(tmp_path, small())
+    harness.open()
+    harness.everything()
+    harness.store.close()
+    database = CheckpointFile(harness.directory)
     tried = 0
 
     for name in PARTS:
@@ -637,11 +639,11 @@ def test_a_flipped_bit_anywhere_in_a_record_is_refused_with_its_key(
 
 
 def test_a_record_under_another_key_is_refused(tmp_path: Path) -> None:
-    house = JournalHouse(tmp_path, small())
-    house.open()
-    house.append(9)
-    house.store.close()
-    database = CheckpointFile(house.directory)
+    harness = JournalHarness(tmp_path, small())
+    harness.open()
+    harness.append(9)
+    harness.store.close()
+    database = CheckpointFile(harness.directory)
     (first, _), (second, data), *_ = read_all(database, "nodes")
 
     put(database, "nodes", first, data)
@@ -659,11 +661,11 @@ def test_a_record_under_another_key_is_refused(tmp_path: Path) -> None:
 def test_a_record_of_another_version_is_refused_by_name(
     version: int, tmp_path: Path
 ) -> None:
-    house = JournalHouse(tmp_path, small())
-    house.open()
-    house.append(9)
-    house.store.close()
-    database = CheckpointFile(house.directory)
+    harness = JournalHarness(tmp_path, small())
+    harness.open()
+    harness.append(9)
+    harness.store.close()
+    database = CheckpointFile(harness.directory)
     key, data = read_all(database, "values")[0]
 
     put(database, "values", key, bytes((version, *data[1:])))
@@ -689,14 +691,14 @@ def load(database: CheckpointFile) -> None:
 
 
 def test_a_flipped_bit_in_a_payload_is_found_when_it_is_read(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
-    house.append(30)
-    house.checkpoint()
-    stream, database = house.stream(), house.store._database
+    harness.append(30)
+    harness.checkpoint()
+    stream, database = harness.stream(), harness.store._database
     assert isinstance(stream, Stream)
     node = stream.nodes[2]
-    house.tick()
+    harness.tick()
     key, data = read_all(database, "payloads")[2]
 
     for at in range(len(data)):
@@ -704,41 +706,41 @@ def test_a_flipped_bit_in_a_payload_is_found_when_it_is_read(
         flipped = bytes((*data[:at], data[at] ^ 1 << at % 8, *data[at + 1 :]))
         put(database, "payloads", key, flipped)
         with pytest.raises(Unreadable, match=f"{key.hex()} is damaged") as damage:
-            house.store.read(stream, stream.nodes[1:4])
+            harness.store.read(stream, stream.nodes[1:4])
         assert damage.value.node is node
 
     put(database, "payloads", key, data)
-    house.store.read(stream, stream.nodes[1:4])
+    harness.store.read(stream, stream.nodes[1:4])
     assert node.resident
 
 
 def test_a_payload_that_does_not_fit_its_node_is_unreadable(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
-    house.append(30)
-    house.checkpoint()
-    stream = house.stream()
+    harness.append(30)
+    harness.checkpoint()
+    stream = harness.stream()
     stream.nodes[2].count = 10_000
 
     with pytest.raises(Unreadable, match="damaged"):
-        house.store.read(stream, stream.nodes[2:3])
+        harness.store.read(stream, stream.nodes[2:3])
 
 
 def test_a_checkpoint_leaves_a_damaged_payload_to_its_reader(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
-    house.append(30)
-    house.checkpoint()
-    stream, database = house.stream(), house.store._database
+    harness.append(30)
+    harness.checkpoint()
+    stream, database = harness.stream(), harness.store._database
     _, parts = stream.range(0, 2**127, None, reverse=False)
     slices = [part for part in parts if isinstance(part, Slice)]
     for node in stream.nodes[:-1]:
         node.evict()
     key, data = read_all(database, "payloads")[2]
     put(database, "payloads", key, data[:-1])
-    house.keyspace.drop(stream)
+    harness.keyspace.drop(stream)
 
-    house.checkpoint()
+    harness.checkpoint()
 
     assert [part.node.resident for part in slices].count(False) <= 1
     for part in slices:
@@ -748,32 +750,32 @@ def test_a_checkpoint_leaves_a_damaged_payload_to_its_reader(
 def test_a_node_takes_entries_again_when_the_one_behind_it_is_deleted(
     tmp_path: Path,
 ) -> None:
-    house = JournalHouse(tmp_path, small(stream_node_max_bytes=200))
-    house.open()
-    house.append(size=10)
-    house.append(size=300)
-    large = house.stream().last_id
-    house.checkpoint()
-    house.tick()
-    assert not house.stream().nodes[0].resident
+    harness = JournalHarness(tmp_path, small(stream_node_max_bytes=200))
+    harness.open()
+    harness.append(size=10)
+    harness.append(size=300)
+    large = harness.stream().last_id
+    harness.checkpoint()
+    harness.tick()
+    assert not harness.stream().nodes[0].resident
 
-    house.delete(large)
-    house.append(size=10)
-    house.commit()
-    before = house.describe()
-    house.crash()
+    harness.delete(large)
+    harness.append(size=10)
+    harness.commit()
+    before = harness.describe()
+    harness.crash()
 
-    assert [node.count for node in house.stream().nodes] == [2]
-    assert house.describe() == before
-    house.store.close()
+    assert [node.count for node in harness.stream().nodes] == [2]
+    assert harness.describe() == before
+    harness.store.close()
 
 
 def test_a_backup_goes_on_while_the_server_rests(tmp_path: Path) -> None:
-    house = JournalHouse(tmp_path, small())
-    house.open()
-    house.append(9)
-    house.store.close()
-    database = CheckpointFile(house.directory)
+    harness = JournalHarness(tmp_path, small())
+    harness.open()
+    harness.append(9)
+    harness.store.close()
+    database = CheckpointFile(harness.directory)
     all_nodes = read_all(database, "nodes")
 
     with database.reader() as reader:

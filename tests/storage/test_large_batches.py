@@ -15,56 +15,58 @@ from felixresp.storage.base import Batch
 from felixresp.storage.formats import pieces
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.postgresql import commits, large_frames
-from tests.storage.harness import House, JournalHouse, small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.harness import JournalHarness, StoreHarness, small
+from tests.storage.postgresql.harness import PostgresHarness
 
 SETTINGS = {"checkpoint_bytes": 2**30}
 MEMBERS = [b"%099d" % number for number in range(300)]
 
 
 @pytest.fixture(params=["journal", "postgresql", "no temporary table"])
-def house(
+def harness(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[House]:
-    house: House = JournalHouse(tmp_path, small(**SETTINGS))
+) -> Iterator[StoreHarness]:
+    harness: StoreHarness = JournalHarness(tmp_path, small(**SETTINGS))
     if request.param != "journal":
-        house = PostgresHouse(request.getfixturevalue("database"), house.settings)
+        harness = PostgresHarness(request.getfixturevalue("database"), harness.settings)
     if request.param == "postgresql":
         monkeypatch.setattr(commits, "_FRAME_BYTES_MAX", 10_000)
     else:
         monkeypatch.setattr(large_frames, "send_pieces", AsyncMock(return_value=False))
     monkeypatch.setattr(pieces, "PIECE_BYTES", 1000)
-    house.open()
-    yield house
-    house.close()
+    harness.open()
+    yield harness
+    harness.close()
 
 
-def commit_large(house: House) -> None:
-    keyspace = house.keyspace
+def commit_large(harness: StoreHarness) -> None:
+    keyspace = harness.keyspace
     value = SetValue(keyspace.ledger, keyspace.ledger.number(), 0, b"set")
     keyspace.add(value)
     for member in MEMBERS:
         keyspace.edit(value, PUT, [member], b"")
     keyspace.edit(value, REMOVE, MEMBERS[1:], b"")
-    house.append(100)
-    house.store.submit(Batch(keyspace.take(), is_large=True))
+    harness.append(100)
+    harness.store.submit(Batch(keyspace.take(), is_large=True))
 
 
 @pytest.mark.parametrize("saved", [False, True])
-def test_it_is_recovered_with_the_commits_around_it(house: House, saved: bool) -> None:
-    house.append()
-    house.commit()
-    commit_large(house)
+def test_it_is_recovered_with_the_commits_around_it(
+    harness: StoreHarness, saved: bool
+) -> None:
+    harness.append()
+    harness.commit()
+    commit_large(harness)
     if saved:  # Its position counts the frames that are not sent yet.
-        house.store.checkpoint(wait=True)
-    house.append()
-    house.commit()
-    house.finish()
-    before = house.describe()
+        harness.store.checkpoint(wait=True)
+    harness.append()
+    harness.commit()
+    harness.finish()
+    before = harness.describe()
 
-    house.crash()
+    harness.crash()
 
-    assert house.describe() == before
+    assert harness.describe() == before
 
 
 class Killed(Exception):
@@ -85,16 +87,16 @@ def test_a_crash_between_two_pieces_leaves_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pieces, "PIECE_BYTES", 1000)
-    house = JournalHouse(tmp_path, small(**SETTINGS), disk := DyingDisk())
-    house.open()
-    house.append()
-    house.commit()
-    house.make_segments()
-    before, disk.writes_left = house.describe(), 50
+    harness = JournalHarness(tmp_path, small(**SETTINGS), disk := DyingDisk())
+    harness.open()
+    harness.append()
+    harness.commit()
+    harness.make_segments()
+    before, disk.writes_left = harness.describe(), 50
 
     with suppress(Killed):
-        commit_large(house)
-    house.crash()
+        commit_large(harness)
+    harness.crash()
 
-    assert house.describe() == before
-    house.close()
+    assert harness.describe() == before
+    harness.close()

@@ -16,7 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 from felixresp.engine.keys.databases import swap
 from felixresp.engine.streams.nodes import Slice
 from felixresp.engine.streams.producers import configure
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.support.state import as_copied, describe_stream, without_numbers
 
 consumers = st.sampled_from([b"alice", b"bob"])
@@ -26,7 +26,7 @@ numbers = st.integers(0, 9)
 
 
 class StoreMachine(RuleBasedStateMachine):
-    """The house, and what it looked like at the last commit."""
+    """The harness, and what it looked like at the last commit."""
 
     @initialize()
     def build(self) -> None:
@@ -34,22 +34,22 @@ class StoreMachine(RuleBasedStateMachine):
         settings = small(
             checkpoint_bytes=4096, stream_idmp_duration=86400, stream_idmp_maxsize=3
         )
-        self.house = JournalHouse(self.directory, settings)
-        self.house.open()
-        self.house.append(9)
-        self.house.poll(5)
+        self.harness = JournalHarness(self.directory, settings)
+        self.harness.open()
+        self.harness.append(9)
+        self.harness.poll(5)
         self.commit()
-        self.committed: dict[str, Any] = self.house.describe()
+        self.committed: dict[str, Any] = self.harness.describe()
         self.replies: list[tuple[list[bytes | Slice], bytes]] = []
 
     def teardown(self) -> None:
         self.restart(clean=True)
-        self.house.store.close()
+        self.harness.store.close()
         shutil.rmtree(self.directory)
 
     def ids(self, key: bytes = b"jobs") -> list[int]:
-        stream = self.house.stream(key)
-        return self.house.run(lambda: stream.read_after(0, 10**6, 2**40))[0]
+        stream = self.harness.stream(key)
+        return self.harness.run(lambda: stream.read_after(0, 10**6, 2**40))[0]
 
     def pick(self, place: float, key: bytes = b"jobs") -> list[int]:
         ids = self.ids(key)
@@ -60,20 +60,20 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(key=keys, count=st.integers(1, 9), size=st.sampled_from([1, 30, 3000]))
     def append(self, key: bytes, count: int, size: int) -> None:
-        self.house.append(count, key, size)
+        self.harness.append(count, key, size)
 
     @rule(key=keys, pid=st.sampled_from([b"shop", b"till"]), iids=st.sets(numbers))
     def produce(self, key: bytes, pid: bytes, iids: set[int]) -> None:
         for iid in iids:
-            self.house.produce(pid, b"%d" % iid, key)
+            self.harness.produce(pid, b"%d" % iid, key)
 
     @rule(key=keys, place=places)
     def delete(self, key: bytes, place: float) -> None:
-        self.house.delete(*self.pick(place, key), key=key)
+        self.harness.delete(*self.pick(place, key), key=key)
 
     @rule(key=keys, length=st.integers(0, 20), whole=st.booleans())
     def trim(self, key: bytes, length: int, whole: bool) -> None:
-        self.house.trim(length, key, whole=whole)
+        self.harness.trim(length, key, whole=whole)
 
     @rule(
         count=st.integers(1, 8),
@@ -85,34 +85,34 @@ class StoreMachine(RuleBasedStateMachine):
     def poll(
         self, count: int, consumer: bytes, user: bytes, receipts: bool, client_id: int
     ) -> None:
-        group = self.house.group()
-        self.house.pause(paused=False)
-        if not group.owed and not self.house.run(lambda: group.unread):
-            self.house.append(count)
-        self.house.poll(
+        group = self.harness.group()
+        self.harness.pause(paused=False)
+        if not group.owed and not self.harness.run(lambda: group.unread):
+            self.harness.append(count)
+        self.harness.poll(
             count, consumer, user=user, receipts=receipts, client_id=client_id
         )
 
     @rule(client_id=st.integers(1, 2))
     def disconnect(self, client_id: int) -> None:
-        self.house.disconnect(client_id)
+        self.harness.disconnect(client_id)
 
     @rule(consumer=consumers)
     def read_again(self, consumer: bytes) -> None:
-        self.house.read_again(consumer)
+        self.harness.read_again(consumer)
 
     @rule(place=places)
     def ack(self, place: float) -> None:
-        self.house.ack(*self.pick(place))
+        self.harness.ack(*self.pick(place))
 
     @rule(place=places)
     def ack_pending(self, place: float) -> None:
-        pending = list(self.house.group().pending_from())
-        self.house.ack(*pending[: int(place * 5)])
+        pending = list(self.harness.group().pending_from())
+        self.harness.ack(*pending[: int(place * 5)])
 
     @rule(place=places, force=st.booleans(), just_id=st.booleans())
     def claim(self, place: float, force: bool, just_id: bool) -> None:
-        self.house.claim(*self.pick(place), force=force, just_id=just_id)
+        self.harness.claim(*self.pick(place), force=force, just_id=just_id)
 
     @rule(
         place=places,
@@ -120,18 +120,18 @@ class StoreMachine(RuleBasedStateMachine):
         delay_ms=st.sampled_from([None, 5, 10**7]),
     )
     def nack(self, place: float, mode: bytes, delay_ms: int | None) -> None:
-        pending = list(self.house.group().pending_from())
+        pending = list(self.harness.group().pending_from())
         at = int(place * len(pending))
-        self.house.nack(*pending[at : at + 2], mode=mode, delay_ms=delay_ms)
+        self.harness.nack(*pending[at : at + 2], mode=mode, delay_ms=delay_ms)
 
     @rule(most=st.integers(1, 5), ms=st.integers(1, 100_000))
     def extend(self, most: int, ms: int) -> None:
-        pending = list(self.house.group().pending_from())
-        self.house.extend(*pending[:most], ms=ms)
+        pending = list(self.harness.group().pending_from())
+        self.harness.extend(*pending[:most], ms=ms)
 
     @rule()
     def lapse(self) -> None:
-        self.house.lapse()
+        self.harness.lapse()
 
     @rule(
         own=st.sampled_from(
@@ -148,26 +148,26 @@ class StoreMachine(RuleBasedStateMachine):
         )
     )
     def configure(self, own: dict[str, str]) -> None:
-        self.house.configure(own)
+        self.harness.configure(own)
 
     @rule(most=st.integers(1, 3), discard=st.booleans())
     def handle_dead(self, most: int, discard: bool) -> None:
-        dead = sorted(self.house.group().dead_letters.listed)[:most]
+        dead = sorted(self.harness.group().dead_letters.listed)[:most]
         if discard:
-            self.house.discard(*dead)
+            self.harness.discard(*dead)
         else:
-            self.house.redrive(*dead)
+            self.harness.redrive(*dead)
 
     @rule(key=keys, outside=st.booleans())
     def copy(self, key: bytes, outside: bool) -> None:
-        house = self.house
-        original = house.stream(key)
-        house.describe()  # all of it is in memory
-        expected = as_copied(describe_stream(original, house.now_ms), house.now_ms)
+        harness = self.harness
+        original = harness.stream(key)
+        harness.describe()  # all of it is in memory
+        expected = as_copied(describe_stream(original, harness.now_ms), harness.now_ms)
 
-        house.copy(key, b"copy", outside=outside)
+        harness.copy(key, b"copy", outside=outside)
 
-        copied = describe_stream(house.stream(b"copy"), house.now_ms)
+        copied = describe_stream(harness.stream(b"copy"), harness.now_ms)
         for name, group in copied["groups"].items():
             copied["groups"][name] = without_numbers(group)
         assert copied == expected
@@ -175,50 +175,50 @@ class StoreMachine(RuleBasedStateMachine):
     @rule(first=st.integers(0, 1))
     def swap_twice(self, first: int) -> None:
         """The other rules find their keys where they were."""
-        swap(self.house.keyspace, first, 2)
-        swap(self.house.keyspace, 2, first)
+        swap(self.harness.keyspace, first, 2)
+        swap(self.harness.keyspace, 2, first)
 
     @rule(key=keys, place=places, rare=st.integers(0, 15))
     def seldom(self, key: bytes, place: float, rare: int) -> None:
         """One of these at a time: they leave little of what was there."""
-        house, keyspace = self.house, self.house.keyspace
+        harness, keyspace = self.harness, self.harness.keyspace
         match rare:
             case 0:
-                keyspace.destroy_group(house.group())
+                keyspace.destroy_group(harness.group())
             case 1:
-                keyspace.drop(house.stream(key))
+                keyspace.drop(harness.stream(key))
             case 2:
-                keyspace.rename(house.stream(b"mails"), 0, b"jobs")
+                keyspace.rename(harness.stream(b"mails"), 0, b"jobs")
             case 3:
-                keyspace.set_expiry(house.stream(key), int(place * 10**13))
+                keyspace.set_expiry(harness.stream(key), int(place * 10**13))
             case 4:
                 keyspace.set_string(1, b"text", b"%f" % place)
             case 5:
-                house.remove_consumer(b"alice" if place > 0.5 else b"bob")
+                harness.remove_consumer(b"alice" if place > 0.5 else b"bob")
             case 6:
                 ids = self.ids()
-                house.move(ids[int(place * (len(ids) - 1))] if ids else 0)
+                harness.move(ids[int(place * (len(ids) - 1))] if ids else 0)
             case 7:
                 ids = self.ids()
-                house.seek(ids[int(place * (len(ids) - 1))] if ids else 0)
+                harness.seek(ids[int(place * (len(ids) - 1))] if ids else 0)
             case 8:
-                house.pause(paused=True)
-            case 9 if house.group().mode.leases:
-                house.learn(int(place * 5000) + 1)
+                harness.pause(paused=True)
+            case 9 if harness.group().mode.leases:
+                harness.learn(int(place * 5000) + 1)
             case 10:
-                configure(house.stream(key), 86400, int(place * 3) + 1)
+                configure(harness.stream(key), 86400, int(place * 3) + 1)
             case _:
-                house.append(rare, key)
+                harness.append(rare, key)
 
     # --- replies on their way
 
     @rule(key=keys)
     def reply(self, key: bytes) -> None:
-        stream = self.house.stream(key)
-        _, parts = self.house.run(
+        stream = self.harness.stream(key)
+        _, parts = self.harness.run(
             lambda: stream.range(0, 2**128 - 1, None, reverse=False)
         )
-        read = self.house.run(lambda: stream.read_after(0, 10**6, 2**40))
+        read = self.harness.run(lambda: stream.read_after(0, 10**6, 2**40))
         whole = b"".join(read[1])
         self.replies.append((parts, whole))
 
@@ -230,7 +230,7 @@ class StoreMachine(RuleBasedStateMachine):
         for part in parts:
             if isinstance(part, Slice):
                 if not part.node.resident:
-                    self.house.store.read(part.value, [part.node])
+                    self.harness.store.read(part.value, [part.node])
                 sent += part.bytes()
                 part.release()
             else:
@@ -241,31 +241,31 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule()
     def commit(self) -> None:
-        self.house.commit()
-        self.committed = self.house.describe()
+        self.harness.commit()
+        self.committed = self.harness.describe()
 
     @rule(times=st.integers(1, 3), passed_ms=st.sampled_from([1, 40_000]))
     def tick(self, times: int, passed_ms: int) -> None:
         for _ in range(times):
-            self.house.tick(passed_ms)
+            self.harness.tick(passed_ms)
 
     @rule()
     def cut(self) -> None:
         """A checkpoint begins; what comes now is not in it."""
         self.commit()
-        self.house.tick(40_000)
-        self.house.tick(40_000)
+        self.harness.tick(40_000)
+        self.harness.tick(40_000)
 
     @rule(commit=st.booleans())
     def end_checkpoint(self, commit: bool) -> None:
         """What was changed in the meantime may be lost: it is not in there."""
         if commit:
             self.commit()
-        before = self.house.store.statistics.checkpoints
+        before = self.harness.store.statistics.checkpoints
         for _ in range(1000):
-            delay_ms = self.house.tick()
+            delay_ms = self.harness.tick()
             idle = delay_ms is None or delay_ms > 5
-            if idle or self.house.store.statistics.checkpoints > before:
+            if idle or self.harness.store.statistics.checkpoints > before:
                 return
             sleep(0.0005)
 
@@ -273,7 +273,7 @@ class StoreMachine(RuleBasedStateMachine):
     def fail_checkpoint(self) -> None:
         """What it had, and what changed since, is for the next one."""
         self.commit()
-        store = self.house.store
+        store = self.harness.store
         with patch(
             "felixresp.storage.formats.records.encode_state", side_effect=OSError
         ):
@@ -284,12 +284,12 @@ class StoreMachine(RuleBasedStateMachine):
         self.replies = []
         if clean:
             self.commit()
-        found = self.house.stop() if clean else self.house.crash()
+        found = self.harness.stop() if clean else self.harness.crash()
 
-        assert self.house.describe() == self.committed
+        assert self.harness.describe() == self.committed
         assert found.clean or not clean
-        assert self.house.keyspace.ledger.cache.bytes >= 0
-        self.house.resume()
+        assert self.harness.keyspace.ledger.cache.bytes >= 0
+        self.harness.resume()
 
 
 TestStoreMachine = StoreMachine.TestCase

@@ -11,21 +11,21 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from felixresp.engine.streams.producers import configure
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 
 DURATION_MS = 100_000
 
 
-def pass_time(house: JournalHouse, ms: int) -> None:
-    house.now_ms += ms
-    while (due := house.keyspace.ledger.next_deadline()) and due <= house.now_ms:
-        house.keyspace.run_due_timers(house.now_ms)
+def pass_time(harness: JournalHarness, ms: int) -> None:
+    harness.now_ms += ms
+    while (due := harness.keyspace.ledger.next_deadline()) and due <= harness.now_ms:
+        harness.keyspace.run_due_timers(harness.now_ms)
 
 
-def stored(house: JournalHouse) -> int:
+def stored(harness: JournalHarness) -> int:
     """How many IDs a stopped store's database has."""
     with (
-        lmdb.open(str(house.directory / "lmdb"), max_dbs=16) as env,
+        lmdb.open(str(harness.directory / "lmdb"), max_dbs=16) as env,
         env.begin() as txn,
     ):
         entries: int = txn.stat(env.open_db(b"iids", txn))["entries"]
@@ -35,28 +35,28 @@ def stored(house: JournalHouse) -> int:
 @pytest.mark.parametrize("checkpoint", [False, True])
 @pytest.mark.parametrize("clean", [False, True])
 def test_an_entry_sent_again_after_a_restart_is_not_added(
-    house: JournalHouse, checkpoint: bool, clean: bool
+    harness: JournalHarness, checkpoint: bool, clean: bool
 ) -> None:
-    id_ = house.produce(b"shop", b"1")
-    house.commit()
+    id_ = harness.produce(b"shop", b"1")
+    harness.commit()
     if checkpoint:
-        house.checkpoint()
+        harness.checkpoint()
 
-    house.stop() if clean else house.crash()
+    harness.stop() if clean else harness.crash()
 
-    assert house.produce(b"shop", b"1") == id_
-    assert house.stream().length == 1
+    assert harness.produce(b"shop", b"1") == id_
+    assert harness.stream().length == 1
 
 
-def test_a_checkpoint_stores_the_ids_that_are_new(house: JournalHouse) -> None:
+def test_a_checkpoint_stores_the_ids_that_are_new(harness: JournalHarness) -> None:
     for number in range(50):
-        house.produce(b"shop", b"%d" % number)
-    house.checkpoint()
+        harness.produce(b"shop", b"%d" % number)
+    harness.checkpoint()
 
-    house.append()
-    assert house.stream().snapshot().producers is None
-    house.produce(b"shop", b"one more")
-    snapshot = house.stream().snapshot().producers
+    harness.append()
+    assert harness.stream().snapshot().producers is None
+    harness.produce(b"shop", b"one more")
+    snapshot = harness.stream().snapshot().producers
 
     assert snapshot is not None
     assert [one.iid for one in snapshot.tracked.values()] == [b"one more"]
@@ -64,36 +64,36 @@ def test_a_checkpoint_stores_the_ids_that_are_new(house: JournalHouse) -> None:
 
 
 def test_ids_that_come_and_go_between_checkpoints_cost_nothing(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
-    configure(house.stream(), 100, 2)
+    configure(harness.stream(), 100, 2)
     for number in range(50):
-        house.produce(b"shop", b"%d" % number)
+        harness.produce(b"shop", b"%d" % number)
 
-    snapshot = house.stream().snapshot().producers
+    snapshot = harness.stream().snapshot().producers
 
     assert snapshot is not None
     assert len(snapshot.tracked) == 2
     assert snapshot.dropped == []
 
 
-def test_records_go_with_their_ids(house: JournalHouse) -> None:
+def test_records_go_with_their_ids(harness: JournalHarness) -> None:
     for number in range(5):
-        house.produce(b"shop", b"%d" % number)
-        house.produce(b"shop", b"%d" % number, b"dropped")
-    house.commit()
-    house.store.close()
-    assert stored(house) == 10
-    house._start()
-    house.resume()
+        harness.produce(b"shop", b"%d" % number)
+        harness.produce(b"shop", b"%d" % number, b"dropped")
+    harness.commit()
+    harness.store.close()
+    assert stored(harness) == 10
+    harness._start()
+    harness.resume()
 
-    house.keyspace.drop(house.stream(b"dropped"))
-    pass_time(house, DURATION_MS + 1000)
-    house.produce(b"shop", b"0")
-    house.commit()
-    house.store.close()
+    harness.keyspace.drop(harness.stream(b"dropped"))
+    pass_time(harness, DURATION_MS + 1000)
+    harness.produce(b"shop", b"0")
+    harness.commit()
+    harness.store.close()
 
-    assert stored(house) == 1
+    assert stored(harness) == 1
 
 
 steps = st.lists(
@@ -114,22 +114,22 @@ def test_what_is_given_up_in_time_is_given_up_after_a_restart(
     steps: list[tuple[bytes, int, int, int, str]],
 ) -> None:
     with tempfile.TemporaryDirectory() as directory:
-        house = JournalHouse(Path(directory), small(checkpoint_bytes=2**30))
-        house.open()
-        configure(house.stream(), 2, 3)
+        harness = JournalHarness(Path(directory), small(checkpoint_bytes=2**30))
+        harness.open()
+        configure(harness.stream(), 2, 3)
         for pid, iid, passed_ms, ago_ms, then in steps:
-            pass_time(house, passed_ms)
-            house.produce(pid, b"%d" % iid, ago_ms=ago_ms)
-            house.commit()
+            pass_time(harness, passed_ms)
+            harness.produce(pid, b"%d" % iid, ago_ms=ago_ms)
+            harness.commit()
             if then == "checkpoint":
-                house.checkpoint()
+                harness.checkpoint()
             if then == "crash":
-                house.crash()
-                house.resume()
-        house.commit()
-        before = house.describe()
+                harness.crash()
+                harness.resume()
+        harness.commit()
+        before = harness.describe()
 
-        house.crash()
+        harness.crash()
 
-        assert house.describe() == before
-        house.store.close()
+        assert harness.describe() == before
+        harness.store.close()

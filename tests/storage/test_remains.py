@@ -11,7 +11,7 @@ import pytest
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.overview import GroupStatus
 from felixresp.storage.formats.records import decode_group, encode_group
-from tests.storage.harness import JournalHouse
+from tests.storage.harness import JournalHarness
 from tests.storage.test_eviction import busy_past, look_twice
 
 START_MS = 1_700_000_000_000
@@ -30,13 +30,13 @@ def lasting(found: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in found.items() if name not in OF_THE_PAST}
 
 
-def test_a_group_that_left_memory_keeps_its_figures(house: JournalHouse) -> None:
-    house.now_ms = START_MS
-    group = busy_past(house)
-    house.checkpoint()
+def test_a_group_that_left_memory_keeps_its_figures(harness: JournalHarness) -> None:
+    harness.now_ms = START_MS
+    group = busy_past(harness)
+    harness.checkpoint()
     before = figures(group)
 
-    look_twice(house)
+    look_twice(harness)
 
     assert not group.resident
     after = figures(group)
@@ -47,22 +47,22 @@ def test_a_group_that_left_memory_keeps_its_figures(house: JournalHouse) -> None
     assert after == before
 
 
-def test_it_still_sees_what_comes_and_goes(house: JournalHouse) -> None:
-    house.now_ms = START_MS
-    group = busy_past(house)
-    look_twice(house)
+def test_it_still_sees_what_comes_and_goes(harness: JournalHarness) -> None:
+    harness.now_ms = START_MS
+    group = busy_past(harness)
+    look_twice(harness)
     before = figures(group)
 
-    house.append(3)
-    house.delete(group.stream.last_id)
+    harness.append(3)
+    harness.delete(group.stream.last_id)
 
     assert figures(group)["waiting"] == before["waiting"] + 2
 
 
-def test_letters_of_a_group_that_left_memory_grow_old(house: JournalHouse) -> None:
-    house.now_ms = START_MS
-    group = busy_past(house)
-    look_twice(house)
+def test_letters_of_a_group_that_left_memory_grow_old(harness: JournalHarness) -> None:
+    harness.now_ms = START_MS
+    group = busy_past(harness)
+    look_twice(harness)
 
     assert figures(group, START_MS + 59 * 60_000)["dead_hour"] == 1
     assert figures(group, START_MS + 61 * 60_000)["dead_hour"] == 0
@@ -70,87 +70,89 @@ def test_letters_of_a_group_that_left_memory_grow_old(house: JournalHouse) -> No
 
 @pytest.mark.parametrize("ending", ["crash", "stop"])
 def test_after_a_restart_the_figures_are_the_same(
-    house: JournalHouse, ending: str
+    harness: JournalHarness, ending: str
 ) -> None:
-    house.now_ms = START_MS
-    group = busy_past(house)
+    harness.now_ms = START_MS
+    group = busy_past(harness)
     before = lasting(figures(group))
 
-    getattr(house, ending)()
-    house.resume()
+    getattr(harness, ending)()
+    harness.resume()
 
-    [again] = house.stream().groups.values()
+    [again] = harness.stream().groups.values()
     assert again is not group
     assert lasting(figures(again)) == before
     if ending == "stop":  # After a crash, the journal's entries are in memory.
         assert not any(node.resident for node in again.stream.nodes)
 
 
-def test_how_long_entries_wait_is_known_after_a_restart(house: JournalHouse) -> None:
+def test_how_long_entries_wait_is_known_after_a_restart(
+    harness: JournalHarness,
+) -> None:
     """Their node is not read for it."""
-    house.now_ms = START_MS
-    group = house.group()
-    house.append(1)
-    house.ack(*house.poll(1))
-    house.checkpoint()  # The group has finished all.
-    added_ms = house.now_ms
-    house.append(1)
-    house.now_ms += 5000
-    house.append(1)
+    harness.now_ms = START_MS
+    group = harness.group()
+    harness.append(1)
+    harness.ack(*harness.poll(1))
+    harness.checkpoint()  # The group has finished all.
+    added_ms = harness.now_ms
+    harness.append(1)
+    harness.now_ms += 5000
+    harness.append(1)
 
-    house.stop()
-    house.resume()
+    harness.stop()
+    harness.resume()
 
-    group = house.group()
+    group = harness.group()
     assert not group.stream.nodes[0].resident
-    assert GroupStatus(group, house.now_ms).oldest_ms == added_ms
+    assert GroupStatus(group, harness.now_ms).oldest_ms == added_ms
 
 
-def test_since_when_it_is_paused_is_known_after_a_stop(house: JournalHouse) -> None:
+def test_since_when_it_is_paused_is_known_after_a_stop(harness: JournalHarness) -> None:
     """The journal does not say when, so after a crash only a checkpoint knows."""
-    house.now_ms = START_MS
-    house.pause(paused=True)
-    since_ms = house.now_ms
-    house.stop()
-    house.resume()
-    assert (house.group().paused, house.group().paused_ms) == (True, since_ms)
+    harness.now_ms = START_MS
+    harness.pause(paused=True)
+    since_ms = harness.now_ms
+    harness.stop()
+    harness.resume()
+    assert (harness.group().paused, harness.group().paused_ms) == (True, since_ms)
 
-    house.pause(paused=False)
-    house.pause(paused=True)
-    house.commit()
-    house.crash()
-    house.resume()
-    assert (house.group().paused, house.group().paused_ms) == (True, 0)
+    harness.pause(paused=False)
+    harness.pause(paused=True)
+    harness.commit()
+    harness.crash()
+    harness.resume()
+    assert (harness.group().paused, harness.group().paused_ms) == (True, 0)
 
 
 def test_an_entry_that_was_trimmed_is_not_how_long_others_wait(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
     """Nobody knows then which one is the first, but it is none that is gone."""
-    house.now_ms = START_MS
-    house.group()
+    harness.now_ms = START_MS
+    harness.group()
     for _ in range(9):  # Nodes have three.
-        house.append(1)
-        house.now_ms += 1000
-    house.checkpoint()
-    house.stop()
-    house.resume()
+        harness.append(1)
+        harness.now_ms += 1000
+    harness.checkpoint()
+    harness.stop()
+    harness.resume()
 
-    house.trim(7)  # The node with the third one is not read again for a checkpoint.
-    house.keyspace.ledger.cache.shrink(0)
-    house.checkpoint()
-    house.stop()
-    house.resume()
+    harness.trim(7)  # The node with the third one is not read again for a checkpoint.
+    harness.keyspace.ledger.cache.shrink(0)
+    harness.checkpoint()
+    harness.stop()
+    harness.resume()
 
-    oldest_ms = GroupStatus(house.group(), house.now_ms).oldest_ms
+    oldest_ms = GroupStatus(harness.group(), harness.now_ms).oldest_ms
     assert START_MS + 2000 <= oldest_ms <= START_MS + 3000
 
 
-def test_a_record_without_the_first_new_entry_opens(house: JournalHouse) -> None:
+def test_a_record_without_the_first_new_entry_opens(harness: JournalHarness) -> None:
     """An earlier release wrote none."""
-    house.append(3)
-    house.poll(1)
-    group = house.group()
+    harness.append(3)
+    harness.poll(1)
+    group = harness.group()
     assert group.learn_new()
     snapshot = group.snapshot()
 

@@ -7,8 +7,8 @@ import pytest
 from felixresp.cli import main
 from felixresp.storage.checkpoint.backup_file import write_chunks
 from tests.commands.collections.lists.stored import Stored
-from tests.storage.harness import JournalHouse, small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.harness import JournalHarness, small
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import ALONE
 
 ALLOW = f"--store-allow={ALONE[0]}"
@@ -129,19 +129,19 @@ def check_jobs(driver):
 
 
 @pytest.fixture
-def house(tmp_path):
-    house = JournalHouse(tmp_path / "first", small())
-    house.open()
-    yield house
-    house.close()
+def harness(tmp_path):
+    harness = JournalHarness(tmp_path / "first", small())
+    harness.open()
+    yield harness
+    harness.close()
 
 
-def test_dump_and_restore_keep_every_key(house):
-    driver = Stored(house)
+def test_dump_and_restore_keep_every_key(harness):
+    driver = Stored(harness)
     fill(driver)
     before = read(driver, READS)
 
-    for key in list(house.keyspace.databases[0]):
+    for key in list(harness.keyspace.databases[0]):
         payload = ask(driver, "DUMP", key).partition(b"\r\n")[2][:-2]
         ask(driver, "RESTORE", key, 0, payload, "REPLACE")
 
@@ -151,28 +151,28 @@ def test_dump_and_restore_keep_every_key(house):
 
 @pytest.mark.parametrize("tool", ["restore", "move"])
 @pytest.mark.slow
-def test_all_state_goes_to_postgresql_and_back(tool, house, database, tmp_path):
-    driver = Stored(house)
+def test_all_state_goes_to_postgresql_and_back(tool, harness, database, tmp_path):
+    driver = Stored(harness)
     fill(driver)
     before = read(driver)
     # Their replies never leave, so the elements stay unconfirmed.
     ask(driver, "BLPOP", "large list", 0)
     ask(driver, "BZPOPMIN", "small zset", 0)
-    assert len(house.keyspace.ledger.unconfirmed_pops.values()) == 2
+    assert len(harness.keyspace.ledger.unconfirmed_pops.values()) == 2
 
-    origin = house.directory
+    origin = harness.directory
     if tool == "restore":
         driver.chill()
         origin = tmp_path / "backup"
-        with house.store.image.reader() as reader:
+        with harness.store.image.reader() as reader:
             origin.write_bytes(b"".join(write_chunks(reader)))
     else:
-        house.store.close()
+        harness.store.close()
     assert main([tool, str(origin), database, ALLOW]) == 0
-    back = JournalHouse(tmp_path / "back", small())
+    back = JournalHarness(tmp_path / "back", small())
     assert main(["move", database, str(back.directory), ALLOW]) == 0
 
-    for each in (PostgresHouse(database, small()), back):
+    for each in (PostgresHarness(database, small()), back):
         each.open()
         each.resume()
         there = Stored(each)
@@ -187,10 +187,10 @@ def test_all_state_goes_to_postgresql_and_back(tool, house, database, tmp_path):
     [[("FUNCTION", "LOAD", LIBRARY)], [("RPUSH", "list", 1), ("BLPOP", "list", 0)]],
     ids=["library", "transit"],
 )
-def test_a_store_without_keys_can_have_data(requests, house, tmp_path, capsys):
-    read(Stored(house), requests)
-    house.store.close()
-    words = ["move", str(house.directory), str(tmp_path / "new")]
+def test_a_store_without_keys_can_have_data(requests, harness, tmp_path, capsys):
+    read(Stored(harness), requests)
+    harness.store.close()
+    words = ["move", str(harness.directory), str(tmp_path / "new")]
 
     assert main(words) == 0
     assert main(words) == 1

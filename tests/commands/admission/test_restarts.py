@@ -5,64 +5,64 @@ from __future__ import annotations
 import pytest
 
 from tests.commands.driver import Driver
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 
 
 class StoredDriver(Driver):
-    """Runs commands on a house's keyspace, and commits each."""
+    """Runs commands on a harness's keyspace, and commits each."""
 
-    def __init__(self, house):
+    def __init__(self, harness):
         super().__init__()
-        self.house, self.keyspace = house, house.keyspace
+        self.harness, self.keyspace = harness, harness.keyspace
 
     def _dispatch(self, context, request):
         for stream in self.keyspace.streams():
-            self.house.store.read(stream, [n for n in stream.nodes if not n.resident])
+            self.harness.store.read(stream, [n for n in stream.nodes if not n.resident])
         answer = super()._dispatch(context, request)
-        self.house.commit()
+        self.harness.commit()
         return answer
 
     def pass_time(self, ms=0):
         super().pass_time(ms)
         self.keyspace.ledger.changes += self.changes
-        self.house.commit()
+        self.harness.commit()
 
     def restart(self, how):
         if how == "checkpoint":
-            self.house.checkpoint()
-        before = self.house.describe()
-        self.house.stop() if how == "stop" else self.house.crash()
-        assert self.house.describe() == before
-        self.house.resume()
-        self.house.commit()
-        self.keyspace = self.house.keyspace
+            self.harness.checkpoint()
+        before = self.harness.describe()
+        self.harness.stop() if how == "stop" else self.harness.crash()
+        assert self.harness.describe() == before
+        self.harness.resume()
+        self.harness.commit()
+        self.keyspace = self.harness.keyspace
 
 
 @pytest.fixture
 def driver(tmp_path):
-    house = JournalHouse(tmp_path / "data", small(checkpoint_bytes=2**30))
-    house.open()
-    house.settings.stream_unique_field = "u"
-    house.settings.stream_retention = "queue"
-    driver = StoredDriver(house)
+    harness = JournalHarness(tmp_path / "data", small(checkpoint_bytes=2**30))
+    harness.open()
+    harness.settings.stream_unique_field = "u"
+    harness.settings.stream_retention = "queue"
+    driver = StoredDriver(harness)
     driver.run("XGROUP CREATE s g 0 MKSTREAM")
-    house.settings.stream_unique_field = ""
-    house.settings.stream_retention = "limits"
+    harness.settings.stream_unique_field = ""
+    harness.settings.stream_retention = "limits"
     yield driver
-    house.store.close()
+    harness.store.close()
 
 
 @pytest.mark.parametrize("how", ["crash", "checkpoint", "stop"])
 def test_settings_and_values_are_stored(driver, how):
     for number in range(8):
         driver.run(f"XADD s * u {number}")
-    driver.house.checkpoint()
+    driver.harness.checkpoint()
     driver.run("XREADGROUP GROUP g c COUNT 5 NOACK STREAMS s >")
     ids = [driver.show(f"XADD s * u {number}") for number in range(4, 12)]
     driver.script("COPY s t\nCOPY s u\nXCFGSET u UNIQUE-FIELD v MAX-BACKLOG 3")
 
     driver.restart(how)
-    driver.house.lapse()
+    driver.harness.lapse()
 
     for key in "st":
         assert [driver.show(f"XADD {key} * u {n}") for n in range(4, 12)] == ids
@@ -72,7 +72,7 @@ def test_settings_and_values_are_stored(driver, how):
 
 def test_a_change_of_the_field_deletes_the_stored_values(driver):
     first = driver.show("XADD s * u a")
-    driver.house.checkpoint()
+    driver.harness.checkpoint()
     driver.run("XCFGSET s UNIQUE-FIELD v")
 
     driver.restart("checkpoint")
@@ -82,7 +82,7 @@ def test_a_change_of_the_field_deletes_the_stored_values(driver):
 
 def test_a_snapshot_that_was_not_stored_is_stored_later(driver):
     first = driver.show("XADD s * u a")
-    driver.house.checkpoint()
+    driver.harness.checkpoint()
     driver.script(f"XDEL s {first}\nXADD s * u b\nXADD s * u c")
     stream = driver.keyspace.stream(0, b"s")
 

@@ -11,7 +11,7 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.group import Group
 from tests.commands.decode import NIL
 from tests.commands.driver import Driver, FakeServer
-from tests.storage.harness import House
+from tests.storage.harness import StoreHarness
 from tests.support.replies import as_dict
 
 POLL = "XREADGROUP GROUP g w COUNT {} {} STREAMS s >"
@@ -23,13 +23,13 @@ def numbers(reply: Any) -> list[int]:
 
 
 class Jobs(Driver):
-    def __init__(self, settings: str = "", house: House | None = None) -> None:
+    def __init__(self, settings: str = "", harness: StoreHarness | None = None) -> None:
         super().__init__()
-        self.house, self.last = house, 0
+        self.harness, self.last = harness, 0
         self.settings.stream_node_max_entries = 3
-        if house is not None:
-            self.settings = house.settings
-            self._attach(house)
+        if harness is not None:
+            self.settings = harness.settings
+            self._attach(harness)
         self.script("XGROUP CREATE s g 0 MKSTREAM")
         self.configure(f"backoff none {settings}")
 
@@ -45,33 +45,33 @@ class Jobs(Driver):
         return answer
 
     def _commit(self) -> None:
-        if self.house is None:
+        if self.harness is None:
             self.keyspace.take()
         elif self.keyspace.ledger.changes:
-            self.house.now_ms = self.now_ms
-            self.house.commit()
+            self.harness.now_ms = self.now_ms
+            self.harness.commit()
 
-    def _attach(self, house: House) -> None:
+    def _attach(self, harness: StoreHarness) -> None:
         class Server(FakeServer):
             def load(self, missing: NotResident) -> None:
-                house.store.read_groups(missing.groups)
-                house.store.read(missing.value, missing.nodes)
+                harness.store.read_groups(missing.groups)
+                harness.store.read(missing.value, missing.nodes)
 
-        self.keyspace, house.now_ms = house.keyspace, self.now_ms
+        self.keyspace, harness.now_ms = harness.keyspace, self.now_ms
         self.server = Server(self.settings, self.server.users, self.server.statistics)
         self.client = self.connect()
 
     def restart(self, *, crash: bool) -> None:
         """What is opened must be what was there."""
-        house, size = self.house, self.keyspace.ledger.lookahead_slice
+        harness, size = self.harness, self.keyspace.ledger.lookahead_slice
         self._commit()
-        house.committed_ms = self.now_ms
-        before = house.describe()
-        house.crash() if crash else house.stop()
-        assert house.describe() == before
-        self._attach(house)
+        harness.committed_ms = self.now_ms
+        before = harness.describe()
+        harness.crash() if crash else harness.stop()
+        assert harness.describe() == before
+        self._attach(harness)
         self.keyspace.ledger.lookahead_slice = size
-        house.resume()
+        harness.resume()
 
     def configure(self, settings: str) -> None:
         self.script(f"XGROUP CONFIG SET s g {settings}")

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from tests.storage.harness import MemoryHouse, small
+from tests.storage.harness import MemoryHarness, small
 
 from .jobs import POLL, Jobs
 
@@ -108,9 +108,9 @@ def test_replies_are_the_same_with_no_node_in_memory(seed, size) -> None:
 
 @pytest.mark.parametrize(("seed", "size"), [(5, 1), (6, 500)])
 def test_a_restart_finds_what_was_there_and_the_backlog_drains(seed, size) -> None:
-    rng, house = Random(seed), MemoryHouse(small(group_max_attempts=0))
-    house.open()
-    jobs = Jobs("key-field k priority-field p", house)
+    rng, harness = Random(seed), MemoryHarness(small(group_max_attempts=0))
+    harness.open()
+    jobs = Jobs("key-field k priority-field p", harness)
     jobs.keyspace.ledger.lookahead_slice = size
     for _ in range(500):
         step(jobs, command(rng, jobs.last, pending_of(jobs)))

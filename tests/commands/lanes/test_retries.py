@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from felixresp.engine.groups.lanes.sorted_ids import SortedIDs
-from tests.storage.harness import MemoryHouse, small
+from tests.storage.harness import MemoryHarness, small
 
 from .jobs import POLL, Jobs
 
@@ -18,9 +18,9 @@ each_way_back = pytest.mark.parametrize(
 
 def retrying(how: str, settings: str, *entries: str) -> Jobs:
     """The entries were delivered once, and await redelivery."""
-    house = MemoryHouse(small())
-    house.open()
-    jobs = Jobs(f"key-field k priority-field p {settings}", house)
+    harness = MemoryHarness(small())
+    harness.open()
+    jobs = Jobs(f"key-field k priority-field p {settings}", harness)
     jobs.add(*entries)
     ids = " ".join(map(str, jobs.poll()))
     claims = f"IDS {len(entries)} {ids}"

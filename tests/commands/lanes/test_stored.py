@@ -7,7 +7,7 @@ from zlib import crc32
 import pytest
 
 from felixresp.engine.groups.stored.eviction import evict_idle_groups
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.support.replies import as_dict
 from tests.support.waiting import Deadline
 
@@ -16,10 +16,10 @@ from .jobs import Jobs, numbers
 
 @pytest.fixture
 def jobs(tmp_path):
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**20))
-    house.open()
-    yield Jobs("key-field k priority-field p", house)
-    house.close()
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**20))
+    harness.open()
+    yield Jobs("key-field k priority-field p", harness)
+    harness.close()
 
 
 def test_a_poll_over_three_priorities_is_pending_after_a_crash(jobs) -> None:
@@ -53,16 +53,16 @@ def test_after_a_crash_a_waiting_entry_may_be_acknowledged(jobs) -> None:
 def test_entries_taken_during_a_checkpoint_are_not_in_it(jobs) -> None:
     jobs.add(*map(str, range(100)))
     jobs.poll(90)
-    jobs.house.store.checkpoint(wait=False)
+    jobs.harness.store.checkpoint(wait=False)
     jobs.keyspace.ledger.read_before(jobs.group.stream)
     assert jobs.group.dirty.reading is not None
     assert jobs.poll(2) == [91, 92]
     jobs.ack(91)
     jobs.nack(92)
     deadline = Deadline()
-    while jobs.house.store.saving:
+    while jobs.harness.store.saving:
         deadline.check()
-        jobs.house.tick()
+        jobs.harness.tick()
     jobs.restart(crash=True)
 
     assert (jobs.info()["pending"], jobs.explain(91)["state"]) == (91, "finished")
@@ -73,7 +73,7 @@ def test_an_evicted_group_keeps_its_masks_and_frees_its_lanes(jobs) -> None:
     jobs.add(*"aabaa")
     jobs.ack(*jobs.poll())
     jobs.keyspace.detach(jobs.client.id, jobs.now_ms)
-    jobs.house.checkpoint()
+    jobs.harness.checkpoint()
     for later_ms in (0, 10**7):
         evict_idle_groups(jobs.group.stream, jobs.now_ms + later_ms)
     assert not jobs.group.resident

@@ -317,16 +317,18 @@ def test_a_waiting_group_reader_learns_that_its_group_is_gone(
 
 
 @pytest.fixture
-def open_house(driver: Driver) -> Driver:
+def open_harness(driver: Driver) -> Driver:
     """A server that makes groups on their first read, and a stream with 1 to 3."""
     add(driver, 1, 2, 3)
     driver.script("CONFIG SET group-auto-create yes")
     return driver
 
 
-def test_a_missing_group_is_made_where_the_server_is_set_to(open_house: Driver) -> None:
-    assert open_house.show("XREADGROUP GROUP g a STREAMS s >") == found(1, 2, 3)
-    assert isinstance(open_house.changes[0], GroupCreated)
+def test_a_missing_group_is_made_where_the_server_is_set_to(
+    open_harness: Driver,
+) -> None:
+    assert open_harness.show("XREADGROUP GROUP g a STREAMS s >") == found(1, 2, 3)
+    assert isinstance(open_harness.changes[0], GroupCreated)
 
 
 @pytest.mark.parametrize(
@@ -342,28 +344,28 @@ def test_a_missing_group_is_made_where_the_server_is_set_to(open_house: Driver) 
     ],
 )
 def test_a_refused_read_makes_neither_group_nor_stream(
-    open_house: Driver, line: str, text: str
+    open_harness: Driver, line: str, text: str
 ) -> None:
-    assert open_house.show(f"XREADGROUP GROUP g a {line}").startswith(text)
-    assert not open_house.changes
+    assert open_harness.show(f"XREADGROUP GROUP g a {line}").startswith(text)
+    assert not open_harness.changes
 
 
-def test_a_group_that_is_named_twice_is_made_once(open_house: Driver) -> None:
-    answer = open_house.show("XREADGROUP GROUP g a COUNT 1 STREAMS s s > >")
+def test_a_group_that_is_named_twice_is_made_once(open_harness: Driver) -> None:
+    answer = open_harness.show("XREADGROUP GROUP g a COUNT 1 STREAMS s s > >")
 
     assert answer == found(1) + found(2)
 
 
 def test_a_destroyed_group_is_not_brought_back_by_who_waits_for_it(
-    open_house: Driver,
+    open_harness: Driver,
 ) -> None:
     line = "XREADGROUP GROUP g a COUNT 9 BLOCK 0 STREAMS s >"
-    open_house.script("XGROUP CREATE s g $")
-    block = open_house.run(line)
-    open_house.script("XGROUP DESTROY s g")
+    open_harness.script("XGROUP CREATE s g $")
+    block = open_harness.run(line)
+    open_harness.script("XGROUP DESTROY s g")
 
-    assert open_house.again(line, block).startswith("!NOGROUP No such key 's' or")
-    assert not open_house.changes
+    assert open_harness.again(line, block).startswith("!NOGROUP No such key 's' or")
+    assert not open_harness.changes
 
 
 def test_a_cold_second_stream_is_read_at_once(grouped: Driver) -> None:

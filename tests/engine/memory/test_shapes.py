@@ -18,7 +18,7 @@ from felixresp.protocol.reply import Error
 from tests.commands.driver import Driver
 from tests.commands.lanes.jobs import Jobs
 from tests.engine.memory.shapes import SHAPES, Request
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.support.server_process import ServerProcess
 
 FACTOR = 1.5
@@ -29,17 +29,17 @@ class Filled(Jobs):
     """A driver over a store, whose cache keeps nothing."""
 
     def __init__(self, directory: Path) -> None:
-        house = JournalHouse(directory, small(checkpoint_bytes=2**30))
-        house.settings.stream_node_max_entries = 100
-        house.settings.group_max_attempts = 5
-        house.open()
-        super().__init__(house=house)
+        harness = JournalHarness(directory, small(checkpoint_bytes=2**30))
+        harness.settings.stream_node_max_entries = 100
+        harness.settings.group_max_attempts = 5
+        harness.open()
+        super().__init__(harness=harness)
         self.run("FLUSHALL")
         self.rest()
         self.empty_bytes = self.keyspace.data_bytes
 
     def close(self) -> None:
-        self.house.close()
+        self.harness.close()
 
     def fill(self, shape: str, scale: float = SCALE) -> None:
         self.run_all(SHAPES[shape].requests(scale))
@@ -59,17 +59,17 @@ class Filled(Jobs):
         ledger = self.keyspace.ledger
         self.wait()
         ledger.seal()
-        assert self.house.store.checkpoint(wait=True)
-        self.house.store.release_memory()
+        assert self.harness.store.checkpoint(wait=True)
+        self.harness.store.release_memory()
         ledger.cache.shrink(0)
         while ledger.maintenance.trash:
             ledger.maintenance.free_part()
         self.changes = []
 
     def reopen(self, *, crash: bool) -> None:
-        self.house.crash() if crash else self.house.stop()
-        self._attach(self.house)
-        self.house.resume()
+        self.harness.crash() if crash else self.harness.stop()
+        self._attach(self.harness)
+        self.harness.resume()
 
     def counted(self) -> int:
         return self.keyspace.data_bytes - self.empty_bytes

@@ -1,6 +1,6 @@
 """Starts the servers for the scenarios over TCP: as a process, or in this one.
 
-A site outlives its servers: one started after a kill finds what its store kept.
+A factory outlives its servers: one started after a kill finds what its store kept.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from tests.support.server_process import ServerProcess
 Running = ServerProcess | RunningServer
 
 
-class Site(Protocol):
+class ServerFactory(Protocol):
     def start(self, **settings: Value) -> Running: ...
 
 
-class ProcessSite:
+class ProcessFactory:
     """The real thing, and its directory, or the store that flags name."""
 
     def __init__(self, directory: Path, *flags: str) -> None:
@@ -37,7 +37,7 @@ class ProcessSite:
         return ServerProcess.start(self._directory, *self._flags, *flags)
 
 
-class MemorySite:
+class MemoryFactory:
     def __init__(self, deferred: Deferred | None = None) -> None:
         self._store = MemoryStore(Settings(), deferred)
 
@@ -45,8 +45,8 @@ class MemorySite:
         return RunningServer(self._store, **settings)
 
 
-SITES: dict[str, Callable[[Path], Site]] = {
-    "process": ProcessSite,
-    "memory": lambda _: MemorySite(),
-    "memory late": lambda _: MemorySite(deferred=Deferred(ticks=3)),
+FACTORIES: dict[str, Callable[[Path], ServerFactory]] = {
+    "process": ProcessFactory,
+    "memory": lambda _: MemoryFactory(),
+    "memory late": lambda _: MemoryFactory(deferred=Deferred(ticks=3)),
 }

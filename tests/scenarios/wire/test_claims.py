@@ -28,7 +28,7 @@ from tests.scenarios.wire.requests import (
     until_held_for,
     xpoll,
 )
-from tests.scenarios.wire.servers import ProcessSite, Running, Site
+from tests.scenarios.wire.servers import ProcessFactory, Running, ServerFactory
 from tests.scenarios.world import VISIBILITY_MS
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.wire import Refused, Wire
@@ -183,9 +183,9 @@ def test_a_waiting_xpoll_learns_that_its_group_is_gone_and_makes_no_other(
 
 
 def test_a_claim_follows_its_connections_and_lapses_after_the_last_one(
-    site: Site,
+    factory: ServerFactory,
 ) -> None:
-    with site.start() as server, Wire(server.port) as wire:
+    with factory.start() as server, Wire(server.port) as wire:
         settings = "claims-follow", "connection", "visibility-timeout-ms", SHORT_MS
         make_group(wire, *settings)
         add(wire, 1)
@@ -215,14 +215,14 @@ def test_a_claim_follows_its_connections_and_lapses_after_the_last_one(
 
 @pytest.mark.parametrize("follow", ["timer", "connection"])
 def test_with_a_disconnect_grace_of_0_a_killed_workers_entries_are_owed_at_once(
-    site: Site, follow: str
+    factory: ServerFactory, follow: str
 ) -> None:
     settings: dict[str, int | str] = {
         "group_claims_follow": follow,
         "group_disconnect_grace_ms": 0,
         "group_visibility_timeout_ms": LONG_MS,
     }
-    with site.start(**settings) as server, Wire(server.port) as wire:
+    with factory.start(**settings) as server, Wire(server.port) as wire:
         make_group(wire)
         add(wire, 1, 2, 3)
         worker, other = Wire(server.port), Wire(server.port)
@@ -242,12 +242,12 @@ def test_with_a_disconnect_grace_of_0_a_killed_workers_entries_are_owed_at_once(
     assert [attempt["consumer"] for attempt in history[1]] == [b"bob"]
 
 
-def test_a_disconnect_grace_lets_a_worker_come_back(site: Site) -> None:
+def test_a_disconnect_grace_lets_a_worker_come_back(factory: ServerFactory) -> None:
     settings = {
         "group_disconnect_grace_ms": LONG_MS // 2,
         "group_visibility_timeout_ms": LONG_MS,
     }
-    with site.start(**settings) as server, Wire(server.port) as wire:
+    with factory.start(**settings) as server, Wire(server.port) as wire:
         make_group(wire)
         add(wire, 1)
         worker = Wire(server.port)
@@ -266,11 +266,11 @@ def test_a_disconnect_grace_lets_a_worker_come_back(site: Site) -> None:
 
 
 def test_a_reset_or_another_user_ends_what_a_connection_counts_for(
-    site: Site,
+    factory: ServerFactory,
 ) -> None:
     settings = {"group_disconnect_grace_ms": 0, "group_visibility_timeout_ms": LONG_MS}
     with (
-        site.start(**settings) as server,
+        factory.start(**settings) as server,
         Wire(server.port) as wire,
         Wire(server.port) as worker,
     ):
@@ -287,8 +287,8 @@ def test_a_reset_or_another_user_ends_what_a_connection_counts_for(
 
 
 def test_a_clean_restart_keeps_standing_claims_and_receipts(tmp_path: Path) -> None:
-    site = ProcessSite(tmp_path)
-    with site.start(group_visibility_timeout_ms=LONG_MS) as server:
+    factory = ProcessFactory(tmp_path)
+    with factory.start(group_visibility_timeout_ms=LONG_MS) as server:
         with Wire(server.port) as wire:
             make_group(wire)
             add(wire, 1, 2, 3)
@@ -297,7 +297,7 @@ def test_a_clean_restart_keeps_standing_claims_and_receipts(tmp_path: Path) -> N
         assert server.terminate() == 0
 
     with (
-        site.start(group_visibility_timeout_ms=LONG_MS) as server,
+        factory.start(group_visibility_timeout_ms=LONG_MS) as server,
         Wire(server.port) as wire,
     ):
         found = explain(wire, 1)
@@ -311,8 +311,8 @@ def test_a_clean_restart_keeps_standing_claims_and_receipts(tmp_path: Path) -> N
 
 
 def test_a_crash_voids_claims_and_receipts(tmp_path: Path) -> None:
-    site = ProcessSite(tmp_path)
-    with site.start(group_visibility_timeout_ms=LONG_MS) as server:
+    factory = ProcessFactory(tmp_path)
+    with factory.start(group_visibility_timeout_ms=LONG_MS) as server:
         with Wire(server.port) as wire:
             make_group(wire)
             add(wire, 1)
@@ -320,7 +320,7 @@ def test_a_crash_voids_claims_and_receipts(tmp_path: Path) -> None:
         server.kill()
 
     with (
-        site.start(group_visibility_timeout_ms=LONG_MS) as server,
+        factory.start(group_visibility_timeout_ms=LONG_MS) as server,
         Wire(server.port) as wire,
     ):
         assert wire.call("XACK", *GROUP, entry.receipt) == 0
@@ -354,7 +354,7 @@ def test_a_restarted_member_gets_its_own_claims_first_and_others_stay_untouched(
 def test_the_operator_is_told_how_long_a_group_learned_to_wait(
     tmp_path: Path,
 ) -> None:
-    with ProcessSite(tmp_path).start() as server, Wire(server.port) as wire:
+    with ProcessFactory(tmp_path).start() as server, Wire(server.port) as wire:
         make_group(wire)
         add(wire, 1)
         assert poll(wire, "alice") == [1]
@@ -372,9 +372,11 @@ def test_the_operator_is_told_how_long_a_group_learned_to_wait(
 def test_the_operator_is_told_once_that_a_list_of_dead_letters_is_full(
     tmp_path: Path,
 ) -> None:
-    site = ProcessSite(tmp_path)
+    factory = ProcessFactory(tmp_path)
     with (
-        site.start(group_max_dead_letters=1, group_visibility_timeout_ms=LONG_MS) as s,
+        factory.start(
+            group_max_dead_letters=1, group_visibility_timeout_ms=LONG_MS
+        ) as s,
         Wire(s.port) as wire,
     ):
         make_group(wire)
@@ -396,9 +398,9 @@ def test_the_operator_is_told_once_that_a_list_of_dead_letters_is_full(
 def test_the_operator_is_told_of_claims_that_lapse_while_their_worker_is_there(
     tmp_path: Path,
 ) -> None:
-    site = ProcessSite(tmp_path)
+    factory = ProcessFactory(tmp_path)
     with (
-        site.start(group_visibility_timeout_ms=VISIBILITY_MS) as server,
+        factory.start(group_visibility_timeout_ms=VISIBILITY_MS) as server,
         Wire(server.port) as wire,
     ):
         make_group(wire)

@@ -22,7 +22,7 @@ from tests.scenarios.wire.requests import (
     send_poll,
     until,
 )
-from tests.scenarios.wire.servers import Running, Site
+from tests.scenarios.wire.servers import Running, ServerFactory
 from tests.scenarios.world import VISIBILITY_MS
 from tests.support import waiting
 from tests.support.server_process import ServerProcess
@@ -35,9 +35,9 @@ def cpu_s(pid: int) -> float:
 
 
 def test_a_killed_server_resumes_at_the_cursor_and_redelivers_only_what_was_not_acked(
-    site: Site,
+    factory: ServerFactory,
 ) -> None:
-    with site.start(group_visibility_timeout_ms=LONG_MS) as server:
+    with factory.start(group_visibility_timeout_ms=LONG_MS) as server:
         with Wire(server.port) as wire:
             wire.call("XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM")
             add(wire, 1, 2, 3, 4, 5, 6)
@@ -46,7 +46,7 @@ def test_a_killed_server_resumes_at_the_cursor_and_redelivers_only_what_was_not_
         server.kill()
 
     with (
-        site.start(group_visibility_timeout_ms=LONG_MS) as server,
+        factory.start(group_visibility_timeout_ms=LONG_MS) as server,
         Wire(server.port) as wire,
     ):
         assert poll(wire, "bob") == [3, 5, 6]
@@ -54,8 +54,10 @@ def test_a_killed_server_resumes_at_the_cursor_and_redelivers_only_what_was_not_
         assert poll(wire, "bob") == []
 
 
-def test_a_crash_leaves_an_entry_listed_or_owed_never_neither(site: Site) -> None:
-    with site.start(group_max_attempts=1, group_visibility_timeout_ms=1) as server:
+def test_a_crash_leaves_an_entry_listed_or_owed_never_neither(
+    factory: ServerFactory,
+) -> None:
+    with factory.start(group_max_attempts=1, group_visibility_timeout_ms=1) as server:
         with Wire(server.port) as wire:
             wire.call("XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM")
             add(wire, 1, 2)
@@ -65,7 +67,7 @@ def test_a_crash_leaves_an_entry_listed_or_owed_never_neither(site: Site) -> Non
         server.kill()
 
     with (
-        site.start(group_max_attempts=1) as server,
+        factory.start(group_max_attempts=1) as server,
         Wire(server.port) as wire,
     ):
         assert wire.call("XDLQ", "LEN", "jobs", "workers") == 1
@@ -93,10 +95,10 @@ def test_a_lapse_wakes_a_waiter(server: Running, wire: Wire) -> None:
         assert [(row[1], row[3]) for row in pending] == [(b"bob", 2)] * 2
 
 
-def test_a_redrive_wakes_a_waiter(site: Site) -> None:
+def test_a_redrive_wakes_a_waiter(factory: ServerFactory) -> None:
     settings = {"group_visibility_timeout_ms": VISIBILITY_MS, "group_max_attempts": 1}
     with (
-        site.start(**settings) as server,
+        factory.start(**settings) as server,
         Wire(server.port) as wire,
         Wire(server.port) as waiter,
     ):
@@ -112,10 +114,10 @@ def test_a_redrive_wakes_a_waiter(site: Site) -> None:
         assert numbers(waiter.read()) == [1]
 
 
-def test_an_ack_at_the_cap_wakes_a_waiter(site: Site) -> None:
+def test_an_ack_at_the_cap_wakes_a_waiter(factory: ServerFactory) -> None:
     settings = {"group_max_in_flight": 1, "group_visibility_timeout_ms": LONG_MS}
     with (
-        site.start(**settings) as server,
+        factory.start(**settings) as server,
         Wire(server.port) as wire,
         Wire(server.port) as waiter,
     ):

@@ -25,7 +25,7 @@ from felixresp.server.config_files.settings_rewrite import rewrite
 from felixresp.server.failover.shared_settings import load_shared_settings
 from felixresp.storage.shared import SharedSettings
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import store_flags
 from tests.support.server_process import ServerProcess, free_port
 from tests.support.waiting import until
@@ -205,58 +205,60 @@ def test_what_postgresql_does_not_answer_is_refused_and_changes_nothing(
 
 
 def test_what_this_release_does_not_know_is_left_to_one_that_does(
-    house: PostgresHouse, capsys: pytest.CaptureFixture[str]
+    harness: PostgresHarness, capsys: pytest.CaptureFixture[str]
 ) -> None:
     newer: dict[bytes, SharedSettings | None] = {
         b"colour": SharedSettings(b"red", b"blue"),
         b"timeout": SharedSettings(b"0", b"never"),
         b"user worker": SharedSettings(b"", b"user worker on +paint"),
     }
-    house.store.save_settings(newer)
-    settings, users = begin(house)
+    harness.store.save_settings(newer)
+    settings, users = begin(harness)
 
     assert (settings.timeout, users.names()) == (0, [b"default"])
-    assert house.store.load_settings() == newer
+    assert harness.store.load_settings() == newer
     told = capsys.readouterr().err
     assert all(name.decode() in told for name in newer)
 
 
 def test_a_setting_that_changes_another_leaves_the_flag_of_that(
-    house: PostgresHouse,
+    harness: PostgresHarness,
 ) -> None:
     settings = Settings()
-    keep = load_shared_settings(house.store, settings, Users(COMMANDS, settings))
+    keep = load_shared_settings(harness.store, settings, Users(COMMANDS, settings))
     keep({"client-output-buffer-bytes": "1mb"})
 
-    same, _ = begin(house)
-    changed, _ = begin(house, client_output_buffer_limit="pubsub 7 7 7")
+    same, _ = begin(harness)
+    changed, _ = begin(harness, client_output_buffer_limit="pubsub 7 7 7")
 
     assert "pubsub 1048576 0 0" in same.client_output_buffer_limit
     assert changed.client_output_buffer_bytes == 2**20
     assert "pubsub 7 7 7" in changed.client_output_buffer_limit
 
 
-def begin(house: PostgresHouse, **flags: Value) -> tuple[Settings, Users]:
+def begin(harness: PostgresHarness, **flags: Value) -> tuple[Settings, Users]:
     settings = Settings(**flags)
     users = Users(COMMANDS, settings)
-    load_shared_settings(house.store, settings, users)
+    load_shared_settings(harness.store, settings, users)
     return settings, users
 
 
 @pytest.fixture
-def house(database: str) -> Iterator[PostgresHouse]:
-    house = PostgresHouse(database, small())
-    house.open()
-    yield house
-    house.close()
+def harness(database: str) -> Iterator[PostgresHarness]:
+    harness = PostgresHarness(database, small())
+    harness.open()
+    yield harness
+    harness.close()
 
 
-def test_the_version_of_a_shards_users_is_kept_with_them(house: PostgresHouse) -> None:
-    _, users = begin(house)
+def test_the_version_of_a_shards_users_is_kept_with_them(
+    harness: PostgresHarness,
+) -> None:
+    _, users = begin(harness)
     users.version = 7
     users.change(b"ann", [b"on"])
 
-    _, users = begin(house)
+    _, users = begin(harness)
 
     assert (users.version, users.names()) == (7, [b"ann", b"default"])
 
@@ -264,8 +266,8 @@ def test_the_version_of_a_shards_users_is_kept_with_them(house: PostgresHouse) -
 class Host:
     """A server's file, which has ``requirepass``, and its takeovers."""
 
-    def __init__(self, house: PostgresHouse, file: Path, port: int) -> None:
-        self.file, self._store, self._port = file, house.store, port
+    def __init__(self, harness: PostgresHarness, file: Path, port: int) -> None:
+        self.file, self._store, self._port = file, harness.store, port
         file.write_text("requirepass old\n")
 
     def take_over(self) -> str:
@@ -290,9 +292,9 @@ class Host:
 
 
 @pytest.fixture
-def hosts(house: PostgresHouse, tmp_path: Path) -> list[Host]:
+def hosts(harness: PostgresHarness, tmp_path: Path) -> list[Host]:
     """The first is the primary, and has saved a new password."""
-    first, second = (Host(house, tmp_path / f"{port}.conf", port) for port in (1, 2))
+    first, second = (Host(harness, tmp_path / f"{port}.conf", port) for port in (1, 2))
     first.take_over()
     first.set("saved")
     first.rewrite()

@@ -11,7 +11,7 @@ from felixresp.protocol.encoder import encode_parts
 from felixresp.server.group_commit import Committer
 from felixresp.server.net.output import Output, Transport
 from felixresp.server.turn import Turn
-from tests.storage.harness import MemoryHouse
+from tests.storage.harness import MemoryHarness
 from tests.support.memory_store import MemoryStore
 from tests.support.waiting import Deadline
 
@@ -84,10 +84,10 @@ def test_after_a_commit_workers_get_their_entries_before_others_are_answered() -
         store, transport = MemoryStore(Settings()), UnboundedTransport()
         committer = Committer(store, Settings(), loop, Turn(loop), print)
         committer.watermark = committer.open_seq
-        house = MemoryHouse(Settings())
-        house.open()
-        house.append()
-        handout = house.group().pending[house.poll()[0]]
+        harness = MemoryHarness(Settings())
+        harness.open()
+        harness.append()
+        handout = harness.group().pending[harness.poll()[0]]
         for name in b"producer", b"worker-1", b"reader", b"acker", b"worker-2":
             output = Output(Transport(transport), committer, Slice.bytes, lambda: None)
             claims = [handout] if name.startswith(b"worker") else []

@@ -23,7 +23,7 @@ from felixresp.storage.local.store import JournalStore
 from felixresp.storage.stores import choose_store, open_map
 from tests.shards.grow.data import TAGS
 from tests.shards.nodes import swap
-from tests.storage.harness import House, small
+from tests.storage.harness import StoreHarness, small
 from tests.support.postgresql import ALONE, query
 
 
@@ -32,41 +32,41 @@ class Killed(BaseException):
 
 
 def opened(folder):
-    house = House(small())
-    house.store = JournalStore(folder, house.settings)
-    house.open()
-    return house
+    harness = StoreHarness(small())
+    harness.store = JournalStore(folder, harness.settings)
+    harness.open()
+    return harness
 
 
 def filled(directory):
-    with closing(opened(directory)) as house:
-        house.everything()
+    with closing(opened(directory)) as harness:
+        harness.everything()
         for tag in TAGS:
-            house.append(4, tag.encode())
-        house.commit()
-        return house.describe()["keys"]
+            harness.append(4, tag.encode())
+        harness.commit()
+        return harness.describe()["keys"]
 
 
 def shards_of(directory, *, resume=False):
-    """Each shard's house, as a server opens it."""
+    """Each shard's harness, as a server opens it."""
     shards = read_shards(directory)
     for row in shards:
         shard = OwnShard(row.id, "", ShardMap(shards))
         shard.take_slots(row.first_slot, row.last_slot)
-        with closing(opened(shard_directory(directory, row.id))) as house:
+        with closing(opened(shard_directory(directory, row.id))) as harness:
             if resume:
-                house.resume()
-            Pruning(house.keyspace, shard, SystemClock()).run(None)
-            house.commit()
-            yield house
+                harness.resume()
+            Pruning(harness.keyspace, shard, SystemClock()).run(None)
+            harness.commit()
+            yield harness
 
 
 def keys_of_all(directory):
     return sorted(
         (
             item
-            for house in shards_of(directory)
-            for item in house.describe()["keys"].items()
+            for harness in shards_of(directory)
+            for item in harness.describe()["keys"].items()
         ),
         key=lambda item: item[0],
     )
@@ -109,22 +109,22 @@ def test_grow_dies_before_a_step(tmp_path, monkeypatch, first, step):
 
 
 def test_an_unconfirmed_pop_returns_to_one_shard(tmp_path):
-    with closing(opened(tmp_path)) as house:
-        keys = house.keyspace
+    with closing(opened(tmp_path)) as harness:
+        keys = harness.keyspace
         for db, key in [(0, TAGS[0].encode()), (0, TAGS[1].encode()), (1, b"whole")]:
             popped = ListValue(keys.ledger, keys.ledger.number(), db, key)
             keys.add(popped)
             keys.edit(popped, 2, [b"job"], b"")
             record_pop(popped, 1, [b"job"], b"")
             keys.edit(popped, 3, [], b"")
-        house.commit()
+        harness.commit()
         assert not any(keys.databases)
 
     assert grow(tmp_path, 2) == 0
 
     found = [
-        {at: value["elements"] for at, value in house.describe()["keys"].items()}
-        for house in shards_of(tmp_path, resume=True)
+        {at: value["elements"] for at, value in harness.describe()["keys"].items()}
+        for harness in shards_of(tmp_path, resume=True)
     ]
     assert found == [
         {(0, TAGS[0].encode()): [b"job"]},
@@ -162,9 +162,9 @@ def backup(tmp_path):
     grow(source, 2)
     folder.mkdir()
     files = new_files(folder, 2)
-    for house, file in zip(shards_of(source), files, strict=True):
-        assert house.store.checkpoint(wait=True)
-        with house.store.image.reader() as records:
+    for harness, file in zip(shards_of(source), files, strict=True):
+        assert harness.store.checkpoint(wait=True)
+        with harness.store.image.reader() as records:
             file.write_bytes(b"".join(write_chunks(records)))
     (folder / INDEX).write_bytes(encode_index(files))
     return folder

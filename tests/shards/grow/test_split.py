@@ -18,7 +18,7 @@ from felixresp.storage.postgresql.shards.shard_table import ShardTable
 from felixresp.storage.postgresql.store import PostgresStore
 from tests.shards.grow.data import TAGS
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import (
     ALONE,
     DISCONNECT_OTHERS,
@@ -38,7 +38,7 @@ where locktype = 'advisory' and database = d.oid and datname = current_database(
 """
 
 
-class ShardHouse(PostgresHouse):
+class ShardHarness(PostgresHarness):
     def __init__(self, url, id_=0, place=""):
         self._where = id_, place
         super().__init__(url, small())
@@ -111,8 +111,8 @@ def grow(url, count, *flags):
 def keys_of_all(url):
     found = {}
     for shard in on_map(url, lambda table: table.survey()).shards:
-        with closing(ShardHouse(url, shard.id, shard.place)) as house:
-            own = house.keys()
+        with closing(ShardHarness(url, shard.id, shard.place)) as harness:
+            own = harness.keys()
         assert own.keys().isdisjoint(found)
         found |= own
     return found
@@ -123,22 +123,22 @@ def keys_of_all(url):
     [pytest.param(s, marks=() if s == "commit" else pytest.mark.slow) for s in STEPS],
 )
 def test_grow_and_the_owner_die_after_a_step(store, last):
-    with closing(ShardHouse(store)) as house:
-        house.everything()
+    with closing(ShardHarness(store)) as harness:
+        harness.everything()
         with splitting(store) as run:
             for step in STEPS[: STEPS.index(last) + 1]:
                 if STEPS.index(step) <= STEPS.index("take_over"):
-                    house.work()
-                    before = house.keys()
+                    harness.work()
+                    before = harness.keys()
                 if step == "take_over":
-                    house.store.close()
+                    harness.store.close()
                 run(step)
-        house.crash() if house.store._joined else house.stop()
+        harness.crash() if harness.store._joined else harness.stop()
         is_split = last in ("commit", "release")
-        assert house.store.slots[:2] == (0, 8191 if is_split else 16383)
+        assert harness.store.slots[:2] == (0, 8191 if is_split else 16383)
         if not is_split:
-            house.work()
-            before = house.keys()
+            harness.work()
+            before = harness.keys()
 
     assert grow(store, 2) == 0
 
@@ -148,22 +148,22 @@ def test_grow_and_the_owner_die_after_a_step(store, last):
 
 @pytest.mark.slow
 def test_a_clone_outlasts_checkpoints_and_a_crash_of_the_owner(store):
-    with closing(ShardHouse(store)) as house, splitting(store) as run:
-        house.everything()
-        house.work()
+    with closing(ShardHarness(store)) as harness, splitting(store) as run:
+        harness.everything()
+        harness.work()
         run("prepare", "copy", "announce")
-        house.work()
-        house.crash()
-        house.work()
-        before = house.keys()
-        house.store.close()
+        harness.work()
+        harness.crash()
+        harness.work()
+        before = harness.keys()
+        harness.store.close()
         run("take_over", "commit", "release")
 
     assert keys_of_all(store) == before
-    with closing(ShardHouse(store, 1)) as house:
-        assert house.found.clean
-    with closing(PostgresHouse(store, small())) as house, pytest.raises(Sharded):
-        house.open()
+    with closing(ShardHarness(store, 1)) as harness:
+        assert harness.found.clean
+    with closing(PostgresHarness(store, small())) as harness, pytest.raises(Sharded):
+        harness.open()
 
 
 def test_a_dead_grow_keeps_no_frames_and_asks_nothing_of_the_nodes(store):
@@ -172,10 +172,10 @@ def test_a_dead_grow_keeps_no_frames_and_asks_nothing_of_the_nodes(store):
         return [clone.id for clone in found.clones], found.cloned
 
     def frames():
-        house.work()
+        harness.work()
         return len(query(store, "select from felixresp.frame where partition = 0"))
 
-    with closing(ShardHouse(store)) as house:
+    with closing(ShardHarness(store)) as harness:
         with splitting(store) as run:
             run("prepare", "copy", "announce")
             execute(store, "update felixresp.shard set cloned = true")
@@ -190,12 +190,12 @@ def test_a_dead_grow_keeps_no_frames_and_asks_nothing_of_the_nodes(store):
 @pytest.mark.parametrize("later_frames", [0, 1])
 def test_a_clone_that_lacks_a_frame_is_given_up(store, later_frames):
     """A checkpoint may cover a frame that a crash kept from being written."""
-    with closing(ShardHouse(store)) as house, splitting(store) as run:
+    with closing(ShardHarness(store)) as harness, splitting(store) as run:
         run("prepare", "copy", "announce")
-        lost = house.add(1)
-        assert house.store.checkpoint(wait=True)
-        last = house.add(later_frames)
-        house.store.close()
+        lost = harness.add(1)
+        assert harness.store.checkpoint(wait=True)
+        last = harness.add(later_frames)
+        harness.store.close()
         execute(store, f"delete from felixresp.frame where seq = {lost}")
         execute(store, f"update felixresp.partition set seq = {last - (last == lost)}")
 
@@ -211,11 +211,11 @@ def test_a_standby_of_an_earlier_attempt_never_sees_half_a_copy(store, monkeypat
 
     seen = set()
     monkeypatch.setattr("felixresp.shards.grow.clone.Clone.copy_records", copy_records)
-    with closing(ShardHouse(store)) as house, splitting(store) as run:
-        house.append(3, size=2**20)
-        house.commit()
-        house.finish()
-        house.work()
+    with closing(ShardHarness(store)) as harness, splitting(store) as run:
+        harness.append(3, size=2**20)
+        harness.commit()
+        harness.finish()
+        harness.work()
         run("prepare", "copy")
 
     assert seen == {0, len(query(store, CLONED))}
@@ -225,12 +225,12 @@ def test_a_standby_of_an_earlier_attempt_never_sees_half_a_copy(store, monkeypat
 @pytest.mark.parametrize("sharded", [True, False])
 def test_a_server_that_takes_over_before_the_commit_prevents_it(store, sharded):
     """With a second PostgreSQL the lock on the shard can go while the map's stays."""
-    with closing(ShardHouse(store)) as house, splitting(store) as run:
-        house.store.close()
+    with closing(ShardHarness(store)) as harness, splitting(store) as run:
+        harness.store.close()
         run("prepare", "copy", "announce", "take_over")
         query(store, f"{DISCONNECT_OTHERS} and state = 'idle in transaction'")
         with closing(
-            ShardHouse(store) if sharded else PostgresHouse(store, small())
+            ShardHarness(store) if sharded else PostgresHarness(store, small())
         ) as new:
             if not sharded:
                 new.open()
@@ -242,9 +242,9 @@ def test_a_server_that_takes_over_before_the_commit_prevents_it(store, sharded):
 
 @pytest.mark.slow
 def test_half_of_the_shards_go_to_the_second_database(postgres, store):
-    with closing(ShardHouse(store)) as house:
-        house.work()
-        before = house.keys()
+    with closing(ShardHarness(store)) as harness:
+        harness.work()
+        before = harness.keys()
     with new_database(postgres) as second:
         assert grow(store, 4, "--to", second) == 0
 

@@ -36,10 +36,10 @@ def start(directory, count=2):
 
 
 def grown(directory, count=2, keys=KEYS):
-    with closing(opened(directory)) as house:
+    with closing(opened(directory)) as harness:
         for key in keys:
-            house.keyspace.set_string(0, key, b"v")
-        house.commit()
+            harness.keyspace.set_string(0, key, b"v")
+        harness.commit()
     assert grow(directory, count) == 0
     return directory
 
@@ -47,7 +47,7 @@ def grown(directory, count=2, keys=KEYS):
 def keys_in(directory):
     """As the shards would serve them."""
     return sorted(
-        key for house in shards_of(directory) for key in house.keyspace.keys(0)
+        key for harness in shards_of(directory) for key in harness.keyspace.keys(0)
     )
 
 
@@ -257,12 +257,12 @@ def test_folders_may_have_been_split_by_the_earlier_release(data, is_adopting):
 
 
 def test_looking_into_a_folder_leaves_a_crash_a_crash(tmp_path):
-    with closing(opened(tmp_path)) as house:
-        house.store.discard()
+    with closing(opened(tmp_path)) as harness:
+        harness.store.discard()
         with keyspace_in(tmp_path):
             pass
 
-        assert not house.open().clean
+        assert not harness.open().clean
 
 
 def answers(node, key):

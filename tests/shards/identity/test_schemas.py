@@ -11,7 +11,7 @@ from redis.exceptions import RedisError
 
 from felixresp.shard_map import even_shards
 from felixresp.storage.base import Misplaced
-from tests.shards.grow.test_split import ShardHouse, grow, on_map
+from tests.shards.grow.test_split import ShardHarness, grow, on_map
 from tests.shards.nodes import Node, key_in
 from tests.shards.test_nodes import create, open_store
 from tests.storage.postgresql.proxy import Proxy
@@ -28,10 +28,10 @@ SHARDS = even_shards(4)
 
 
 def write_key(url, id_, place=""):
-    with closing(ShardHouse(url, id_, place)) as house:
-        house.keyspace.set_string(0, key_in(id_, 4).encode(), b"v")
-        house.commit()
-        house.finish()
+    with closing(ShardHarness(url, id_, place)) as harness:
+        harness.keyspace.set_string(0, key_in(id_, 4).encode(), b"v")
+        harness.commit()
+        harness.finish()
 
 
 def dump(url, schema):
@@ -77,7 +77,7 @@ def test_a_wrong_schema_is_refused_and_stops_no_other(database, mistake, refusal
         open_store(database, SHARDS[1])
 
     assert create(database, 4) == [4]
-    with closing(ShardHouse(database, 3)):
+    with closing(ShardHarness(database, 3)):
         assert running(database) == [3]
 
 
@@ -139,7 +139,7 @@ def test_a_copy_of_the_map_reaches_no_shard_of_the_original(postgres, database):
         create(database, 1)
         assert grow(database, 2, "--to", second) == 0
         away = even_shards(2)[1]._replace(place=second)
-        with closing(ShardHouse(database, 1, second)):
+        with closing(ShardHarness(database, 1, second)):
             load(copy, dump(database, "felixresp"))
 
             assert (running(database), running(copy)) == ([1], [])
@@ -167,8 +167,8 @@ def test_a_copy_of_both_databases_is_a_store_of_its_own(postgres, database):
         load(copy, dump(database, "felixresp"))
         load(second_copy, dump(second, "felixresp_1"))
 
-        with closing(ShardHouse(copy, 1, second_copy)) as house:
-            assert house.keyspace.size(0) == 1
+        with closing(ShardHarness(copy, 1, second_copy)) as harness:
+            assert harness.keyspace.size(0) == 1
 
 
 @pytest.mark.slow

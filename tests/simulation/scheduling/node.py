@@ -20,15 +20,15 @@ from felixresp.system.time_zones import find_zone
 from tests.commands.decode import plain
 from tests.commands.driver import Driver, FakeServer
 from tests.simulation.test_journal import StillDisk
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 
 
 class LoadingServer(FakeServer):
-    house: JournalHouse
+    harness: JournalHarness
 
     def load(self, missing: NotResident) -> None:
-        self.house.store.read_groups(missing.groups)
-        self.house.store.read(missing.value, missing.nodes)
+        self.harness.store.read_groups(missing.groups)
+        self.harness.store.read(missing.value, missing.nodes)
 
 
 class Node(Driver):
@@ -38,14 +38,14 @@ class Node(Driver):
         self.settings = small(checkpoint_seconds=1, **settings)
         users, statistics = self.server.users, self.server.statistics
         self.server = LoadingServer(self.settings, users, statistics)
-        self.house = JournalHouse(directory, self.settings, StillDisk())
-        self.server.house = self.house
+        self.harness = JournalHarness(directory, self.settings, StillDisk())
+        self.server.harness = self.harness
         self.lazy: list[Change] = []
         self.committed = False  # Since the test last looked.
         self.waiting: set[str] = (
             set()
         )  # Groups whose last poll got nothing, until woken.
-        self.house.open()
+        self.harness.open()
         self._resume()
 
     def call(self, *words: object) -> Any:
@@ -61,7 +61,7 @@ class Node(Driver):
         if not isinstance(part, Slice):
             return part
         if not part.node.resident:
-            self.house.store.read(part.value, [part.node])
+            self.harness.store.read(part.value, [part.node])
         data = part.bytes()
         part.release()
         return data
@@ -76,7 +76,7 @@ class Node(Driver):
         )
         self._take_changes()
         if self._deadline_is_due():
-            self.house.run(lambda: keyspace.run_due_timers(now_ms))
+            self.harness.run(lambda: keyspace.run_due_timers(now_ms))
             self._take_changes()
         return more or self._deadline_is_due()
 
@@ -86,32 +86,32 @@ class Node(Driver):
 
     def commit(self) -> None:
         if self.lazy:
-            self.house.store.submit(Batch(self.lazy))
+            self.harness.store.submit(Batch(self.lazy))
         self.lazy, self.committed = [], True
 
     def continue_checkpoint(self) -> None:
         self.commit()
-        self.house.tick(600)
+        self.harness.tick(600)
 
     def crash(self) -> None:
-        checkpoint = self.house.store._checkpointer._checkpoint
+        checkpoint = self.harness.store._checkpointer._checkpoint
         if checkpoint is not None and checkpoint.running:
             checkpoint.finish()
-        self.house.crash()
+        self.harness.crash()
         self._resume()
 
     def restart(self) -> None:
         self.commit()
-        self.house.stop()
+        self.harness.stop()
         self._resume()
 
     def _resume(self) -> None:
-        self.keyspace, self.lazy = self.house.keyspace, []
+        self.keyspace, self.lazy = self.harness.keyspace, []
         self.waiting.clear()
         self.keyspace.take()
         self.keyspace.ledger.lookahead_slice = self.slice
         self.keyspace.now_ms = self.now_ms
-        self.keyspace.resume(self.now_ms, crashed=not self.house.found.clean)
+        self.keyspace.resume(self.now_ms, crashed=not self.harness.found.clean)
         self._take_changes()
 
     def _take_changes(self) -> None:

@@ -25,7 +25,7 @@ def run(seed: int) -> Counter[str]:
             failure.add_note("\n".join([f"seed {seed}:", *world.log]))
             raise
         finally:
-            world.node.house.close()
+            world.node.harness.close()
     return world.counts
 
 

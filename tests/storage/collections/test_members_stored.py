@@ -16,15 +16,15 @@ from felixresp.storage.base import Corrupt
 from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
 from felixresp.storage.checkpoint.image import WriteFailed
-from tests.storage.harness import JournalHouse, small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.harness import JournalHarness, small
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.state import describe
 
 SETTINGS = {"checkpoint_bytes": 2**30, "journal_segment_bytes": 2**20}
 
 
-def edit(house, cls, key, op, words):
-    keyspace = house.keyspace
+def edit(harness, cls, key, op, words):
+    keyspace = harness.keyspace
     value = keyspace.get(0, key)
     if value is None:
         value = cls(keyspace.ledger, keyspace.ledger.number(), 0, key)
@@ -33,19 +33,19 @@ def edit(house, cls, key, op, words):
     return value
 
 
-def fill(house, numbers, data=b"v" * 30, key=b"h"):
+def fill(harness, numbers, data=b"v" * 30, key=b"h"):
     words = [word for number in numbers for word in (b"%d" % number, data)]
-    return edit(house, Hash, key, PUT, words)
+    return edit(harness, Hash, key, PUT, words)
 
 
-def save(house):
-    house.commit()
-    assert house.store.checkpoint(wait=True)
+def save(harness):
+    harness.commit()
+    assert harness.store.checkpoint(wait=True)
 
 
-def stored(house):
+def stored(harness):
     """The records of the last checkpoint, by part and key."""
-    with house.store._checkpointer._image.reader() as reader:
+    with harness.store._checkpointer._image.reader() as reader:
         parts = ("values", "deltas", "garbage")
         return {(p, key): data for p in parts for key, data in reader.rows(p)}
 
@@ -57,13 +57,13 @@ def size_of(records):
 class Model:
     """Plain dicts that get the same random changes as the keyspace."""
 
-    def __init__(self, house, seed):
-        self.house = house
+    def __init__(self, harness, seed):
+        self.harness = harness
         self.random = Random(seed)
         self.keys = {}  # (db, key): (type, members)
 
     def check(self):
-        found = describe(self.house.keyspace)["keys"]
+        found = describe(self.harness.keyspace)["keys"]
         assert {at: v["members"] for at, v in found.items()} == {
             at: members for at, (_, members) in self.keys.items()
         }
@@ -78,7 +78,7 @@ class Model:
         present = [name for name in names if name in members]
         choice = random.random()
         if choice < 0.35 and present:
-            edit(self.house, cls, key, REMOVE, present)
+            edit(self.harness, cls, key, REMOVE, present)
             for name in present:
                 members.pop(name, None)
         elif choice < 0.5 and present and cls is Hash:
@@ -98,17 +98,17 @@ class Model:
             words = [word for name in names for word in (name, pack_score(held))]
         else:
             words, held = names, b""
-        edit(self.house, cls, key, PUT, words)
+        edit(self.harness, cls, key, PUT, words)
         members.update(dict.fromkeys(names, held))
 
     def _expire(self, key, members, name):
         expire_ms = self.random.randrange(1, 10**12)
-        edit(self.house, Hash, key, EXPIRE, [name, pack_time(expire_ms)])
-        edit(self.house, Hash, key, UPDATE, [name, b"kept"])
+        edit(self.harness, Hash, key, EXPIRE, [name, pack_time(expire_ms)])
+        edit(self.harness, Hash, key, UPDATE, [name, b"kept"])
         members[name] = b"kept", expire_ms
 
     def handle_key(self):
-        keyspace, keys = self.house.keyspace, self.keys
+        keyspace, keys = self.harness.keyspace, self.keys
         key, other = self.random.sample((b"a", b"b", b"c"), 2)
         action = self.random.choice(("drop", "rename", "copy", "copy", "swap", "flush"))
         if action == "swap":
@@ -126,12 +126,12 @@ class Model:
             keyspace.rename(value, 0, other)
             keys[0, other] = keys.pop((0, key))
         else:
-            self.house.copy(key, other, outside=True)
+            self.harness.copy(key, other, outside=True)
             keys[0, other] = keys[0, key][0], dict(keys[0, key][1])
 
     def end_checkpoint(self):
         """It succeeds, fails, or is committed but not confirmed."""
-        checkpointer = self.house.store._checkpointer
+        checkpointer = self.harness.store._checkpointer
         records = checkpointer._image
         write, outcome = records.write, self.random.random()
 
@@ -146,10 +146,10 @@ class Model:
         records.write = write
 
     def step(self):
-        house, choice = self.house, self.random.random()
+        harness, choice = self.harness, self.random.random()
         checkpointer, maintenance = (
-            house.store._checkpointer,
-            house.keyspace.ledger.maintenance,
+            harness.store._checkpointer,
+            harness.keyspace.ledger.maintenance,
         )
         maintenance.unpacked.count_max = 1
         if choice < 0.72:
@@ -163,40 +163,40 @@ class Model:
         elif choice < 0.98 and checkpointer.running:
             self.end_checkpoint()
         else:
-            house.commit()
-            house.finish()
+            harness.commit()
+            harness.finish()
             if choice >= 0.98:
                 self.check()
-                house.crash()
+                harness.crash()
                 self.check()
             elif not checkpointer.running:
                 checkpointer.begin()
 
     def run(self, steps):
-        self.house.open()
+        self.harness.open()
         for _ in range(steps):
             self.step()
-        self.house.commit()
-        self.house.finish()
-        self.house.stop()
+        self.harness.commit()
+        self.harness.finish()
+        self.harness.stop()
         self.check()
-        self.house.close()
+        self.harness.close()
 
 
 @pytest.mark.parametrize("seed", range(2))
 def test_random_changes_survive_cuts_failures_and_crashes(tmp_path, seed):
-    Model(JournalHouse(tmp_path, small(**SETTINGS)), seed).run(500)
+    Model(JournalHarness(tmp_path, small(**SETTINGS)), seed).run(500)
 
 
 def test_so_they_do_in_postgresql(database):
-    Model(PostgresHouse(database, small(**SETTINGS)), 9).run(100)
+    Model(PostgresHarness(database, small(**SETTINGS)), 9).run(100)
 
 
 @pytest.mark.parametrize("size", [129, 512, 513])
-def test_a_hash_keeps_its_order_as_long_as_in_redis(house, size):
-    fields = fill(house, reversed(range(size))).members().names()
-    house.stop()
-    value = house.keyspace.get(0, b"h")
+def test_a_hash_keeps_its_order_as_long_as_in_redis(harness, size):
+    fields = fill(harness, reversed(range(size))).members().names()
+    harness.stop()
+    value = harness.keyspace.get(0, b"h")
 
     assert sorted(value.members().names()) == sorted(fields)
     is_ordered = value.members().names() == sorted(fields, key=int, reverse=True)
@@ -204,50 +204,50 @@ def test_a_hash_keeps_its_order_as_long_as_in_redis(house, size):
     assert all(value.get(field, 0) is not None for field in fields)
 
 
-def test_a_change_of_a_large_hash_writes_only_that_change(house):
-    fill(house, range(5000))
-    save(house)
-    before, journal_bytes = stored(house), house.store.written_bytes
+def test_a_change_of_a_large_hash_writes_only_that_change(harness):
+    fill(harness, range(5000))
+    save(harness)
+    before, journal_bytes = stored(harness), harness.store.written_bytes
 
     for number in range(100):
-        fill(house, [number], b"changed")
-    save(house)
+        fill(harness, [number], b"changed")
+    save(harness)
 
-    written = dict(stored(house).items() - before.items())
+    written = dict(stored(harness).items() - before.items())
     assert size_of(written) < 100 * 15
-    assert house.store.written_bytes - journal_bytes < 100 * 48
+    assert harness.store.written_bytes - journal_bytes < 100 * 48
 
 
-def test_deltas_are_compacted_without_rewriting_the_hash_at_once(house):
-    fill(house, range(1500))
-    save(house)
-    whole_bytes, random, sizes, writes = size_of(stored(house)), Random(1), [], []
+def test_deltas_are_compacted_without_rewriting_the_hash_at_once(harness):
+    fill(harness, range(1500))
+    save(harness)
+    whole_bytes, random, sizes, writes = size_of(stored(harness)), Random(1), [], []
 
     for _ in range(40):
-        before = stored(house)
-        fill(house, random.sample(range(1500), 100))
-        save(house)
-        sizes.append(size_of(after := stored(house)))
+        before = stored(harness)
+        fill(harness, random.sample(range(1500), 100))
+        save(harness)
+        sizes.append(size_of(after := stored(harness)))
         writes.append(size_of(dict(after.items() - before.items())))
 
     assert max(sizes) < 4 * whole_bytes
     assert max(writes) < whole_bytes / 3
 
 
-def test_a_resting_server_finishes_a_compaction(house):
-    fill(house, range(2000))
-    fill(house, [0], b"x" * 500_000)
-    save(house)
-    fill(house, [0], b"")
-    save(house)
-    assert size_of(stored(house)) > 500_000
+def test_a_resting_server_finishes_a_compaction(harness):
+    fill(harness, range(2000))
+    fill(harness, [0], b"x" * 500_000)
+    save(harness)
+    fill(harness, [0], b"")
+    save(harness)
+    assert size_of(stored(harness)) > 500_000
 
-    house.checkpoint()
+    harness.checkpoint()
 
-    assert size_of(stored(house)) < 100_000
+    assert size_of(stored(harness)) < 100_000
 
 
-def test_values_that_come_and_go_cost_a_checkpoint_nothing(house, monkeypatch):
+def test_values_that_come_and_go_cost_a_checkpoint_nothing(harness, monkeypatch):
     calls = Counter()
     write = image.write
 
@@ -257,35 +257,35 @@ def test_values_that_come_and_go_cost_a_checkpoint_nothing(house, monkeypatch):
         write(writer, values, dropped)
 
     monkeypatch.setattr(image, "write", count)
-    fill(house, [1], key=b"stored")
-    save(house)
-    house.keyspace.drop(house.keyspace.get(0, b"stored"))
+    fill(harness, [1], key=b"stored")
+    save(harness)
+    harness.keyspace.drop(harness.keyspace.get(0, b"stored"))
     for size in (1, 600) * 10:
-        house.keyspace.drop(fill(house, range(size)))
-    save(house)
+        harness.keyspace.drop(fill(harness, range(size)))
+    save(harness)
 
     assert calls == {"values": 1, "dropped": 1}
-    assert stored(house) == {}
+    assert stored(harness) == {}
 
 
 def test_dropped_hashes_leave_no_records(database):
-    house = PostgresHouse(database, small(**SETTINGS))
-    house.open()
-    kept = fill(house, range(600))
-    save(house)
-    before = stored(house)
+    harness = PostgresHarness(database, small(**SETTINGS))
+    harness.open()
+    kept = fill(harness, range(600))
+    save(harness)
+    before = stored(harness)
     for number in range(120):
-        fill(house, [1], key=b"%d" % number).make_large()
-    save(house)
+        fill(harness, [1], key=b"%d" % number).make_large()
+    save(harness)
 
-    for value in list(house.keyspace.databases[0].values()):
+    for value in list(harness.keyspace.databases[0].values()):
         if value is not kept:
-            house.keyspace.drop(value)
-    save(house)
+            harness.keyspace.drop(value)
+    save(harness)
 
-    assert stored(house) == before
-    house.finish()
-    house.close()
+    assert stored(harness) == before
+    harness.finish()
+    harness.close()
 
 
 @pytest.mark.parametrize(
@@ -298,12 +298,12 @@ def test_dropped_hashes_leave_no_records(database):
     ],
     ids=["DEL", "FLUSHALL", "SET", "expiry"],
 )
-def test_a_large_hash_is_freed_a_page_at_a_time(house, drop):
-    value = fill(house, range(5000))
-    house.keyspace.set_expiry(value, 5)
-    maintenance = house.keyspace.ledger.maintenance
+def test_a_large_hash_is_freed_a_page_at_a_time(harness, drop):
+    value = fill(harness, range(5000))
+    harness.keyspace.set_expiry(value, 5)
+    maintenance = harness.keyspace.ledger.maintenance
 
-    drop(house.keyspace, value)
+    drop(harness.keyspace, value)
     if maintenance.trash == [[value]]:
         maintenance.free_part()
 
@@ -311,22 +311,22 @@ def test_a_large_hash_is_freed_a_page_at_a_time(house, drop):
     assert sum(sizes) == 2 * 5000  # The members, and the delta that was not stored.
     assert max(sizes) < 256
     assert value not in [getattr(o, "value", None) for o in gc.get_referents(value)]
-    fill(house, range(5000), key=b"next")
+    fill(harness, range(5000), key=b"next")
     assert maintenance.trash == []
 
 
-def test_flushed_hashes_are_released_one_at_a_time_and_stay_gone(house):
-    keyspace, maintenance = house.keyspace, house.keyspace.ledger.maintenance
-    values = [fill(house, range(600), key=key) for key in (b"a", b"b", b"c")]
-    edit(house, Hash, b"a", EXPIRE, [b"0", pack_time(5)])
-    fill(house, [999], bytes(100_000), b"b")
-    save(house)
-    edit(house, Hash, b"b", REMOVE, [b"999"])
-    save(house)
+def test_flushed_hashes_are_released_one_at_a_time_and_stay_gone(harness):
+    keyspace, maintenance = harness.keyspace, harness.keyspace.ledger.maintenance
+    values = [fill(harness, range(600), key=key) for key in (b"a", b"b", b"c")]
+    edit(harness, Hash, b"a", EXPIRE, [b"0", pack_time(5)])
+    fill(harness, [999], bytes(100_000), b"b")
+    save(harness)
+    edit(harness, Hash, b"b", REMOVE, [b"999"])
+    save(harness)
     assert maintenance.compacting
 
     keyspace.flush(0)
-    house.commit()
+    harness.commit()
     keyspace.expire_due_fields(10)
     while maintenance.compacting:
         maintenance.compact_page()
@@ -338,32 +338,32 @@ def test_flushed_hashes_are_released_one_at_a_time_and_stay_gone(house):
     while maintenance.trash:
         maintenance.free_part()
     assert [value.length() for value in values] == [0] * 3
-    save(house)
-    house.crash()
-    assert house.keyspace.size(0) == 0
+    save(harness)
+    harness.crash()
+    assert harness.keyspace.size(0) == 0
 
 
-def test_a_missing_delta_refuses_the_start(house):
-    fill(house, range(5000))
-    save(house)
-    second = sorted(key for part, key in stored(house) if part == "deltas")[1]
-    with house.store._checkpointer._image._writer(lambda: None) as writer:
+def test_a_missing_delta_refuses_the_start(harness):
+    fill(harness, range(5000))
+    save(harness)
+    second = sorted(key for part, key in stored(harness) if part == "deltas")[1]
+    with harness.store._checkpointer._image._writer(lambda: None) as writer:
         writer.delete("deltas", second)
 
     with pytest.raises(Corrupt, match="is damaged"):
-        house.crash()
+        harness.crash()
 
 
-def test_a_backup_has_small_and_large_hashes(house, tmp_path):
-    fill(house, range(5000))
-    fill(house, range(3), key=b"small")
-    edit(house, Hash, b"h", EXPIRE, [b"7", pack_time(1234)])
-    save(house)
-    with house.store._checkpointer._image.reader() as reader:
+def test_a_backup_has_small_and_large_hashes(harness, tmp_path):
+    fill(harness, range(5000))
+    fill(harness, range(3), key=b"small")
+    edit(harness, Hash, b"h", EXPIRE, [b"7", pack_time(1234)])
+    save(harness)
+    with harness.store._checkpointer._image.reader() as reader:
         (tmp_path / "backup").write_bytes(b"".join(write_chunks(reader)))
 
-    restored = type(house.keyspace)(house.settings)
+    restored = type(harness.keyspace)(harness.settings)
     image.load(BackupFile(tmp_path / "backup").reader(), restored)
 
-    assert describe(restored) == house.describe()
+    assert describe(restored) == harness.describe()
     assert restored.next_expiry_ms() == 1234

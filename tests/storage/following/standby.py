@@ -31,16 +31,16 @@ where partition = 0 and part not in ('state', 'scripts', 'transit', 'values') an
 
 
 class Standby:
-    def __init__(self, house):
-        self._house = house
+    def __init__(self, harness):
+        self._harness = harness
         self._io = IOThread()
-        links = Links(Address(house.url, ALONE), "standby")
+        links = Links(Address(harness.url, ALONE), "standby")
         self._snapshots = Snapshot(links, self._io), Snapshot(links, self._io)
         self.load()
 
     def load(self):
-        execute(self._house.url, _JOIN)
-        self.following = Following(*self._snapshots, Keyspace(self._house.settings))
+        execute(self._harness.url, _JOIN)
+        self.following = Following(*self._snapshots, Keyspace(self._harness.settings))
 
     def catch_up(self):
         until(self.following.catch_up)
@@ -48,19 +48,19 @@ class Standby:
 
     def release_frames(self):
         seq = self.following.keep_from
-        execute(self._house.url, f"update felixresp.node set keep_from = {seq}")
+        execute(self._harness.url, f"update felixresp.node set keep_from = {seq}")
 
     def take_over(self):
-        """The house's primary crashes. Returns whether the house goes on with what this
+        """The primary crashes. Returns whether the harness goes on with what this
         standby holds; otherwise it has loaded anew."""
-        house, following = self._house, self.following
-        house.replace_store()
-        store = house.store
+        harness, following = self._harness, self.following
+        harness.replace_store()
+        store = harness.store
         store._join()
         store._takeover = takeover = store._take_over_now()
         fits = following.catch_up() and following.take_over(store.image, takeover.seq)
         store._begun = following if fits else None
-        house.open(following.keyspace if fits else None)
+        harness.open(following.keyspace if fits else None)
         return fits
 
     def close(self):
@@ -69,16 +69,16 @@ class Standby:
         self._io.close()
 
 
-def contents(house):
-    """All that is durable in the house's keyspace."""
-    keyspace = house.keyspace
+def contents(harness):
+    """All that is durable in the harness's keyspace."""
+    keyspace = harness.keyspace
     for database in keyspace.databases:
         for value in database.values():
             if isinstance(value, ListValue):
                 cold = [c for c in value.elements().chunks if not c.resident]
-                house.store.read(value, cold)
+                harness.store.read(value, cold)
     pops = keyspace.ledger.unconfirmed_pops.durable.values()
-    found = house.describe() | {
+    found = harness.describe() | {
         "unconfirmed": {p.number: (p.db, p.key, p.words) for p in pops},
         "scheduled": keyspace.ledger.due_queues.scheduled,
     }
@@ -86,5 +86,5 @@ def contents(house):
     return found
 
 
-def left_behind(house):
-    return query(house.url, _LEFT_BEHIND)
+def left_behind(harness):
+    return query(harness.url, _LEFT_BEHIND)

@@ -12,193 +12,195 @@ from tests.commands.collections.lists.stored import Stored
 from tests.shards.grow.test_directory import filled, opened
 from tests.storage.following.standby import Standby, contents, left_behind
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import DISCONNECT_OTHERS, execute, query
 
 
 @pytest.fixture
-def house(database):
-    house = PostgresHouse(database, small(checkpoint_bytes=2**30))
-    house.open()
-    house.add(4)
-    save(house)
-    yield house
-    house.close()
+def harness(database):
+    harness = PostgresHarness(database, small(checkpoint_bytes=2**30))
+    harness.open()
+    harness.add(4)
+    save(harness)
+    yield harness
+    harness.close()
 
 
 @pytest.fixture
-def standby(house):
-    standby = Standby(house)
+def standby(harness):
+    standby = Standby(harness)
     yield standby
     standby.close()
 
 
-def save(house):
-    if house.keyspace.ledger.changes:
-        house.commit()
-    house.finish()
-    assert house.store.checkpoint(wait=True)
-    house.keyspace.ledger.cache.shrink(0)
+def save(harness):
+    if harness.keyspace.ledger.changes:
+        harness.commit()
+    harness.finish()
+    assert harness.store.checkpoint(wait=True)
+    harness.keyspace.ledger.cache.shrink(0)
 
 
-def frames(house):
-    rows = query(house.url, "select seq from felixresp.frame where partition = 0")
+def frames(harness):
+    rows = query(harness.url, "select seq from felixresp.frame where partition = 0")
     return sorted(seq for (seq,) in rows)
 
 
-def assert_takes_over(standby, house):
-    expected = contents(house)
+def assert_takes_over(standby, harness):
+    expected = contents(harness)
     assert standby.take_over()
-    assert contents(house) == expected
-    save(house)
-    assert left_behind(house) == []
-    house.stop()
-    assert contents(house) == expected
+    assert contents(harness) == expected
+    save(harness)
+    assert left_behind(harness) == []
+    harness.stop()
+    assert contents(harness) == expected
 
 
-def test_a_takeover_replays_only_what_the_standby_has_not_seen(house, standby):
-    house.add(10)
+def test_a_takeover_replays_only_what_the_standby_has_not_seen(harness, standby):
+    harness.add(10)
     standby.catch_up()
     standby.following.restart_count()
-    house.add(2)
+    harness.add(2)
 
     assert standby.take_over()
 
-    assert (house.found.entries, house.found.changes_replayed) == (16, 2)
+    assert (harness.found.entries, harness.found.changes_replayed) == (16, 2)
 
 
-def test_frames_are_kept_until_the_standby_has_their_checkpoint(house, standby):
-    first = house.add(1)
-    last = house.add(3)
-    save(house)
-    assert frames(house) == list(range(first, last + 1))
+def test_frames_are_kept_until_the_standby_has_their_checkpoint(harness, standby):
+    first = harness.add(1)
+    last = harness.add(3)
+    save(harness)
+    assert frames(harness) == list(range(first, last + 1))
 
     standby.catch_up()
     standby.release_frames()
-    house.add(1)
-    save(house)
+    harness.add(1)
+    save(harness)
 
-    assert frames(house) == [last, last + 1]
+    assert frames(harness) == [last, last + 1]
 
 
-def test_a_standby_that_lags_keeps_no_more_than_journal_max_bytes(house, standby):
-    house.settings.journal_max_bytes = 2**21
+def test_a_standby_that_lags_keeps_no_more_than_journal_max_bytes(harness, standby):
+    harness.settings.journal_max_bytes = 2**21
     for _ in range(4):
-        house.append(size=2**20)
-        save(house)
+        harness.append(size=2**20)
+        save(harness)
 
-    assert len(frames(house)) <= 2
+    assert len(frames(harness)) <= 2
     with pytest.raises(Corrupt, match="is missing"):
         standby.catch_up()
 
 
-def test_a_silent_standby_keeps_no_frames(house, standby):  # noqa: ARG001
-    execute(house.url, "update felixresp.node set seen = now() - interval '1 min'")
-    house.add(2)
-    save(house)
+def test_a_silent_standby_keeps_no_frames(harness, standby):  # noqa: ARG001
+    execute(harness.url, "update felixresp.node set seen = now() - interval '1 min'")
+    harness.add(2)
+    save(harness)
 
-    assert frames(house) == []
-
-
-def test_replay_reads_payloads_that_a_checkpoint_has_deleted_since(house, standby):
-    house.add(4)
-    house.trim(7)
-    house.trim(1)
-    save(house)
-
-    assert_takes_over(standby, house)
+    assert frames(harness) == []
 
 
-def test_a_compaction_without_frames_is_not_missed(house, standby):
-    driver = Stored(house)
+def test_replay_reads_payloads_that_a_checkpoint_has_deleted_since(harness, standby):
+    harness.add(4)
+    harness.trim(7)
+    harness.trim(1)
+    save(harness)
+
+    assert_takes_over(standby, harness)
+
+
+def test_a_compaction_without_frames_is_not_missed(harness, standby):
+    driver = Stored(harness)
     for _ in range(4):
         driver.call("HSET", "hash", *range(2000))
-        save(house)
+        save(harness)
     standby.catch_up()
-    while house.store._checkpointer._compact():
-        save(house)
+    while harness.store._checkpointer._compact():
+        save(harness)
     driver.call("HSET", "hash", "one", "more")
-    house.finish()
+    harness.finish()
 
-    assert_takes_over(standby, house)
+    assert_takes_over(standby, harness)
 
 
 @pytest.mark.parametrize("is_ahead", [False, True])
-def test_a_list_gets_the_primarys_chunks(house, standby, is_ahead):
+def test_a_list_gets_the_primarys_chunks(harness, standby, is_ahead):
     """A pop opens a chunk, which the checkpoint deletes. Replay only masks it."""
-    driver = Stored(house)
+    driver = Stored(harness)
     driver.call("RPUSH", "list", *range(1000))
-    save(house)
+    save(harness)
     standby.catch_up()
     driver.call("LPOP", "list")
-    house.store.checkpoint(wait=False)
+    harness.store.checkpoint(wait=False)
     driver.call("RPOP", "list")
-    house.finish()
+    harness.finish()
     if is_ahead:
         standby.catch_up()
-    house.store._checkpointer.finish()
+    harness.store._checkpointer.finish()
 
-    assert_takes_over(standby, house)
+    assert_takes_over(standby, harness)
 
 
-def test_idempotent_ids_get_the_primarys_numbers(house, standby):
+def test_idempotent_ids_get_the_primarys_numbers(harness, standby):
     """A load numbers on from the stored IDs, and the primary from the expired ones."""
-    producers.configure(house.stream(), 1, 1)
-    house.produce(b"shop", b"expires")
-    house.lapse()
-    save(house)
+    producers.configure(harness.stream(), 1, 1)
+    harness.produce(b"shop", b"expires")
+    harness.lapse()
+    save(harness)
     standby.load()
-    house.produce(b"shop", b"stored")
-    save(house)
+    harness.produce(b"shop", b"stored")
+    save(harness)
     assert standby.take_over()
 
-    producers.configure(house.stream(), 1, 2)  # Deletes the record of each ID.
-    save(house)
+    producers.configure(harness.stream(), 1, 2)  # Deletes the record of each ID.
+    save(harness)
 
-    assert query(house.url, "select from felixresp.record where part = 'iids'") == []
+    assert query(harness.url, "select from felixresp.record where part = 'iids'") == []
 
 
-def test_chunks_that_only_the_primary_had_are_deleted_with_their_list(house, standby):
-    driver = Stored(house)
+def test_chunks_that_only_the_primary_had_are_deleted_with_their_list(harness, standby):
+    driver = Stored(harness)
     driver.call("LPUSH", "list", *range(200))
     driver.call("RPUSH", "list", *range(200))
-    house.keyspace.get(0, b"list").pack()  # Unpacking joins both ends, and seals them.
+    harness.keyspace.get(
+        0, b"list"
+    ).pack()  # Unpacking joins both ends, and seals them.
     driver.call("LLEN", "list")
-    house.store.checkpoint(wait=False)
+    harness.store.checkpoint(wait=False)
     driver.call("DEL", "list")
-    house.finish()
+    harness.finish()
     standby.catch_up()
-    house.store._checkpointer.finish()
+    harness.store._checkpointer.finish()
 
-    assert_takes_over(standby, house)
+    assert_takes_over(standby, harness)
 
 
-def test_what_only_the_checkpoint_knows_is_taken_from_it(house, standby):
-    driver = Stored(house)
+def test_what_only_the_checkpoint_knows_is_taken_from_it(harness, standby):
+    driver = Stored(harness)
     driver.call("RPUSH", "list", "a", "b")
     driver.call("BLPOP", "list", 0)
-    house.keyspace.ledger.unconfirmed_pops.durable.clear()
-    house.poll()
-    house.now_ms = 5000
-    house.member(b"alice")
-    house.pause(paused=True)
-    save(house)
+    harness.keyspace.ledger.unconfirmed_pops.durable.clear()
+    harness.poll()
+    harness.now_ms = 5000
+    harness.member(b"alice")
+    harness.pause(paused=True)
+    save(harness)
 
-    assert_takes_over(standby, house)
+    assert_takes_over(standby, harness)
 
     group = standby.following.keyspace.stream(0, b"jobs").groups[b"workers"]
     assert (group.paused_ms, group.consumers[b"alice"].seen_ms) == (5000, 5000)
 
 
-def test_lost_connections_cost_no_load(house, standby):
-    house.add(1)
+def test_lost_connections_cost_no_load(harness, standby):
+    harness.add(1)
     standby.catch_up()
-    execute(house.url, DISCONNECT_OTHERS)
-    house.add(3)
-    save(house)
+    execute(harness.url, DISCONNECT_OTHERS)
+    harness.add(3)
+    save(harness)
     standby.catch_up()
 
-    assert_takes_over(standby, house)
+    assert_takes_over(standby, harness)
 
 
 @pytest.mark.parametrize(
@@ -210,10 +212,10 @@ def test_lost_connections_cost_no_load(house, standby):
         "delete from felixresp.record where part = 'state'",
     ],
 )
-def test_nothing_is_kept_that_postgresql_may_have_lost(house, standby, loss):
-    last = house.add(2)
+def test_nothing_is_kept_that_postgresql_may_have_lost(harness, standby, loss):
+    last = harness.add(2)
     standby.catch_up()
-    execute(house.url, loss.format(last=last))
+    execute(harness.url, loss.format(last=last))
 
     with pytest.raises(Diverged):
         standby.catch_up()
@@ -223,7 +225,7 @@ def test_a_standby_that_started_during_a_restore_loads_again(database, tmp_path)
     filled(tmp_path)
     with (
         closing(opened(tmp_path)) as source,
-        closing(PostgresHouse(database, small())) as tool,
+        closing(PostgresHarness(database, small())) as tool,
     ):
         tool.open()
         save(tool)
@@ -234,11 +236,11 @@ def test_a_standby_that_started_during_a_restore_loads_again(database, tmp_path)
                 early.catch_up()
 
 
-def test_a_checkpoint_whose_frames_never_came_is_loaded(house, standby):
-    house.append()
-    house.commit()
-    assert house.store.checkpoint(wait=True)  # Nothing is sent meanwhile.
+def test_a_checkpoint_whose_frames_never_came_is_loaded(harness, standby):
+    harness.append()
+    harness.commit()
+    assert harness.store.checkpoint(wait=True)  # Nothing is sent meanwhile.
 
     assert not standby.take_over()
 
-    assert house.stream().length == 5
+    assert harness.stream().length == 5

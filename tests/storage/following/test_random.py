@@ -13,7 +13,7 @@ from felixresp.system.time_zones import find_zone
 from tests.commands.collections.lists.stored import Stored
 from tests.storage.following.standby import Standby, contents, left_behind
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 
 SEEDS = int(os.environ.get("FELIXRESP_FOLLOWING_SEEDS", "1"))
 # How often, and the command. A word in braces is made by Primary.word().
@@ -70,9 +70,9 @@ WEIGHTS, LINES = zip(
 
 
 class Primary:
-    def __init__(self, house, seed):
-        self.house, self.random = house, Random(seed)
-        self.driver = Stored(house)
+    def __init__(self, harness, seed):
+        self.harness, self.random = harness, Random(seed)
+        self.driver = Stored(harness)
 
     def word(self, name):
         random = self.random
@@ -98,42 +98,42 @@ class Primary:
         for line in lines:
             self.driver.call(*line.format_map(self).split())
             if self.random.random() < 0.2:
-                self.house.finish()
+                self.harness.finish()
         self.pass_time()
 
     def pass_time(self):
-        house, driver, keyspace = self.house, self.driver, self.house.keyspace
+        harness, driver, keyspace = self.harness, self.driver, self.harness.keyspace
         driver.wall_ms += 100
-        house.now_ms = driver.now_ms = driver.now_ms + 400
-        house.run(lambda: keyspace.run_due_timers(house.now_ms))
+        harness.now_ms = driver.now_ms = driver.now_ms + 400
+        harness.run(lambda: keyspace.run_due_timers(harness.now_ms))
         append_due(keyspace, driver.wall_ms, driver.server.load, find_zone)
         for pop in keyspace.ledger.unconfirmed_pops.values()[:1]:
             keyspace.ledger.unconfirmed_pops.clear(pop.number)
             keyspace.ledger.changes.append(PopsCleared(pop.target, [pop.number]))
-        house.commit()
-        house.finish()
+        harness.commit()
+        harness.finish()
 
     def begin_checkpoint(self):
-        self.house.store._checkpointer.finish()
-        self.house.store._checkpointer._compact()
-        self.house.store.checkpoint(wait=False)
+        self.harness.store._checkpointer.finish()
+        self.harness.store._checkpointer._compact()
+        self.harness.store.checkpoint(wait=False)
 
     def end_checkpoint(self):
-        self.house.store._checkpointer.finish()
-        self.house.keyspace.ledger.cache.shrink(0)
+        self.harness.store._checkpointer.finish()
+        self.harness.keyspace.ledger.cache.shrink(0)
 
     def fail_checkpoint(self):
         def refuse(*_):
             raise WriteFailed
 
-        self.house.store.image.write = refuse
-        self.house.store._checkpointer.finish()
-        del self.house.store.image.write
+        self.harness.store.image.write = refuse
+        self.harness.store._checkpointer.finish()
+        del self.harness.store.image.write
 
     def reload(self):
         """As after an undone script: replay gives its lists other chunks."""
-        self.house.store.discard()
-        self.house.open()
+        self.harness.store.discard()
+        self.harness.open()
 
 
 def assert_counted(keyspace):
@@ -147,10 +147,10 @@ def assert_counted(keyspace):
 @pytest.mark.parametrize("seed", range(SEEDS))
 @pytest.mark.slow
 def test_each_takeover_continues_from_the_primarys_state(database, seed):
-    house = PostgresHouse(database, small(checkpoint_bytes=2**30))
-    house.open()
-    primary = Primary(house, seed)
-    standby = Standby(house)
+    harness = PostgresHarness(database, small(checkpoint_bytes=2**30))
+    harness.open()
+    primary = Primary(harness, seed)
+    standby = Standby(harness)
     steps = {
         primary.begin_checkpoint: 4,
         primary.end_checkpoint: 4,
@@ -164,20 +164,20 @@ def test_each_takeover_continues_from_the_primarys_state(database, seed):
             for step in primary.random.choices(list(steps), steps.values(), k=30):
                 primary.run(primary.random.choice((0, 5, 20)))
                 step()
-            expected = contents(house)
+            expected = contents(harness)
             assert standby.take_over()
-            assert_counted(house.keyspace)
-            assert contents(house) == expected
+            assert_counted(harness.keyspace)
+            assert contents(harness) == expected
 
-            house.resume()
+            harness.resume()
             primary.run(40)
-            expected = contents(house)
-            assert house.store.checkpoint(wait=True)
-            assert left_behind(house) == []
+            expected = contents(harness)
+            assert harness.store.checkpoint(wait=True)
+            assert left_behind(harness) == []
             standby.load()
-            house.stop()
-            assert contents(house) == expected
-        assert house.failures == []
+            harness.stop()
+            assert contents(harness) == expected
+        assert harness.failures == []
     finally:
         standby.close()
-        house.close()
+        harness.close()

@@ -12,7 +12,7 @@ from typing import Any
 
 from felixresp.storage.base import StoreError
 from felixresp.storage.formats.frames import BLOCK_BYTES, segment_numbers, segment_path
-from tests.storage.harness import JournalHouse, copy_directory, small
+from tests.storage.harness import JournalHarness, copy_directory, small
 
 FRAMES = 5
 STEP = 37  # every so many bytes, so that each field of each block is met
@@ -22,23 +22,23 @@ def test_a_flipped_bit_anywhere_in_the_journal_is_refused_or_changes_nothing(
     tmp_path: Path,
 ) -> None:
     settings = small(checkpoint_bytes=2**30, journal_segment_bytes=4096)
-    house = JournalHouse(tmp_path / "house", settings)
-    house.open()
+    harness = JournalHarness(tmp_path / "harness", settings)
+    harness.open()
     for _ in range(FRAMES):
-        house.append(2)
-        house.poll(1)
-        house.commit()
-    state = house.describe()
-    crashed, position = tmp_path / "crashed", house.store._writer.position
-    copy_directory(house.directory, crashed)
-    house.store.close()
+        harness.append(2)
+        harness.poll(1)
+        harness.commit()
+    state = harness.describe()
+    crashed, position = tmp_path / "crashed", harness.store._writer.position
+    copy_directory(harness.directory, crashed)
+    harness.store.close()
     outcomes = Counter[str]()
 
     for number in segment_numbers(crashed)[: position.segment]:
         path = segment_path(crashed, number)
         data = path.read_bytes()
         for at in range(0, min(len(data), (FRAMES + 2) * BLOCK_BYTES), STEP):
-            copy = JournalHouse(tmp_path / "copy", settings)
+            copy = JournalHarness(tmp_path / "copy", settings)
             shutil.copytree(crashed, copy.directory)
             flipped = bytes((*data[:at], data[at] ^ 1 << at % 8, *data[at + 1 :]))
             (copy.directory / path.name).write_bytes(flipped)
@@ -48,7 +48,7 @@ def test_a_flipped_bit_anywhere_in_the_journal_is_refused_or_changes_nothing(
     assert outcomes.keys() == {"refused", "whole"}
 
 
-def opened(copy: JournalHouse, state: dict[str, Any]) -> str:
+def opened(copy: JournalHarness, state: dict[str, Any]) -> str:
     """What came of it."""
     try:
         copy.open()

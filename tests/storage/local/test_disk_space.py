@@ -12,7 +12,7 @@ from felixresp.config import MiB, Settings
 from felixresp.storage.base import Batch
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.disk_space import DiskSpace
-from tests.storage.harness import JournalHouse
+from tests.storage.harness import JournalHarness
 from tests.storage.local.test_journal import wait_until
 
 KiB = 1024
@@ -45,59 +45,59 @@ class SmallDisk(Disk):
         return super().pwrite(file, data, offset)
 
 
-def on_disk(tmp_path: Path, size_bytes: int) -> tuple[JournalHouse, SmallDisk]:
+def on_disk(tmp_path: Path, size_bytes: int) -> tuple[JournalHarness, SmallDisk]:
     """With default settings."""
     disk = SmallDisk(tmp_path, size_bytes)
-    house = JournalHouse(tmp_path / "data", Settings(), disk)
-    house.open()
-    return house, disk
+    harness = JournalHarness(tmp_path / "data", Settings(), disk)
+    harness.open()
+    return harness, disk
 
 
-def add(house: JournalHouse, size: int = 100 * KiB) -> None:
-    house.append(1, size=size)
-    house.commit()
-    house.tick()
+def add(harness: JournalHarness, size: int = 100 * KiB) -> None:
+    harness.append(1, size=size)
+    harness.commit()
+    harness.tick()
 
 
-def fill(house: JournalHouse) -> int:
+def fill(harness: JournalHarness) -> int:
     """The bytes that it took until it refused; a checkpoint may still make room."""
     taken = 0
     while True:
-        while house.store.writable():
-            add(house)
+        while harness.store.writable():
+            add(harness)
             taken += 100 * KiB
         for _ in range(3):
-            assert not house.store._checkpointer.failing
-            assert house.store.checkpoint(wait=True)
-            house.tick(1000)
-        if not house.store.writable():
+            assert not harness.store._checkpointer.failing
+            assert harness.store.checkpoint(wait=True)
+            harness.tick(1000)
+        if not harness.store.writable():
             return taken
 
 
 def test_a_small_disk_is_used_with_default_settings(tmp_path: Path) -> None:
-    house, disk = on_disk(tmp_path, 60 * MiB)
+    harness, disk = on_disk(tmp_path, 60 * MiB)
 
-    taken = fill(house)
+    taken = fill(harness)
 
     assert taken > 0.6 * disk.size_bytes
-    house.store.close()
+    harness.store.close()
 
 
 def test_what_is_trimmed_of_a_full_disk_makes_room(tmp_path: Path) -> None:
-    house, _ = on_disk(tmp_path, 40 * MiB)
-    fill(house)
-    length = house.stream().length
+    harness, _ = on_disk(tmp_path, 40 * MiB)
+    fill(harness)
+    length = harness.stream().length
 
-    house.trim(length * 3 // 4)
-    house.commit()
-    wait_until(house.store.writable, house)
-    added = fill(house)
+    harness.trim(length * 3 // 4)
+    harness.commit()
+    wait_until(harness.store.writable, harness)
+    added = fill(harness)
 
     assert added > length / 8 * 100 * KiB
-    before = house.describe()
-    house.crash()
-    assert house.describe() == before
-    house.store.close()
+    before = harness.describe()
+    harness.crash()
+    assert harness.describe() == before
+    harness.store.close()
 
 
 def test_a_burst_that_no_tick_interrupts_ends_nothing(
@@ -106,49 +106,49 @@ def test_a_burst_that_no_tick_interrupts_ends_nothing(
     """Every spare segment is in use, none can be made, and no checkpoint helps."""
     with monkeypatch.context() as patch:
         patch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 5 * MiB)
-        house, disk = on_disk(tmp_path, 30 * MiB)
+        harness, disk = on_disk(tmp_path, 30 * MiB)
         for _ in range(50):  # So much comes in one turn, before the server looks.
-            house.append(1, size=900 * KiB)
-            house.commit()
-        assert house.store.exhausted()
-        assert not house.store.checkpoint(wait=True)
-    held = house.durable[-1]
+            harness.append(1, size=900 * KiB)
+            harness.commit()
+        assert harness.store.exhausted()
+        assert not harness.store.checkpoint(wait=True)
+    held = harness.durable[-1]
 
     disk.size_bytes *= 10
-    wait_until(house.store.writable, house)
+    wait_until(harness.store.writable, harness)
 
-    assert house.durable[-1] > held
-    before = house.describe()
-    house.crash()
-    assert house.describe() == before
-    house.store.close()
+    assert harness.durable[-1] > held
+    before = harness.describe()
+    harness.crash()
+    assert harness.describe() == before
+    harness.store.close()
 
 
 @pytest.mark.parametrize("is_large", [False, True])
 def test_a_change_that_no_disk_of_this_size_takes_is_undone(
     tmp_path: Path, is_large: bool
 ) -> None:
-    house, _ = on_disk(tmp_path, 30 * MiB)
-    add(house)
-    before = house.describe()
-    house.store.on_failure = lambda _: house.open() and None
+    harness, _ = on_disk(tmp_path, 30 * MiB)
+    add(harness)
+    before = harness.describe()
+    harness.store.on_failure = lambda _: harness.open() and None
 
-    house.append(1, size=40 * MiB)
-    house.store.submit(Batch(house.keyspace.take(), (), is_large))
+    harness.append(1, size=40 * MiB)
+    harness.store.submit(Batch(harness.keyspace.take(), (), is_large))
 
-    assert house.describe() == before
-    assert "no room" in house.keyspace.ledger.notices[0]
-    add(house)
-    assert house.stream().length == 2
-    house.store.close()
+    assert harness.describe() == before
+    assert "no room" in harness.keyspace.ledger.notices[0]
+    add(harness)
+    assert harness.stream().length == 2
+    harness.store.close()
 
 
 def test_an_empty_store_takes_next_to_nothing(tmp_path: Path) -> None:
-    house, disk = on_disk(tmp_path, 2**40)
+    harness, disk = on_disk(tmp_path, 2**40)
     for _ in range(5):
-        house.tick(1000)
+        harness.tick(1000)
 
-    house.store.close()
+    harness.store.close()
 
     assert disk.used_bytes() < 200 * KiB
 

@@ -23,22 +23,22 @@ from felixresp.storage.formats.frames import (
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.segments import READY_MIN
 from felixresp.storage.local.store import JournalStore
-from tests.storage.harness import JournalHouse, copy_directory, small
+from tests.storage.harness import JournalHarness, copy_directory, small
 from tests.support.waiting import Deadline
 
 FRAME_SEQ = 10  # offset in a frame of its number
 
 
-def commit(house: JournalHouse, count: int) -> None:
+def commit(harness: JournalHarness, count: int) -> None:
     for _ in range(count):
-        house.append()
-        house.commit()
+        harness.append()
+        harness.commit()
 
 
-def written(house: JournalHouse) -> list[tuple[Path, int, int]]:
+def written(harness: JournalHarness) -> list[tuple[Path, int, int]]:
     """Path, offset and bytes of each frame, in order."""
     found = []
-    for path in sorted(house.directory.glob("journal-*")):
+    for path in sorted(harness.directory.glob("journal-*")):
         data, at = path.read_bytes(), BLOCK_BYTES
         while data[at : at + 4] == b"\xf5fxJ":
             length = FRAME_BYTES + int.from_bytes(data[at + 18 : at + 26], "little")
@@ -48,13 +48,13 @@ def written(house: JournalHouse) -> list[tuple[Path, int, int]]:
     return [(path, at, length) for _, path, at, length in sorted(found)]
 
 
-def fill_segments(house: JournalHouse) -> list[tuple[Path, int, int]]:
+def fill_segments(harness: JournalHarness) -> list[tuple[Path, int, int]]:
     """The frames of three segments at least."""
-    while len({path for path, _, _ in written(house)}) < 3:
-        house.append(10, size=200)
-        house.commit()
-        house.tick()
-    return written(house)
+    while len({path for path, _, _ in written(harness)}) < 3:
+        harness.append(10, size=200)
+        harness.commit()
+        harness.tick()
+    return written(harness)
 
 
 def overwrite(path: Path, offset: int, data: bytes) -> None:
@@ -64,37 +64,37 @@ def overwrite(path: Path, offset: int, data: bytes) -> None:
 
 
 def reopened(
-    house: JournalHouse, directory: Path, reached: bytes | None = None
-) -> JournalHouse:
-    """Another house in a copy of what is on the disk; not opened yet.
+    harness: JournalHarness, directory: Path, reached: bytes | None = None
+) -> JournalHarness:
+    """Another harness in a copy of what is on the disk; not opened yet.
 
     ``reached`` is the note from before the last commit: its sync had not returned.
     """
     shutil.rmtree(directory, ignore_errors=True)
-    copy_directory(house.directory, directory / "life-0")
-    copy = JournalHouse(directory, house.settings)
+    copy_directory(harness.directory, directory / "life-0")
+    copy = JournalHarness(directory, harness.settings)
     if reached is not None:
         note(copy).write_bytes(reached)
     return copy
 
 
-def note(house: JournalHouse) -> Path:
+def note(harness: JournalHarness) -> Path:
     """It says how far the journal reached the disk."""
-    return house.directory / "reached"
+    return harness.directory / "reached"
 
 
-def test_a_change_of_a_long_string_writes_what_changed(house: JournalHouse) -> None:
-    string = house.keyspace.set_string(0, b"log", bytes(500_000))
-    house.commit()
+def test_a_change_of_a_long_string_writes_what_changed(harness: JournalHarness) -> None:
+    string = harness.keyspace.set_string(0, b"log", bytes(500_000))
+    harness.commit()
 
     for _ in range(10):
-        house.keyspace.write_string(string, string.size_bytes, b"a line", b"append")
-        house.commit()
+        harness.keyspace.write_string(string, string.size_bytes, b"a line", b"append")
+        harness.commit()
 
-    assert [length < 1000 for _, _, length in written(house)[-10:]] == [True] * 10
-    assert house.keyspace.databases[0][b"log"] is string
-    house.crash()
-    kept = house.keyspace.string(0, b"log")
+    assert [length < 1000 for _, _, length in written(harness)[-10:]] == [True] * 10
+    assert harness.keyspace.databases[0][b"log"] is string
+    harness.crash()
+    kept = harness.keyspace.string(0, b"log")
     assert kept is not None
     assert kept.data == bytes(500_000) + b"a line" * 10
 
@@ -109,34 +109,34 @@ def test_a_write_ends_with_a_page_or_with_its_segment(tmp_path: Path) -> None:
             return super().pwrite(file, data, offset)
 
     settings = small(journal_segment_bytes=size_bytes, checkpoint_bytes=2**20)
-    house = JournalHouse(tmp_path, settings, Watched())
-    house.open()
+    harness = JournalHarness(tmp_path, settings, Watched())
+    harness.open()
     for _ in range(200):
-        commit(house, 1)
+        commit(harness, 1)
         deadline = Deadline()
-        while not house.store._preallocator.ready:
+        while not harness.store._preallocator.ready:
             deadline.check()
-            house.tick()
-    house.crash()
+            harness.tick()
+    harness.crash()
 
     assert ends == {*range(4096, size_bytes, 4096), size_bytes}
-    assert house.stream().length == 200
-    house.store.close()
+    assert harness.stream().length == 200
+    harness.store.close()
 
 
 # --- a torn end
 
 
 def test_a_torn_last_frame_is_cut_wherever_it_tore(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 2)
-    before, reached = house.describe(), note(house).read_bytes()
-    commit(house, 1)
-    path, offset, length = written(house)[-1]
+    commit(harness, 2)
+    before, reached = harness.describe(), note(harness).read_bytes()
+    commit(harness, 1)
+    path, offset, length = written(harness)[-1]
 
     for kept in range(length):
-        copy = reopened(house, tmp_path / "copy", reached)
+        copy = reopened(harness, tmp_path / "copy", reached)
         torn = copy.directory / path.name
         overwrite(torn, offset + kept, bytes(length - kept))
         found = copy.open()
@@ -147,16 +147,16 @@ def test_a_torn_last_frame_is_cut_wherever_it_tore(
 
 
 def test_a_damaged_byte_of_the_last_frame_cuts_it(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 2)
-    before, reached = house.describe(), note(house).read_bytes()
-    commit(house, 1)
-    path, offset, length = written(house)[-1]
+    commit(harness, 2)
+    before, reached = harness.describe(), note(harness).read_bytes()
+    commit(harness, 1)
+    path, offset, length = written(harness)[-1]
     whole = path.read_bytes()
 
     for at in range(offset, offset + length, 3):
-        copy = reopened(house, tmp_path / "copy", reached)
+        copy = reopened(harness, tmp_path / "copy", reached)
         overwrite(copy.directory / path.name, at, bytes((whole[at] ^ 0x55,)))
         copy.open()
 
@@ -165,13 +165,13 @@ def test_a_damaged_byte_of_the_last_frame_cuts_it(
 
 
 def test_the_end_may_be_in_a_file_that_is_cut_short(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 2)
-    before, reached = house.describe(), note(house).read_bytes()
-    commit(house, 1)
-    path, offset, length = written(house)[-1]
-    copy = reopened(house, tmp_path / "copy", reached)
+    commit(harness, 2)
+    before, reached = harness.describe(), note(harness).read_bytes()
+    commit(harness, 1)
+    path, offset, length = written(harness)[-1]
+    copy = reopened(harness, tmp_path / "copy", reached)
     os.truncate(copy.directory / path.name, offset + length - 1)
 
     copy.open()
@@ -180,13 +180,15 @@ def test_the_end_may_be_in_a_file_that_is_cut_short(
     copy.store.close()
 
 
-def test_a_cut_frame_does_not_come_back(house: JournalHouse, tmp_path: Path) -> None:
-    commit(house, 1)
-    reached = note(house).read_bytes()
-    commit(house, 1)
-    path, offset, length = written(house)[-1]
+def test_a_cut_frame_does_not_come_back(
+    harness: JournalHarness, tmp_path: Path
+) -> None:
+    commit(harness, 1)
+    reached = note(harness).read_bytes()
+    commit(harness, 1)
+    path, offset, length = written(harness)[-1]
     overwrite(path, offset + length - 1, b"\xaa")
-    copy = reopened(house, tmp_path / "copy", reached)
+    copy = reopened(harness, tmp_path / "copy", reached)
     copy.open()
     commit(copy, 1)
     before = copy.describe()
@@ -201,11 +203,11 @@ def test_a_cut_frame_does_not_come_back(house: JournalHouse, tmp_path: Path) -> 
 
 
 def test_damage_before_the_end_is_refused_with_file_and_offset(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 5)
-    path, offset, length = written(house)[2]
-    copy = reopened(house, tmp_path / "copy")
+    commit(harness, 5)
+    path, offset, length = written(harness)[2]
+    copy = reopened(harness, tmp_path / "copy")
     overwrite(copy.directory / path.name, offset + length - 1, b"\xaa")
 
     with pytest.raises(Corrupt, match=f"{path.name}.*offset {offset} "):
@@ -213,11 +215,11 @@ def test_damage_before_the_end_is_refused_with_file_and_offset(
 
 
 def test_damage_at_a_segments_end_is_refused_when_the_next_one_goes_on(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    frames = fill_segments(house)
+    frames = fill_segments(harness)
     last = [f for f in frames if f[0] == frames[0][0]][-1]
-    copy = reopened(house, tmp_path / "copy")
+    copy = reopened(harness, tmp_path / "copy")
     overwrite(copy.directory / last[0].name, last[1] + 40, b"\xaa\x55\xaa")
 
     with pytest.raises(Corrupt, match=f"{last[0].name}.*offset {last[1]} "):
@@ -225,12 +227,12 @@ def test_damage_at_a_segments_end_is_refused_when_the_next_one_goes_on(
 
 
 def test_damage_at_a_segments_start_is_refused_with_that_segment(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    frames = fill_segments(house)
+    frames = fill_segments(harness)
     paths = sorted({path for path, _, _ in frames})
     start = next(f for f in frames if f[0] == paths[1])
-    copy = reopened(house, tmp_path / "copy")
+    copy = reopened(harness, tmp_path / "copy")
     overwrite(copy.directory / start[0].name, start[1] + 40, b"\xaa\x55\xaa")
 
     with pytest.raises(Corrupt, match=f"{start[0].name}.*offset {start[1]} "):
@@ -238,14 +240,14 @@ def test_damage_at_a_segments_start_is_refused_with_that_segment(
 
 
 def test_a_segment_that_holds_other_frames_is_refused_by_name(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
     """Its frames are sound, and have numbers from long before."""
-    commit(house, 1)
-    old = written(house)[0][0].read_bytes()
-    frames = fill_segments(house)
+    commit(harness, 1)
+    old = written(harness)[0][0].read_bytes()
+    frames = fill_segments(harness)
     path = sorted({path for path, _, _ in frames})[1]
-    copy = reopened(house, tmp_path / "copy")
+    copy = reopened(harness, tmp_path / "copy")
     header = encode_segment(int(path.name[-16:]), salt=old[20:36])
     (copy.directory / path.name).write_bytes(header + old[BLOCK_BYTES:])
 
@@ -254,11 +256,11 @@ def test_a_segment_that_holds_other_frames_is_refused_by_name(
 
 
 def test_a_damaged_segment_header_is_refused(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 1)
-    path = written(house)[0][0]
-    copy = reopened(house, tmp_path / "copy")
+    commit(harness, 1)
+    path = written(harness)[0][0]
+    copy = reopened(harness, tmp_path / "copy")
     overwrite(copy.directory / path.name, 9, b"\xaa")
 
     with pytest.raises(Corrupt, match=f"{path.name}.*offset 0"):
@@ -266,11 +268,11 @@ def test_a_damaged_segment_header_is_refused(
 
 
 def test_a_store_that_refused_to_open_can_be_tried_again(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 5)
-    path, offset, _ = written(house)[2]
-    copy = reopened(house, tmp_path / "copy")
+    commit(harness, 5)
+    path, offset, _ = written(harness)[2]
+    copy = reopened(harness, tmp_path / "copy")
     damaged = copy.directory / path.name
     good = damaged.read_bytes()[offset + 40 : offset + 43]
     overwrite(damaged, offset + 40, b"\xaa\x55\xaa")
@@ -280,7 +282,7 @@ def test_a_store_that_refused_to_open_can_be_tried_again(
     overwrite(damaged, offset + 40, good)
     copy.open()
 
-    assert copy.describe() == house.describe()
+    assert copy.describe() == harness.describe()
     copy.store.close()
 
 
@@ -297,7 +299,7 @@ def test_an_unknown_version_is_refused_by_name(
     with monkeypatch.context() as patch:
         module = "records" if what == "RECORD" else "frames"
         patch.setattr(f"felixresp.storage.formats.{module}.{what}_VERSION", version)
-        other = JournalHouse(tmp_path / "other", small())
+        other = JournalHarness(tmp_path / "other", small())
         other.open()
         other.append()
         other.commit()
@@ -313,43 +315,43 @@ def test_an_unknown_version_is_refused_by_name(
 
 
 def test_frames_of_an_earlier_life_of_a_segment_are_not_replayed(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
     for _ in range(6):
-        commit(house, 70)
-        house.checkpoint()
-        commit(house, 3)
-    before = house.describe()
+        commit(harness, 70)
+        harness.checkpoint()
+        commit(harness, 3)
+    before = harness.describe()
 
-    found = house.crash()
+    found = harness.crash()
 
-    assert house.describe() == before
+    assert harness.describe() == before
     assert found.changes_replayed == 3
 
 
-def segments(house: JournalHouse) -> list[Path]:
-    return list(house.directory.glob("journal-*"))
+def segments(harness: JournalHarness) -> list[Path]:
+    return list(harness.directory.glob("journal-*"))
 
 
-def test_segments_are_recycled(house: JournalHouse) -> None:
+def test_segments_are_recycled(harness: JournalHarness) -> None:
     for _ in range(10):
-        commit(house, 140)
-        house.checkpoint()
+        commit(harness, 140)
+        harness.checkpoint()
 
-    assert len(segments(house)) <= 6
+    assert len(segments(harness)) <= 6
 
 
 def test_after_a_burst_what_it_took_is_given_back(tmp_path: Path) -> None:
-    house = JournalHouse(tmp_path, small())
-    house.open()
-    while len(segments(house)) < 12:
-        commit(house, 100)  # never a tick: the checkpoint does not end
+    harness = JournalHarness(tmp_path, small())
+    harness.open()
+    while len(segments(harness)) < 12:
+        commit(harness, 100)  # never a tick: the checkpoint does not end
 
-    house.checkpoint()
-    house.checkpoint()
-    house.store.close()
+    harness.checkpoint()
+    harness.checkpoint()
+    harness.store.close()
 
-    assert len(segments(house)) <= 5
+    assert len(segments(harness)) <= 5
 
 
 class Making(Disk):
@@ -365,48 +367,48 @@ class Making(Disk):
 def test_a_steady_load_goes_on_in_the_segments_that_it_has(tmp_path: Path) -> None:
     """From one checkpoint to the next it takes two or three."""
     disk = Making()
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=128 * 1024), disk)
-    house.open()
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=128 * 1024), disk)
+    harness.open()
 
-    while house.store.statistics.checkpoints < 20:
-        house.append(5, size=2000)
-        house.commit()
+    while harness.store.statistics.checkpoints < 20:
+        harness.append(5, size=2000)
+        harness.commit()
         deadline = Deadline()
-        while house.store.saving or house.store._preallocator.ready < READY_MIN:
+        while harness.store.saving or harness.store._preallocator.ready < READY_MIN:
             deadline.check()
-            house.tick()
+            harness.tick()
             sleep(0.0005)
 
     assert disk.made < 10
-    house.store.close()
+    harness.store.close()
 
 
-def test_a_large_frame_gets_a_segment_of_its_own(house: JournalHouse) -> None:
-    commit(house, 1)
-    house.make_segments()
-    house.append(1, size=200_000)
-    house.commit()
-    commit(house, 1)
-    before = house.describe()
-    small_one, large, after = (path for path, _, _ in written(house))
+def test_a_large_frame_gets_a_segment_of_its_own(harness: JournalHarness) -> None:
+    commit(harness, 1)
+    harness.make_segments()
+    harness.append(1, size=200_000)
+    harness.commit()
+    commit(harness, 1)
+    before = harness.describe()
+    small_one, large, after = (path for path, _, _ in written(harness))
 
-    house.crash()
+    harness.crash()
 
     assert len({small_one, large, after}) == 3
-    assert house.describe() == before
+    assert harness.describe() == before
 
 
 def test_a_file_grows_where_no_segment_is_ready(tmp_path: Path) -> None:
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30), Full())
-    house.open()
-    commit(house, 300)
-    before = house.describe()
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30), Full())
+    harness.open()
+    commit(harness, 300)
+    before = harness.describe()
 
-    (segment,) = {path for path, _, _ in written(house)}
-    assert segment.stat().st_size > house.settings.journal_segment_bytes
-    house.crash()
-    assert house.describe() == before
-    house.store.close()
+    (segment,) = {path for path, _, _ in written(harness)}
+    assert segment.stat().st_size > harness.settings.journal_segment_bytes
+    harness.crash()
+    assert harness.describe() == before
+    harness.store.close()
 
 
 # --- a bad disk
@@ -444,35 +446,35 @@ class Failing(Disk):
             raise OSError(errno.EIO, "Input/output error")
 
 
-def wait_until(condition: Callable[[], bool], house: JournalHouse) -> None:
+def wait_until(condition: Callable[[], bool], harness: JournalHarness) -> None:
     deadline = Deadline()
     while not condition():
         deadline.check()
-        assert house.store._preallocator._thread.is_alive()
-        house.tick(500)
+        assert harness.store._preallocator._thread.is_alive()
+        harness.tick(500)
         sleep(0.001)
 
 
 @pytest.mark.parametrize("call", ["write", "sync"])
 def test_a_failed_commit_ends_it_all(call: str, tmp_path: Path) -> None:
     disk = Failing(call)
-    house = JournalHouse(tmp_path / "data", small(), disk)
-    house.open()
-    commit(house, 2)
-    before = house.describe()
-    house.append()
+    harness = JournalHarness(tmp_path / "data", small(), disk)
+    harness.open()
+    commit(harness, 2)
+    before = harness.describe()
+    harness.append()
     disk.failing = True
 
     with pytest.raises(OSError, match="Input/output error"):
-        house.commit()
+        harness.commit()
 
-    assert house.durable == [1, 2]
+    assert harness.durable == [1, 2]
     disk.failing = False
-    house.store.close()
-    found = house._start()
+    harness.store.close()
+    found = harness._start()
     assert not found.clean
-    assert house.describe()["keys"].keys() == before["keys"].keys()
-    house.store.close()
+    assert harness.describe()["keys"].keys() == before["keys"].keys()
+    harness.store.close()
 
 
 @pytest.mark.parametrize("error", [Full.error, MemoryError()])
@@ -481,29 +483,31 @@ def test_a_full_disk_takes_no_new_data_until_there_is_room(
 ) -> None:
     disk = Full()
     disk.error = error
-    house = JournalHouse(tmp_path, small(), disk)
-    house.open()
-    commit(house, 1)
-    wait_until(lambda: not house.store.writable(), house)
-    commit(house, 2)
+    harness = JournalHarness(tmp_path, small(), disk)
+    harness.open()
+    commit(harness, 1)
+    wait_until(lambda: not harness.store.writable(), harness)
+    commit(harness, 2)
 
     disk.full = False
-    wait_until(house.store.writable, house)
+    wait_until(harness.store.writable, harness)
 
-    assert house.durable == [1, 2, 3]
-    house.store.close()
+    assert harness.durable == [1, 2, 3]
+    harness.store.close()
 
 
 def test_without_syncs_what_a_power_cut_left_ends_at_the_first_gap(
     tmp_path: Path,
 ) -> None:
-    house = JournalHouse(tmp_path / "data", small(durability="none"), Failing("sync"))
-    house.open()
-    commit(house, 2)
-    before = house.describe()
-    commit(house, 3)
-    path, offset, length = written(house)[2]
-    copy = reopened(house, tmp_path / "copy")
+    harness = JournalHarness(
+        tmp_path / "data", small(durability="none"), Failing("sync")
+    )
+    harness.open()
+    commit(harness, 2)
+    before = harness.describe()
+    commit(harness, 3)
+    path, offset, length = written(harness)[2]
+    copy = reopened(harness, tmp_path / "copy")
     overwrite(copy.directory / path.name, offset, bytes(length))
 
     copy.open()
@@ -513,31 +517,31 @@ def test_without_syncs_what_a_power_cut_left_ends_at_the_first_gap(
     copy.crash()
     assert copy.describe() == after
     copy.store.close()
-    house.store.close()
+    harness.store.close()
 
 
 def test_without_syncs_a_commit_does_not_sync(tmp_path: Path) -> None:
     disk = Failing("sync")
-    house = JournalHouse(tmp_path, small(durability="none"), disk)
-    house.open()
-    house.make_segments()
+    harness = JournalHarness(tmp_path, small(durability="none"), disk)
+    harness.open()
+    harness.make_segments()
     disk.failing = True
 
-    commit(house, 3)
+    commit(harness, 3)
 
-    assert house.durable == [1, 2, 3]
+    assert harness.durable == [1, 2, 3]
     disk.failing = False
-    house.store.close()
+    harness.store.close()
 
 
 # --- the directory
 
 
-def test_a_second_owner_is_told_the_first_ones_pid(house: JournalHouse) -> None:
-    second = JournalStore(house.directory, house.settings)
+def test_a_second_owner_is_told_the_first_ones_pid(harness: JournalHarness) -> None:
+    second = JournalStore(harness.directory, harness.settings)
 
     with pytest.raises(Locked, match=f"process {os.getpid()};"):
-        second.open(Keyspace(house.settings))
+        second.open(Keyspace(harness.settings))
 
 
 class Places(Disk):
@@ -553,14 +557,14 @@ class Places(Disk):
 
 def test_every_directory_that_is_made_is_synced_into_its_place(tmp_path: Path) -> None:
     disk = Places()
-    house = JournalHouse(tmp_path / "new" / "data", small(), disk)
-    data = house.directory
+    harness = JournalHarness(tmp_path / "new" / "data", small(), disk)
+    data = harness.directory
 
-    house.open()
+    harness.open()
 
     made = {tmp_path, tmp_path / "new", data.parent, data, data / "lmdb"}
     assert disk.synced == made
-    house.store.close()
+    harness.store.close()
 
 
 def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
@@ -623,15 +627,15 @@ class Witness(Disk):
 
 def test_a_first_start_that_is_killed_at_any_step_starts_again(tmp_path: Path) -> None:
     disk = Witness(tmp_path / "copies")
-    house = JournalHouse(tmp_path / "data", small(), disk)
-    disk.directory = house.directory
-    house.open()
+    harness = JournalHarness(tmp_path / "data", small(), disk)
+    disk.directory = harness.directory
+    harness.open()
     disk.directory = None
-    house.store.close()
+    harness.store.close()
 
     assert len(disk.seen) > 5
     for path, _, _ in disk.seen:
-        copy = JournalHouse(path, house.settings)
+        copy = JournalHarness(path, harness.settings)
         assert copy.open().entries == 0
         copy.store.close()
 
@@ -642,24 +646,24 @@ def test_a_kill_at_any_step_loses_nothing_that_was_answered(
 ) -> None:
     disk = Witness(tmp_path / "copies")
     settings = small(journal_segment_bytes=4096, checkpoint_bytes=4096)
-    house = JournalHouse(tmp_path / "data", settings, disk)
-    house.open()
-    states = [house.describe()]
-    disk.directory = house.directory
+    harness = JournalHarness(tmp_path / "data", settings, disk)
+    harness.open()
+    states = [harness.describe()]
+    disk.directory = harness.directory
     for _ in range(14):
-        house.append(2)
-        batch = Batch(house.keyspace.take())
-        house.store.submit(None if begun and house.store.begin(batch) else batch)
-        states.append(house.describe())
+        harness.append(2)
+        batch = Batch(harness.keyspace.take())
+        harness.store.submit(None if begun and harness.store.begin(batch) else batch)
+        states.append(harness.describe())
         disk.commits += 1
-        wait_until(lambda: house.store._checkpointer._checkpoint is None, house)
+        wait_until(lambda: harness.store._checkpointer._checkpoint is None, harness)
     disk.directory = None
-    house.store.close()
+    harness.store.close()
 
-    assert house.store.statistics.checkpoints >= 2
+    assert harness.store.statistics.checkpoints >= 2
     assert len(disk.seen) > 40
     for path, before, after in disk.seen:
-        copy = JournalHouse(path, settings)
+        copy = JournalHarness(path, settings)
         copy.open()
         assert copy.describe() in states[before : after + 2]
         copy.store.close()

@@ -17,7 +17,7 @@ from felixresp.storage.formats import records
 from felixresp.storage.formats.records import node_key
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.lmdb_file import CheckpointFile
-from tests.storage.harness import JournalHouse
+from tests.storage.harness import JournalHarness
 
 PAGE = 4096
 KEY = b"k" * 24
@@ -36,17 +36,17 @@ def entries(database: CheckpointFile, name: str) -> int:
         return int(txn.stat(database._dbs[name])["entries"])
 
 
-def fill(house: JournalHouse, sizes: list[int], key: bytes = b"jobs") -> None:
+def fill(harness: JournalHarness, sizes: list[int], key: bytes = b"jobs") -> None:
     """One entry of each size, of random content."""
-    random, stream = Random(1), house.stream(key)
+    random, stream = Random(1), harness.stream(key)
     for size in sizes:
         stream.append(stream.next_id(1), [b"data", random.randbytes(size)])
 
 
-def cold(house: JournalHouse, key: bytes = b"jobs") -> list[Node]:
+def cold(harness: JournalHarness, key: bytes = b"jobs") -> list[Node]:
     """The stream's stored nodes, of which none is in memory."""
-    house.keyspace.ledger.cache.shrink(0)
-    return [node for node in house.stream(key).nodes if not node.resident]
+    harness.keyspace.ledger.cache.shrink(0)
+    return [node for node in harness.stream(key).nodes if not node.resident]
 
 
 # --- the room it takes
@@ -60,54 +60,54 @@ def cold(house: JournalHouse, key: bytes = b"jobs") -> list[Node]:
 def test_entries_take_little_more_than_their_size(
     streams: int, size: int, tmp_path: Path
 ) -> None:
-    house = JournalHouse(tmp_path, Settings(checkpoint_bytes=2**30))
-    house.open()
-    empty_bytes = used_bytes(house.store._database)
+    harness = JournalHarness(tmp_path, Settings(checkpoint_bytes=2**30))
+    harness.open()
+    empty_bytes = used_bytes(harness.store._database)
     count = 1_500_000 // streams // size
     for _ in range(2):  # The second time among records that are there.
         for number in range(streams):
-            fill(house, [size] * count, b"%d" % number)
-        house.checkpoint()
+            fill(harness, [size] * count, b"%d" % number)
+        harness.checkpoint()
 
-    taken = used_bytes(house.store._database) - empty_bytes
+    taken = used_bytes(harness.store._database) - empty_bytes
 
     # What is open takes whole pages: of each stream this is one node at most.
     assert taken - streams * 2 * PAGE <= 1.4 * (2 * streams * count * size)
-    house.store.close()
+    harness.store.close()
 
 
 def test_what_is_trimmed_gives_its_slices_back(tmp_path: Path) -> None:
-    house = JournalHouse(tmp_path, Settings(checkpoint_bytes=2**30))
-    house.open()
-    fill(house, [2100] * 300)
-    fill(house, [1000] * 300, b"dropped")
-    house.checkpoint()
-    database = house.store._database
+    harness = JournalHarness(tmp_path, Settings(checkpoint_bytes=2**30))
+    harness.open()
+    fill(harness, [2100] * 300)
+    fill(harness, [1000] * 300, b"dropped")
+    harness.checkpoint()
+    database = harness.store._database
     assert entries(database, "slices") > 600
 
-    house.trim(10)
-    house.keyspace.drop(house.stream(b"dropped"))
-    house.checkpoint()
+    harness.trim(10)
+    harness.keyspace.drop(harness.stream(b"dropped"))
+    harness.checkpoint()
 
     assert entries(database, "slices") == 3 * 9  # The last node is open, and whole.
     assert used_bytes(database) <= 40 * PAGE
-    house.store.close()
+    harness.store.close()
 
 
 def test_a_node_that_takes_entries_again_leaves_no_slices_behind(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
-    fill(house, [2100] * 30)
-    house.checkpoint()
-    stream, database = house.stream(), house.store._database
+    fill(harness, [2100] * 30)
+    harness.checkpoint()
+    stream, database = harness.stream(), harness.store._database
     for _ in range(3):
-        house.delete(*[id_ for node in stream.nodes[-2:] for id_ in node.ids or []])
+        harness.delete(*[id_ for node in stream.nodes[-2:] for id_ in node.ids or []])
         opened = stream.nodes[-1]
         assert opened.ids is None
-        house.append(1)  # It is open now, and sealed again by the next checkpoint.
+        harness.append(1)  # It is open now, and sealed again by the next checkpoint.
         assert opened.ids is not None
-        house.append(20, size=2100)
-        house.checkpoint()
+        harness.append(20, size=2100)
+        harness.checkpoint()
 
         assert opened.ids is None
         with database._env.begin() as txn:
@@ -118,12 +118,12 @@ def test_a_node_that_takes_entries_again_leaves_no_slices_behind(
 
 
 def test_a_new_payload_is_written_without_looking_for_an_old_one(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
     """LMDB is called for the node, its payload and its slices, and no more."""
-    house.checkpoint()
-    fill(house, [2100] * 300)
-    nodes = len(house.stream().nodes)
+    harness.checkpoint()
+    fill(harness, [2100] * 300)
+    nodes = len(harness.stream().nodes)
     calls = 0
 
     def count(_frame: object, event: str, called: object) -> None:
@@ -135,7 +135,7 @@ def test_a_new_payload_is_written_without_looking_for_an_old_one(
 
     sys.setprofile(count)
     try:
-        assert house.store._checkpointer.save()
+        assert harness.store._checkpointer.save()
     finally:
         sys.setprofile(None)
 
@@ -170,14 +170,14 @@ def test_a_payload_is_whole_again_wherever_it_is_cut(page: int) -> None:
 
 
 def test_records_of_the_version_before_stand_beside_new_ones(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
     """A payload was one value then, and is it until it changes."""
-    fill(house, [2100] * 20)
-    house.checkpoint()
-    stream, database = house.stream(), house.store._database
-    nodes = cold(house)
-    house.store.read(stream, nodes)
+    fill(harness, [2100] * 20)
+    harness.checkpoint()
+    stream, database = harness.stream(), harness.store._database
+    nodes = cold(harness)
+    harness.store.read(stream, nodes)
     for node in nodes[::2]:
         assert node.index is not None
         assert node.payload is not None
@@ -186,27 +186,27 @@ def test_records_of_the_version_before_stand_beside_new_ones(
         with database._env.begin(write=True) as txn:
             old = records.seal(key, b"\x05" + data[1:])
             txn.put(key, old, db=database._dbs["payloads"])
-    before = house.describe()
+    before = harness.describe()
 
-    house.stop()
-    assert house.describe() == before
-    house.delete(house.stream().first_id())
-    fill(house, [2100] * 5)
-    house.commit()
-    before = house.describe()
+    harness.stop()
+    assert harness.describe() == before
+    harness.delete(harness.stream().first_id())
+    fill(harness, [2100] * 5)
+    harness.commit()
+    before = harness.describe()
 
-    house.stop()
-    assert house.describe() == before
+    harness.stop()
+    assert harness.describe() == before
 
 
 @pytest.mark.parametrize("table", ["payloads", "slices"])
 def test_damage_of_either_part_is_found_and_stays_where_it_is(
-    table: str, house: JournalHouse
+    table: str, harness: JournalHarness
 ) -> None:
-    fill(house, [2100] * 30)
-    house.checkpoint()
-    stream, database = house.stream(), house.store._database
-    nodes = cold(house)
+    fill(harness, [2100] * 30)
+    harness.checkpoint()
+    stream, database = harness.stream(), harness.store._database
+    nodes = cold(harness)
     damaged = nodes[3]
     key = node_key(stream.number, damaged.first)
     db = database._dbs[table]
@@ -219,9 +219,9 @@ def test_damage_of_either_part_is_found_and_stays_where_it_is(
         txn.put(at, data[:5] + bytes((data[5] ^ 1,)) + data[6:], db=db)
 
     with pytest.raises(Unreadable, match=f"{key.hex()} is damaged") as found:
-        house.store.read(stream, nodes)
+        harness.store.read(stream, nodes)
     assert found.value.node is damaged
     lose(stream, damaged)
-    house.checkpoint()
+    harness.checkpoint()
 
-    house.store.read(stream, cold(house))
+    harness.store.read(stream, cold(harness))

@@ -13,7 +13,7 @@ from felixresp.storage.base import Corrupt
 from felixresp.storage.formats.frames import segment_numbers, segment_path
 from felixresp.storage.local.segments import READY_MIN
 from tests.crash.damages import cut
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.storage.local.test_journal import (
     Full,
     commit,
@@ -28,12 +28,12 @@ from tests.storage.local.test_journal import (
 NEXT = "put the file back or restore a backup"
 
 
-def refusal(house: JournalHouse) -> str:
+def refusal(harness: JournalHarness) -> str:
     """The same one twice: nothing that the first start did hides the loss."""
     said = []
     for _ in range(2):
         with pytest.raises(Corrupt) as refused:
-            house.open()
+            harness.open()
         said.append(str(refused.value))
     assert said[0] == said[1]
     assert NEXT in said[0]
@@ -58,14 +58,14 @@ def test_a_database_that_is_gone_is_missed(
     lose: Callable[[Path], None],
     noted: bool,
     stops: int,
-    house: JournalHouse,
+    harness: JournalHarness,
     tmp_path: Path,
 ) -> None:
-    commit(house, 3)
+    commit(harness, 3)
     for _ in range(stops):
-        house.stop()
-    house.make_segments()
-    copy = reopened(house, tmp_path / "copy")
+        harness.stop()
+    harness.make_segments()
+    copy = reopened(harness, tmp_path / "copy")
     database = copy.directory / "lmdb" / "data.mdb"
     lose(database)
     if not noted:
@@ -74,27 +74,27 @@ def test_a_database_that_is_gone_is_missed(
     assert refusal(copy).startswith(f"{database} is missing or empty")
 
     shutil.rmtree(database.parent, ignore_errors=True)
-    shutil.copytree(house.directory / "lmdb", database.parent)
+    shutil.copytree(harness.directory / "lmdb", database.parent)
     copy.open()
-    assert copy.describe() == house.describe()
+    assert copy.describe() == harness.describe()
     copy.store.close()
 
 
 # --- the journal
 
 
-def used(house: JournalHouse) -> list[Path]:
-    return sorted({path for path, _, _ in written(house)})
+def used(harness: JournalHarness) -> list[Path]:
+    return sorted({path for path, _, _ in written(harness)})
 
 
 @pytest.mark.parametrize("later", [True, False])
 def test_the_newest_used_segment_is_missed(
-    later: bool, house: JournalHouse, tmp_path: Path
+    later: bool, harness: JournalHarness, tmp_path: Path
 ) -> None:
     """Whether empty ones that were made ahead follow it, or nothing at all."""
-    fill_segments(house)
-    copy = reopened(house, tmp_path / "copy")
-    newest = copy.directory / used(house)[-1].name
+    fill_segments(harness)
+    copy = reopened(harness, tmp_path / "copy")
+    newest = copy.directory / used(harness)[-1].name
     for path in copy.directory.glob("journal-*"):
         if path == newest or (path > newest and not later):
             path.unlink()
@@ -103,11 +103,11 @@ def test_the_newest_used_segment_is_missed(
 
 
 def test_a_segment_with_frames_behind_it_is_missed(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    fill_segments(house)
-    for path in used(house)[:-1]:
-        copy = reopened(house, tmp_path / "copy")
+    fill_segments(harness)
+    for path in used(harness)[:-1]:
+        copy = reopened(harness, tmp_path / "copy")
         missing = copy.directory / path.name
         missing.unlink()
 
@@ -123,16 +123,16 @@ def zeroed(path: Path, end: int) -> None:
 def test_an_end_that_is_cut_off_is_missed(
     lose: Callable[[Path, int], None],
     lost_bytes: int,
-    house: JournalHouse,
+    harness: JournalHarness,
     tmp_path: Path,
 ) -> None:
     frames = end = 0
     while end < 2 * lost_bytes:  # It may just have gone on in another segment.
-        commit(house, 1)
+        commit(harness, 1)
         frames += 1
-        path, offset, length = written(house)[-1]
+        path, offset, length = written(harness)[-1]
         end = offset + length
-    copy = reopened(house, tmp_path / "copy")
+    copy = reopened(harness, tmp_path / "copy")
     lose(copy.directory / path.name, end - lost_bytes)
 
     said = refusal(copy)
@@ -142,13 +142,13 @@ def test_an_end_that_is_cut_off_is_missed(
 
 
 def test_what_is_left_opens_without_the_note(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 4)
-    before = house.describe()
-    commit(house, 1)
-    path, offset, _ = written(house)[-1]
-    copy = reopened(house, tmp_path / "copy")
+    commit(harness, 4)
+    before = harness.describe()
+    commit(harness, 1)
+    path, offset, _ = written(harness)[-1]
+    copy = reopened(harness, tmp_path / "copy")
     cut(copy.directory / path.name, offset)
     assert refusal(copy).endswith(f"remove {note(copy)}")
 
@@ -161,33 +161,33 @@ def test_what_is_left_opens_without_the_note(
 
 @pytest.mark.parametrize("all_of_it", [True, False])
 def test_after_a_clean_stop_nothing_is_lost_with_the_journal(
-    all_of_it: bool, house: JournalHouse
+    all_of_it: bool, harness: JournalHarness
 ) -> None:
-    commit(house, 3)
-    before = house.describe()
-    house.store.close()
-    numbers = segment_numbers(house.directory)
+    commit(harness, 3)
+    before = harness.describe()
+    harness.store.close()
+    numbers = segment_numbers(harness.directory)
     for number in numbers if all_of_it else numbers[:2]:
-        segment_path(house.directory, number).unlink()
+        segment_path(harness.directory, number).unlink()
 
-    assert house._start().clean
+    assert harness._start().clean
 
-    assert house.describe() == before
+    assert harness.describe() == before
 
 
 def test_a_database_older_than_the_journal_is_refused(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
     """Its own stop was clean, but the journal went on."""
-    commit(house, 3)
-    house.stop()
-    house.store.close()
-    shutil.copytree(house.directory / "lmdb", tmp_path / "old")
-    house._start()
-    commit(house, 3)
-    house.stop()
-    house.store.close()
-    copy = reopened(house, tmp_path / "copy")
+    commit(harness, 3)
+    harness.stop()
+    harness.store.close()
+    shutil.copytree(harness.directory / "lmdb", tmp_path / "old")
+    harness._start()
+    commit(harness, 3)
+    harness.stop()
+    harness.store.close()
+    copy = reopened(harness, tmp_path / "copy")
     shutil.rmtree(copy.directory / "lmdb")
     shutil.copytree(tmp_path / "old", copy.directory / "lmdb")
 
@@ -198,14 +198,14 @@ def test_a_database_older_than_the_journal_is_refused(
 
 def test_a_segment_that_could_not_be_made_leaves_no_gap(tmp_path: Path) -> None:
     disk = Full()
-    house = JournalHouse(tmp_path, small(), disk)
-    house.open()
-    commit(house, 1)
-    wait_until(lambda: not house.store.writable(), house)
+    harness = JournalHarness(tmp_path, small(), disk)
+    harness.open()
+    commit(harness, 1)
+    wait_until(lambda: not harness.store.writable(), harness)
     disk.full = False
-    wait_until(lambda: house.store._preallocator.ready >= READY_MIN, house)
+    wait_until(lambda: harness.store._preallocator.ready >= READY_MIN, harness)
 
-    numbers = segment_numbers(house.directory)
+    numbers = segment_numbers(harness.directory)
 
     assert numbers == list(range(numbers[0], numbers[0] + len(numbers)))
-    house.store.close()
+    harness.store.close()

@@ -13,26 +13,26 @@ import pytest
 from felixresp.storage.base import Corrupt
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.lmdb_truncation import refuse_truncated
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.storage.local.test_journal import commit, overwrite, reopened
 
 OPEN = """
 import sys
 from pathlib import Path
 from felixresp.storage.base import StoreError
-from tests.storage.harness import JournalHouse, small
-house = JournalHouse(Path(sys.argv[1]), small())
+from tests.storage.harness import JournalHarness, small
+harness = JournalHarness(Path(sys.argv[1]), small())
 try:
-    house.open()
+    harness.open()
 except StoreError as refusal:
     sys.exit(str(refusal))
-house.store.close()
+harness.store.close()
 """
 
 
-def start(house: JournalHouse) -> str:
+def start(harness: JournalHarness) -> str:
     """What a process of its own says, which the system may end."""
-    command = [sys.executable, "-c", OPEN, str(house.directory.parent)]
+    command = [sys.executable, "-c", OPEN, str(harness.directory.parent)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode in (0, 1), done
     return done.stderr.strip()
@@ -40,11 +40,11 @@ def start(house: JournalHouse) -> str:
 
 @pytest.mark.parametrize("lost_bytes", [1, 512, 4096, 5000, 20_000])
 def test_a_database_that_is_cut_off_is_refused(
-    lost_bytes: int, house: JournalHouse, tmp_path: Path
+    lost_bytes: int, harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 300)
-    house.store.close()
-    copy = reopened(house, tmp_path / "copy")
+    commit(harness, 300)
+    harness.store.close()
+    copy = reopened(harness, tmp_path / "copy")
     database = database_path(copy.directory)
     whole_bytes = database.stat().st_size
     os.truncate(database, whole_bytes - lost_bytes)
@@ -56,11 +56,11 @@ def test_a_database_that_is_cut_off_is_refused(
 
 
 def test_a_module_named_lmdb_does_not_hide_a_cut(
-    house: JournalHouse, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    harness: JournalHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    commit(house, 300)
-    house.store.close()
-    database = database_path(reopened(house, tmp_path / "copy").directory)
+    commit(harness, 300)
+    harness.store.close()
+    database = database_path(reopened(harness, tmp_path / "copy").directory)
     whole_bytes = database.stat().st_size
     os.truncate(database, whole_bytes - 4096)
     (tmp_path / "lmdb.py").touch()
@@ -72,11 +72,11 @@ def test_a_module_named_lmdb_does_not_hide_a_cut(
 
 @pytest.mark.slow
 def test_a_database_without_its_first_pages_is_refused(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    commit(house, 3)
+    commit(harness, 3)
     for size in (1, 4096, 8191, 8192):
-        copy = reopened(house, tmp_path / "copy")
+        copy = reopened(harness, tmp_path / "copy")
         database = database_path(copy.directory)
         os.truncate(database, size)
 
@@ -87,12 +87,12 @@ def test_a_database_without_its_first_pages_is_refused(
 
 
 def test_a_database_may_end_in_free_pages_that_were_not_written(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
     """As a release leaves it that does not fill it up."""
-    commit(house, 3)
-    house.store.close()
-    copy = reopened(house, tmp_path / "copy")
+    commit(harness, 3)
+    harness.store.close()
+    copy = reopened(harness, tmp_path / "copy")
     database = database_path(copy.directory)
     pages = database.stat().st_size // 4096
     with lmdb.open(str(database.parent), map_size=2**30, max_dbs=20) as env:
@@ -114,8 +114,8 @@ def test_a_database_may_end_in_free_pages_that_were_not_written(
 def test_another_programs_database_is_refused_and_left_as_it_is(
     named: bool, tmp_path: Path
 ) -> None:
-    house = JournalHouse(tmp_path, small())
-    database = database_path(house.directory)
+    harness = JournalHarness(tmp_path, small())
+    database = database_path(harness.directory)
     database.parent.mkdir(parents=True)
     with lmdb.open(str(database.parent), max_dbs=1) as env:
         other = env.open_db(b"theirs") if named else None
@@ -124,15 +124,15 @@ def test_another_programs_database_is_refused_and_left_as_it_is(
     before = database.read_bytes()
 
     with pytest.raises(Corrupt, match=r"data.mdb is .*another program's.*--dir"):
-        house.open()
+        harness.open()
 
     assert database.read_bytes() == before
 
 
 def test_a_file_that_is_no_database_is_refused(
-    house: JournalHouse, tmp_path: Path
+    harness: JournalHarness, tmp_path: Path
 ) -> None:
-    copy = reopened(house, tmp_path / "copy")
+    copy = reopened(harness, tmp_path / "copy")
     overwrite(database_path(copy.directory), 0, b"something else" * 1000)
 
     with pytest.raises(Corrupt, match=r"data.mdb is damaged or another program's"):
@@ -141,15 +141,15 @@ def test_a_file_that_is_no_database_is_refused(
 
 @pytest.mark.parametrize("name", ["dump.rdb", "appendonlydir", "appendonly.aof"])
 def test_files_of_redis_are_told(name: str, tmp_path: Path) -> None:
-    house = JournalHouse(tmp_path, small())
-    house.directory.mkdir()
-    (house.directory / name).write_bytes(b"REDIS0010")
+    harness = JournalHarness(tmp_path, small())
+    harness.directory.mkdir()
+    (harness.directory / name).write_bytes(b"REDIS0010")
 
-    house.open()
+    harness.open()
 
-    line = house.keyspace.ledger.notices[-1]
-    assert f"{house.directory} has files of a Redis server ({name})" in line
-    house.store.close()
+    line = harness.keyspace.ledger.notices[-1]
+    assert f"{harness.directory} has files of a Redis server ({name})" in line
+    harness.store.close()
 
 
 def test_where_address_space_is_short_the_database_gets_less(
@@ -157,11 +157,11 @@ def test_where_address_space_is_short_the_database_gets_less(
 ) -> None:
     """No system gives a process as much as this."""
     monkeypatch.setattr("felixresp.storage.local.lmdb_file._MAP_BYTES", 2**60)
-    house = JournalHouse(tmp_path, small())
+    harness = JournalHarness(tmp_path, small())
 
-    house.open()
+    harness.open()
 
-    assert "ulimit -v" in house.keyspace.ledger.notices[-1]
-    commit(house, 3)
-    assert house.stop().entries == 3
-    house.store.close()
+    assert "ulimit -v" in harness.keyspace.ledger.notices[-1]
+    commit(harness, 3)
+    assert harness.stop().entries == 3
+    harness.store.close()

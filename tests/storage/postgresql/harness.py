@@ -12,7 +12,7 @@ from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.store import PostgresStore
 from tests.server.running import WAIT_S
-from tests.storage.harness import House
+from tests.storage.harness import StoreHarness
 from tests.support.postgresql import ALONE
 from tests.support.waiting import Deadline
 
@@ -31,7 +31,7 @@ def on_link(
     return asyncio.run(run())
 
 
-class PostgresHouse(House):
+class PostgresHarness(StoreHarness):
     """Its loop runs while something is to be finished."""
 
     store: PostgresStore

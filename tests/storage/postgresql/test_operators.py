@@ -14,7 +14,7 @@ import pytest
 
 from tests.server.running import Peer
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse, on_link
+from tests.storage.postgresql.harness import PostgresHarness, on_link
 from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Proxy, Verdict
 from tests.support.needs import needs
@@ -187,20 +187,20 @@ def test_servers_start_together_whatever_the_database_has_as_defaults(
 def test_a_long_transaction_elsewhere_does_not_make_commits_dearer(
     database: str,
 ) -> None:
-    house = PostgresHouse(database, small(checkpoint_bytes=2**30))
-    house.open()
+    harness = PostgresHarness(database, small(checkpoint_bytes=2**30))
+    harness.open()
 
     def flush_statistics() -> None:
-        house.finish()  # The link takes one statement at a time.
-        flush = house.store._commits.link.execute("select pg_stat_force_next_flush()")
-        house.loop.run_until_complete(flush)
+        harness.finish()  # The link takes one statement at a time.
+        flush = harness.store._commits.link.execute("select pg_stat_force_next_flush()")
+        harness.loop.run_until_complete(flush)
 
     def pages_of_100_commits() -> int:
         pages = """select heap_blks_hit + heap_blks_read from pg_statio_user_tables
             where relname = 'partition'"""
         flush_statistics()
         ((before,),) = query(database, pages)
-        house.add(100)
+        harness.add(100)
         flush_statistics()
         return query(database, pages)[0][0] - before
 
@@ -208,13 +208,13 @@ def test_a_long_transaction_elsewhere_does_not_make_commits_dearer(
         await other.execute("set idle_in_transaction_session_timeout = 0")
         await other.execute("begin isolation level repeatable read; select 1")
         with ThreadPoolExecutor() as pool:
-            pool.submit(house.add, 1000).result()
+            pool.submit(harness.add, 1000).result()
             return pool.submit(pages_of_100_commits).result()
 
     usual = pages_of_100_commits()
 
     assert 0 < on_link(database, hold_a_snapshot) < 3 * usual
-    house.close()
+    harness.close()
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.connecting import Address, count_standbys
-from tests.storage.postgresql.harness import PostgresHouse, on_link
+from tests.storage.postgresql.harness import PostgresHarness, on_link
 from tests.support.postgresql import ALONE, Postgres
 from tests.support.server_process import DidNotStart, ServerProcess
 
@@ -122,14 +122,14 @@ def test_tables_of_another_format_are_refused(database: str) -> None:
         await connection.execute("update felixresp.cluster set format = 99")
         await connection.close()
 
-    house = PostgresHouse(database, Settings())
-    house.open()
-    house.store.close()
+    harness = PostgresHarness(database, Settings())
+    harness.open()
+    harness.store.close()
     asyncio.run(change())
 
     with pytest.raises(StoreError, match="format version 99 is unknown"):
-        house.store.open(Keyspace(house.settings))
-    house.close()
+        harness.store.open(Keyspace(harness.settings))
+    harness.close()
 
 
 @pytest.mark.parametrize(

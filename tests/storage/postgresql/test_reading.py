@@ -11,18 +11,18 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.storage.base import NoAnswer, StoreError
 from felixresp.storage.postgresql.checkpoint import record_table
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import DISCONNECT_OTHERS, Postgres, execute
 from tests.support.waiting import until
 
 
-def leave_memory(house: PostgresHouse) -> tuple[Stream, list[Node]]:
+def leave_memory(harness: PostgresHarness) -> tuple[Stream, list[Node]]:
     """Some nodes of a stream."""
-    house.open()
-    house.append(10)
-    house.checkpoint()
-    stream = house.stream()
+    harness.open()
+    harness.append(10)
+    harness.checkpoint()
+    stream = harness.stream()
     cold = [node for node in stream.nodes if not node.resident]
     assert cold
     return stream, cold
@@ -40,55 +40,55 @@ def test_a_read_is_tried_until_postgresql_answers(
         return reads and refusals >= 0
 
     with Proxy(postgres.port, breaks) as proxy:
-        house = PostgresHouse(proxy.url(database), small())
-        stream, cold = leave_memory(house)
+        harness = PostgresHarness(proxy.url(database), small())
+        stream, cold = leave_memory(harness)
         refusals = 5
 
-        house.store.read(stream, cold)
+        harness.store.read(stream, cold)
 
         assert all(node.resident for node in cold)
         assert proxy.broken == 5
-        house.close()
+        harness.close()
 
 
 def test_a_read_on_a_silent_connection_is_retried_on_a_new_one(
     postgres: Postgres, database: str
 ) -> None:
     with Proxy(postgres.port) as proxy:
-        house = PostgresHouse(proxy.url(database), small())
-        stream, cold = leave_memory(house)
+        harness = PostgresHarness(proxy.url(database), small())
+        stream, cold = leave_memory(harness)
         proxy.silence_all()
 
-        house.store.read(stream, cold)
+        harness.store.read(stream, cold)
 
         assert all(node.resident for node in cold)
-        house.close()
+        harness.close()
 
 
 def test_reads_reconnect_when_the_heartbeat_had_to(database: str) -> None:
     """Their connection may lead to a demoted PostgreSQL, which still answers."""
-    house = PostgresHouse(database, small())
-    stream, cold = leave_memory(house)
+    harness = PostgresHarness(database, small())
+    stream, cold = leave_memory(harness)
     before, generation = (
-        house.store.image.reads.backend_pid,
-        house.store._links.generation,
+        harness.store.image.reads.backend_pid,
+        harness.store._links.generation,
     )
     execute(database, f"{DISCONNECT_OTHERS} and pid <> {before}")
-    until(lambda: house.store._links.generation > generation)
+    until(lambda: harness.store._links.generation > generation)
 
-    house.store.read(stream, cold)
+    harness.store.read(stream, cold)
 
-    assert house.store.image.reads.backend_pid != before
-    house.close()
+    assert harness.store.image.reads.backend_pid != before
+    harness.close()
 
 
 def test_reading_all_records_fails_if_a_server_took_over(database: str) -> None:
-    house = PostgresHouse(database, small())
-    house.open()
+    harness = PostgresHarness(database, small())
+    harness.open()
 
-    with pytest.raises(StoreError, match="took over"), house.store.image.reader():
+    with pytest.raises(StoreError, match="took over"), harness.store.image.reader():
         execute(database, "update felixresp.partition set node = 'another'")
-    house.close()
+    harness.close()
 
 
 def test_a_read_is_given_up_in_the_end(
@@ -96,27 +96,27 @@ def test_a_read_is_given_up_in_the_end(
 ) -> None:
     away = threading.Event()
     with Proxy(postgres.port, lambda *_: away.is_set()) as proxy:
-        house = PostgresHouse(proxy.url(database), small())
-        stream, cold = leave_memory(house)
+        harness = PostgresHarness(proxy.url(database), small())
+        stream, cold = leave_memory(harness)
         monkeypatch.setattr(record_table, "_READ_S", 0.2)
         away.set()
 
         with pytest.raises(NoAnswer):
-            house.store.read(stream, cold)
+            harness.store.read(stream, cold)
         away.clear()
-        house.store.read(stream, cold)
+        harness.store.read(stream, cold)
 
         assert all(node.resident for node in cold)
-        house.close()
+        harness.close()
 
 
 def test_nodes_that_a_restore_took_away_are_not_written_off_as_damaged(
     database: str,
 ) -> None:
-    house = PostgresHouse(database, small())
-    stream, cold = leave_memory(house)
+    harness = PostgresHarness(database, small())
+    stream, cold = leave_memory(harness)
     execute(database, "delete from felixresp.record")
 
     with pytest.raises(NoAnswer, match="lost a checkpoint"):
-        house.store.read(stream, cold)
-    house.close()
+        harness.store.read(stream, cold)
+    harness.close()

@@ -7,24 +7,24 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import DISCONNECT_OTHERS, execute
 
 
 @pytest.fixture
-def owner(database: str) -> Iterator[PostgresHouse]:
-    house = PostgresHouse(
+def owner(database: str) -> Iterator[PostgresHarness]:
+    harness = PostgresHarness(
         database, small(checkpoint_bytes=2**30, cache_max_bytes=2**30)
     )
-    house.open()
-    yield house
-    house.close()
+    harness.open()
+    yield harness
+    harness.close()
 
 
-@pytest.mark.parametrize("end", [PostgresHouse.crash, PostgresHouse.stop])
+@pytest.mark.parametrize("end", [PostgresHarness.crash, PostgresHarness.stop])
 @pytest.mark.parametrize("disconnects", [False, True])
 def test_what_follows_a_checkpoint_that_overtook_its_frames_is_kept(
-    owner: PostgresHouse, database: str, end: Callable[..., object], disconnects: bool
+    owner: PostgresHarness, database: str, end: Callable[..., object], disconnects: bool
 ) -> None:
     """Nothing is sent while a checkpoint is waited for, as by SAVE or at a stop."""
     owner.add(1)

@@ -6,7 +6,7 @@ import pytest
 
 from felixresp.storage.checkpoint import checkpoint
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.postgresql import execute
 from tests.support.waiting import until
 
@@ -17,26 +17,26 @@ BACK = "alter table felixresp.gone rename to record"
 
 def test_writes_go_on_until_the_journal_is_full(database: str) -> None:
     """Commits have the changes; a restart of PostgreSQL refuses nobody."""
-    house = PostgresHouse(database, small(journal_max_bytes=LIMIT_BYTES))
-    house.open()
-    house.append()
-    house.commit()
+    harness = PostgresHarness(database, small(journal_max_bytes=LIMIT_BYTES))
+    harness.open()
+    harness.append()
+    harness.commit()
     execute(database, AWAY)
 
-    assert not house.store.checkpoint(wait=True)
-    assert house.store.writable()
+    assert not harness.store.checkpoint(wait=True)
+    assert harness.store.writable()
 
-    while house.store.written_bytes < 2 * LIMIT_BYTES:
-        house.append()
-        house.commit()
-    assert not house.store.writable()
-    assert '"record"' in house.store.write_error()
+    while harness.store.written_bytes < 2 * LIMIT_BYTES:
+        harness.append()
+        harness.commit()
+    assert not harness.store.writable()
+    assert '"record"' in harness.store.write_error()
 
     execute(database, BACK)
-    assert house.store.checkpoint(wait=True)
-    assert house.store.writable()
-    house.finish()
-    house.close()
+    assert harness.store.checkpoint(wait=True)
+    assert harness.store.writable()
+    harness.finish()
+    harness.close()
 
 
 def test_a_reload_ends_the_checkpoint_that_was_being_read(
@@ -45,21 +45,21 @@ def test_a_reload_ends_the_checkpoint_that_was_being_read(
     """Its transaction locks rows that the next one writes, and it has the old data."""
     monkeypatch.setattr(checkpoint, "_SLICE", 3)
     monkeypatch.setattr(checkpoint, "_AHEAD", 1)
-    house = PostgresHouse(database, small(checkpoint_bytes=2**30))
-    house.open()
+    harness = PostgresHarness(database, small(checkpoint_bytes=2**30))
+    harness.open()
     for number in range(50):
-        house.keyspace.set_string(0, b"%d" % number, b"value")
-    house.add(1)
-    before = house.describe()
-    house.store.checkpoint(wait=False)
-    stale = house.store._checkpointer._checkpoint
+        harness.keyspace.set_string(0, b"%d" % number, b"value")
+    harness.add(1)
+    before = harness.describe()
+    harness.store.checkpoint(wait=False)
+    stale = harness.store._checkpointer._checkpoint
     assert stale is not None
-    until(lambda: house.tick() is None or stale.started)
+    until(lambda: harness.tick() is None or stale.started)
 
-    house.open()
+    harness.open()
 
     until(lambda: not stale.running)
-    assert house.store.checkpoint(wait=True)
-    house.crash()
-    assert house.describe() == before
-    house.close()
+    assert harness.store.checkpoint(wait=True)
+    harness.crash()
+    assert harness.describe() == before
+    harness.close()

@@ -11,7 +11,7 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql import setting_table
 from felixresp.storage.shared import SharedSettings
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.postgresql import Postgres, query
 from tests.support.waiting import WAIT_S, until
@@ -31,49 +31,49 @@ def test_a_statement_that_arrives_after_it_was_undone_changes_nothing(
         return False
 
     with Proxy(postgres.port, detour) as proxy:
-        house = PostgresHouse(proxy.url(database), small())
-        house.store._links._may_terminate = False
-        house.open()
-        assert house.store.load_settings() == {}
-        pid = house.store._setting_table._link.backend_pid
+        harness = PostgresHarness(proxy.url(database), small())
+        harness.store._links._may_terminate = False
+        harness.open()
+        assert harness.store.load_settings() == {}
+        pid = harness.store._setting_table._link.backend_pid
 
         with pytest.raises(StoreError, match="does not answer"):
-            house.store.save_settings({b"late": SharedSettings(b"1", b"2")})
+            harness.store.save_settings({b"late": SharedSettings(b"1", b"2")})
         backend = f"select from pg_stat_activity where pid = {pid}"
         other = {b"other": SharedSettings(b"", b"\0 3")}
-        until(lambda: keeps(house, other))
+        until(lambda: keeps(harness, other))
         assert query(database, backend)
         let_in.set()
         until(lambda: not query(database, backend))  # It ends when it has run.
 
-        assert house.store.load_settings() == other
-        house.close()
+        assert harness.store.load_settings() == other
+        harness.close()
 
 
 def test_a_silent_connection_is_replaced(postgres: Postgres, database: str) -> None:
     with Proxy(postgres.port) as proxy:
-        house = PostgresHouse(proxy.url(database), small())
-        house.open()
-        assert house.store.load_settings() == {}
+        harness = PostgresHarness(proxy.url(database), small())
+        harness.open()
+        assert harness.store.load_settings() == {}
         proxy.silence_all()
 
-        house.store.save_settings({b"timeout": SharedSettings(b"0", b"5")})
+        harness.store.save_settings({b"timeout": SharedSettings(b"0", b"5")})
 
-        assert house.store.load_settings() == {b"timeout": SharedSettings(b"0", b"5")}
-        house.close()
+        assert harness.store.load_settings() == {b"timeout": SharedSettings(b"0", b"5")}
+        harness.close()
 
 
 def test_a_name_that_is_too_long_blocks_no_later_change(database: str) -> None:
-    house = PostgresHouse(database, small())
-    house.open()
+    harness = PostgresHarness(database, small())
+    harness.open()
     name = random.Random(1).randbytes(6000)
 
     with pytest.raises(StoreError, match="refuses it: index row"):
-        house.store.save_settings({name: SharedSettings(b"", b"user")})
-    house.store.save_settings({b"timeout": SharedSettings(b"0", b"5")})
+        harness.store.save_settings({name: SharedSettings(b"", b"user")})
+    harness.store.save_settings({b"timeout": SharedSettings(b"0", b"5")})
 
-    assert house.store.load_settings() == {b"timeout": SharedSettings(b"0", b"5")}
-    house.close()
+    assert harness.store.load_settings() == {b"timeout": SharedSettings(b"0", b"5")}
+    harness.close()
 
 
 def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
@@ -86,20 +86,22 @@ def test_a_password_is_not_to_be_read_in_the_statement_or_the_table(
         return False
 
     with Proxy(postgres.port, watch) as proxy:
-        house = PostgresHouse(proxy.url(database), small())
-        house.open()
+        harness = PostgresHarness(proxy.url(database), small())
+        harness.open()
         kept = {b"requirepass": SharedSettings(b"old-word", b"new-word")}
-        house.store.save_settings(dict(kept))
+        harness.store.save_settings(dict(kept))
 
-        assert house.store.load_settings() == kept
-        house.close()
+        assert harness.store.load_settings() == kept
+        harness.close()
     assert any(b"requirepass" in data for data in seen)
     assert not any(b"-word" in data for data in seen)
 
 
-def keeps(house: PostgresHouse, changed: dict[bytes, SharedSettings | None]) -> bool:
+def keeps(
+    harness: PostgresHarness, changed: dict[bytes, SharedSettings | None]
+) -> bool:
     try:
-        house.store.save_settings(changed)
+        harness.store.save_settings(changed)
     except StoreError:  # The other one is not undone yet.
         return False
     return True

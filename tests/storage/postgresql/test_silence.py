@@ -12,7 +12,7 @@ from felixresp.storage.postgresql.connection import link
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.connection.link import Links
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.storage.postgresql.messages import Message
 from tests.storage.postgresql.proxy import Proxy, Verdict
 from tests.support.postgresql import Postgres, query
@@ -39,28 +39,28 @@ def test_commits_that_are_given_up_leave_no_backend_behind(
     postgres: Postgres, database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(link, "_SILENCE_MAX_S", 0.1)
-    house = PostgresHouse(database, small())
-    house.open()
+    harness = PostgresHarness(database, small())
+    harness.open()
     seen: set[tuple[int]] = set()
     left = 0
 
     def many_were_given_up() -> bool:
         nonlocal left
-        house.loop.run_until_complete(asyncio.sleep(0.05))
+        harness.loop.run_until_complete(asyncio.sleep(0.05))
         seen.update(waiting := query(database, WAITING))
         left = len(waiting)
         return len(seen) >= GIVEN_UP
 
     with setting(postgres, "synchronous_standby_names", "nobody", ""):
         until(lambda: query(database, "show synchronous_standby_names") != [("",)])
-        house.append()
-        house.commit()
+        harness.append()
+        harness.commit()
         until(many_were_given_up)
-    house.finish()
+    harness.finish()
 
     assert left < GIVEN_UP
-    assert house.durable == [1]
-    house.close()
+    assert harness.durable == [1]
+    harness.close()
 
 
 @pytest.mark.usefixtures("impatient")
@@ -73,13 +73,13 @@ def test_a_commit_that_is_slower_than_the_deadline_gets_through(
         return False
 
     with Proxy(postgres.port, delay) as proxy:
-        house = PostgresHouse(proxy.url(database), small())
-        house.open()
-        house.add(1)
-        house.crash()
+        harness = PostgresHarness(proxy.url(database), small())
+        harness.open()
+        harness.add(1)
+        harness.crash()
 
-        assert house.stream().length == 1
-        house.close()
+        assert harness.stream().length == 1
+        harness.close()
 
 
 def test_a_statement_has_no_deadline_while_its_bytes_move(database: str) -> None:
@@ -106,10 +106,10 @@ def test_a_backend_that_never_gets_its_sync_message_is_terminated(
         return Verdict.SILENCE if ends_frame and not proxy.broken else Verdict.PASS
 
     with Proxy(postgres.port, on_message=lose_sync) as proxy:
-        house = PostgresHouse(proxy.url(database), small())
-        house.open()
-        house.add(2)
-        house.crash()
+        harness = PostgresHarness(proxy.url(database), small())
+        harness.open()
+        harness.add(2)
+        harness.crash()
 
-        assert (proxy.broken, house.stream().length) == (1, 2)
-        house.close()
+        assert (proxy.broken, harness.stream().length) == (1, 2)
+        harness.close()

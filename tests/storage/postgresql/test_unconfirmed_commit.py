@@ -15,7 +15,7 @@ from felixresp.storage.base import Failure
 from felixresp.storage.formats import records
 from felixresp.storage.postgresql import large_frames
 from tests.storage.harness import small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.storage.postgresql.proxy import Breaks, Proxy, after_commit
 from tests.support.postgresql import DISCONNECT_OTHERS, Postgres, execute, store_flags
 from tests.support.server_process import ServerProcess
@@ -64,63 +64,63 @@ def test_a_lost_connection_adds_no_entry_twice_and_loses_none(
 
 
 @pytest.fixture
-def house(database: str) -> Iterator[PostgresHouse]:
-    house = PostgresHouse(database, small(checkpoint_bytes=2**30))
-    house.open()
-    yield house
-    house.close()
+def harness(database: str) -> Iterator[PostgresHarness]:
+    harness = PostgresHarness(database, small(checkpoint_bytes=2**30))
+    harness.open()
+    yield harness
+    harness.close()
 
 
 def test_a_large_frame_is_sent_in_pieces_and_stored_whole(
-    house: PostgresHouse, monkeypatch: pytest.MonkeyPatch
+    harness: PostgresHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(large_frames, "LARGE_BYTES", 2000)
     monkeypatch.setattr(large_frames, "PIECE_BYTES", 1000)
-    link = house.store._commits.link
+    link = harness.store._commits.link
     monkeypatch.setattr(link, "_run", sent := AsyncMock(wraps=link._run))
     for _ in range(2):
-        house.append(300)
-        house.commit()
-        house.finish()
-    before = house.describe()
+        harness.append(300)
+        harness.commit()
+        harness.finish()
+    before = harness.describe()
 
-    house.crash()
+    harness.crash()
 
-    assert house.describe() == before
+    assert harness.describe() == before
     words = [word for call in sent.call_args_list for word in call.args[2]]
     assert max(len(word) for word in words if isinstance(word, bytes)) == 1000
 
 
-def test_commits_that_postgresql_lost_are_noticed(house: PostgresHouse) -> None:
-    house.add(3)
+def test_commits_that_postgresql_lost_are_noticed(harness: PostgresHarness) -> None:
+    harness.add(3)
     # A standby that did not have everything took over.
     forget = "update felixresp.partition set seq = seq - 2"
-    execute(house.url, f"{forget}; {DISCONNECT_OTHERS}")
+    execute(harness.url, f"{forget}; {DISCONNECT_OTHERS}")
 
-    house.add(1)
+    harness.add(1)
 
-    assert house.failures == [Failure.IN_DOUBT]
+    assert harness.failures == [Failure.IN_DOUBT]
 
 
 def test_no_commit_follows_one_that_failed_unexpectedly(
-    house: PostgresHouse, monkeypatch: pytest.MonkeyPatch
+    harness: PostgresHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its acknowledgement would cover the missing frame too."""
-    house.add(1)
+    harness.add(1)
     with monkeypatch.context() as patch:
         patch.setattr(records, "seal", Mock(side_effect=MemoryError))
-        house.add(1)
-    house.add(1)
+        harness.add(1)
+    harness.add(1)
 
-    assert (house.durable, house.failures) == ([1], [Failure.IN_DOUBT])
-    house.crash()
-    assert house.stream().length == 1
+    assert (harness.durable, harness.failures) == ([1], [Failure.IN_DOUBT])
+    harness.crash()
+    assert harness.stream().length == 1
 
 
 def test_a_password_file_that_is_unreadable_for_a_moment_is_waited_out(
-    house: PostgresHouse, monkeypatch: pytest.MonkeyPatch
+    harness: PostgresHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    house.add(1)
+    harness.add(1)
     connect, errors = asyncpg.connect, [ValueError()] * 6
 
     async def connect_later(*args: object, **options: object) -> object:
@@ -128,74 +128,76 @@ def test_a_password_file_that_is_unreadable_for_a_moment_is_waited_out(
             raise errors.pop()
         return await connect(*args, **options)
 
-    execute(house.url, DISCONNECT_OTHERS)
+    execute(harness.url, DISCONNECT_OTHERS)
     monkeypatch.setattr(asyncpg, "connect", connect_later)
-    house.add(1)
+    harness.add(1)
 
-    assert (house.durable, house.failures, errors) == ([1, 2], [], [])
+    assert (harness.durable, harness.failures, errors) == ([1, 2], [], [])
 
 
-def lose_a_checkpoint(house: PostgresHouse) -> None:
+def lose_a_checkpoint(harness: PostgresHarness) -> None:
     """It is confirmed; then a standby takes over that has all but that."""
     tables = ("record", "frame")
     for name in tables:
-        execute(house.url, f"create table {name} as table felixresp.{name}")
-    assert house.store.checkpoint(wait=True)
+        execute(harness.url, f"create table {name} as table felixresp.{name}")
+    assert harness.store.checkpoint(wait=True)
     for name in tables:
         back = f"truncate felixresp.{name}; insert into felixresp.{name} table {name}"
-        execute(house.url, back)
-    execute(house.url, DISCONNECT_OTHERS)
+        execute(harness.url, back)
+    execute(harness.url, DISCONNECT_OTHERS)
 
 
 @pytest.mark.parametrize("first", [True, False], ids=["the first", "a later one"])
 def test_no_checkpoint_builds_on_one_that_postgresql_lost(
-    house: PostgresHouse, first: bool
+    harness: PostgresHarness, first: bool
 ) -> None:
     """It would delete the frames, which alone have those changes now."""
-    house.add(3)
+    harness.add(3)
     if not first:
-        assert house.store.checkpoint(wait=True)
-    house.add(7)
-    expected = house.describe()
-    lose_a_checkpoint(house)
+        assert harness.store.checkpoint(wait=True)
+    harness.add(7)
+    expected = harness.describe()
+    lose_a_checkpoint(harness)
 
-    house.stop()
+    harness.stop()
 
-    assert house.describe() == expected
+    assert harness.describe() == expected
 
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["later", "its first"])
 def test_a_commit_notices_that_postgresql_lost_a_checkpoint(
-    house: PostgresHouse, restarts: bool
+    harness: PostgresHarness, restarts: bool
 ) -> None:
-    house.add(7)
+    harness.add(7)
     if restarts:
-        house.crash()
-    lose_a_checkpoint(house)
+        harness.crash()
+    lose_a_checkpoint(harness)
 
-    house.add(1)
+    harness.add(1)
 
-    assert house.failures == [Failure.IN_DOUBT]
-    house.open()
-    house.add(2)
-    assert house.store.checkpoint(wait=True)
-    house.crash()
-    assert house.stream().length == 9
+    assert harness.failures == [Failure.IN_DOUBT]
+    harness.open()
+    harness.add(2)
+    assert harness.store.checkpoint(wait=True)
+    harness.crash()
+    assert harness.stream().length == 9
 
 
-def test_who_lost_the_data_with_a_checkpoint_is_fenced(house: PostgresHouse) -> None:
+def test_who_lost_the_data_with_a_checkpoint_is_fenced(
+    harness: PostgresHarness,
+) -> None:
     """To open the store again it would wait for the new owner, and serve nobody."""
-    house.add(7)
-    lose_a_checkpoint(house)
-    execute(house.url, "update felixresp.partition set node = 'another'")
+    harness.add(7)
+    lose_a_checkpoint(harness)
+    execute(harness.url, "update felixresp.partition set node = 'another'")
 
-    house.add(1)
+    harness.add(1)
 
-    assert house.failures == [Failure.NOT_WRITTEN]
+    assert harness.failures == [Failure.NOT_WRITTEN]
 
 
 def test_a_checkpoint_of_what_was_undone_is_not_written(
-    house: PostgresHouse, monkeypatch: pytest.MonkeyPatch
+    harness: PostgresHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It would hide the frames that came after the store was opened again."""
     reopened, encode = Event(), records.encode_state
@@ -203,23 +205,23 @@ def test_a_checkpoint_of_what_was_undone_is_not_written(
         records, "encode_state", lambda state: reopened.wait() and encode(state)
     )
     monkeypatch.setattr("felixresp.storage.postgresql.commits._FRAME_BYTES_MAX", 5000)
-    house.add(1)
-    house.append(key=b"too large", size=6000)
-    house.commit()
-    house.store.checkpoint(wait=False)
-    checkpoint = house.store._checkpointer._checkpoint
+    harness.add(1)
+    harness.append(key=b"too large", size=6000)
+    harness.commit()
+    harness.store.checkpoint(wait=False)
+    checkpoint = harness.store._checkpointer._checkpoint
     deadline = Deadline()
     while not checkpoint.started:
         deadline.check()
-        house.tick()
-    house.finish()
-    house.open()
-    house.add(2)
+        harness.tick()
+    harness.finish()
+    harness.open()
+    harness.add(2)
 
     reopened.set()
     checkpoint._thread.join()
-    house.crash()
+    harness.crash()
 
-    assert house.failures == [Failure.IN_DOUBT]
-    assert house.stream().length == 3
-    assert house.keyspace.get(0, b"too large") is None
+    assert harness.failures == [Failure.IN_DOUBT]
+    assert harness.stream().length == 3
+    assert harness.keyspace.get(0, b"too large") is None

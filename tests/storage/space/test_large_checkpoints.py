@@ -19,7 +19,7 @@ from felixresp.storage.checkpoint.image import NAMES, Reader
 from felixresp.storage.formats import records
 from felixresp.storage.local import lmdb_file
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.storage.local.test_journal import overwrite, reopened
 from tests.support.waiting import until
 
@@ -45,27 +45,27 @@ def after_each_commit(monkeypatch: pytest.MonkeyPatch) -> Hook:
 
 
 @pytest.fixture
-def changed(house: JournalHouse) -> JournalHouse:
+def changed(harness: JournalHarness) -> JournalHarness:
     """Records of all kinds are stored, and many of them have changed since."""
-    house.make_segments()
-    house.everything()
-    set_strings(house, b"old")
-    assert house.store.checkpoint(wait=True)
-    house.append(30, size=1000)
-    house.poll(40)
-    house.trim(25)
-    house.keyspace.drop(house.stream(b"copied"))
-    set_strings(house, b"new")
-    return house
+    harness.make_segments()
+    harness.everything()
+    set_strings(harness, b"old")
+    assert harness.store.checkpoint(wait=True)
+    harness.append(30, size=1000)
+    harness.poll(40)
+    harness.trim(25)
+    harness.keyspace.drop(harness.stream(b"copied"))
+    set_strings(harness, b"new")
+    return harness
 
 
-def set_strings(house: JournalHouse, word: bytes) -> None:
+def set_strings(harness: JournalHarness, word: bytes) -> None:
     for number in range(40):
-        house.keyspace.set_string(3, b"%d" % number, word * 300)
-    house.commit()
+        harness.keyspace.set_string(3, b"%d" % number, word * 300)
+    harness.commit()
 
 
-def recovered(copy: JournalHouse, like: JournalHouse) -> dict[str, Any]:
+def recovered(copy: JournalHarness, like: JournalHarness) -> dict[str, Any]:
     copy.open()
     with closing(copy):
         copy.committed_ms = like.committed_ms
@@ -77,9 +77,9 @@ def all_rows(reader: Reader) -> Iterator[tuple[str, bytes, bytes]]:
 
 
 def test_a_kill_after_any_commit_loses_nothing(
-    changed: JournalHouse, after_each_commit: Hook, tmp_path: Path
+    changed: JournalHarness, after_each_commit: Hook, tmp_path: Path
 ) -> None:
-    before, copies = changed.describe(), list[JournalHouse]()
+    before, copies = changed.describe(), list[JournalHarness]()
     after_each_commit(
         lambda: copies.append(reopened(changed, tmp_path / f"{len(copies)}"))
     )
@@ -94,7 +94,7 @@ def test_a_kill_after_any_commit_loses_nothing(
 @pytest.mark.parametrize("page", [0, 1])
 @pytest.mark.parametrize("commits", [1, 2, 5])
 def test_a_kill_halfway_through_the_rollback_loses_nothing(
-    changed: JournalHouse,
+    changed: JournalHarness,
     after_each_commit: Hook,
     tmp_path: Path,
     page: int,
@@ -113,7 +113,7 @@ def test_a_kill_halfway_through_the_rollback_loses_nothing(
 
 
 def test_a_failure_after_some_commits_is_rolled_back_and_tried_again(
-    changed: JournalHouse, after_each_commit: Hook
+    changed: JournalHarness, after_each_commit: Hook
 ) -> None:
     image, before, left = changed.store.image, changed.describe(), iter(range(4))
     with image.reader() as reader:
@@ -138,7 +138,7 @@ def test_a_failure_after_some_commits_is_rolled_back_and_tried_again(
 
 @pytest.mark.usefixtures("after_each_commit")
 def test_changes_while_it_is_written_are_left_to_the_next(
-    changed: JournalHouse,
+    changed: JournalHarness,
 ) -> None:
     store = changed.store
     store.checkpoint(wait=False)
@@ -157,7 +157,7 @@ def test_changes_while_it_is_written_are_left_to_the_next(
 
 
 def test_a_backup_sees_only_complete_checkpoints(
-    changed: JournalHouse, after_each_commit: Hook
+    changed: JournalHarness, after_each_commit: Hook
 ) -> None:
     image, refused = changed.store.image, []
 
@@ -177,9 +177,9 @@ def test_a_backup_sees_only_complete_checkpoints(
 
 @pytest.mark.usefixtures("after_each_commit")
 def test_a_fill_leaves_the_state_as_it_was(
-    changed: JournalHouse, tmp_path: Path
+    changed: JournalHarness, tmp_path: Path
 ) -> None:
-    target = JournalHouse(tmp_path / "target", small())
+    target = JournalHarness(tmp_path / "target", small())
     target.open()
     target.close()
     with closing(CheckpointFile(target.directory)) as image:
@@ -192,7 +192,7 @@ def test_a_fill_leaves_the_state_as_it_was(
 
 
 def test_a_value_that_could_not_be_read_is_never_left_out(
-    changed: JournalHouse, monkeypatch: pytest.MonkeyPatch
+    changed: JournalHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It is no longer dirty, so the journal must keep it: the server has to end."""
 
@@ -210,7 +210,7 @@ def test_a_value_that_could_not_be_read_is_never_left_out(
 
 
 def test_a_thread_that_cannot_start_fails_only_the_checkpoint(
-    changed: JournalHouse, monkeypatch: pytest.MonkeyPatch
+    changed: JournalHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(_: Thread) -> None:
         msg = "can't start new thread"
@@ -229,7 +229,7 @@ def test_a_thread_that_cannot_start_fails_only_the_checkpoint(
 
 
 def test_no_earlier_release_reads_half_a_checkpoint(
-    changed: JournalHouse, after_each_commit: Hook
+    changed: JournalHarness, after_each_commit: Hook
 ) -> None:
     image, versions = changed.store.image, set()
 
@@ -247,28 +247,30 @@ def shuffled(count: int) -> list[int]:
     return Random(1).sample(range(count), count)
 
 
-def deleted_keys(house: JournalHouse) -> None:
-    values = [house.keyspace.set_string(0, b"%d" % n, bytes(100)) for n in range(4000)]
-    house.commit()
-    assert house.store.checkpoint(wait=True)
+def deleted_keys(harness: JournalHarness) -> None:
+    values = [
+        harness.keyspace.set_string(0, b"%d" % n, bytes(100)) for n in range(4000)
+    ]
+    harness.commit()
+    assert harness.store.checkpoint(wait=True)
     for number in shuffled(4000):
-        house.keyspace.drop(values[number])
+        harness.keyspace.drop(values[number])
 
 
-def finished_jobs(house: JournalHouse) -> None:
-    house.group()
+def finished_jobs(harness: JournalHarness) -> None:
+    harness.group()
     for _ in range(3000):
-        house.now_ms += 1
-        house.append()
-    ids = [id_ for name in range(30) for id_ in house.poll(100, b"%d" % name)]
-    house.commit()
-    assert house.store.checkpoint(wait=True)
-    house.ack(*ids[::2])
+        harness.now_ms += 1
+        harness.append()
+    ids = [id_ for name in range(30) for id_ in harness.poll(100, b"%d" % name)]
+    harness.commit()
+    assert harness.store.checkpoint(wait=True)
+    harness.ack(*ids[::2])
 
 
-def unique_values(house: JournalHouse) -> None:
-    house.append()
-    house.stream().unique = values = UniqueValues()
+def unique_values(harness: JournalHarness) -> None:
+    harness.append()
+    harness.stream().unique = values = UniqueValues()
     for number in shuffled(4000):
         values.put(number.to_bytes(2, "big") * 8, 1)
 
@@ -279,35 +281,35 @@ def unique_values(house: JournalHouse) -> None:
 def test_changes_in_any_order_copy_a_page_about_once(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
-    change: Callable[[JournalHouse], None],
+    change: Callable[[JournalHarness], None],
     growth: float,
 ) -> None:
     """No page is reused before the last commit, so each copy takes disk space."""
     settings = small(checkpoint_bytes=2**30, stream_node_max_entries=100)
-    with closing(JournalHouse(tmp_path, settings)) as house:
-        house.open()
-        change(house)
-        house.commit()
+    with closing(JournalHarness(tmp_path, settings)) as harness:
+        harness.open()
+        change(harness)
+        harness.commit()
         monkeypatch.setattr(lmdb_file, "_DIRTY_BYTES", 64 * PAGE)
         monkeypatch.setattr(images, "_RUN", 100)
-        image = house.store.image
+        image = harness.store.image
         before = image.size_bytes
 
-        assert house.store.checkpoint(wait=True)
+        assert harness.store.checkpoint(wait=True)
 
         assert image.size_bytes - before < growth * max(before, image.used_bytes)
 
 
 def test_values_are_read_by_neighbourhood_even_if_they_change(
-    house: JournalHouse,
+    harness: JournalHarness,
 ) -> None:
-    keyspace, ledger = house.keyspace, house.keyspace.ledger
+    keyspace, ledger = harness.keyspace, harness.keyspace.ledger
     values = []
     for number in range(20):
         ledger.know_number(ledger.next_number + 5000)
         values.append(keyspace.set_string(0, b"%d" % number, b"old"))
-    house.commit()
-    assert house.store.checkpoint(wait=True)
+    harness.commit()
+    assert harness.store.checkpoint(wait=True)
     for number in shuffled(20):
         values[number].touch()
 
@@ -323,20 +325,20 @@ def test_values_are_read_by_neighbourhood_even_if_they_change(
 def test_scattered_deletions_keep_few_pages_in_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, after_each_commit: Hook
 ) -> None:
-    with closing(JournalHouse(tmp_path, small(checkpoint_bytes=2**30))) as house:
-        house.open()
+    with closing(JournalHarness(tmp_path, small(checkpoint_bytes=2**30))) as harness:
+        harness.open()
         monkeypatch.setattr(lmdb_file, "_DIRTY_BYTES", 32 * PAGE)
-        keys = house.keyspace
+        keys = harness.keyspace
         values = [keys.set_string(0, b"%d" % n, bytes(900)) for n in range(1500)]
-        house.commit()
-        assert house.store.checkpoint(wait=True)
+        harness.commit()
+        assert harness.store.checkpoint(wait=True)
         for value in values[::4]:
             keys.drop(value)
-        house.commit()
+        harness.commit()
         commits = []
         after_each_commit(lambda: commits.append(None))
 
-        assert house.store.checkpoint(wait=True)
+        assert harness.store.checkpoint(wait=True)
 
         # Each deletion changes a page of its own.
         assert len(values[::4]) / (len(commits) + 1) < 2 * 32

@@ -18,7 +18,7 @@ from felixresp.engine.collections.hash_value import Hash
 from felixresp.storage.local import lmdb_copy, lmdb_file, rewrite
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.segments import READY_MIN
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.storage.local.test_disk_space import SmallDisk
 from tests.storage.local.test_journal import reopened
 from tests.storage.space.test_large_checkpoints import all_rows, recovered
@@ -52,154 +52,154 @@ def disk(tmp_path: Path) -> Watched:
 
 
 @pytest.fixture
-def house(
+def harness(
     tmp_path: Path, disk: Watched, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[JournalHouse]:
+) -> Iterator[JournalHarness]:
     monkeypatch.setattr(rewrite, "_SLACK_BYTES", MiB // 2)
     settings = small(checkpoint_bytes=2 * MiB, journal_segment_bytes=256 * KiB)
-    with closing(JournalHouse(tmp_path / "data", settings, disk)) as house:
-        house.open()
-        house.make_segments()
-        house.everything()
-        house.keyspace.ledger.notices.clear()
-        yield house
+    with closing(JournalHarness(tmp_path / "data", settings, disk)) as harness:
+        harness.open()
+        harness.make_segments()
+        harness.everything()
+        harness.keyspace.ledger.notices.clear()
+        yield harness
 
 
 @pytest.fixture
-def drained(house: JournalHouse) -> JournalHouse:
-    fill_stream(house)()
-    save(house)
-    return house
+def drained(harness: JournalHarness) -> JournalHarness:
+    fill_stream(harness)()
+    save(harness)
+    return harness
 
 
-def save(house: JournalHouse) -> None:
-    house.commit()
-    assert house.store.checkpoint(wait=True)
+def save(harness: JournalHarness) -> None:
+    harness.commit()
+    assert harness.store.checkpoint(wait=True)
 
 
-def fill_stream(house: JournalHouse) -> Callable[[], object]:
+def fill_stream(harness: JournalHarness) -> Callable[[], object]:
     """Store a backlog of 4 MB; return what drains it."""
     for _ in range(20):
-        house.append(100, b"backlog", size=2000)
-        house.commit()
-    save(house)
-    return lambda: house.trim(1, b"backlog")
+        harness.append(100, b"backlog", size=2000)
+        harness.commit()
+    save(harness)
+    return lambda: harness.trim(1, b"backlog")
 
 
-def fill_dropped(house: JournalHouse) -> Callable[[], object]:
-    fill_stream(house)
-    return lambda: house.keyspace.drop(house.stream(b"backlog"))
+def fill_dropped(harness: JournalHarness) -> Callable[[], object]:
+    fill_stream(harness)
+    return lambda: harness.keyspace.drop(harness.stream(b"backlog"))
 
 
-def fill_keys(house: JournalHouse) -> Callable[[], object]:
-    keyspace = house.keyspace
+def fill_keys(harness: JournalHarness) -> Callable[[], object]:
+    keyspace = harness.keyspace
     values = [keyspace.set_string(5, b"%d" % n, bytes(1000)) for n in range(3000)]
-    save(house)
+    save(harness)
     return lambda: list(map(keyspace.drop, values[1:]))
 
 
-def fill_hash(house: JournalHouse) -> Callable[[], object]:
-    keyspace, fields = house.keyspace, [b"%d" % n for n in range(2000)]
-    value = Hash(house.keyspace.ledger, house.keyspace.ledger.number(), 5, b"hash")
-    house.keyspace.add(value)
+def fill_hash(harness: JournalHarness) -> Callable[[], object]:
+    keyspace, fields = harness.keyspace, [b"%d" % n for n in range(2000)]
+    value = Hash(harness.keyspace.ledger, harness.keyspace.ledger.number(), 5, b"hash")
+    harness.keyspace.add(value)
     for field in fields:
         keyspace.edit(value, PUT, [field, bytes(2000)], b"hset")
-    save(house)
+    save(harness)
     return lambda: keyspace.edit(value, REMOVE, fields[50:], b"hdel")
 
 
-def size(house: JournalHouse) -> int:
-    return database_path(house.directory).stat().st_size
+def size(harness: JournalHarness) -> int:
+    return database_path(harness.directory).stat().st_size
 
 
-def files(house: JournalHouse) -> list[str]:
-    return sorted(os.listdir(database_path(house.directory).parent))
+def files(harness: JournalHarness) -> list[str]:
+    return sorted(os.listdir(database_path(harness.directory).parent))
 
 
-def ask(house: JournalHouse) -> None:
+def ask(harness: JournalHarness) -> None:
     """BGREWRITEAOF"""
-    house.store.statistics.rewrites.scheduled = True
-    house.store.checkpoint(wait=False)
+    harness.store.statistics.rewrites.scheduled = True
+    harness.store.checkpoint(wait=False)
 
 
-def begin_copy(house: JournalHouse) -> lmdb_copy.Copy:
-    ask(house)
-    copy = until(lambda: (house.tick(0), house.store._rewriter._copy)[1])
+def begin_copy(harness: JournalHarness) -> lmdb_copy.Copy:
+    ask(harness)
+    copy = until(lambda: (harness.tick(0), harness.store._rewriter._copy)[1])
     assert copy is not None
     return copy
 
 
-def finish(house: JournalHouse) -> None:
-    rewrites = house.store.statistics.rewrites
+def finish(harness: JournalHarness) -> None:
+    rewrites = harness.store.statistics.rewrites
 
     def done() -> bool:
-        house.tick(0)
+        harness.tick(0)
         return not rewrites.scheduled and rewrites.began_ms < 0
 
     until(done)
 
 
-def rest(house: JournalHouse, seconds: int) -> None:
+def rest(harness: JournalHarness, seconds: int) -> None:
     """Tick only when the store asks for it, as a server does. Threads and processes
     take no time."""
-    store, end_ms = house.store, house.now_ms + seconds * 1000
+    store, end_ms = harness.store, harness.now_ms + seconds * 1000
     delay_ms: int | None = 0
     deadline = Deadline()
-    while delay_ms is not None and house.now_ms < end_ms:
+    while delay_ms is not None and harness.now_ms < end_ms:
         deadline.check()
         if store.saving or store._rewriter._copy or store._preallocator._in_progress:
             sleep(0.001)
             delay_ms = 0
-        delay_ms = house.tick(delay_ms)
-    house.now_ms = max(house.now_ms, end_ms)
+        delay_ms = harness.tick(delay_ms)
+    harness.now_ms = max(harness.now_ms, end_ms)
 
 
 @pytest.mark.parametrize("asked", [False, True])
 @pytest.mark.parametrize("fill", [fill_stream, fill_dropped, fill_keys, fill_hash])
 @pytest.mark.slow
 def test_the_space_of_a_backlog_comes_back(
-    house: JournalHouse,
+    harness: JournalHarness,
     monkeypatch: pytest.MonkeyPatch,
-    fill: Callable[[JournalHouse], Callable[[], object]],
+    fill: Callable[[JournalHarness], Callable[[], object]],
     asked: bool,
 ) -> None:
     monkeypatch.setattr(lmdb_file, "_GARBAGE_MAX", 200)
-    drain = fill(house)
-    full = size(house)
+    drain = fill(harness)
+    full = size(harness)
     drain()
-    house.commit()
-    before = house.describe()
+    harness.commit()
+    before = harness.describe()
 
     if asked:
-        ask(house)
-        finish(house)
+        ask(harness)
+        finish(harness)
     else:
-        rest(house, 120)
+        rest(harness, 120)
 
-    assert size(house) < MiB // 2 < 3 * MiB < full
-    assert house.store.statistics.rewrites.count == 1
-    assert house.describe() == before
-    house.crash()
-    assert house.describe() == before
+    assert size(harness) < MiB // 2 < 3 * MiB < full
+    assert harness.store.statistics.rewrites.count == 1
+    assert harness.describe() == before
+    harness.crash()
+    assert harness.describe() == before
 
 
-def test_half_empty_pages_are_filled(house: JournalHouse) -> None:
-    keyspace = house.keyspace
+def test_half_empty_pages_are_filled(harness: JournalHarness) -> None:
+    keyspace = harness.keyspace
     values = [keyspace.set_string(5, b"%d" % n, bytes(200)) for n in range(9000)]
-    save(house)
+    save(harness)
     for value in values[::2]:
         keyspace.drop(value)
-    house.commit()
+    harness.commit()
 
-    ask(house)
-    finish(house)
+    ask(harness)
+    finish(harness)
 
-    assert size(house) < 4500 * 300
+    assert size(harness) < 4500 * 300
 
 
 @pytest.mark.parametrize("asked", [False, True])
 @pytest.mark.slow
-def test_spare_segments_are_deleted(drained: JournalHouse, asked: bool) -> None:
+def test_spare_segments_are_deleted(drained: JournalHarness, asked: bool) -> None:
     def segments() -> int:
         return len(list(drained.directory.glob("journal-*")))
 
@@ -227,22 +227,22 @@ def test_spare_segments_are_deleted(drained: JournalHouse, asked: bool) -> None:
     assert drained.describe() == before
 
 
-def test_a_steady_load_is_not_rewritten(house: JournalHouse) -> None:
+def test_a_steady_load_is_not_rewritten(harness: JournalHarness) -> None:
     for _ in range(12):
         for number in range(15):
-            house.keyspace.set_string(5, b"%d" % number, bytes(100 * KiB))
-        house.commit()
-        rest(house, 33)
-        house.append()  # The journal is never at rest.
-        house.commit()
-        rest(house, 1)
+            harness.keyspace.set_string(5, b"%d" % number, bytes(100 * KiB))
+        harness.commit()
+        rest(harness, 33)
+        harness.append()  # The journal is never at rest.
+        harness.commit()
+        rest(harness, 1)
 
-    assert size(house) > 2 * house.store.image.used_bytes + MiB // 2
-    assert house.store.statistics.rewrites.count == 0
+    assert size(harness) > 2 * harness.store.image.used_bytes + MiB // 2
+    assert harness.store.statistics.rewrites.count == 0
 
 
 def test_a_kill_at_any_step_loses_nothing(
-    drained: JournalHouse, disk: Watched, tmp_path: Path
+    drained: JournalHarness, disk: Watched, tmp_path: Path
 ) -> None:
     steps, copies = [], []
 
@@ -271,7 +271,7 @@ def test_a_kill_at_any_step_loses_nothing(
 
 
 def test_the_process_of_a_killed_server_removes_its_copy(
-    drained: JournalHouse, monkeypatch: pytest.MonkeyPatch
+    drained: JournalHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(os, "getpid", lambda: 0)
@@ -281,7 +281,7 @@ def test_the_process_of_a_killed_server_removes_its_copy(
     assert files(drained) == ["data.mdb", "lock.mdb"]
 
 
-def test_the_file_is_not_replaced_under_a_backup(drained: JournalHouse) -> None:
+def test_the_file_is_not_replaced_under_a_backup(drained: JournalHarness) -> None:
     copy, full = begin_copy(drained), size(drained)
     with drained.store.image.reader() as reader:
         stored = list(all_rows(reader))
@@ -299,7 +299,7 @@ def test_the_file_is_not_replaced_under_a_backup(drained: JournalHouse) -> None:
 
 @pytest.mark.parametrize("commits", [0, 1])  # LMDB's two meta pages take turns.
 def test_another_process_may_have_the_old_file_open(
-    drained: JournalHouse, commits: int
+    drained: JournalHarness, commits: int
 ) -> None:
     code = (
         "import lmdb, sys; env = lmdb.open(sys.argv[1], readonly=True);"
@@ -323,7 +323,7 @@ def test_another_process_may_have_the_old_file_open(
 
 
 def test_checkpoints_wait_for_the_copy_until_the_journal_is_long(
-    drained: JournalHouse, monkeypatch: pytest.MonkeyPatch
+    drained: JournalHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lmdb_copy, "_COPY", _WAITS)
     copy, statistics = begin_copy(drained), drained.store.statistics
@@ -343,7 +343,7 @@ def test_checkpoints_wait_for_the_copy_until_the_journal_is_long(
 
 
 def test_save_and_a_stop_do_not_wait_for_the_copy(
-    drained: JournalHouse, monkeypatch: pytest.MonkeyPatch
+    drained: JournalHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lmdb_copy, "_COPY", _WAITS)
     first = begin_copy(drained)
@@ -360,7 +360,7 @@ def test_save_and_a_stop_do_not_wait_for_the_copy(
 
 
 def test_a_failed_copy_is_removed_and_tried_ever_more_rarely(
-    drained: JournalHouse, monkeypatch: pytest.MonkeyPatch
+    drained: JournalHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rewrites, before = drained.store.statistics.rewrites, drained.describe()
     with monkeypatch.context() as patch:
@@ -381,7 +381,7 @@ def test_a_failed_copy_is_removed_and_tried_ever_more_rarely(
 
 @pytest.mark.parametrize(("free", "done"), [(1.5, False), (3, True)])
 def test_a_copy_begins_only_if_it_leaves_room(
-    drained: JournalHouse, disk: Watched, free: float, done: bool
+    drained: JournalHarness, disk: Watched, free: float, done: bool
 ) -> None:
     drained.append(1, size=MiB)
     save(drained)
@@ -396,7 +396,7 @@ def test_a_copy_begins_only_if_it_leaves_room(
 
 
 def test_the_journal_takes_the_room_of_a_copy(
-    drained: JournalHouse, disk: Watched, monkeypatch: pytest.MonkeyPatch
+    drained: JournalHarness, disk: Watched, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lmdb_copy, "_COPY", _WAITS)
     copy = begin_copy(drained)

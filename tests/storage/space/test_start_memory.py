@@ -22,9 +22,9 @@ from felixresp.storage import replay
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint import checkpoint
 from felixresp.storage.postgresql.checkpoint import record_reads
-from tests.storage.harness import House, JournalHouse, small
+from tests.storage.harness import JournalHarness, StoreHarness, small
 from tests.storage.local.test_journal import reopened
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.postgresql.harness import PostgresHarness
 from tests.support.server_process import DidNotStart, ServerProcess
 from tests.support.wire import Wire
 
@@ -41,24 +41,24 @@ def peak_bytes(run: Callable[[], object]) -> int:
         tracemalloc.stop()
 
 
-def hashes(house: House, key: bytes) -> None:
-    value = Hash(house.keyspace.ledger, house.keyspace.ledger.number(), 0, key)
-    house.keyspace.add(value)
-    house.keyspace.edit(value, PUT, [b"data", TEXT], b"hset")
+def hashes(harness: StoreHarness, key: bytes) -> None:
+    value = Hash(harness.keyspace.ledger, harness.keyspace.ledger.number(), 0, key)
+    harness.keyspace.add(value)
+    harness.keyspace.edit(value, PUT, [b"data", TEXT], b"hset")
 
 
-def entries(house: House, _: bytes) -> None:
-    house.append(size=len(TEXT))
+def entries(harness: StoreHarness, _: bytes) -> None:
+    harness.append(size=len(TEXT))
 
 
-def deleted_strings(house: House, key: bytes) -> None:
-    house.keyspace.drop(house.keyspace.set_string(0, key, TEXT))
+def deleted_strings(harness: StoreHarness, key: bytes) -> None:
+    harness.keyspace.drop(harness.keyspace.set_string(0, key, TEXT))
 
 
-def deleted_streams(house: House, key: bytes) -> None:
-    house.append(1, key, size=len(TEXT))
-    house.poll(group=house.group(key=key))
-    house.keyspace.drop(house.stream(key))
+def deleted_streams(harness: StoreHarness, key: bytes) -> None:
+    harness.append(1, key, size=len(TEXT))
+    harness.poll(group=harness.group(key=key))
+    harness.keyspace.drop(harness.stream(key))
 
 
 @pytest.mark.parametrize(
@@ -67,36 +67,36 @@ def deleted_streams(house: House, key: bytes) -> None:
 )
 @pytest.mark.slow
 def test_a_start_needs_only_the_memory_of_what_it_keeps(
-    house: JournalHouse,
+    harness: JournalHarness,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
-    write: Callable[[House, bytes], None],
+    write: Callable[[StoreHarness, bytes], None],
     kept: int,
 ) -> None:
     monkeypatch.setattr(checkpoint, "_AHEAD", 2)
     monkeypatch.setattr(replay, "_GARBAGE_MAX", 500)
     count = 1600 if write is entries else 400
     for number in range(count):
-        write(house, b"%d" % number)
+        write(harness, b"%d" % number)
         if number % 5 == 4:
-            house.commit()
+            harness.commit()
 
-    with closing(reopened(house, tmp_path / "killed")) as copy:
+    with closing(reopened(harness, tmp_path / "killed")) as copy:
         assert peak_bytes(copy.open) < (kept + 0.4) * count * len(TEXT)
-        copy.committed_ms = house.committed_ms
-        assert copy.describe() == house.describe()
+        copy.committed_ms = harness.committed_ms
+        assert copy.describe() == harness.describe()
 
 
 def test_a_kill_after_a_checkpoint_of_the_replay_loses_nothing(
-    house: JournalHouse, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    harness: JournalHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    house.everything()
+    harness.everything()
     for _ in range(3):
-        house.append(1, size=9 * MiB)
-        house.append(3)
-        house.poll(2)
-        house.commit()
-    copy = reopened(house, tmp_path / "killed")
+        harness.append(1, size=9 * MiB)
+        harness.append(3)
+        harness.poll(2)
+        harness.commit()
+    copy = reopened(harness, tmp_path / "killed")
     with monkeypatch.context() as patch:
         patch.setattr(copy.store._disk, "rename", Mock(side_effect=OSError))
         with pytest.raises(StoreError):
@@ -105,32 +105,32 @@ def test_a_kill_after_a_checkpoint_of_the_replay_loses_nothing(
     with closing(copy):
         assert copy.open().changes_replayed == 0
         assert not copy.found.clean
-        assert copy.describe() == house.describe()
+        assert copy.describe() == harness.describe()
 
 
 @pytest.mark.slow
 def test_a_load_from_postgresql_fetches_few_large_values_at_once(
     database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with closing(PostgresHouse(database, small(checkpoint_bytes=2**30))) as house:
-        house.open()
+    with closing(PostgresHarness(database, small(checkpoint_bytes=2**30))) as harness:
+        harness.open()
         for number in range(30):
-            house.keyspace.set_string(0, b"%d" % number, bytes([number]) * MiB)
-        house.add(1)
-        before, fetched = house.describe(), []
-        assert house.store.checkpoint(wait=True)
-        fetch = type(house.store.image)._fetch
+            harness.keyspace.set_string(0, b"%d" % number, bytes([number]) * MiB)
+        harness.add(1)
+        before, fetched = harness.describe(), []
+        assert harness.store.checkpoint(wait=True)
+        fetch = type(harness.store.image)._fetch
 
         def count(*arguments: object) -> object:
             rows = fetch(*arguments)  # type: ignore[arg-type]
             fetched.append(len(rows))
             return rows
 
-        monkeypatch.setattr(type(house.store.image), "_fetch", count)
-        house.crash()
+        monkeypatch.setattr(type(harness.store.image), "_fetch", count)
+        harness.crash()
 
         assert max(fetched) * MiB <= record_reads._BYTES + MiB
-        assert house.describe() == before
+        assert harness.describe() == before
 
 
 @pytest.mark.parametrize(
@@ -144,14 +144,14 @@ def test_a_load_from_postgresql_fetches_few_large_values_at_once(
     ],
 )
 def test_a_start_without_memory_says_so(
-    house: JournalHouse,
+    harness: JournalHarness,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     target: str,
     error: Exception,
 ) -> None:
-    house.everything()
-    copy = reopened(house, tmp_path / "killed")
+    harness.everything()
+    copy = reopened(harness, tmp_path / "killed")
     monkeypatch.setattr(target, Mock(side_effect=error))
 
     with pytest.raises(StoreError, match="out of memory; raise the") as refusal:

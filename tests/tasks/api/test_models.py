@@ -181,7 +181,7 @@ class Room(TypedDict):
 
 
 @dataclass
-class House:
+class StoreHarness:
     rooms: list[Room]
 
 
@@ -255,7 +255,7 @@ ARRIVE = [
     (Address, {"since": DAY}),
     (list[Tree] | None, [{"since": DAY, "children": [{"since": DAY, "floor": 1}]}]),
     (Box[date], {"item": DAY}),
-    (House, House([{"since": DAY}])),
+    (StoreHarness, StoreHarness([{"since": DAY}])),
     (Point, Point(1)),
     (Decimal, Decimal("1.500")),
     (list[int | float | bool], [1, 1.0, True, -0.0]),

@@ -10,27 +10,27 @@ from tests.commands.driver import Driver, FakeServer
 class LoadingServer(FakeServer):
     def load(self, missing):
         self.loaded.append(missing)
-        self.house.store.read(missing.value, missing.nodes)
+        self.harness.store.read(missing.value, missing.nodes)
 
 
 class Stored(Driver):
-    def __init__(self, house):
+    def __init__(self, harness):
         super().__init__()
-        self.house = house
-        self.settings = house.settings
+        self.harness = harness
+        self.settings = harness.settings
         self.server = LoadingServer(
             self.settings, self.server.users, self.server.statistics
         )
-        self.server.house = house
+        self.server.harness = harness
 
     def begin(self, *words):
         """Run and commit a command; return its reply's parts, which may be deferred."""
-        self.keyspace = self.house.keyspace
-        self.house.commit()
+        self.keyspace = self.harness.keyspace
+        self.harness.commit()
         request = [w if isinstance(w, bytes) else str(w).encode() for w in words]
         answer = self._dispatch(self.context(), request)
         self.handed = list(self.keyspace.ledger.handed)
-        self.house.commit()
+        self.harness.commit()
         parts = []
         if not isinstance(answer, Block):
             encode_parts(answer, 2, parts)
@@ -41,7 +41,7 @@ class Stored(Driver):
         for part in parts:
             if isinstance(part, Slice):
                 if not part.node.resident:
-                    self.house.store.read(part.value, [part.node])
+                    self.harness.store.read(part.value, [part.node])
                 sent.append(part.bytes())
                 part.release()
             else:
@@ -52,12 +52,12 @@ class Stored(Driver):
         return self.send(self.begin(*words))
 
     def chunks(self, key):
-        value = self.house.keyspace.get(0, key)
+        value = self.harness.keyspace.get(0, key)
         return value.elements().chunks if isinstance(value, ListValue) else []
 
     def chill(self):
         """Store everything, and evict it."""
-        self.house.commit()
-        self.house.finish()
-        assert self.house.store.checkpoint(wait=True)
-        self.house.keyspace.ledger.cache.shrink(0)
+        self.harness.commit()
+        self.harness.finish()
+        assert self.harness.store.checkpoint(wait=True)
+        self.harness.keyspace.ledger.cache.shrink(0)

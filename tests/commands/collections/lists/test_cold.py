@@ -11,8 +11,8 @@ from felixresp.engine.collections.list_elements import READ_AHEAD
 from felixresp.protocol.encoder import encode
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import RunningServer
-from tests.storage.harness import JournalHouse, small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.harness import JournalHarness, small
+from tests.storage.postgresql.harness import PostgresHarness
 
 from .stored import Stored
 
@@ -21,13 +21,13 @@ JOBS = [b"%04d" % number * 1024 for number in range(400)]  # Four to a chunk.
 
 @pytest.fixture
 def stored(tmp_path):
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
-    house.open()
-    stored = Stored(house)
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
+    harness.open()
+    stored = Stored(harness)
     stored.call("RPUSH", "q", *JOBS)
     stored.chill()
     yield stored
-    house.store.close()
+    harness.store.close()
 
 
 def resident(stored):
@@ -35,7 +35,7 @@ def resident(stored):
 
 
 def records(stored, part):
-    with stored.house.store.image.reader() as reader:
+    with stored.harness.store.image.reader() as reader:
         return len(list(reader.rows(part)))
 
 
@@ -128,8 +128,8 @@ def test_replay_of_pops_and_trims_reads_no_chunk(stored):
     stored.call("LPOP", "q", 9)
     stored.call("LTRIM", "q", 50, -50)
     stored.call("LREM", "q", 1, JOBS[200])
-    stored.house.settings.cache_max_bytes = 2**30
-    stored.house.crash()
+    stored.harness.settings.cache_max_bytes = 2**30
+    stored.harness.crash()
 
     assert resident(stored) == []
     assert records(stored, "payloads") == len(stored.chunks(b"q")) == 74
@@ -139,7 +139,7 @@ def test_replay_of_pops_and_trims_reads_no_chunk(stored):
 def test_many_splits_at_one_place_keep_the_order(stored):
     for job in JOBS[:100]:
         stored.call("LINSERT", "q", "AFTER", JOBS[4], b"+" + job)
-    stored.house.stop()
+    stored.harness.stop()
 
     added = [b"+" + job for job in reversed(JOBS[:100])]
     assert stored.call("LRANGE", "q", 0, -1) == encode(JOBS[:5] + added + JOBS[5:], 2)
@@ -156,19 +156,19 @@ def test_a_dump_has_the_cold_chunks(stored):
 
 def test_postgresql_is_read_in_batches_and_the_heartbeats_go_on(database, monkeypatch):
     monkeypatch.setattr("felixresp.storage.postgresql.store._READ_NODES_MAX", 40)
-    house = PostgresHouse(database, small(checkpoint_bytes=2**30))
-    house.open()
+    harness = PostgresHarness(database, small(checkpoint_bytes=2**30))
+    harness.open()
     try:
-        stored = Stored(house)
+        stored = Stored(harness)
         stored.call("RPUSH", "q", *JOBS)
         stored.chill()
         loaded = []
-        house.store.keep_alive = lambda: loaded.append(len(resident(stored)))
+        harness.store.keep_alive = lambda: loaded.append(len(resident(stored)))
 
         assert stored.call("LPOP", "q", 400) == encode(JOBS, 2)
         assert loaded == [40, 80, 100]
     finally:
-        house.close()
+        harness.close()
 
 
 def test_a_queue_that_keeps_emptying_keeps_its_counts_and_leaves_no_record(stored):
@@ -183,24 +183,24 @@ def test_a_queue_that_keeps_emptying_keeps_its_counts_and_leaves_no_record(store
 
 @pytest.mark.parametrize("first", ["LPOP q 12", "LREM q 0 none"])
 def test_a_damaged_chunk_is_lost_and_the_rest_is_served(stored, first, capfd):
-    house = stored.house
+    harness = stored.harness
     key = (1).to_bytes(8, "big") + stored.chunks(b"q")[1].first.to_bytes(16, "big")
-    house.store.close()
-    with lmdb.open(str(house.directory / "lmdb"), max_dbs=1) as environment:
+    harness.store.close()
+    with lmdb.open(str(harness.directory / "lmdb"), max_dbs=1) as environment:
         payloads = environment.open_db(b"payloads")
         with environment.begin(write=True, db=payloads) as txn:
             assert txn.delete(key)
 
-    with RunningServer(JournalStore(house.directory, house.settings)) as running:
+    with RunningServer(JournalStore(harness.directory, harness.settings)) as running:
         client = running.connect()
         popped = client.call(*first.split()) or []
         assert popped + client.call("LRANGE", "q", 0, -1) == JOBS[:4] + JOBS[8:]
     assert "4 elements of 'q' in database 0 are lost" in "".join(capfd.readouterr())
-    house.stop()
+    harness.stop()
 
 
 def test_a_long_list_is_released_in_slices_and_its_reply_still_sent(stored):
-    ledger, jobs = stored.house.keyspace.ledger, JOBS * 2
+    ledger, jobs = stored.harness.keyspace.ledger, JOBS * 2
     stored.call("RPUSH", "q", *jobs)
     stored.chill()
     reply = stored.begin("LRANGE", "q", 100, 110)

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 
 from .stored import Stored
 
@@ -31,9 +31,9 @@ def requests(length):
 
 @pytest.fixture
 def stored(tmp_path):
-    with closing(JournalHouse(tmp_path, small(checkpoint_bytes=2**30))) as house:
-        house.open()
-        stored = Stored(house)
+    with closing(JournalHarness(tmp_path, small(checkpoint_bytes=2**30))) as harness:
+        harness.open()
+        stored = Stored(harness)
         stored.call("RPUSH", "q", *range(25_600))
         yield stored
 

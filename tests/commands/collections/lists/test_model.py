@@ -8,8 +8,8 @@ import pytest
 from felixresp.engine.collections.list_chunks import CHUNK_BYTES
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import NIL_ARRAY, OK
-from tests.storage.harness import JournalHouse, small
-from tests.storage.postgresql.harness import PostgresHouse
+from tests.storage.harness import JournalHarness, small
+from tests.storage.postgresql.harness import PostgresHarness
 
 from .stored import Stored
 
@@ -18,8 +18,8 @@ ELEMENTS = [b"", b"\r\n", b"1", b"2", *(b"%d" % n * 3000 for n in range(6))]
 
 
 class Run:
-    def __init__(self, house, seed):
-        self.house, self.stored, self.dice = house, Stored(house), Random(seed)
+    def __init__(self, harness, seed):
+        self.harness, self.stored, self.dice = harness, Stored(harness), Random(seed)
         self.lists = {key: [] for key in KEYS}
         self.unsent = []  # Replies: their parts, and what they must say.
         self.unconfirmed = []  # Blocking pops: change, key, whether left, elements.
@@ -133,63 +133,63 @@ class Run:
             assert self.stored.send(parts) == expected
         if is_gone:
             pops, self.unconfirmed = self.unconfirmed[-2:], self.unconfirmed[:-2]
-            self.house.keyspace.return_claims([pop[0] for pop in pops], 0)
+            self.harness.keyspace.return_claims([pop[0] for pop in pops], 0)
             self.put_back(pops)
 
     def store(self, _key, _model, _left):
-        house, what = self.house, self.dice.randrange(6)
-        house.commit()
-        house.finish()
+        harness, what = self.harness, self.dice.randrange(6)
+        harness.commit()
+        harness.finish()
         if what == 0:
             where = "felixresp.storage.formats.records.encode_state"
             with patch(where, side_effect=OSError):
-                assert not house.store.checkpoint(wait=True)
+                assert not harness.store.checkpoint(wait=True)
         elif what == 1:
-            assert house.store.checkpoint(wait=True)
+            assert harness.store.checkpoint(wait=True)
         elif what == 2:  # Only the cut: later steps change what it has to store.
-            house.store.checkpoint(wait=False)
-        house.tick()
+            harness.store.checkpoint(wait=False)
+        harness.tick()
 
     def restart(self, _key, _model, clean):
-        self.house.commit()
-        self.house.finish()
-        self.house.stop() if clean else self.house.crash()
-        self.house.resume()
+        self.harness.commit()
+        self.harness.finish()
+        self.harness.stop() if clean else self.harness.crash()
+        self.harness.resume()
         self.put_back(self.unconfirmed)
         self.unsent, self.unconfirmed = [], []
         for key, model in self.lists.items():
             self.check(model, "LRANGE", key, 0, -1)
-        self.house.tick()
+        self.harness.tick()
 
 
 def one_chunk():
     return small(checkpoint_bytes=2**30, cache_max_bytes=CHUNK_BYTES + 4000)
 
 
-def play(house, seed, steps):
-    house.open()
+def play(harness, seed, steps):
+    harness.open()
     try:
-        run = Run(house, seed)
+        run = Run(harness, seed)
         for _ in range(steps):
             run.step()
         run.restart(b"", [], clean=False)
         run.check(OK, "FLUSHALL")
         run.stored.chill()
-        assert house.keyspace.ledger.cache.bytes == 0
+        assert harness.keyspace.ledger.cache.bytes == 0
     finally:
-        house.close()
+        harness.close()
     return run
 
 
 @pytest.mark.parametrize("seed", range(2))
 def test_lists_follow_the_model_with_a_cache_of_one_chunk(tmp_path, seed):
-    run = play(JournalHouse(tmp_path, one_chunk()), seed, 300)
+    run = play(JournalHarness(tmp_path, one_chunk()), seed, 300)
 
     assert run.cold_steps > 10
 
 
 @pytest.mark.slow
 def test_lists_follow_the_model_over_postgresql(database):
-    run = play(PostgresHouse(database, one_chunk()), 2, 150)
+    run = play(PostgresHarness(database, one_chunk()), 2, 150)
 
     assert run.cold_steps > 10

@@ -8,7 +8,7 @@ from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import RunningServer
-from tests.storage.harness import JournalHouse, small
+from tests.storage.harness import JournalHarness, small
 from tests.support.memory_store import Deferred, MemoryStore
 
 from .stored import Stored
@@ -103,23 +103,23 @@ def test_pops_go_back_to_the_name_in_their_database(running, command, db, expect
 
 @pytest.mark.parametrize("saved", [False, True], ids=["journal", "checkpoint"])
 def test_a_crash_puts_a_member_back_with_its_score_expiry_and_database(tmp_path, saved):
-    house = JournalHouse(tmp_path, small(checkpoint_bytes=2**30))
-    house.open()
-    stored = Stored(house)
+    harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
+    harness.open()
+    stored = Stored(harness)
     for command in ("ZADD z 1.5 a", "EXPIREAT z 4000000000", "BZPOPMIN z 0"):
         stored.call(*command.split())
     stored.call("SWAPDB", 0, 1)
     if saved:
         stored.chill()
     for _ in range(2):  # It comes back once.
-        house.crash()
-        house.keyspace.resume(0, crashed=True)
+        harness.crash()
+        harness.keyspace.resume(0, crashed=True)
         stored.call("SELECT", 1)
 
         assert stored.call("ZSCORE", "z", "a") == b"$3\r\n1.5\r\n"
         assert stored.call("EXPIRETIME", "z") == b":4000000000\r\n"
-        assert not house.keyspace.ledger.unconfirmed_pops.values()
-    house.store.close()
+        assert not harness.keyspace.ledger.unconfirmed_pops.values()
+    harness.store.close()
 
 
 def test_pops_do_not_overwrite_another_type(running):
