@@ -48,7 +48,7 @@ class BadDueTime(EngineError):
 
 
 class DueWithID(EngineError):
-    """An entry for later has an ID of its own."""
+    """A scheduled entry has an ID of its own."""
 
 
 class NotResident(Exception):

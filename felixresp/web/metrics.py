@@ -77,8 +77,8 @@ _BLOCKED = {
 }
 _GROUP_GAUGES: Sequence[_Spec] = (
     ("waiting_entries", "waiting", 1, "Entries that wait for a worker."),
-    ("claimed_entries", "in_work", 1, "Entries in progress."),
-    ("delayed_entries", "delayed", 1, "Entries in backoff before a retry."),
+    ("claimed_entries", "in_work", 1, "Entries that are running."),
+    ("delayed_entries", "delayed", 1, "Entries that are retrying."),
     ("dead_letters", "dead_letters", 1, "Entries in the dead-letter queue."),
     ("consumers", "consumers", 1, "Consumers in the group, connected or not."),
     ("workers", "workers", 1, "Connected consumers."),
@@ -222,7 +222,7 @@ def _of_queues(overviews: Sequence[Overview]) -> Iterator[Metric]:
     yield states
     yield _gauge("streams_to_look_at", "Streams needing attention.", totals.to_look_at)
     yield _gauge("waiting_entries", "Entries that wait for a worker.", totals.waiting)
-    yield _gauge("claimed_entries", "Entries in progress.", totals.in_work)
+    yield _gauge("claimed_entries", "Entries that are running.", totals.in_work)
     yield _gauge("dead_letters", "Entries in dead-letter queues.", totals.dead_letters)
     help_text = "Age of the oldest unfinished entry."
     yield _gauge("oldest_entry_age_seconds", help_text, totals.oldest / 1000)

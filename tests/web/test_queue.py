@@ -37,7 +37,7 @@ def test_a_queue_tells_what_its_position_waits_for(
     assert "1 waiting" in found.text
     assert "2 workers, longest-running job first" in found.text
     held = reader.get(found.links["thumbs-7"].partition("#")[0])
-    assert "Jobs claimed by thumbs-7" in held.text
+    assert "Jobs running on thumbs-7" in held.text
 
 
 def test_a_worker_that_is_gone_is_told(reader: Reader, redis: Redis) -> None:

@@ -30,7 +30,7 @@ _POSITION_BITS, _DUE_SHIFT = 8, 136
 class Job(NamedTuple):
     id: EntryID
     entry: bytes
-    due_ms: int = 0  # Only of an entry for later.
+    due_ms: int = 0  # Only of a scheduled entry.
 
 
 class Scan:
@@ -113,7 +113,7 @@ class Scan:
 
 
 class ScanByTicket(Scan):
-    """The entries for later that contain a text, by ticket."""
+    """The scheduled entries that contain a text, by ticket."""
 
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
         pages = _pages(stream)
@@ -133,7 +133,7 @@ class ScanByTicket(Scan):
 
 
 class ScanByDue(Scan):
-    """The entries for later, soonest first. One pass over the due times, which are
+    """The scheduled entries, soonest first. One pass over the due times, which are
     always in memory, finds the lowest ranks; only their entries are read.
 
     A rank is the due time, the first ticket of the page, and the position in it.

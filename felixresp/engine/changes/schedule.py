@@ -30,7 +30,7 @@ class CronJob(NamedTuple):
 # fmt: off
 @dataclass(slots=True)
 class Scheduled:
-    """An entry for later was added; its ticket is the stream's new last ID."""
+    """A scheduled entry was added; its ticket is the stream's new last ID."""
     target: Stream
     ticket: EntryID
     due_ms: int

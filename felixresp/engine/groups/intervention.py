@@ -30,7 +30,7 @@ def job_state(group: Group | None, id_: EntryID) -> bytes:
 
 
 def scheduled(stream: Stream, ticket: EntryID) -> Waiting | None:
-    """The entry for later with this ticket. Raises NotResident."""
+    """The scheduled entry with this ticket. Raises NotResident."""
     if stream.schedule is None or stream.schedule.due_ms(ticket) is None:
         return None
     return next(stream.schedule.between(ticket, ticket, 1))

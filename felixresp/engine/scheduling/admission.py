@@ -28,7 +28,7 @@ class Admission(NamedTuple):
 
     digest: bytes = b""  # Of the unique value to remember, if any.
     duplicate: EntryID = 0  # The waiting entry that absorbs this one, if any.
-    due_ms: int = 0  # The time of an entry for later.
+    due_ms: int = 0  # The time of a scheduled entry.
 
 
 def admit(

@@ -1,4 +1,4 @@
-"""A stream's schedule: the entries for later, under their tickets.
+"""A stream's schedule: the scheduled entries, under their tickets.
 
 They are kept in nodes of their own, which are stored, evicted and loaded like the
 stream's. Only the due times stay in memory. No ticket is the ID of an entry, so both
@@ -118,7 +118,7 @@ class PageReader:
 
 
 class Schedule:
-    """The entries for later of one stream."""
+    """The scheduled entries of one stream."""
 
     __slots__ = (
         "_changed", "_dropped", "_heap", "armed_ms", "armings", "length",
@@ -418,7 +418,7 @@ class Schedule:
 def schedule_entry(
     stream: Stream, ticket: EntryID, due_ms: int, fields: list[bytes]
 ) -> bytes:
-    """Add an entry for later under the ID that ``*`` gives; return that as text."""
+    """Add a scheduled entry under the ID that ``*`` gives; return that as text."""
     opens = True
     if stream.schedule is not None and stream.schedule.pages:
         node = stream.schedule.pages[-1].node

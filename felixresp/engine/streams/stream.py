@@ -160,7 +160,7 @@ class Stream(Value):
         self.settings = PLAIN
         self.has_admission_rules = False  # Copied from settings, for the fast path.
         self.unique: UniqueValues | None = None
-        self.schedule: Schedule | None = None  # The entries for later.
+        self.schedule: Schedule | None = None  # The scheduled entries.
         self.cron: Cron | None = None
         self.releases: Releases | None = None  # Made by the first trim that needs it.
         # Cached for XOVERVIEW: see groups/stats/task_queues.py.
