@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.needs import require
 
-HERE = Path(__file__).parent
+SCRIPTS = Path(__file__).with_name("node")
 
 
 @pytest.fixture(scope="session")
@@ -18,10 +18,10 @@ def scripts(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The scripts, with their libraries beside them."""
     require("node", "npm")
     directory = tmp_path_factory.mktemp("node")
-    for path in (*HERE.glob("*.mjs"), HERE / "package.json"):
+    for path in (*SCRIPTS.glob("*.mjs"), SCRIPTS / "package.json"):
         shutil.copy(path, directory)
     install = "npm", "install", "--silent", "--no-audit"
     install += "--fetch-retries=1", "--fetch-timeout=60000"
     if subprocess.run(install, cwd=directory, check=False).returncode:
-        pytest.skip("needs npm's registry: try npm install in tests/libraries")
+        pytest.skip("needs npm's registry: try npm install in tests/libraries/node")
     return directory
