@@ -46,6 +46,7 @@ def native() -> Any:
     return build("native", SOURCE)
 
 
+@pytest.mark.slow
 @given(st.lists(IDS, max_size=9))
 def test_ids_are_packed(ids: list[int]) -> None:
     assert native().pack_ids(ids) == b"".join(map(pack_id, ids))

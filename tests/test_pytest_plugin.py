@@ -144,6 +144,7 @@ def test_the_client_works_beside_a_queue_py(
     assert "1 passed" in said, said
 
 
+@pytest.mark.slow
 def test_who_asks_for_no_server_loads_nothing(environment: dict[str, str]) -> None:
     assert "1 passed" in run_tests(NOT_ASKED, environment)
 

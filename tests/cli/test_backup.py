@@ -42,6 +42,7 @@ def back_up(
     return fork_server.run("backup", f"redis://{user}{HOST}:{server.port}", str(file))
 
 
+@pytest.mark.slow
 def test_a_backup_of_a_busy_server_is_of_one_moment(tmp_path: Path) -> None:
     """Two keys that change together are the same in it, and nothing answered before it
     began is missing."""

@@ -90,6 +90,7 @@ def test_a_payload_is_laid_out_but_stays_the_same(
     assert value_lines(stored) == lines
 
 
+@pytest.mark.slow
 @given(JSON, st.sampled_from([None, 1]))
 def test_json_on_lines_says_the_same(value: object, indent: int | None) -> None:
     text = json.dumps(value, indent=indent)

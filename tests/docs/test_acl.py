@@ -227,6 +227,7 @@ def test_the_tools_show_everything(server, admin, mail, user):
         assert allowed(admin, "mail") <= set(admin.acl_cat("read"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("mail")
 def test_ops_changes_jobs(server, admin):
     printed("dashboard", "ops").create(admin)

@@ -7,6 +7,8 @@ import sys
 from configparser import ConfigParser
 from pathlib import Path
 
+import pytest
+
 import felixresp
 from felixresp.commands.table import COMMANDS
 from tests.released.interface import interface
@@ -52,6 +54,7 @@ def test_the_module_tells_its_version() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_the_console_script_starts_the_same_program() -> None:
     """Called as an installed script calls it, so nothing needs to be installed."""
     setup = ConfigParser()

@@ -237,6 +237,7 @@ def test_a_new_standby_can_be_rolled_back(old, servers, database):
     assert servers.violations() == []
 
 
+@pytest.mark.slow
 def test_an_old_standby_never_takes_over_upgraded_data(old, database, tmp_path):
     """The wrong order: the old standby proxies, and tries in vain when it is alone."""
     with ExitStack() as stack:

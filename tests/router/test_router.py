@@ -222,6 +222,7 @@ def test_a_new_link_has_the_session_although_the_password_has_changed(rig):
     ]
 
 
+@pytest.mark.slow
 def test_a_kill_at_one_shard_closes_the_client_and_its_other_links(rig):
     client = rig.plain()
     client.ask(*[f"GET {key}" for key in new_keys()])

@@ -94,6 +94,7 @@ def test_a_database_that_is_emptied_before_or_after_the_cut_is_so_again(
     assert harness.describe() == left
 
 
+@pytest.mark.slow
 def test_the_end_of_many_values_is_noted_some_at_a_time(
     harness: JournalHarness,
 ) -> None:

@@ -52,6 +52,7 @@ def test_a_server_does_not_start_with_a_url_for_its_directory(tmp_path: Path) ->
         ServerProcess.start(tmp_path, "--dir", "nosuch://data")
 
 
+@pytest.mark.slow
 def test_without_its_driver_postgresql_says_how_to_install_it() -> None:
     start = (
         "import sys; sys.modules['asyncpg'] = None; from felixresp.cli import main;"

@@ -9,6 +9,7 @@ from tests.crash.scheduling.pipeline import Pipeline
 from tests.support.postgresql import Pair
 
 
+@pytest.mark.slow
 def test_each_entry_comes_once_and_none_early_when_the_server_is_killed() -> None:
     outcome = run.on_one_server(kills=2)
 

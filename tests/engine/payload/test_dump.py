@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from zlib import crc32
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -123,6 +124,7 @@ def test_what_is_no_payload_is_refused(data: bytes) -> None:
     assert restore(signed(data))[1] == BAD_PAYLOAD
 
 
+@pytest.mark.slow
 @settings(max_examples=rounds(100))
 @given(
     st.lists(

@@ -105,6 +105,7 @@ def test_memory_is_bounded_when_every_entry_has_another_producer(
     assert list(stream.producers.pids) == [b"%d" % n for n in range(13, 20)]
 
 
+@pytest.mark.slow
 def test_the_newest_is_remembered_however_long_it_is(stream: Stream) -> None:
     id_ = add(stream, b"i" * (BYTES_MAX + 1))
 

@@ -132,6 +132,7 @@ def is_answered(client: Peer) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["write", "sync"])
 def test_a_commit_that_fails_ends_the_process_unanswered(
     call: str, tmp_path: Path

@@ -90,6 +90,7 @@ def test_redis_py_goes_on_with_the_next_owner(
         assert client.xpending("jobs", "workers")["pending"] == 0
 
 
+@pytest.mark.slow
 def test_the_manuals_client_survives_two_failovers(start: Callable[..., Started]):
     first, second = start(), start()
     until_known(first.port, 2)

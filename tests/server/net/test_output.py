@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from felixresp.config import MiB, Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Slice
@@ -100,6 +102,7 @@ def test_after_a_commit_workers_get_their_entries_before_others_are_answered() -
     assert order == [b"worker-1", b"worker-2", b"acker", b"reader", b"producer"]
 
 
+@pytest.mark.slow
 def test_a_large_string_is_not_copied_for_each_place_in_a_reply() -> None:
     async def scenario() -> tuple[set[int], bytes]:
         loop = asyncio.get_running_loop()

@@ -40,6 +40,7 @@ def closed(running: RunningServer, capfd: pytest.CaptureFixture[str]) -> str:
     return said[0]
 
 
+@pytest.mark.slow
 def test_a_listener_gets_a_message_below_the_limit_of_redis(
     running: RunningServer,
 ) -> None:

@@ -112,6 +112,7 @@ def test_a_schema_from_before_a_split_is_refused_each_time(database):
     assert grow(database, 8) == 1
 
 
+@pytest.mark.slow
 def test_old_schemas_get_an_identity_only_in_their_places(database):
     create(database, 4)
     for id_ in (1, 3):  # As release 0.3.0 leaves them.

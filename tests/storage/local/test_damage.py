@@ -10,6 +10,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from felixresp.storage.base import StoreError
 from felixresp.storage.formats.frames import BLOCK_BYTES, segment_numbers, segment_path
 from tests.storage.harness import JournalHarness, copy_directory, small
@@ -18,6 +20,7 @@ FRAMES = 5
 STEP = 37  # every so many bytes, so that each field of each block is met
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_anywhere_in_the_journal_is_refused_or_changes_nothing(
     tmp_path: Path,
 ) -> None:

@@ -83,6 +83,7 @@ def test_a_small_disk_is_used_with_default_settings(tmp_path: Path) -> None:
     harness.store.close()
 
 
+@pytest.mark.slow
 def test_what_is_trimmed_of_a_full_disk_makes_room(tmp_path: Path) -> None:
     harness, _ = on_disk(tmp_path, 40 * MiB)
     fill(harness)
@@ -100,6 +101,7 @@ def test_what_is_trimmed_of_a_full_disk_makes_room(tmp_path: Path) -> None:
     harness.store.close()
 
 
+@pytest.mark.slow
 def test_a_burst_that_no_tick_interrupts_ends_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

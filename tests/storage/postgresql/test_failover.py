@@ -57,6 +57,7 @@ async def until(holds: Callable[[], object]) -> None:
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.slow
 def test_an_owner_that_cannot_serve_is_followed_and_then_deposed(url: str) -> None:
     async def run() -> None:
         await (owner := Server(url, "a", 1)).owns

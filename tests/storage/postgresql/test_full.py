@@ -53,6 +53,7 @@ def assert_recovers(server: ServerProcess, database: str) -> None:
     assert query(database, USED)[0][0] > 1_000_000  # The reserve is back.
 
 
+@pytest.mark.slow
 def test_adding_is_refused_and_deleting_goes_on(
     server: ServerProcess, database: str
 ) -> None:

@@ -97,6 +97,7 @@ def test_a_commit_is_not_answered_until_the_standby_has_it(
         until(lambda: query(standby.url, frames) == [(2,)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["fsync", "full_page_writes"])
 def test_writes_wait_while_a_setting_is_unsafe(start: Start, name: str) -> None:
     with Postgres() as postgres:
@@ -139,6 +140,7 @@ def test_a_restore_under_running_servers_is_noticed_without_a_write(
     assert call(start(database), "MGET", "k", "after") == [b"dumped", b"1"]
 
 
+@pytest.mark.slow
 def test_standbys_outlast_a_lack_of_connections(database: str, start: Start) -> None:
     name = database.rpartition("/")[2]
     execute(
@@ -240,6 +242,7 @@ def test_a_standby_that_cannot_read_the_format_says_so_and_never_takes_over(
     assert query(database, "select epoch from felixresp.partition") == epoch
 
 
+@pytest.mark.slow
 def test_an_owner_that_is_cut_off_lets_its_idle_clients_go_and_returns_as_a_standby(
     postgres: Postgres, database: str, start: Start
 ) -> None:
@@ -264,6 +267,7 @@ def test_an_owner_that_is_cut_off_lets_its_idle_clients_go_and_returns_as_a_stan
         assert call(owner, "GET", "k") == b"new"
 
 
+@pytest.mark.slow
 def test_an_owner_that_cannot_commit_gives_up_its_lease(
     postgres: Postgres, database: str, start: Start
 ) -> None:
@@ -284,6 +288,7 @@ def test_an_owner_that_cannot_commit_gives_up_its_lease(
         assert call(standby, "GET", "k") == b"old"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_exec", [False, True])
 def test_a_read_that_fails_for_good_ends_no_process(
     postgres: Postgres, database: str, start: Start, in_exec: bool

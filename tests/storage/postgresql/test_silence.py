@@ -34,6 +34,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commits, "_SILENCE_S", 0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("impatient")
 def test_commits_that_are_given_up_leave_no_backend_behind(
     postgres: Postgres, database: str, monkeypatch: pytest.MonkeyPatch

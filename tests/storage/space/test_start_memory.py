@@ -87,6 +87,7 @@ def test_a_start_needs_only_the_memory_of_what_it_keeps(
         assert copy.describe() == harness.describe()
 
 
+@pytest.mark.slow
 def test_a_kill_after_a_checkpoint_of_the_replay_loses_nothing(
     harness: JournalHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

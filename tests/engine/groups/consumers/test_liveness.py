@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from felixresp.engine.groups.lapses import expire
 from tests.scenarios.world import VISIBILITY_MS, World
 
@@ -26,6 +28,7 @@ def test_nothing_is_learned_from_a_shorter_one_or_when_it_is_switched_off() -> N
     assert learned(world, VISIBILITY_MS) == 0
 
 
+@pytest.mark.slow
 def test_ever_longer_min_idle_times_are_learned_in_few_steps() -> None:
     """Each step takes a change."""
     world = working(group_max_visibility_ms=100_000)
