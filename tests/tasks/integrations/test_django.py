@@ -223,6 +223,11 @@ def test_a_job_that_finishes_during_a_refresh_is_read_whole(app, worker, monkeyp
     assert result.finished_at
 
 
+class NoTransport(sentry_sdk.Transport):
+    def capture_envelope(self, envelope):
+        pass
+
+
 def test_sentry_gets_one_event_and_not_djangos_line(app, worker, monkeypatch):
     for name in "run_hooks", "failure_hooks":
         monkeypatch.setattr(app, name, getattr(app, name).copy())
@@ -230,12 +235,14 @@ def test_sentry_gets_one_event_and_not_djangos_line(app, worker, monkeypatch):
     events = []
     client = sentry_sdk.Client(
         before_send=lambda event, _: events.append(event),
+        transport=NoTransport(),  # Without one, closing the client does nothing.
         default_integrations=False,
         integrations=[LoggingIntegration(event_level=logging.ERROR)],
     )
     flaky.enqueue(3)
 
-    with sentry_sdk.isolation_scope() as scope:
+    # An open client's thread draws random numbers, which fails Hypothesis's tests.
+    with client, sentry_sdk.isolation_scope() as scope:
         scope.set_client(client)
         worker.run_until_empty()
 
