@@ -135,12 +135,19 @@ def _early(
 ) -> Iterator[str]:
     """A claim stands for its time, unless the server that knew of it crashed."""
     crashes = [event for event in events if not event.claims_stand]
-    claimed_ns: dict[bytes, int] = {}
+    visibility_ns = visibility_ms * 10**6
+    claims: dict[bytes, Poll] = {}
     for poll in sorted(polls, key=lambda poll: poll.returned_ns):
         for entry_id in poll.ids:
-            since_ns = claimed_ns.get(entry_id)
-            claimed_ns[entry_id] = poll.started_ns
-            if since_ns is None or poll.returned_ns >= since_ns + visibility_ms * 10**6:
+            other, claims[entry_id] = claims.get(entry_id), poll
+            if other is None:
+                continue
+            since_ns = other.started_ns
+            # Held replies leave together, so the server may have run either poll first.
+            if (
+                poll.returned_ns >= since_ns + visibility_ns
+                or other.returned_ns >= poll.started_ns + visibility_ns
+            ):
                 continue
             if not any(
                 crash.began_ns < poll.returned_ns and since_ns < crash.ended_ns

@@ -74,6 +74,15 @@ def test_an_entry_handed_out_while_it_is_claimed_is_noticed() -> None:
     assert broken(history, FINAL, stop, visibility_ms=0) == []  # Its time was over.
 
 
+def test_replies_may_arrive_in_another_order_than_their_polls_ran() -> None:
+    history, ms = good(), 10**6
+    history.acks[1] = Ack(b"2-0", 20 * ms, 1)
+    history.polls[:] = Poll(5 * ms, 6 * ms, (b"2-0",)), Poll(0, 7 * ms, (b"2-0",))
+
+    assert broken(history, visibility_ms=4) == []  # The second ran first, and expired.
+    assert broken(history, visibility_ms=7) != []
+
+
 def test_an_entry_that_was_sent_again_may_be_there_twice() -> None:
     copied = replace(FINAL, entries={**FINAL.entries, b"3-0": b"b"})
     history = good()
