@@ -176,14 +176,6 @@ def retry_delays() -> Iterator[float]:
         pause_s = min(2 * pause_s, 0.5)
 
 
-def raise_first_error(replies: Sequence[Any], *, ignored: tuple[str, ...] = ()) -> None:
-    """Look into the reply of EXEC too."""
-    for reply in replies:
-        for part in reply if isinstance(reply, list) else [reply]:
-            if isinstance(part, ResponseError) and not str(part).startswith(ignored):
-                raise part
-
-
 async def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Unlike redis-py's async client, this works from any number of event loops."""
     call = partial(function, *args, **kwargs)

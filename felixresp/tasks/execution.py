@@ -20,6 +20,7 @@ from threading import Event
 from typing import TYPE_CHECKING, Any, Literal
 
 from felixresp.client.job_format import store_result
+from felixresp.client.round_trips import fields_of
 from felixresp.tasks import hooks
 from felixresp.tasks.errors import (
     YEAR_S,
@@ -34,7 +35,6 @@ from felixresp.tasks.job import JobStatus
 from felixresp.tasks.message import Message, TaskContext
 from felixresp.tasks.queues import GROUP, Command, name_fields
 from felixresp.tasks.retries import Backoff
-from felixresp.worker.client import fields_of
 from felixresp.worker.consumer import Entry, nack_command
 from felixresp.worker.failures import Failure, warn
 

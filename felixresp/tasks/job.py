@@ -11,11 +11,11 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from felixresp.client.job_format import result_key, store_result, time_of
+from felixresp.client.round_trips import fields_of
 from felixresp.tasks.connection import ConnectionPool, in_thread
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed
 from felixresp.tasks.message import current_job
-from felixresp.worker.client import fields_of
 from felixresp.worker.failures import warn
 
 if TYPE_CHECKING:

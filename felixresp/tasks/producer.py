@@ -11,14 +11,13 @@ from typing import TYPE_CHECKING, Any
 from redis.exceptions import RedisError, ResponseError
 
 from felixresp.client.job_format import result_key
+from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
 from felixresp.system.processes import register_at_fork
-from felixresp.tasks.connection import ConnectionPool, raise_first_error
+from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy.names import check_name
-from felixresp.tasks.deploy.steps import run_steps
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message, new_job_id
 from felixresp.tasks.queues import Command, Queue, name_fields
-from felixresp.worker.client import fields_of
 
 if TYPE_CHECKING:
     from felixresp.tasks.task import Call
@@ -87,7 +86,7 @@ def first_error(replies: Sequence[Any]) -> Exception | None:
 
 
 def set_up(pool: ConnectionPool, queue: Queue, stream: str) -> None:
-    run_steps(check_name(queue, stream), pool.send)
+    run_trips(check_name(queue, stream), pool.send)
     with explained(queue):
         raise_first_error(pool.send(queue.setup(stream)), ignored=("BUSYGROUP",))
 

@@ -17,10 +17,11 @@ except ModuleNotFoundError as error:
     _MSG = f"the broker needs taskiq: {install_hint('taskiq')}"
     raise ImportError(_MSG) from error
 
+from felixresp.client.round_trips import fields_of
 from felixresp.tasks.errors import SerializationError, UnknownTask
 from felixresp.tasks.producer import producer_id
 from felixresp.tasks.retries import MAX_ATTEMPTS
-from felixresp.worker.client import POLL_S, Client, RedisError, fields_of, is_transient
+from felixresp.worker.client import POLL_S, Client, RedisError, is_transient
 from felixresp.worker.consumer import Consumer, create_group
 from felixresp.worker.failures import ExceptionTypes, Failure, warn
 

@@ -13,8 +13,8 @@ from itertools import count
 from threading import Event
 from typing import TYPE_CHECKING
 
+from felixresp.client.round_trips import raise_first_error
 from felixresp.tasks import hooks, producer
-from felixresp.tasks.connection import raise_first_error
 from felixresp.tasks.django import plain
 from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.job import scheduled_jobs

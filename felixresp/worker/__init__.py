@@ -16,13 +16,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from felixresp.worker.client import (
-    Client,
-    RedisError,
-    ResponseError,
-    Stopped,
-    fields_of,
-)
+from felixresp.client.round_trips import fields_of
+from felixresp.worker.client import Client, RedisError, ResponseError, Stopped
 from felixresp.worker.consumer import (
     POLL_GRACE_S,
     Consumer,

@@ -221,13 +221,6 @@ async def _read(link: Any, count: int) -> list[Any]:
     return replies
 
 
-def fields_of(reply: Any) -> dict[str, Any]:
-    """A flat list of names and values as a dict, which is empty for an error reply.
-    As on the server, the first of equal names counts."""
-    words = reply if isinstance(reply, list) else []
-    return dict(zip(words[-2::-2], words[::-2], strict=True))
-
-
 def is_transient(error: Exception) -> bool:
     return isinstance(error, _TRANSIENT) or str(error).startswith(_TRANSIENT_REPLIES)
 

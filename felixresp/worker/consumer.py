@@ -9,7 +9,8 @@ from collections.abc import Awaitable, Callable, Container, Sequence
 from functools import partial
 from typing import Any
 
-from felixresp.worker.client import POLL_S, Client, Command, ResponseError, fields_of
+from felixresp.client.round_trips import fields_of
+from felixresp.worker.client import POLL_S, Client, Command, ResponseError
 
 Entry = list[Any]  # An element of XPOLL's reply: ID, fields and the claim.
 

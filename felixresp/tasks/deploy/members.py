@@ -10,10 +10,9 @@ from itertools import count
 from typing import NamedTuple
 
 from felixresp.client.job_format import side_key
+from felixresp.client.round_trips import RoundTrips, ask, fields_of
 from felixresp.tasks.deploy import settings
-from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.queues import GROUP, Queue
-from felixresp.worker.client import fields_of
 
 _LEASE_MS = 4000
 _TAKEOVER_MS = 2500  # With less left, the lease's holder is late.
@@ -53,7 +52,7 @@ class Members:
         self._lease = f"{self._releases}:{self.id}"
         self._workers = side_key(queue.name, "workers")
 
-    def releases(self) -> Steps[list[Release]]:
+    def releases(self) -> RoundTrips[list[Release]]:
         """Oldest first."""
         (reply,) = yield from ask(("HGETALL", self._releases))
         records = {id_: json.loads(text) for id_, text in fields_of(reply).items()}
@@ -65,17 +64,17 @@ class Members:
             for (id_, one), lease in zip(records.items(), leases, strict=True)
         )
 
-    def record_release(self) -> Steps[None]:
+    def record_release(self) -> RoundTrips[None]:
         """As the newest."""
         number = max((one.number for one in (yield from self.releases())), default=0)
         limits, schedules = self._declared
         record = {"number": number + 1, "settings": limits, "schedules": schedules}
         yield from ask(("HSET", self._releases, self.id, json.dumps(record)))
 
-    def forget_release(self, id_: str) -> Steps[None]:
+    def forget_release(self, id_: str) -> RoundTrips[None]:
         yield from ask(("HDEL", self._releases, id_))
 
-    def check_in(self) -> Steps[tuple[bool, Lease | None]]:
+    def check_in(self) -> RoundTrips[tuple[bool, Lease | None]]:
         """Return whether the release is recorded, and its lease. In a large fleet this
         is all that most workers send, and it only reads."""
         is_recorded, is_listed, text, left_ms = yield from ask(
@@ -94,28 +93,28 @@ class Members:
         is_held = not is_late or lease.holder == self._consumer
         return is_recorded, lease if is_held else lease._replace(holder="")
 
-    def renew(self, streams: list[str]) -> Steps[None]:
+    def renew(self, streams: list[str]) -> RoundTrips[None]:
         """PEXPIRE works when the memory is full, too."""
         text = json.dumps(Lease(self._consumer, streams))
         ms = _LEASE_MS + 2 * self._slowdown_ms
         extend = "PEXPIRE", self._lease, ms
         yield from ask(extend, ("SET", self._lease, text, "PX", ms))
 
-    def has_legacy_workers(self, streams: Iterable[str]) -> Steps[bool]:
+    def has_legacy_workers(self, streams: Iterable[str]) -> RoundTrips[bool]:
         """Whether a worker that is not listed, as none of 0.3.0 is, is connected."""
         for stream in list(dict.fromkeys(streams))[:_STREAMS_MAX]:
             if (yield from self._connected(stream))[1]:
                 return True
         return False
 
-    def leave(self, stream: str) -> Steps[bool]:
+    def leave(self, stream: str) -> RoundTrips[bool]:
         """Return whether this was the last listed worker. A list that has just expired,
         or cannot grow for lack of memory, would make legacy workers of the others."""
         leave = "XGROUP", "DELCONSUMER", stream, GROUP, self._consumer
         _, added = yield [leave, ("SADD", self._workers, self._consumer)]
         return added == 0 and not (yield from self._connected(stream))[0]
 
-    def _connected(self, stream: str) -> Steps[tuple[set[str], set[str]]]:
+    def _connected(self, stream: str) -> RoundTrips[tuple[set[str], set[str]]]:
         """The stream's other workers: the listed ones, and the legacy workers."""
         names: set[str] = set()
         for skip in count(0, _PAGE):

@@ -6,10 +6,9 @@ import re
 
 from redis.exceptions import ResponseError
 
+from felixresp.client.round_trips import RoundTrips, fields_of
 from felixresp.tasks.deploy.settings import read_marks
-from felixresp.tasks.deploy.steps import Steps
 from felixresp.tasks.queues import Queue
-from felixresp.worker.client import fields_of
 
 _BINDINGS = "_kombu.binding."  # With an exchange's name: the set of its queues.
 _SEPARATOR = "\x06\x16"  # The queue's name is the last part of a member.
@@ -17,7 +16,7 @@ _PAGE = 1000
 _PAGES_MAX = 100
 
 
-def check_name(queue: Queue, stream: str) -> Steps[None]:
+def check_name(queue: Queue, stream: str) -> RoundTrips[None]:
     """Raises ResponseError. What the user may not look at counts as absent."""
     # That the key exists is not enough: a list may be gone a moment later.
     if stream != queue.name or (yield from read_marks([stream]))[stream]:
@@ -39,7 +38,7 @@ def check_name(queue: Queue, stream: str) -> Steps[None]:
         raise ResponseError(msg)
 
 
-def _celery_bindings(name: str) -> Steps[str | None]:
+def _celery_bindings(name: str) -> RoundTrips[str | None]:
     """The usual exchanges come first, since a large database is not searched whole."""
     keys, cursor = [_BINDINGS + name, f"{_BINDINGS}celery"], "0"
     for _ in range(_PAGES_MAX):

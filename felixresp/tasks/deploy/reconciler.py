@@ -16,16 +16,15 @@ from collections.abc import Callable, Collection
 from itertools import chain
 
 from felixresp.client.job_format import side_key
+from felixresp.client.round_trips import RoundTrips, ask, fields_of
 from felixresp.tasks.cron import Cron
 from felixresp.tasks.deploy import schedules, settings
 from felixresp.tasks.deploy.members import Members
 from felixresp.tasks.deploy.names import check_name
 from felixresp.tasks.deploy.schedules import Stored
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, Marks
-from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.deploy.streams import find_others, with_jobs
 from felixresp.tasks.queues import Queue
-from felixresp.worker.client import fields_of
 
 _ABSENT_S = 3.0  # How long a worker may be missed before it counts as gone.
 _RECONNECT_S = 15.0  # After an outage, others may take that long to notice its end.
@@ -63,7 +62,7 @@ class Reconciler:
         """Whether the last pass has left something for a later one."""
         return bool(self._since)
 
-    def set_up(self, stream: str) -> Steps[None]:
+    def set_up(self, stream: str) -> RoundTrips[None]:
         """Unless that is done already."""
         mark = (yield from settings.read_marks([stream]))[stream]
         if mark == MARKED or (
@@ -73,7 +72,7 @@ class Reconciler:
         yield from check_name(self._queue, stream)
         yield from ask(*settings.set_up(self._queue, stream, self._settings))
 
-    def record(self) -> Steps[None]:
+    def record(self) -> RoundTrips[None]:
         """Record the release, and the settings as a legacy worker has left them."""
         yield from self.members.record_release()
         streams = [self._queue.streams[0], self._queue.name]
@@ -82,7 +81,7 @@ class Reconciler:
                 now = yield from settings.read(stream)
                 yield [("HSETNX", self._before, *pair) for pair in now.items()]
 
-    def begin(self) -> Steps[None]:
+    def begin(self) -> RoundTrips[None]:
         """Store what the release declares. The caller has checked the name."""
         marks, stored = yield from self._store_limits((yield from self._find_streams()))
         if (yield from self._has_legacy_workers(marks, stored)):
@@ -90,7 +89,7 @@ class Reconciler:
         else:
             yield from schedules.store(self._queue, self._outdated(stored), stored)
 
-    def begin_in_first_stream(self) -> Steps[None]:
+    def begin_in_first_stream(self) -> RoundTrips[None]:
         """The part of ``begin`` that needs no other shard."""
         marks, stored = yield from self._store_limits(self._queue.streams[:1])
         yield from self._add_missing(marks.keys(), stored)
@@ -99,7 +98,7 @@ class Reconciler:
         self._grace_until = self._clock() + _RECONNECT_S + self.slowdown_s
         self._others = []  # One may be no stream any more.
 
-    def reconcile(self) -> Steps[None]:
+    def reconcile(self) -> RoundTrips[None]:
         """What the holder of the lease does, about once a second."""
         since, self._since = self._since, {}
         marks, stored = yield from self.scan()
@@ -133,7 +132,7 @@ class Reconciler:
                 yield from settings.revert(self._queue, marks, one.settings, wanted)
                 yield from self.members.forget_release(one.id)
 
-    def scan(self) -> Steps[tuple[Marks, list[Stored]]]:
+    def scan(self) -> RoundTrips[tuple[Marks, list[Stored]]]:
         """The part of a pass that removes nothing: find stray jobs, and restore the
         release's schedules. Return the streams' marks, and the schedules found."""
         streams = yield from self._find_streams()
@@ -147,7 +146,7 @@ class Reconciler:
         self.next_run_s = min(times, default=math.inf)
         return marks, stored
 
-    def leave(self) -> Steps[None]:
+    def leave(self) -> RoundTrips[None]:
         """Legacy workers revert nothing, so the last worker does it for them."""
         queue = self._queue
         if not (yield from self.members.leave(queue.streams[0])):
@@ -169,7 +168,9 @@ class Reconciler:
         own = {name: self._settings[name] for name in before.keys() & self._settings}
         yield from settings.revert(queue, marks, own, before)
 
-    def _store_limits(self, streams: list[str]) -> Steps[tuple[Marks, list[Stored]]]:
+    def _store_limits(
+        self, streams: list[str]
+    ) -> RoundTrips[tuple[Marks, list[Stored]]]:
         """Return the streams' former marks, and their schedules."""
         marks = yield from settings.read_marks(streams)
         commands = (
@@ -181,7 +182,9 @@ class Reconciler:
         yield from ask(*chain(*commands))
         return marks, (yield from schedules.read(streams))
 
-    def _has_legacy_workers(self, marks: Marks, stored: list[Stored]) -> Steps[bool]:
+    def _has_legacy_workers(
+        self, marks: Marks, stored: list[Stored]
+    ) -> RoundTrips[bool]:
         """They may have other partitions. The likeliest streams come first."""
         holders = (one.stream for one in stored)
         streams = [*_unmarked(marks)[:2], *self._others[:2], *holders, *marks]
@@ -189,14 +192,14 @@ class Reconciler:
 
     def _add_missing(
         self, streams: Collection[str], stored: list[Stored]
-    ) -> Steps[None]:
+    ) -> RoundTrips[None]:
         names = {one.name for one in stored}
         for cron in self._queue.crons:
             stream = cron.stream(self._queue)
             if cron.name not in names and stream in streams:
                 yield from schedules.add(cron, (*cron.command(stream), *_PROVISIONAL))
 
-    def _find_streams(self) -> Steps[list[str]]:
+    def _find_streams(self) -> RoundTrips[list[str]]:
         known = [*self._others, *self._other_queues]
         found = yield from find_others(self._queue, known)
         self._others = list(dict.fromkeys(self._others + found))

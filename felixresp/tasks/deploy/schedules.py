@@ -7,10 +7,9 @@ from typing import Any, NamedTuple
 
 from redis.exceptions import ResponseError
 
+from felixresp.client.round_trips import RoundTrips, ask, fields_of
 from felixresp.tasks.cron import CRON_PREFIX, Cron
-from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.queues import Command, Queue
-from felixresp.worker.client import fields_of
 
 
 class Stored(NamedTuple):
@@ -30,7 +29,7 @@ class Stored(NamedTuple):
         return (stream, stamp, fields) == (self.stream, self.stamp, self.fields)
 
 
-def read(streams: list[str]) -> Steps[list[Stored]]:
+def read(streams: list[str]) -> RoundTrips[list[Stored]]:
     """Only those of tasks."""
     replies = yield from ask(*(("XCRON", "LIST", stream) for stream in streams))
     return [
@@ -41,7 +40,9 @@ def read(streams: list[str]) -> Steps[list[Stored]]:
     ]
 
 
-def store(queue: Queue, crons: Iterable[Cron], stored: list[Stored]) -> Steps[None]:
+def store(
+    queue: Queue, crons: Iterable[Cron], stored: list[Stored]
+) -> RoundTrips[None]:
     """Add, change or move each."""
     copies = by_name(stored)
     for cron in crons:
@@ -52,7 +53,7 @@ def store(queue: Queue, crons: Iterable[Cron], stored: list[Stored]) -> Steps[No
         yield from delete(one for one in found if one.stream != stream)
 
 
-def add(cron: Cron, command: Command) -> Steps[None]:
+def add(cron: Cron, command: Command) -> RoundTrips[None]:
     try:
         yield from ask(command)
     except ResponseError as error:
@@ -63,7 +64,7 @@ def add(cron: Cron, command: Command) -> Steps[None]:
         raise ResponseError(msg) from None
 
 
-def delete(stored: Iterable[Stored]) -> Steps[None]:
+def delete(stored: Iterable[Stored]) -> RoundTrips[None]:
     yield from ask(*(("XCRON", "DEL", one.stream, one.name) for one in stored))
 
 

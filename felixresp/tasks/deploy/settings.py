@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import chain
 
 from felixresp.client.job_format import side_key
-from felixresp.tasks.deploy.steps import Steps, ask
+from felixresp.client.round_trips import RoundTrips, ask, fields_of
 from felixresp.tasks.queues import (
     DEFAULT_SETTINGS,
     FIXED_SETTINGS,
@@ -15,7 +15,6 @@ from felixresp.tasks.queues import (
     Command,
     Queue,
 )
-from felixresp.worker.client import fields_of
 
 Settings = dict[str, str]  # Those of the group, and the stream's max-backlog.
 Marks = dict[str, str | None]  # By stream. None for one without the group.
@@ -35,13 +34,13 @@ def declared(queue: Queue) -> Settings:
     return {name.lower(): str(value) for name, value in named.items()}
 
 
-def read_marks(streams: list[str]) -> Steps[Marks]:
+def read_marks(streams: list[str]) -> RoundTrips[Marks]:
     replies = yield [("XGROUP", "CONFIG", "GET", one, GROUP, _MARK) for one in streams]
     marks = (fields_of(reply).get(_MARK) for reply in replies)
     return dict(zip(streams, marks, strict=True))
 
 
-def read(stream: str) -> Steps[Settings]:
+def read(stream: str) -> RoundTrips[Settings]:
     return _merged((yield _read(stream)))
 
 
@@ -66,7 +65,7 @@ def change(stream: str, settings: Settings) -> list[Command]:
 
 def revert(
     queue: Queue, streams: Iterable[str], ended: Settings, wanted: Settings
-) -> Steps[None]:
+) -> RoundTrips[None]:
     """What still has the value of a release that has ended gets the wanted one, or else
     its default."""
     ended = {name: value for name, value in ended.items() if wanted.get(name) != value}
@@ -81,7 +80,7 @@ def revert(
         yield from ask(*change(stream, {name: values[name] for name in names}))
 
 
-def _probe(queue: Queue, settings: Settings) -> Steps[tuple[Settings, Settings]]:
+def _probe(queue: Queue, settings: Settings) -> RoundTrips[tuple[Settings, Settings]]:
     """Return the server's defaults, and how it shows these values. No command unsets a
     setting, and a worker may not use CONFIG; so a stream is made for a moment."""
     key = side_key(queue.name, "defaults")

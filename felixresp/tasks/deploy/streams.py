@@ -6,15 +6,14 @@ from collections.abc import Collection
 from functools import cache
 
 from felixresp.client.job_format import side_key
+from felixresp.client.round_trips import RoundTrips, ask, fields_of
 from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, read_marks
-from felixresp.tasks.deploy.steps import Steps, ask
 from felixresp.tasks.queues import Queue
-from felixresp.worker.client import fields_of
 from felixresp.worker.partitions import PARTITIONS_MAX, partition_keys
 
 
-def find_others(queue: Queue, known: Collection[str] = ()) -> Steps[list[str]]:
+def find_others(queue: Queue, known: Collection[str] = ()) -> RoundTrips[list[str]]:
     """Those that exist, apart from the known ones."""
     skipped = {*queue.streams, *known}
     keys = [key for key in _partitions(queue.name) if key not in skipped]
@@ -35,7 +34,7 @@ def find_others(queue: Queue, known: Collection[str] = ()) -> Steps[list[str]]:
     return [key for key in keys if key not in foreign]
 
 
-def with_jobs(streams: list[str]) -> Steps[list[str]]:
+def with_jobs(streams: list[str]) -> RoundTrips[list[str]]:
     """Scheduled jobs count, and so do dead letters, which may be redriven."""
     counts = yield from ask(
         *(

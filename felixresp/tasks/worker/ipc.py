@@ -7,8 +7,8 @@ import pickle
 from struct import Struct
 from typing import NamedTuple
 
+from felixresp.client.round_trips import fields_of
 from felixresp.tasks.queues import Command, Queue
-from felixresp.worker.client import fields_of
 from felixresp.worker.consumer import Entry, receipt_of
 
 LENGTH = Struct("<I")

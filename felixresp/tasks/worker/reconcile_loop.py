@@ -13,12 +13,12 @@ from typing import Any, TypeVar
 
 from redis.exceptions import NoPermissionError
 
+from felixresp.client.round_trips import RoundTrips, arun_trips
 from felixresp.tasks import producer
 from felixresp.tasks.app import App
 from felixresp.tasks.deploy.names import check_name
 from felixresp.tasks.deploy.once import replace_schedules
 from felixresp.tasks.deploy.reconciler import Reconciler
-from felixresp.tasks.deploy.steps import Steps, arun_steps
 from felixresp.tasks.queues import Command, Queue
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import (
@@ -174,13 +174,13 @@ class ReconcileLoop:
                     "%s: cannot %s, retrying: %s", self.queue.name, action, error
                 )
 
-    async def _run_with_retries(self, steps: Steps[T]) -> T:
+    async def _run_with_retries(self, trips: RoundTrips[T]) -> T:
         """Waits out an outage."""
-        return await arun_steps(steps, partial(self._client.send, grace_s=POLL_GRACE_S))
+        return await arun_trips(trips, partial(self._client.send, grace_s=POLL_GRACE_S))
 
-    async def _run_once(self, steps: Steps[T], limit_s: float | None = None) -> T:
+    async def _run_once(self, trips: RoundTrips[T], limit_s: float | None = None) -> T:
         async with asyncio.timeout(limit_s):
-            return await arun_steps(steps, self._send_once)
+            return await arun_trips(trips, self._send_once)
 
     async def _send_once(self, commands: list[Command]) -> list[Any]:
         """On Python 3.11 redis-py may swallow a cancellation, in ``wait_for``."""

@@ -27,8 +27,8 @@ from typing import Any
 
 import redis
 
+from felixresp.client.round_trips import fields_of
 from felixresp.tasks import Job, JobStatus, Task
-from felixresp.worker.client import fields_of
 from tests.crash.failover.owners import Servers
 from tests.crash.tasks import sample
 from tests.support.postgresql import Pair

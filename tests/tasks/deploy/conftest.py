@@ -7,9 +7,9 @@ from itertools import count
 
 import pytest
 
+from felixresp.client.round_trips import run_trips
 from felixresp.tasks import App
 from felixresp.tasks.deploy import members
-from felixresp.tasks.deploy.steps import run_steps
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client
 from tests.support.replies import as_dict
@@ -52,7 +52,7 @@ class Worker:
         with self.reconcile_loop._logging_errors("check in"):
             self._run(self.reconcile_loop._check_in())
         if self.reconcile_loop._holds_lease:
-            run_steps(self.reconciler.reconcile(), self.app.server.send)
+            run_trips(self.reconciler.reconcile(), self.app.server.send)
         self.reconcile_loop._serve_all(self.reconciler.with_jobs)
 
     def leave(self):

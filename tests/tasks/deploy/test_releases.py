@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 from redis.exceptions import ResponseError, TryAgainError
 
+from felixresp.client.round_trips import run_trips
 from felixresp.tasks.deploy.reconciler import Reconciler
-from felixresp.tasks.deploy.steps import run_steps
 from felixresp.tasks.queues import Queue
 from felixresp.worker.client import Client
 from felixresp.worker.partitions import partition_keys
@@ -290,7 +290,7 @@ def test_at_rest_only_one_worker_looks_and_only_its_lease_is_written(fleet, clie
 def test_a_schedule_is_not_moved_while_it_is_due(fleet, monkeypatch):
     fleet.kill(fleet.start("report"))
     new = fleet.start(partitions=2)
-    _, (stored,) = run_steps(new.reconciler.scan(), fleet.admin.send)
+    _, (stored,) = run_trips(new.reconciler.scan(), fleet.admin.send)
 
     with monkeypatch.context() as patch:
         patch.setattr("time.time", lambda: stored.next_s - 0.01)
