@@ -1,0 +1,67 @@
+"""The keys and fields that hold a job's steps, for the task API and for the tools.
+
+docs/reference/job-format.md describes them.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from felixresp.client.job_format import result_key
+
+KEEP_MS = 30 * 86_400_000  # After the job's last activity.
+SENT_BATCH = 100  # The children in each field ``sent:NAME:AT``.
+
+
+def steps_key(stream: str, job_id: str) -> str:
+    return f"{result_key(stream, job_id)}:steps"
+
+
+def join_key(stream: str, job_id: str, step: str) -> str:
+    return f"{steps_key(stream, job_id)}:{step}"
+
+
+class Parent(NamedTuple):
+    """A child's field ``parent``."""
+
+    stream: str
+    job_id: str
+    entry_id: str
+    step: str
+    position: int
+    size: int
+    # The queues and keys that the parent and its ancestors hold while they wait.
+    keys: tuple[tuple[str, str], ...] = ()
+
+    def text(self) -> str:
+        return json.dumps(self if self.keys else self[:-1], separators=(",", ":"))
+
+    @classmethod
+    def read(cls, text: str) -> Parent | None:
+        """None for other text: a producer may have its own use for the field."""
+        try:
+            words = json.loads(text)
+            keys = tuple((queue, key) for queue, key in (words[6:] or [[]])[0])
+        except (ValueError, TypeError, KeyError, RecursionError):
+            return None
+        is_ours = list(map(type, words[:6])) == [str, str, str, str, int, int]
+        return cls._make([*words[:6], keys]) if is_ours else None
+
+
+def open_joins(fields: Mapping[str, str]) -> set[str]:
+    """The names of the joins that have children and have not ended."""
+    sent = (one[5:].rpartition(":")[0] for one in fields if one.startswith("sent:"))
+    return {name for name in sent if f"step:{name}" not in fields}
+
+
+def children(fields: Mapping[str, str], step: str) -> Iterator[tuple[int, str, str]]:
+    """The position, stream and entry ID of each. One that a full queue has refused is
+    null in its batch."""
+    at = 0
+    while text := fields.get(f"sent:{step}:{at}"):
+        for position, place in enumerate(json.loads(text), at):
+            if place:
+                yield position, place[0], place[1]
+        at += SENT_BATCH
