@@ -172,7 +172,7 @@ class World:
         group = group or self.group
         return settle.ack(group, self._meant(which, group))
 
-    def nack(
+    def nack(  # noqa: PLR0913 - the options of XNACK
         self,
         *which: int | Receipt,
         mode: bytes = FAIL,
@@ -181,10 +181,13 @@ class World:
         retry_count: int | None = None,
         force: bool = False,
         consumer: bytes | None = None,
+        suspend: bool = False,
     ) -> int:
         holder = None if consumer is None else self.member(consumer)
         by_holder = consumer is not None
-        wish = Nack(mode, retry_count, force, delay_ms, reason, holder, by_holder)
+        wish = Nack(
+            mode, retry_count, force, delay_ms, reason, holder, by_holder, suspend
+        )
         ids = self._meant(which, self.group)
         return settle.nack(self.group, ids, wish, self.now_ms)
 

@@ -10,7 +10,7 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID, MIN_ID
 from tests.simulation.model import state as naive
 from tests.simulation.model.polls import idle_enough
-from tests.simulation.model.words import CLAIMED, DELAYED, OWED, Ask, Pending
+from tests.simulation.model.words import CLAIMED, DELAYED, OWED, SUSPENDED, Ask, Pending
 from tests.simulation.promises import Promise, require, same
 
 
@@ -32,6 +32,8 @@ def check_group(group: Group, model: naive.Group) -> None:
         _check_pending(group, model, id_)
     delays = {i: model.pending[i].until_ms for i in model.having(DELAYED)}
     same(Promise.DELAY_KEPT, group.delayed, delays)
+    waits = {i: model.pending[i].until_ms for i in model.having(SUSPENDED)}
+    same(Promise.DELAY_KEPT, group.suspended, waits)
     kept = {i: item.reserved_for for i, item in model.pending.items()}
     same(Promise.SAME_RESERVED, group.reserved, {i: c for i, c in kept.items() if c})
     same(Promise.SAME_CONSUMERS, group.consumers.keys(), model.consumers.keys())
@@ -49,11 +51,13 @@ def check_group(group: Group, model: naive.Group) -> None:
 def state_of(group: Group, id_: int) -> str:
     if id_ in group.owed:
         return OWED
+    if id_ in group.suspended:
+        return SUSPENDED
     return DELAYED if id_ in group.delayed else CLAIMED
 
 
 def _check_states(group: Group) -> None:
-    pending, owed, delayed = group.pending.keys(), group.owed, group.delayed.keys()
+    pending, owed, delayed = group.pending.keys(), group.owed, group.all_delays().keys()
     claimed = {id_ for id_ in pending if group.is_claimed(id_)}
     require(Promise.STATES, not owed & delayed, owed & delayed)
     require(Promise.STATES, owed <= pending, owed - pending)
@@ -127,6 +131,7 @@ def _check_pending(group: Group, model: naive.Group, id_: int) -> None:
 def _check_counts(group: Group, model: naive.Group) -> None:
     same(Promise.COUNTS, group.in_flight, model.in_flight)
     same(Promise.COUNTS, list(group.owed_from()), model.having(OWED))
+    same(Promise.COUNTS, sorted(group.claimed()), model.having(CLAIMED))
     same(Promise.COUNTS, group.last_pending(), max(model.pending, default=0))
     same(Promise.COUNTS, group.activity.polls_capped, model.capped)
     same(Promise.COUNTS, group.activity.skipped, model.skipped)
@@ -161,7 +166,7 @@ def check_polled(before: naive.Group, ask: Ask, ids: Sequence[int]) -> None:
         ids, items = [i for i in ids if i not in idle], {}
     mine = {i for i, item in items.items() if _is_kept(item, ask)}
     require(Promise.RESERVED_ONCE, len(set(ids)) == len(ids), ids)
-    early = [i >> 64 for i, item in items.items() if item.state == DELAYED]
+    early = [i >> 64 for i, item in items.items() if item.until_ms]
     require(Promise.DELAY_NOT_EARLY, not early, early)
     claimed = {i for i, item in items.items() if item.state == CLAIMED} - mine
     again = (claimed - idle) & before.once_reserved.get(ask.client, set())

@@ -92,7 +92,7 @@ MUTANTS = (
             ),
             Edit(
                 "groups/applying.py",
-                "if group.is_claimed(letter.id):",
+                "if group.is_claimed(letter.id) or group.ended_suspended(letter.id):",
                 "if letter.id in group.pending and group.is_claimed(letter.id):",
             ),
         ],

@@ -148,7 +148,7 @@ def _describe_pending(group: Group, id_: int, now_ms: int) -> tuple[object, ...]
     member = handout.member
     holder = (member.consumer.name, member.user) if member is not None else None
     times = handout.handed_ms, handout.began_ms, group.tally(id_)
-    until_ms = group.delayed.get(id_, 0)
+    until_ms = group.delayed_until(id_) or 0
     if until_ms > now_ms:
         return "delayed", holder, times, until_ms
     if until_ms or id_ in group.owed:

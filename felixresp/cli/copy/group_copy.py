@@ -167,17 +167,21 @@ class GroupCopy:
     def _delays(
         self, key: bytes, name: bytes, ids: Sequence[bytes]
     ) -> Mapping[bytes, Sequence[Arg]]:
-        """Return the XNACK DELAY option for each entry that is in its backoff."""
+        """Return the XNACK options for each entry that is in backoff or suspended."""
         if not (self._source.is_felixresp and self._target.is_felixresp):
             return {}
         time = self._source.ask("TIME")
         replies = self._source.ask_all([("XEXPLAIN", key, name, id_) for id_ in ids])
         now_ms = int(time[0]) * 1000 + int(time[1]) // 1000
-        return {
-            facts[b"id"]: ("DELAY", max(facts[b"until"] - now_ms, 0))
-            for facts in (pairs(reply) for reply in replies if isinstance(reply, list))
-            if facts[b"state"] == b"delayed"
-        }
+        delays: dict[bytes, Sequence[Arg]] = {}
+        for facts in (pairs(reply) for reply in replies if isinstance(reply, list)):
+            delay = "DELAY", max(facts[b"until"] - now_ms, 0)
+            if facts[b"state"] == b"delayed":
+                delays[facts[b"id"]] = delay
+            elif facts[b"state"] == b"suspended":
+                reason = pairs(facts[b"history"][-1])[b"reason"]
+                delays[facts[b"id"]] = *delay, "REASON", reason, "SUSPEND"
+        return delays
 
     def _check_claimed(
         self, key: bytes, claims: Sequence[Sequence[bytes]], replies: Sequence[Any]

@@ -222,7 +222,7 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"cursor", format_id(ctx.at_once(partial(shown_cursor, group)))),
         (b"tail", format_id(group.stream.last_id)),
         (b"lag", lag),
-        (b"backlog", lag + group.in_flight),
+        (b"backlog", lag + group.in_flight + len(group.suspended)),
         (b"in-flight", group.in_flight),
         (b"claimed", claimed),
         (b"delayed", len(group.delayed)),
@@ -245,6 +245,7 @@ def describe(ctx: Context, args: Args) -> Reply:
         (b"keys-ready", lanes.ready),
         (b"unseen", lanes.unseen),
         (b"expired", group.activity.expired),
+        (b"suspended", len(group.suspended)),
     ]
     return Map(tuple(pairs))
 

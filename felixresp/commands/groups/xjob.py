@@ -30,7 +30,9 @@ from felixresp.engine.groups.intervention import (
     RETRYING,
     RUNNING,
     SCHEDULED,
+    SUSPENDED,
     WAITING,
+    job_reason,
     job_state,
     scheduled,
 )
@@ -40,7 +42,7 @@ from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Map, Reply
 
 _ADD = b"xjob|add"
-_STATES = WAITING, SCHEDULED, RUNNING, RETRYING, ALL
+_STATES = WAITING, SCHEDULED, RUNNING, RETRYING, SUSPENDED, ALL
 _CURSOR = re.compile(rb"[0-9a-f]{1,64}")
 _COUNT = 20
 _TURN_WORK = 256 * 1024  # About a millisecond.
@@ -71,7 +73,7 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
                 fields = decode_fields(job.entry)
                 shown = [string[:_STRING_BYTES] for string in fields[:_STRINGS]]
                 rows.append(_row(ctx, group, job, shown, is_cut=shown != fields))
-                reason = group.reason(job.id) if group else b""
+                reason = job_reason(group, job.id) if group else b""
                 size += sum(map(len, shown)) + len(reason)
                 scanner.work += _ROW_WORK
         return [b"%x" % (scanner.position or 0), rows]
@@ -95,8 +97,11 @@ def run(ctx: Context, args: Args) -> Reply:
     key, name, id_ = args.bytes(), args.bytes(), args.id()
     stream, group = _queue(ctx, key, name)
     action = f"ran job {format_id(id_).decode()} now in"
+    if group is not None and id_ in group.suspended:
+        intervention.end_delay(group, id_, ctx.now_ms)
+        return format_id(id_)  # Not logged: this is how workers wake a job.
     if group is not None and id_ in group.delayed:
-        intervention.end_backoff(group, id_, ctx.now_ms)
+        intervention.end_delay(group, id_, ctx.now_ms)
     elif stream.last_id == MAX_ID:
         raise CommandError(EXHAUSTED)
     elif ctx.at_once(partial(intervention.append_now, stream, id_, ctx.wall_ms)):
@@ -171,6 +176,7 @@ def _row(
             found = explain(group, job.id)
             is_pending = job.id in group.pending
             consumer = group.last_consumer(job.id) if is_pending else found.consumer
+    reason = job_reason(group, job.id) if group and state == SUSPENDED else found.reason
     since_ms, until_ms = (
         time_ms and ctx.on_the_wall(time_ms)
         for time_ms in (found.held_since_ms, found.until_ms)
@@ -183,7 +189,7 @@ def _row(
             (b"consumer", consumer),
             (b"since", since_ms),
             (b"until", job.due_ms or until_ms),
-            (b"reason", found.reason),
+            (b"reason", reason),
             (b"fields", list(fields)),
             (b"cut", int(is_cut)),
         )
@@ -200,17 +206,19 @@ ROWS: tuple[Row, ...] = (
         tips="nondeterministic_output"),
     Row("XJOB|CANCEL key group id",
         cancel, 5, "write @stream @manage", one_key("RW delete", at=2),
-        "stream", "0.3.0", "O(log N)", "Deletes a scheduled, waiting or retrying job."),
+        "stream", "0.3.0", "O(log N)",
+        "Deletes a scheduled, waiting, retrying or suspended job."),
     Row("XJOB|GET key group id",
         get, 5, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(log N)", "Returns a job's state and fields."),
     help_row("XJOB", "stream", "0.3.0", "@stream"),
     Row("XJOB|RUN key group id",
         run, 5, "write @stream @manage", one_key("RW update", at=2),
-        "stream", "0.3.0", "O(log N)", "Makes a scheduled or retrying job due now.",
+        "stream", "0.3.0", "O(log N)",
+        "Makes a scheduled, retrying or suspended job due now.",
         tips="nondeterministic_output"),
-    Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | ALL> cursor"
-        " [COUNT count] [TEXT text]",
+    Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | SUSPENDED"
+        " | ALL> cursor [COUNT count] [TEXT text]",
         scan, -6, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(N) where N is the number of jobs read",
         "Returns a page of the jobs in one state, and the next cursor."),

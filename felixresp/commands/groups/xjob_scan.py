@@ -7,14 +7,21 @@ at the end. A job that keeps its state throughout is visited exactly once.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import NamedTuple
 
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.group import Group
-from felixresp.engine.groups.intervention import RETRYING, WAITING, job_state
+from felixresp.engine.groups.intervention import (
+    RETRYING,
+    RUNNING,
+    SUSPENDED,
+    WAITING,
+    job_reason,
+    job_state,
+)
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.scheduling.schedule import Page
 from felixresp.engine.streams.nodes import Node, View, decode_fields
@@ -24,6 +31,7 @@ ALL = b"all"
 # Work is counted in bytes read; these are the costs of everything else.
 _NODE_COST, _ENTRY_COST, _ID_COST = 4096, 256, 16
 _PENDING_STEP = 1000
+_SORTED_MAX = 10_000  # Sorting more IDs would stall other clients.
 _POSITION_BITS, _DUE_SHIFT = 8, 136
 
 
@@ -42,6 +50,7 @@ class Scan:
         self.wanted = count  # Jobs still to be found.
         self._state = state
         self._text = text
+        self._sorted: list[EntryID] | None = None
 
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:
         """Visit one node from ``start`` on. Raises NotResident before moving."""
@@ -51,13 +60,13 @@ class Scan:
             self.position = None
             return ()
         node, jobs = stream.nodes[at], []
-        has_reasons = group is not None and self._state == RETRYING
+        has_reasons = group is not None and self._state in (RETRYING, SUSPENDED)
         if self._may_have_text(stream, node) or has_reasons:
             view = stream.view(node)
             for position in range(view.position(start), node.count):
                 id_ = view.ids[position]
                 if view.is_live(position) and self._has_state(group, id_):
-                    reason = group.reason(id_) if group and has_reasons else b""
+                    reason = job_reason(group, id_) if group and has_reasons else b""
                     if self._has_text(entry := view.entry(position), reason):
                         jobs.append(Job(id_, entry))
         return self._leave(node, jobs)
@@ -73,9 +82,23 @@ class Scan:
             at = bisect_left(masks, start, key=lambda mask: mask.node.last)
             new = masks[at].first if at < len(masks) else group.head + 1
             return max(start, min(new, next(group.owed_from(start), new)))
-        delayed = len(group.delayed)
-        if not (delayed if self._state == RETRYING else group.in_flight - delayed):
+        return self._lowest_pending(group, start)
+
+    def _lowest_pending(self, group: Group, start: EntryID) -> EntryID:
+        ids: Iterable[EntryID]
+        if self._state == RUNNING:
+            ids, count = group.claimed(), group.in_flight - len(group.delayed)
+        else:
+            ids = group.delayed if self._state == RETRYING else group.suspended
+            count = len(ids)
+        if not count:
             return MAX_ID + 1
+        # Fast path: sorting a few IDs beats passing over many suspended ones.
+        if count < min(len(group.suspended), _SORTED_MAX):
+            if self._sorted is None:
+                self._sorted = sorted(ids)
+            at = bisect_left(self._sorted, start)
+            return self._sorted[at] if at < len(self._sorted) else MAX_ID + 1
         seen, id_ = 0, start
         for id_ in islice(group.pending_from(start), _PENDING_STEP):
             if job_state(group, id_) == self._state:

@@ -391,6 +391,7 @@ class _Overview:
         yield b"longest-run-id", format_id(longest) if longest else None
         yield b"failing-since", status.failing_ms and ctx.on_the_wall(status.failing_ms)
         yield b"failing-id", format_id(failing) if failing else None
+        yield b"suspended", status.suspended
 
 
 ROWS: tuple[Row, ...] = (

@@ -147,6 +147,8 @@ def state(group: Group, id_: EntryID) -> bytes:
     """The pending entry's state."""
     if id_ in group.delayed:
         return b"delayed"
+    if id_ in group.suspended:
+        return b"suspended"
     if id_ in group.owed:
         return b"owed"
     return b"reserved" if id_ in group.reserved else b"claimed"
@@ -180,7 +182,7 @@ def _pending(group: Group, id_: EntryID) -> Explained:
         consumer=member.consumer.name if member else b"",
         user=member.user if member and claimed else b"",
         held_since_ms=handout.began_ms if claimed else 0,
-        until_ms=group.delayed.get(id_, deadline_ms),
+        until_ms=group.delayed_until(id_) or deadline_ms,
         reason=group.reason(id_),
         is_renewed=claimed and is_being_renewed(group, handout),
         history=group.histories.get(id_, ()),

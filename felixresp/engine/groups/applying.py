@@ -35,7 +35,7 @@ from felixresp.engine.changes import (
     Taken,
     Tally,
 )
-from felixresp.engine.groups.consumers.handouts import HandOut
+from felixresp.engine.groups.consumers.handouts import SUSPEND, HandOut
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, set_each
 
 if TYPE_CHECKING:
@@ -98,6 +98,7 @@ def apply_claimed(group: Group, change: Claimed) -> HandOut:
         group.pending.pop(id_).drop_entry()
         group.pending[id_] = handout
         group.delayed.pop(id_, None)
+        group.suspended.pop(id_, None)
         if change.how:
             group.reserved.pop(id_, None)
     group.tallies.update(change.tallies)
@@ -143,14 +144,16 @@ def apply_lapsed(group: Group, change: Lapsed) -> None:
 
 def apply_handed_back(group: Group, change: HandedBack) -> None:
     group.touch(change.untils)
-    claimed = [id_ for id_ in change.untils if group.is_claimed(id_)]
-    group.end_attempts(claimed, change.now_ms, change.how, change.reason)
+    suspends = change.how == SUSPEND  # Also what FORCE made pending needs the mark.
+    ended = [id_ for id_ in change.untils if suspends or group.is_claimed(id_)]
+    group.end_attempts(ended, change.now_ms, change.how, change.reason)
     for id_, until_ms in change.untils.items():
         group.tallies[id_] = change.tallies.get(id_) or group.tally(id_)
         group.pending.pop(id_).drop_entry()
         if until_ms:
             if not change.how:  # The same delay, after the system clock was set.
-                _shift_history(group, id_, until_ms - group.delayed.get(id_, until_ms))
+                before_ms = group.delayed_until(id_) or until_ms
+                _shift_history(group, id_, until_ms - before_ms)
             group.delay(id_, until_ms)
     group.hold(change.untils)
     group.owe([id_ for id_, until_ms in change.untils.items() if not until_ms])
@@ -252,6 +255,7 @@ def apply_sought(group: Group, change: Sought) -> None:
     group.dirty.finish(void)
     for mapping in (group.pending, group.tallies, group.delayed, group.reserved):
         mapping.clear()
+    group.suspended.clear()
     if group.limits is not None:
         group.limits.follow(void)
     group.clear_all_owed()
@@ -292,7 +296,8 @@ def apply_died(group: Group, change: Died) -> None:
     ids = [letter.id for letter in change.letters]
     group.touch(ids)
     for letter in change.letters:
-        if group.is_claimed(letter.id):
+        # A history that ends suspended would make a delay after FORCE a suspension.
+        if group.is_claimed(letter.id) or group.ended_suspended(letter.id):
             group.end_attempts([letter.id], letter.dead_ms, change.how, letter.reason)
         group.dirty.dead.add(letter.id)
     group.dead_letters.add(*change.letters)
@@ -344,7 +349,7 @@ def apply_consumer_deleted(group: Group, change: ConsumerDeleted) -> None:
 
 def _switch_to_redis(group: Group) -> None:
     """Switch to mode redis: owed and delayed entries lose their owner, claims don't."""
-    unowned = [*group.owed_from(), *group.delayed]
+    unowned = [*group.owed_from(), *group.all_delays()]
     _make_unowned(group, unowned)
     group.owe(unowned)
     group.deadlines.clear()

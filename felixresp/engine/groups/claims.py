@@ -9,7 +9,7 @@ does it record changes, which cannot fail.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from felixresp.engine.changes import (
     Claimed,
@@ -86,6 +86,12 @@ def hand_over(group: Group, change: Claimed, client_id: int) -> HandOut:
     if change.deadline_ms:
         group.arm(handout)
     return handout
+
+
+def count_retries(group: Group, ids: Iterable[EntryID]) -> None:
+    """Count entries that were just redelivered, except those that resume."""
+    retried = [id_ for id_ in ids if not group.ended_suspended(id_)]
+    group.ledger.counts["entries_retried"] += len(retried)
 
 
 def force(group: Group, ids: Sequence[EntryID]) -> None:

@@ -3,10 +3,11 @@
 Every entry at or below ``cursor`` is finished, except those that were redriven or
 forced back. An entry in (cursor, head] is either in ``pending`` or finished. A pending
 entry points to its latest hand-out. It awaits redelivery if it is in ``owed``, is in
-backoff if it is in ``delayed``, and is otherwise claimed until that hand-out's
-deadline. Entries above ``head`` are new, except those that were finished, claimed or
-dead-lettered out of order. A group with lanes reads ahead: what it has passed over in
-(cursor, head] is neither pending nor finished, but still new.
+backoff if it is in ``delayed``, waits to be woken if it is in ``suspended``, and is
+otherwise claimed until that hand-out's deadline. Entries above ``head`` are new, except
+those that were finished, claimed or dead-lettered out of order. A group with lanes
+reads ahead: what it has passed over in (cursor, head] is neither pending nor finished,
+but still new.
 
 The operations are in poll.py, claims.py, settle.py, xclaim.py and admin.py;
 applying.py applies their changes to the group, and stored/ saves and restores it.
@@ -24,6 +25,7 @@ from felixresp.engine.changes import Change, Passed, Ready, Taken, Tally
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import GROUP_CHANGES, apply_taken
 from felixresp.engine.groups.consumers.handouts import (
+    SUSPEND,
     Attempt,
     Consumer,
     Departure,
@@ -116,6 +118,7 @@ class Group:
         "starting",
         "starved",
         "stream",
+        "suspended",
         "sweep_ms",
         "tallies",
         "used",
@@ -146,6 +149,7 @@ class Group:
         self.histories: dict[EntryID, tuple[Attempt, ...]] = {}
         self.owed: set[EntryID] = set()  # Pending entries awaiting redelivery.
         self.delayed: dict[EntryID, int] = {}  # When each entry's backoff ends.
+        self.suspended: dict[EntryID, int] = {}  # When each wakes at the latest.
         self.dead_letters = DeadLetters()
         self.ahead: set[EntryID] = set()  # Finished entries above the head.
         self.behind: list[EntryID] = []  # Put back at or below the cursor.
@@ -259,7 +263,7 @@ class Group:
 
     @property
     def in_flight(self) -> int:
-        return len(self.pending) - len(self.owed)
+        return len(self.pending) - len(self.owed) - len(self.suspended)
 
     @property
     def is_acked_ahead(self) -> bool:
@@ -267,9 +271,10 @@ class Group:
 
         There are never more finished ranges than pending entries, so a small PEL rules
         it out. Lanes are exempt: one busy key's owed entries would stop all others.
-        Raises NotResident.
+        So are suspended entries, which may wait for new ones. Raises NotResident.
         """
-        if len(self.pending) < self.settings.group_max_acked_ahead_ranges:
+        active = len(self.pending) - len(self.suspended)
+        if active < self.settings.group_max_acked_ahead_ranges:
             return False
         if self.limits is not None and self.limits.has_lanes:
             return False
@@ -309,9 +314,27 @@ class Group:
         return tally or Tally(1, 1, self.pending[id_].began_ms)
 
     def reason(self, id_: EntryID) -> bytes:
-        """The entry's most recent nack reason; empty if none was given."""
-        reasons = (attempt.reason for attempt in reversed(self.histories.get(id_, ())))
-        return next(filter(None, reasons), b"")
+        """The entry's most recent nack reason, other than a suspension's; empty if
+        none was given."""
+        for attempt in reversed(self.histories.get(id_, ())):
+            if attempt.reason and attempt.how != SUSPEND:
+                return attempt.reason
+        return b""
+
+    def ended_suspended(self, id_: EntryID) -> bool:
+        """Whether the last claim on the entry that has ended suspended it."""
+        history = self.histories.get(id_)
+        return history[-1].how == SUSPEND if history else False
+
+    def has_started(self, id_: EntryID) -> bool:
+        """Whether a worker has begun the pending entry's job."""
+        if self.tally(id_).attempts:
+            return True
+        return any(attempt.how == SUSPEND for attempt in self.histories.get(id_, ()))
+
+    def delayed_until(self, id_: EntryID) -> int | None:
+        """When the entry's backoff or suspension ends, if it has one."""
+        return self.delayed.get(id_, self.suspended.get(id_))
 
     def last_consumer(self, id_: EntryID) -> bytes:
         """The name of the consumer that holds the pending entry, or held it last."""
@@ -323,7 +346,15 @@ class Group:
 
     def is_claimed(self, id_: EntryID) -> bool:
         """Whether a consumer holds the pending entry."""
-        return id_ not in self.owed and id_ not in self.delayed
+        return not (id_ in self.owed or id_ in self.delayed or id_ in self.suspended)
+
+    def claimed(self) -> Iterator[EntryID]:
+        """The claimed IDs in no order, found without a pass over all pending ones."""
+        for consumer in self.consumers.values():
+            for handout in consumer.handouts:
+                for id_ in handout.ids:
+                    if self.pending.get(id_) is handout and self.is_claimed(id_):
+                        yield id_
 
     def pending_from(self, start: EntryID = 0) -> Iterator[EntryID]:
         """Pending ids at or above ``start``, ascending."""
@@ -526,9 +557,12 @@ class Group:
             history = histories.get(id_, ())
             if handout is not last or history is not before:
                 name = handout.consumer.name if handout.consumer else b""
-                attempt = Attempt(name, handout.began_ms, now_ms, how, reason)
+                began_ms = handout.began_ms if handout.member else now_ms
+                attempt = Attempt(name, began_ms, now_ms, how, reason)
                 last, before = handout, history
-                if reason:  # Only the newest reason stays whole.
+                if how == SUSPEND:  # Keep only one, or they would displace failures.
+                    history = tuple([one for one in history if one.how != SUSPEND])
+                elif reason:  # Only the newest reason stays whole.
                     history = with_brief_reasons(history)
                 after = (*history, attempt)[-ATTEMPTS_KEPT:]
             histories[id_] = after
@@ -543,24 +577,31 @@ class Group:
                 new.append(id_)
         if self.vanished is not None:
             self.vanished.owe(new)
-        if self.delayed:
+        if self.delayed or self.suspended:
             for id_ in new:
                 self.delayed.pop(id_, None)
+                self.suspended.pop(id_, None)
         if self.reserved:
             self.unreserve(new)
         if new and self.limits is not None:
             self.limits.note_owed(new)
 
     def delay(self, id_: EntryID, until_ms: int) -> None:
-        """Hold the pending entry back until ``until_ms``."""
-        self.delayed[id_] = until_ms
+        """Hold the pending entry back until ``until_ms``: suspended if its last claim
+        ended so, otherwise in backoff."""
+        untils = self.suspended if self.ended_suspended(id_) else self.delayed
+        untils[id_] = until_ms
         self._unowe(id_)
         self.reserved.pop(id_, None)
         heappush(self.delays, (until_ms, id_))
-        if len(self.delays) > 2 * len(self.delayed) + _SLACK:
-            self.delays = [(due_ms, each) for each, due_ms in self.delayed.items()]
+        if len(self.delays) > 2 * (len(self.delayed) + len(self.suspended)) + _SLACK:
+            self.delays = [(due_ms, each) for each, due_ms in self.all_delays().items()]
             heapify(self.delays)
         self.arm_at(until_ms)
+
+    def all_delays(self) -> dict[EntryID, int]:
+        """A copy of when each backoff and suspension ends."""
+        return self.delayed | self.suspended
 
     def unreserve(self, ids: Iterable[EntryID]) -> None:
         for id_ in ids:
@@ -616,7 +657,7 @@ class Group:
         deadlines, delays = self.deadlines, self.delays
         while deadlines and not is_armed(deadlines[0]):
             heappop(deadlines)
-        while delays and self.delayed.get(delays[0][1]) != delays[0][0]:
+        while delays and self.delayed_until(delays[0][1]) != delays[0][0]:
             heappop(delays)
         if not delays:
             return deadlines[0][0] if deadlines else None
@@ -792,6 +833,9 @@ class Group:
                 self.delayed.pop(id_, None)
                 self.reserved.pop(id_, None)
                 self.skips.pop(id_, None)
+        if self.suspended:
+            for id_ in ids:
+                self.suspended.pop(id_, None)
         if self.histories:
             listed = self.dead_letters.listed
             for id_ in ids:

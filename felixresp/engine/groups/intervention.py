@@ -15,18 +15,27 @@ from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 
 WAITING, SCHEDULED = b"waiting", b"scheduled"
-RUNNING, RETRYING = b"running", b"retrying"
+RUNNING, RETRYING, SUSPENDED = b"running", b"retrying", b"suspended"
 
 
 def job_state(group: Group | None, id_: EntryID) -> bytes:
     """The state of an entry that is in the stream. Raises NotResident."""
     if group is None or id_ in group.owed:
         return WAITING
+    if id_ in group.suspended:
+        return SUSPENDED
     if id_ in group.pending:
         return RETRYING if id_ in group.delayed else RUNNING
     if id_ in group.dead_letters.listed:
         return b"dead"
     return WAITING if group.is_new(id_) else b"finished"
+
+
+def job_reason(group: Group, id_: EntryID) -> bytes:
+    """What a suspended job waits for; of any other, why it failed last."""
+    if id_ in group.suspended:
+        return group.histories[id_][-1].reason
+    return group.reason(id_)
 
 
 def scheduled(stream: Stream, ticket: EntryID) -> Waiting | None:
@@ -54,17 +63,17 @@ def append_now(stream: Stream, ticket: EntryID, wall_ms: int) -> bool:
     return True
 
 
-def end_backoff(group: Group, id_: EntryID, now_ms: int) -> None:
-    """Make a delayed entry await redelivery. It keeps its attempts and history."""
+def end_delay(group: Group, id_: EntryID, now_ms: int) -> None:
+    """End an entry's backoff or suspension. It keeps its attempts and history."""
     group.record(HandedBack(group, {id_: 0}, {}, now_ms, b"", b""))
     if group.starved:
         group.ready()
 
 
 def cancel(stream: Stream, group: Group | None, id_: EntryID) -> bool:
-    """Delete a job that is scheduled, waiting or retrying. Raises NotResident."""
+    """Delete a job that has not ended and is not running. Raises NotResident."""
     if stream.contains(id_):
-        if job_state(group, id_) not in (WAITING, RETRYING):
+        if job_state(group, id_) not in (WAITING, RETRYING, SUSPENDED):
             return False
     elif scheduled(stream, id_) is None:
         return False

@@ -192,7 +192,7 @@ def _end_delays(group: Group, now_ms: int) -> None:
     delays = group.delays
     while delays and delays[0][0] <= now_ms and len(due) < _LAPSES_MAX:
         until_ms, id_ = heappop(delays)
-        if group.delayed.get(id_) == until_ms:
+        if group.delayed_until(id_) == until_ms:
             due.append(id_)
     if due:
         group.record(Due(group, tuple(due)))

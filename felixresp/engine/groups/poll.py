@@ -15,6 +15,7 @@ from felixresp.engine.changes import Claimed, Delivered, Finished, Passed
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.applying import apply_delivered
 from felixresp.engine.groups.claims import (
+    count_retries,
     deadline_after,
     hand_over,
     is_held_back,
@@ -230,7 +231,7 @@ def has_nothing(group: Group, now_ms: int) -> bool:
     nothing."""
     if (
         not group.resident
-        or group.delays
+        or (group.delays and group.delays[0][0] <= now_ms)
         or group.departures
         or group.reserved
         or (group.deadlines and group.deadlines[0][0] <= now_ms)
@@ -333,11 +334,11 @@ class _Delivery:
         group, now_ms = self.group, self.now_ms
         if not ids:
             return
-        group.ledger.counts["entries_retried"] += len(ids)
         tallies = {id_: group.tally(id_).again(now_ms) for id_ in ids}
         times = now_ms, now_ms, self.deadline_ms
         change = Claimed(group, self.member, tallies, *times, self.nonce, how)
         handout = hand_over(group, change, self.client_id)
+        count_retries(group, ids)
         handout.chosen = self.chosen
         group.ledger.handed.append(handout)
 

@@ -17,7 +17,7 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.groups.applying import apply_finished
 from felixresp.engine.groups.claims import extend_to, force, is_spent
-from felixresp.engine.groups.consumers.handouts import Member, brief_reason
+from felixresp.engine.groups.consumers.handouts import SUSPEND, Member, brief_reason
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.passed_over import Bits
@@ -43,6 +43,7 @@ class Nack:
     # CONSUMER sets ``by_holder``: only claims of ``holder`` are nacked.
     holder: Member | None = None
     by_holder: bool = False
+    suspend: bool = False  # Only with SILENT and a delay.
 
 
 def ack(group: Group, ids: list[EntryID]) -> int:
@@ -148,8 +149,9 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     ended: list[EntryID] = []
     if limits is not None:
         ended = limits.unexpired(list(filter(group.is_claimed, wanted + gone)))
-    # With RETRYCOUNT a worker takes back the attempt of a job that it did start.
-    is_unstarted = options.mode == SILENT and options.retry_count is None
+    # With RETRYCOUNT or SUSPEND a worker takes back the attempt of a job that it began.
+    is_started = options.retry_count is not None or options.suspend
+    is_unstarted = options.mode == SILENT and not is_started
     if limits is not None and is_unstarted:
         limits.refund(ended)
     if forced:
@@ -171,8 +173,9 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
         for id_, tally in retried.items()
     }
     if untils:
-        how, reason = options.mode.lower(), options.reason
-        if len(group.pending) > _WHOLE_REASONS_MAX:
+        how = SUSPEND if options.suspend else options.mode.lower()
+        reason = options.reason
+        if options.suspend or group.in_flight + len(group.owed) > _WHOLE_REASONS_MAX:
             reason = brief_reason(reason)
         group.record(HandedBack(group, untils, retried, now_ms, how, reason))
     if limits is not None and is_unstarted:
@@ -308,7 +311,8 @@ def _nacked_until(
     if not group.mode.leases:
         return 0
     # With unlimited attempts, a redriven entry that fails would be retried nonstop.
-    if id_ in group.dead_letters.redriven and group.settings.group_max_attempts:
+    is_redriven = id_ in group.dead_letters.redriven
+    if is_redriven and group.settings.group_max_attempts and not options.suspend:
         return 0
     if options.delay_ms is not None:
         delay = min(options.delay_ms, group.visibility_max_ms)

@@ -71,7 +71,8 @@ class GroupSize:
         size += pending * (_PENDING_BYTES + self._pending_bytes)
         size += histories * self._history_bytes + letters * self._letter_bytes
         size += _INDEXES_BYTES if letters else 0
-        size += len(group.tallies) * _TALLY_BYTES + len(group.delayed) * _DELAY_BYTES
+        size += len(group.tallies) * _TALLY_BYTES
+        size += (len(group.delayed) + len(group.suspended)) * _DELAY_BYTES
         size += (len(group.owed) + len(group.skips)) * SLOT_BYTES
         size += (len(group.ahead) + len(group.holes)) * (ID_BYTES + SLOT_BYTES)
         size += len(group.passed_over.masks) * _MASK_BYTES

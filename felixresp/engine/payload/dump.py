@@ -413,7 +413,7 @@ def apply_restored(keyspace: Keyspace, change: Restored) -> None:
         if part is not None:
             part.attach()
     for group in value.groups.values():
-        for id_, until_ms in list(group.delayed.items()):
+        for id_, until_ms in group.all_delays().items():
             group.delay(id_, until_ms)
 
 

@@ -280,6 +280,13 @@ def test_a_large_stream_keeps_its_delays(
     assert old[b"state"] == b"delayed"
     assert abs(new[b"until"] - old[b"until"]) < delay_ms
 
+    ask("XCLAIM", "jobs", "workers", "alice", 0, "1-0", "FORCE")
+    words = "IDS", 1, "1-0", "DELAY", 900_000, "REASON", "waits", "SUSPEND"
+    ask("XNACK", "jobs", "workers", "SILENT", *words)
+    assert copying.run(run) == 0
+    job = as_dict(there("XJOB", "GET", "jobs", "workers", "1-0"))
+    assert (job[b"state"], job[b"reason"]) == (b"suspended", b"waits")
+
 
 def test_a_unix_socket_is_an_address_too(
     start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -23,6 +23,7 @@ from tests.engine.groups.transitions import (
     REJECTED,
     RESERVED,
     STATES,
+    SUSPENDED,
     TABLE,
     Step,
 )
@@ -34,7 +35,7 @@ ID = ONE << 64
 DELAY_MS = 10 * VISIBILITY_MS
 SHORT_MS = VISIBILITY_MS // 2
 STALE = ID, 12345
-PENDING = CLAIMED, RESERVED, DELAYED, OWED, REDRIVEN
+PENDING = CLAIMED, RESERVED, DELAYED, SUSPENDED, OWED, REDRIVEN
 
 
 def claimed(world: World) -> None:
@@ -49,6 +50,15 @@ def reserved(world: World) -> None:
 def delayed(world: World) -> None:
     claimed(world)
     world.nack(ONE, delay_ms=DELAY_MS)
+
+
+def _suspend(world: World) -> None:
+    world.nack(ONE, mode=SILENT, delay_ms=DELAY_MS, suspend=True)
+
+
+def suspended(world: World) -> None:
+    claimed(world)
+    _suspend(world)
 
 
 def nacked(world: World) -> None:
@@ -93,6 +103,7 @@ WAYS: dict[Way, str] = {
     claimed: CLAIMED,
     reserved: RESERVED,
     delayed: DELAYED,
+    suspended: SUSPENDED,
     nacked: OWED,
     lapsed: OWED,
     redriven: REDRIVEN,
@@ -147,6 +158,7 @@ EVENTS: dict[str, Callable[[World], object]] = {
     "XEXTEND": lambda w: w.extend(ONE, 4321, consumer=b"alice"),
     "XEXTEND by a stale receipt": lambda w: w.extend(STALE, 4321),
     "nack SILENT": lambda w: w.nack(ONE, mode=SILENT),
+    "nack SILENT SUSPEND": _suspend,
     "nack FAIL": lambda w: w.nack(ONE),
     "nack FAIL with a delay": lambda w: w.nack(ONE, delay_ms=DELAY_MS),
     "nack FAIL FORCE": lambda w: w.nack(ONE, force=True),

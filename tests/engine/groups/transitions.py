@@ -14,6 +14,7 @@ NEW = "new"
 CLAIMED = "claimed"
 RESERVED = "reserved"  # Claimed, and reserved for the connection that reclaimed it.
 DELAYED = "delayed"
+SUSPENDED = "suspended"
 OWED = "owed"
 REDRIVEN = "redriven"  # Owed, and survives a seek.
 DEAD = "dead"  # Dead-lettered after its last attempt.
@@ -26,6 +27,7 @@ STATES = (
     CLAIMED,
     RESERVED,
     DELAYED,
+    SUSPENDED,
     OWED,
     REDRIVEN,
     DEAD,
@@ -75,86 +77,91 @@ def _all(step: Step, *states: str) -> Row:
 
 
 _HELD = CLAIMED, RESERVED
+_LATER = DELAYED, SUSPENDED
 _AGAIN = OWED, REDRIVEN
 _LEFT = DEAD, REJECTED, FINISHED
 
 # fmt: off
 TABLE: Mapping[str, Row] = {
-    "poll": {NEW: _FIRST, **_all(_HANDED_OUT, *_AGAIN), **_no(*_HELD, DELAYED, *_LEFT)},
+    "poll": {NEW: _FIRST, **_all(_HANDED_OUT, *_AGAIN), **_no(*_HELD, *_LATER, *_LEFT)},
     "poll NOACK": {
         NEW: _DONE, **_all(Step(FINISHED, spent=DEAD), *_AGAIN),
-        **_no(*_HELD, DELAYED, *_LEFT)},
+        **_no(*_HELD, *_LATER, *_LEFT)},
     "poll CLAIM": {
-        NEW: _FIRST, **_all(_HANDED_OUT, *_HELD, *_AGAIN), **_no(DELAYED, *_LEFT)},
+        NEW: _FIRST, **_all(_HANDED_OUT, *_HELD, *_AGAIN), **_no(*_LATER, *_LEFT)},
     "poll by the reserving connection": {
         NEW: _FIRST, **_all(_HANDED_OUT, RESERVED, *_AGAIN),
-        **_no(CLAIMED, DELAYED, *_LEFT)},
+        **_no(CLAIMED, *_LATER, *_LEFT)},
     "poll RECLAIM by its member": {
-        NEW: _FIRST, **_all(_HANDED_OUT, *_HELD, *_AGAIN), **_no(DELAYED, *_LEFT)},
+        NEW: _FIRST, **_all(_HANDED_OUT, *_HELD, *_AGAIN), **_no(*_LATER, *_LEFT)},
     "poll RECLAIM cut short": {
         CLAIMED: Step(RESERVED), **_stays(RESERVED),
-        **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+        **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "history on another connection": {
         CLAIMED: Step(CLAIMED, "+ 1", spent=DEAD, gone=CLAIMED),
-        **_no(NEW, RESERVED, DELAYED, *_AGAIN, *_LEFT)},
+        **_no(NEW, RESERVED, *_LATER, *_AGAIN, *_LEFT)},
     "reply lost": {
-        **_all(Step(OWED, "- 1"), *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+        **_all(Step(OWED, "- 1"), *_HELD), **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "XCLAIM by its holder": {
         **_stays(*_HELD, gone=FINISHED), **_all(_HANDED_OUT, *_AGAIN),
-        **_no(DELAYED, gone=FINISHED), **_no(NEW, *_LEFT)},
+        **_no(*_LATER, gone=FINISHED), **_no(NEW, *_LEFT)},
     "XCLAIM by another": {
-        **_all(_HANDED_OUT, *_HELD, *_AGAIN), **_no(DELAYED, gone=FINISHED),
+        **_all(_HANDED_OUT, *_HELD, *_AGAIN), **_no(*_LATER, gone=FINISHED),
         **_no(NEW, *_LEFT)},
     "XCLAIM FORCE by another": {
-        **_all(_HANDED_OUT, *_HELD, DELAYED, *_AGAIN), **_all(_FORCED, NEW, *_LEFT)},
+        **_all(_HANDED_OUT, *_HELD, *_LATER, *_AGAIN), **_all(_FORCED, NEW, *_LEFT)},
     "XAUTOCLAIM by another": {
-        **_all(_HANDED_OUT, *_HELD, *_AGAIN), **_no(NEW, DELAYED, *_LEFT)},
+        **_all(_HANDED_OUT, *_HELD, *_AGAIN), **_no(NEW, *_LATER, *_LEFT)},
     "ack": {
-        **_all(_DONE, *_HELD, DELAYED, *_AGAIN, DEAD), **_no(NEW, REJECTED, FINISHED)},
+        **_all(_DONE, *_HELD, *_LATER, *_AGAIN, DEAD), **_no(NEW, REJECTED, FINISHED)},
     "ack by its receipt": {
-        **_all(_DONE, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+        **_all(_DONE, *_HELD), **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "ack by a stale receipt": _no(*STATES),
-    "XEXTEND": {**_stays(*_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+    "XEXTEND": {**_stays(*_HELD), **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "XEXTEND by a stale receipt": _no(*STATES),
     "nack SILENT": {
         **_all(Step(OWED, "- 1", gone=FINISHED), *_HELD),
-        **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
-    "nack FAIL": {**_all(_FAILED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+        **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
+    "nack SILENT SUSPEND": {
+        **_all(Step(SUSPENDED, "- 1", gone=FINISHED), *_HELD),
+        **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
+    "nack FAIL": {**_all(_FAILED, *_HELD), **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "nack FAIL with a delay": {
         **_all(Step(DELAYED, spent=DEAD, gone=FINISHED), *_HELD),
-        **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+        **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "nack FAIL FORCE": {
-        **_all(_FAILED, *_HELD), **_no(DELAYED, *_AGAIN),
+        **_all(_FAILED, *_HELD), **_no(*_LATER, *_AGAIN),
         **_all(_REDRIVEN, DEAD, REJECTED), **_all(_PUT_BACK, NEW, FINISHED)},
-    "nack FATAL": {**_all(_GIVEN_UP, *_HELD, DELAYED, *_AGAIN), **_no(NEW, *_LEFT)},
+    "nack FATAL": {**_all(_GIVEN_UP, *_HELD, *_LATER, *_AGAIN), **_no(NEW, *_LEFT)},
     "nack by a stale receipt": _no(*STATES),
-    "lapse": {**_all(_FAILED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
-    "delay over": {DELAYED: _REQUEUED, **_no(NEW, *_HELD, *_AGAIN, *_LEFT)},
+    "lapse": {**_all(_FAILED, *_HELD), **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
+    "delay over": {
+        **_all(_REQUEUED, *_LATER), **_no(NEW, *_HELD, *_AGAIN, *_LEFT)},
     "connections closed": {
-        RESERVED: Step(CLAIMED), **_no(NEW, CLAIMED, DELAYED, *_AGAIN, *_LEFT)},
+        RESERVED: Step(CLAIMED), **_no(NEW, CLAIMED, *_LATER, *_AGAIN, *_LEFT)},
     "disconnect grace over": {
         **_all(Step(OWED, gone=FINISHED), *_HELD),
-        **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+        **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "consumer removed": {
-        **_all(_REQUEUED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
-    "crash": {**_all(_REQUEUED, *_HELD), **_no(NEW, DELAYED, *_AGAIN, *_LEFT)},
+        **_all(_REQUEUED, *_HELD), **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
+    "crash": {**_all(_REQUEUED, *_HELD), **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "clean restart": {
-        RESERVED: Step(CLAIMED), **_no(NEW, CLAIMED, DELAYED, *_AGAIN, *_LEFT)},
+        RESERVED: Step(CLAIMED), **_no(NEW, CLAIMED, *_LATER, *_AGAIN, *_LEFT)},
     "redrive": {
         **_all(_REDRIVEN, DEAD, REJECTED),
-        **_no(NEW, *_HELD, DELAYED, *_AGAIN, FINISHED)},
+        **_no(NEW, *_HELD, *_LATER, *_AGAIN, FINISHED)},
     "discard": {
-        **_all(_DONE, DEAD, REJECTED), **_no(NEW, *_HELD, DELAYED, *_AGAIN, FINISHED)},
+        **_all(_DONE, DEAD, REJECTED), **_no(NEW, *_HELD, *_LATER, *_AGAIN, FINISHED)},
     "XDELEX DELREF": {
-        NEW: Step(ABSENT), **_all(_DONE, *_HELD, DELAYED, *_AGAIN, DEAD, REJECTED),
+        NEW: Step(ABSENT), **_all(_DONE, *_HELD, *_LATER, *_AGAIN, DEAD, REJECTED),
         **_no(FINISHED)},
     "seek below it": {
-        **_all(Step(NEW, gone=ABSENT), *_HELD, DELAYED, OWED), FINISHED: Step(NEW),
+        **_all(Step(NEW, gone=ABSENT), *_HELD, *_LATER, OWED), FINISHED: Step(NEW),
         **_no(NEW, REDRIVEN, DEAD, REJECTED)},
     "seek beyond it": {
-        **_all(_DONE, NEW, *_HELD, DELAYED, OWED), **_no(REDRIVEN, *_LEFT)},
+        **_all(_DONE, NEW, *_HELD, *_LATER, OWED), **_no(REDRIVEN, *_LEFT)},
     "SETID below it": {
-        FINISHED: Step(NEW), **_no(NEW, *_HELD, DELAYED, *_AGAIN, DEAD, REJECTED)},
-    "SETID beyond it": {NEW: _DONE, **_no(*_HELD, DELAYED, *_AGAIN, *_LEFT)},
+        FINISHED: Step(NEW), **_no(NEW, *_HELD, *_LATER, *_AGAIN, DEAD, REJECTED)},
+    "SETID beyond it": {NEW: _DONE, **_no(*_HELD, *_LATER, *_AGAIN, *_LEFT)},
 }
 # fmt: on

@@ -8,6 +8,7 @@ from tests.simulation.model.words import (
     DELAYED,
     OWED,
     REDIS,
+    SUSPENDED,
     Ask,
     Member,
     Pending,
@@ -257,7 +258,10 @@ def autoclaim(group: Group, ask: Ask, start: int) -> tuple[int, list[int], list[
     for at, id_ in enumerate(candidates):
         if at == 10 * ask.count or len(taken) + len(deleted) == ask.count:
             return id_, taken, deleted
-        if id_ not in group.entries and group.pending[id_].state != DELAYED:
+        if id_ not in group.entries and group.pending[id_].state not in (
+            DELAYED,
+            SUSPENDED,
+        ):
             group.skip(id_)
             deleted.append(id_)
         elif not _may_take(group, id_, ask):
@@ -273,7 +277,7 @@ def autoclaim(group: Group, ask: Ask, start: int) -> tuple[int, list[int], list[
 
 def _may_take(group: Group, id_: int, ask: Ask) -> bool:
     item = group.pending[id_]
-    if item.state == DELAYED:
+    if item.state in (DELAYED, SUSPENDED):
         return ask.force
     return item.state == OWED or ask.now_ms - item.handed_ms >= ask.min_idle_ms
 

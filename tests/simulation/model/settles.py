@@ -11,6 +11,7 @@ from tests.simulation.model.words import (
     LEASE,
     NEVER,
     OWED,
+    SUSPENDED,
     Member,
     Nacked,
     Pending,
@@ -92,6 +93,10 @@ def _nack_one(group: Group, id_: int, wish: Nacked, now_ms: int) -> None:
         group.bury(id_, now_ms, how, b"consumer", wish.reason)
     elif group.leases and wish.mode == b"FAIL" and group.spent(id_):
         group.bury(id_, now_ms, how, b"attempts", wish.reason)
+    elif wish.suspend:
+        item.tell(now_ms, b"suspend", wish.reason)
+        ms = min(wish.delay_ms or 0, group.visibility_max_ms)
+        item.let_go(ms and now_ms + ms, SUSPENDED)
     else:
         item.tell(now_ms, how, wish.reason)
         item.let_go(_until(group, id_, wish, now_ms))
@@ -186,7 +191,7 @@ def configure(group: Group, settings: dict[str, int | str], now_ms: int) -> None
 def _become_plain(group: Group) -> None:
     for item in group.pending.values():
         item.reserved_for = item.deadline_ms = item.returns_ms = 0
-        if item.state in (OWED, DELAYED):
+        if item.state in (OWED, DELAYED, SUSPENDED):
             item.let_go()
     group.redriven.clear()
     group.departures.clear()

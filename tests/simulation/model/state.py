@@ -15,6 +15,7 @@ from tests.simulation.model.words import (
     DELAYED,
     LEASE,
     REDIS,
+    SUSPENDED,
     Ask,
     Letter,
     Member,
@@ -125,7 +126,7 @@ class Group:
 
     def next_deadline(self) -> int | None:
         times = [item.deadline_ms for item in self.claimed() if item.deadline_ms]
-        times += [self.pending[i].until_ms for i in self.having(DELAYED)]
+        times += [self.pending[i].until_ms for i in self.having(DELAYED, SUSPENDED)]
         times += self.departures.values()
         return min(times, default=None)
 
@@ -165,7 +166,8 @@ class Group:
         item, before = self.pending[id_], self.redriven.get(id_)
         reason = reason or item.reason
         consumer = item.last_consumer
-        item.tell(now_ms, how, reason)
+        waited = any(a.how == b"suspend" for a in item.story[-1:])
+        item.tell(now_ms, how, reason, always=waited)
         again = before.redriven + 1 if before else 0
         counts = item.attempts, cause, reason, consumer, item.first_ms, now_ms, again
         self.dead[id_] = Letter(*counts, item.story)
@@ -221,7 +223,7 @@ class Group:
     # --- time
 
     def expire(self, now_ms: int) -> None:
-        for id_ in self.having(DELAYED):
+        for id_ in self.having(DELAYED, SUSPENDED):
             if self.pending[id_].until_ms <= now_ms:
                 self.pending[id_].owe()
         for member, due_ms in list(self.departures.items()):
@@ -335,7 +337,7 @@ class Group:
         for item in self.pending.values():
             item.client = item.reserved_for = item.returns_ms = item.nonce = 0
             item.charged = item.chosen = False
-            if item.state == DELAYED:
+            if item.state in (DELAYED, SUSPENDED):
                 item.until_ms = max(item.until_ms, now_ms)
             elif item.state == CLAIMED and self.leases:
                 item.tell(now_ms, b"copy")

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 CLAIMED, DELAYED, OWED = "claimed", "delayed", "owed"
+SUSPENDED = "suspended"
 LEASE, REDIS = "lease", "redis"
 NEVER = 2**63 - 1  # the deliveries that Redis shows after FATAL
 GROUPS = (b"workers", b"others")
@@ -63,6 +64,7 @@ class Nacked:
     retry_count: int | None = None
     force: bool = False
     member: Member | None = None  # CONSUMER
+    suspend: bool = False
 
 
 @dataclass
@@ -94,7 +96,8 @@ class Pending:
     @property
     def reason(self) -> bytes:
         """Why it was last handed back; empty where nobody said."""
-        return next((a.reason for a in self.story[::-1] if a.reason), b"")
+        told = (a.reason for a in self.story[::-1] if a.how != b"suspend")
+        return next(filter(None, told), b"")
 
     @property
     def last_consumer(self) -> bytes:
@@ -106,23 +109,28 @@ class Pending:
         self.attempts += attempts
         self.deliveries = min(self.deliveries + deliveries, NEVER)
 
-    def tell(self, now_ms: int, how: bytes, reason: bytes = b"") -> None:
+    def tell(
+        self, now_ms: int, how: bytes, reason: bytes = b"", *, always: bool = False
+    ) -> None:
         """How the attempt ended, if there was one."""
-        if self.state == CLAIMED:
-            told = self.consumer, self.began_ms, now_ms, how, reason
+        if how == b"suspend":
+            self.story[:] = [a for a in self.story if a.how != how]
+        if self.state == CLAIMED or how == b"suspend" or always:
+            began_ms = self.began_ms if self.member else now_ms
+            told = self.consumer, began_ms, now_ms, how, reason
             self.story.append(Attempt(*told))
             del self.story[:-16]
 
     def owe(self) -> None:
         self.state, self.reserved_for, self.until_ms = OWED, 0, 0
 
-    def let_go(self, until_ms: int = 0) -> None:
+    def let_go(self, until_ms: int = 0, state: str = DELAYED) -> None:
         """Nobody's; owed, or delayed until then."""
         self.owe()
         self.member, self.handed_ms, self.began_ms, self.nonce = None, 0, 0, 0
         self.deadline_ms = self.handout = self.returns_ms = 0
         if until_ms:
-            self.state, self.until_ms = DELAYED, until_ms
+            self.state, self.until_ms = state, until_ms
 
 
 @dataclass

@@ -103,7 +103,7 @@ class AdminRules(EngineAndModel):
         model_settles.seek(model, head, self.now)
         group = self.group(name)
         void = [i for i in group.pending if group.is_claimed(i)]
-        require(Promise.SEEK_VOIDS, not void and not group.delayed, void)
+        require(Promise.SEEK_VOIDS, not void and not group.all_delays(), void)
         same(Promise.SEEK_VOIDS, group.pending.keys(), model.redriven.keys())
 
     # --- settings

@@ -17,7 +17,7 @@ from felixresp.engine.groups.group import Group
 from tests.simulation.invariants import state_of
 from tests.simulation.machine import USERS, EngineAndModel
 from tests.simulation.model import state as naive
-from tests.simulation.model.words import CLAIMED, DELAYED
+from tests.simulation.model.words import CLAIMED, DELAYED, SUSPENDED
 from tests.simulation.promises import Promise, require, same
 from tests.support.state import describe
 
@@ -111,6 +111,6 @@ def check_kept(group: Group, model: naive.Group) -> None:
     for id_ in model.redriven:
         there = id_ in letters.redriven and id_ in group.pending
         require(Promise.REDRIVEN_KEPT, there, id_)
-    for id_ in model.having(DELAYED):
-        until_ms = group.delayed.get(id_)
+    for id_ in model.having(DELAYED, SUSPENDED):
+        until_ms = group.delayed_until(id_)
         same(Promise.DELAY_KEPT, (id_, until_ms), (id_, model.pending[id_].until_ms))

@@ -8,12 +8,12 @@ from dataclasses import replace
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from felixresp.engine.groups import lapses, settle
+from felixresp.engine.groups import intervention, lapses, settle
 from felixresp.engine.groups.consumers.handouts import Member
 from felixresp.engine.groups.dlq import dead_letters
 from tests.simulation.model import settles as model_settles
 from tests.simulation.model.settles import Mark
-from tests.simulation.model.words import GROUPS, Nacked
+from tests.simulation.model.words import DELAYED, GROUPS, SUSPENDED, Nacked
 from tests.simulation.promises import Promise, require, same
 from tests.simulation.rules.polls import GROUP_NAMES, NAMES, SLOTS
 from tests.simulation.rules.restarts import RestartRules
@@ -24,6 +24,15 @@ DELAYS = st.sampled_from([None, None, None, 0, 40, 150, 10_000])
 RETRY_COUNTS = st.sampled_from([None, None, None, 0, 2, 9])
 NACKS = st.builds(
     Nacked, MODES, DELAYS, st.sampled_from([b"", b"", b"why"]), RETRY_COUNTS
+)
+SUSPENSIONS = st.builds(
+    Nacked,
+    st.just(b"SILENT"),
+    st.sampled_from([0, 40, 150, 10_000]),
+    st.just(b"waits"),
+    RETRY_COUNTS,
+    st.booleans(),
+    suspend=st.just(True),
 )
 HOW = st.sampled_from(["id", "id", "receipt", "receipt", "forged"])
 
@@ -53,6 +62,28 @@ class SettleRules(RestartRules):
     @rule(data=st.data(), how=HOW, wish=NACKS)
     def nack_pending(self, data: st.DataObject, how: str, wish: Nacked) -> None:
         self._nack(*self._pending_marks(data, how), wish)
+
+    @precondition(lambda self: any(g.pending for g in self.model.groups.values()))
+    @rule(data=st.data(), how=HOW, wish=SUSPENSIONS, others=ID_LISTS)
+    def suspend(
+        self, data: st.DataObject, how: str, wish: Nacked, others: list[int]
+    ) -> None:
+        name, marks = self._pending_marks(data, how)
+        self._nack(name, marks + [(id_, 0) for id_ in others], wish)
+
+    @precondition(
+        lambda self: any(
+            g.having(DELAYED, SUSPENDED) for g in self.model.groups.values()
+        )
+    )
+    @rule(data=st.data())
+    def run_now(self, data: st.DataObject) -> None:
+        groups = self.model.groups
+        held = [(n, i) for n in GROUPS for i in groups[n].having(DELAYED, SUSPENDED)]
+        name, id_ = data.draw(st.sampled_from(held))
+        self.run(lambda: intervention.end_delay(self.group(name), id_, self.now))
+
+        groups[name].pending[id_].let_go()
 
     @precondition(lambda self: any(g.pending for g in self.model.groups.values()))
     @rule(data=st.data(), slot=SLOTS, consumer=NAMES, wish=NACKS)
@@ -145,7 +176,7 @@ class SettleRules(RestartRules):
     def _nack(self, name: bytes, marks: Sequence[Mark], wish: Nacked) -> None:
         group = self.group(name)
         if not group.mode.leases:  # these options are refused
-            wish = replace(wish, member=None, delay_ms=None, reason=b"")
+            wish = replace(wish, member=None, delay_ms=None, reason=b"", suspend=False)
         meant = settle.Nack(
             wish.mode,
             wish.retry_count,
@@ -154,6 +185,7 @@ class SettleRules(RestartRules):
             wish.reason,
             self._holder(name, wish.member),
             wish.member is not None,
+            wish.suspend,
         )
 
         def verb() -> int:

@@ -10,6 +10,8 @@ import re
 from dataclasses import dataclass, field
 
 CLAIMED, DELAYED, OWED = "claimed", "delayed", "owed"
+SUSPENDED = "suspended"
+HELD = CLAIMED, DELAYED, SUSPENDED  # These hold their key.
 VISIBILITY_MS = 1000
 Fields = dict[str, str]
 
@@ -63,6 +65,7 @@ class Group:
     new: set[int]
     pending: dict[int, Pending] = field(default_factory=dict)
     dead: set[int] = field(default_factory=set)
+    once_suspended: set[int] = field(default_factory=set)
     ahead: set[int] = field(default_factory=set)  # Once above the head, and not new.
     # Since the last start:
     handed: list[tuple[int, str]] = field(default_factory=list)  # When, and which key.
@@ -80,7 +83,7 @@ class Group:
 
     @property
     def backlog(self) -> int:
-        return len(self.new) + len(self.owed) + len(self.having(CLAIMED, DELAYED))
+        return len(self.new) + len(self.owed) + len(self.having(*HELD))
 
     def needs(self, id_: int) -> bool:
         return id_ in self.new or id_ in self.pending or id_ in self.dead
@@ -103,7 +106,7 @@ class Group:
         """A deleted entry in flight holds its key, but only until a rebuild."""
         in_flight = sum(
             self.limits.key(self.pending[id_].fields) == key
-            for id_ in self.having(CLAIMED, DELAYED)
+            for id_ in self.having(*HELD)
             if with_deleted or id_ in self.entries
         )
         return bool(key) and 0 < self.limits.key_max_in_flight <= in_flight
@@ -146,7 +149,8 @@ class Group:
     def keeps_its_key(self, id_: int) -> bool:
         """In strict order, nothing new overtakes a retry."""
         is_strict = bool(self.key(id_)) and self.limits.key_max_in_flight == 1
-        return is_strict and id_ in self.owed and self.pending[id_].attempts > 0
+        item = self.pending[id_] if is_strict and id_ in self.owed else None
+        return item is not None and (item.attempts > 0 or id_ in self.once_suspended)
 
     # --- what happens to entries
 
@@ -180,6 +184,14 @@ class Group:
         else:
             item.state = OWED
 
+    def suspend(self, id_: int, until_ms: int) -> None:
+        item = self.pending[id_]
+        item.attempts -= 1
+        item.state, item.until_ms = SUSPENDED, until_ms
+        self.once_suspended.add(id_)
+        if id_ not in self.entries:
+            self.finish(id_)
+
     def count_failure(self, now_ms: int) -> None:
         self.failures += 1
         if self.limits.breaker is not None and self.probe_ms is None:
@@ -188,12 +200,12 @@ class Group:
                 self.probe_ms = now_ms + wait_ms
 
     def deadlines(self) -> list[int]:
-        return [self.pending[id_].until_ms for id_ in self.having(CLAIMED, DELAYED)]
+        return [self.pending[id_].until_ms for id_ in self.having(*HELD)]
 
     def pass_deadlines(self, now_ms: int) -> None:
         lapsed = set()
         for id_, item in list(self.pending.items()):
-            if item.state == DELAYED and item.until_ms <= now_ms:
+            if item.state in (DELAYED, SUSPENDED) and item.until_ms <= now_ms:
                 item.state = OWED
             elif item.state == CLAIMED and item.until_ms <= now_ms:
                 lapsed.add(item.handout)

@@ -10,8 +10,9 @@ from felixresp.engine.ids import format_id
 from tests.simulation.promises import Promise, require, same
 from tests.simulation.scheduling.model import (
     CLAIMED,
-    DELAYED,
+    HELD,
     OWED,
+    SUSPENDED,
     VISIBILITY_MS,
     Cron,
     Fields,
@@ -222,7 +223,7 @@ def _follow_dropped(world: World, name: str, group: Group) -> bool:
 
 def ack(world: World) -> None:
     name, group = _group(world)
-    if ids := _some(world, group.having(CLAIMED, DELAYED) | group.owed):
+    if ids := _some(world, group.having(*HELD) | group.owed):
         same(Promise.SAME_REPLY, world.call("XACK", KEY, name, *_ids(ids)), len(ids))
         for id_ in ids:
             group.acknowledge(id_)
@@ -273,6 +274,21 @@ def nack(world: World) -> None:
             group.kill(id_)
         else:
             group.retry(id_, now_ms + delay_ms if delay_ms else 0)
+
+
+def suspend(world: World) -> None:
+    """A suspension refunds no rate, and is no failure for the breaker."""
+    name, group = _group(world)
+    for id_ in _some(world, group.having(SUSPENDED))[:1]:
+        require(
+            Promise.SAME_REPLY, world.call("XJOB", "RUN", KEY, name, *_ids([id_])), id_
+        )
+        group.pending[id_].state = OWED
+    if ids := _some(world, group.having(CLAIMED)):
+        words = "SILENT", "IDS", len(ids), *_ids(ids), "DELAY", 400, "SUSPEND"
+        same(Promise.SAME_REPLY, world.call("XNACK", KEY, name, *words), len(ids))
+        for id_ in ids:
+            group.suspend(id_, world.node.now_ms + 400)
 
 
 def autoclaim(world: World) -> None:
@@ -430,6 +446,7 @@ WEIGHTS = {
     poll: 30,
     ack: 12,
     nack: 10,
+    suspend: 4,
     wait: 8,
     checkpoint: 4,
     ack_and_add: 2,

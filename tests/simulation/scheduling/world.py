@@ -11,8 +11,7 @@ from typing import Any
 from felixresp.engine.ids import format_id
 from tests.simulation.promises import Promise, require, same
 from tests.simulation.scheduling.model import (
-    CLAIMED,
-    DELAYED,
+    HELD,
     VISIBILITY_MS,
     Cron,
     Fields,
@@ -177,7 +176,7 @@ class World:
         )
         require(Promise.BELOW_NEW, all(highest < id_ for id_ in group.new), shown)
         require(Promise.BELOW_NEW, not last_delivered >> 63 & 1, last_delivered)
-        counts = {state: len(group.having(state)) for state in (CLAIMED, DELAYED)}
+        counts = {state: len(group.having(state)) for state in HELD}
         same(Promise.SAME_PENDING, {state: shown[state] for state in counts}, counts)
         same(Promise.SAME_DEAD, shown["dead-letters"], len(group.dead))
         # For a while the engine may count owed entries that were deleted.

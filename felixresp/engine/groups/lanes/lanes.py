@@ -70,7 +70,7 @@ class Lane:
         self.queues: list[Queue] = []  # By ascending priority; none is empty.
         self.owed: SortedIDs | None = None  # By Lanes._sort_key(); never empty.
         self.started = 0  # Those of them that are in Lanes.started.
-        self.in_flight = 0  # Claimed or delayed.
+        self.in_flight = 0  # Claimed, delayed or suspended.
         self.is_blocked = False  # It has work, but is not open.
         self.ring: Ring | None = None
         self.before: Lane | None = None
@@ -287,7 +287,7 @@ class Lanes:
         lane.owed.add(self._sort_key(id_))
         self.owing[id_] = lane
         self._ring(self.priorities.get(id_, 0))
-        if lane.key and self.in_flight_max == 1 and group.tally(id_).attempts:
+        if lane.key and self.in_flight_max == 1 and group.has_started(id_):
             self.started.add(id_)
             lane.started += 1
 

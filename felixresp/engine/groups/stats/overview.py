@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.lanes.reports import first_passed_over
-from felixresp.engine.groups.stats.trouble import failing, longest_run
+from felixresp.engine.groups.stats.trouble import failing, longest_run, oldest_pending
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import next_known
@@ -77,23 +77,23 @@ class GroupStatus:
     __slots__ = (
         "consumers", "dead_hour", "dead_letters", "delayed", "failing_id", "failing_ms",
         "finished_rate", "group", "in_progress", "longest_id", "longest_ms", "new_ms",
-        "oldest_ms", "owed", "state", "unread", "waiting",
+        "oldest_ms", "owed", "state", "suspended", "unread", "waiting",
     )  # fmt: skip
 
     def __init__(self, group: Group, now_ms: int, ahead_ms: int = 0) -> None:
         self.group = group
         if group.limits is not None:
             group.limits.tick(now_ms)
-        counts = group.evicted_counts
+        counts, self.suspended = group.evicted_counts, len(group.suspended)
         if counts is None:
             letters = group.dead_letters
             self.owed, self.delayed = len(group.owed), len(group.delayed)
-            self.in_progress = len(group.pending) - self.owed - self.delayed
+            self.in_progress = group.in_flight - self.delayed
             self.consumers = len(group.consumers)
             self.dead_letters = len(letters.listed)
             self.unread = _unread(group)
             self.waiting = self.unread + self.owed - _vanished(group)
-            oldest = next(group.pending_from(), 0) if group.pending else 0
+            oldest = oldest_pending(group) if group.pending else 0
             dlq_rate = letters.rate
         else:
             self.owed, self.delayed, self.in_progress = counts.owed, 0, 0
@@ -106,7 +106,7 @@ class GroupStatus:
             new = first_new(group)
             self.new_ms = (new >> 64) - ahead_ms
             oldest = min(oldest, new) if oldest else new
-        # When the oldest unfinished entry was added; 0 if there is none.
+        # When the oldest unfinished entry that is not suspended was added, or 0.
         self.oldest_ms = max((oldest >> 64) - ahead_ms, 1) if oldest else 0
         self.dead_hour = dlq_rate.within_hour(now_ms) if dlq_rate.newest_ms else 0
         rates, done = group.ledger.rates, group.activity.finished_since_sample
@@ -222,7 +222,7 @@ class GroupStatus:
         # Between two polls a limit is open, yet more workers would not help.
         if limits is not None and limits.limited_ms > max(now_ms - MINUTE_MS, 0):
             return None
-        return State.BEHIND if self._is_behind() else None
+        return State.BEHIND if self._is_behind(now_ms) else None
 
     def _is_overdue(self, now_ms: int) -> bool:
         """Whether a job has run for too long, and others do more than pass through."""
@@ -246,7 +246,7 @@ class GroupStatus:
         began_ms = max(group.activity.positioned_ms, group.ledger.rates.began_ms)
         return max(group.activity.last_poll_ms, began_ms, self.oldest_ms)
 
-    def _is_behind(self) -> bool:
+    def _is_behind(self, now_ms: int) -> bool:
         """Whether more was added than finished for several minutes, and the backlog
         exceeds the last minute's throughput."""
         group = self.group
@@ -254,6 +254,8 @@ class GroupStatus:
             return False
         if self.failing_id and self.delayed >= self.waiting:
             return False  # The backlog is one of failures: more workers would not help.
+        if self.suspended and now_ms < self.new_ms + MINUTE_MS:
+            return False  # Jobs start in time, and finish later on purpose.
         return _minutes_behind(group, _BEHIND_MINUTES) == _BEHIND_MINUTES
 
 

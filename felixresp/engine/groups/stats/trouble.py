@@ -1,4 +1,4 @@
-"""Find a group's longest-running job, and a job that keeps failing.
+"""Find a group's oldest job, its longest-running one, and one that keeps failing.
 
 An overview may cover ten thousand groups, so each search has a limit, and begins where
 the oldest jobs are.
@@ -6,6 +6,7 @@ the oldest jobs are.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -41,6 +42,21 @@ def longest_run(group: Group) -> tuple[EntryID, int]:
     return longest, since_ms
 
 
+def oldest_pending(group: Group) -> EntryID:
+    """The lowest pending ID that is not suspended; 0 if there is none."""
+    if group.suspended:
+        return min(_not_suspended(group), default=0)
+    return next(group.pending_from(), 0)
+
+
+def _not_suspended(group: Group) -> list[EntryID]:
+    """The first pending entries of each other state, however many are suspended."""
+    ids = list(islice(group.delayed, LOOKS_MAX))
+    ids += islice(group.owed_from(), LOOKS_MAX)
+    ids += islice(group.claimed(), min(group.in_flight - len(group.delayed), LOOKS_MAX))
+    return ids
+
+
 def has_failed(group: Group, id_: EntryID, attempt: Attempt) -> bool:
     """Whether this attempt at a pending entry failed, and not before a redrive."""
     return attempt.how in _FAILED and 0 < group.tally(id_).first_ms <= attempt.began_ms
@@ -50,8 +66,15 @@ def failing(group: Group, now_ms: int) -> tuple[EntryID, int]:
     """A pending entry that keeps failing, and when it was first delivered; zeros if
     there is none. Its backoff counts to the end, which is known already."""
     if group.histories:
-        for id_, tally in islice(group.tallies.items(), LOOKS_MAX):
-            if tally.attempts < _FAILURES_MIN or not tally.first_ms:
+        tallies = group.tallies
+        ids: Iterable[EntryID] = islice(tallies, LOOKS_MAX)
+        if group.suspended:
+            ids = _not_suspended(group)
+        for id_ in ids:
+            tally = tallies.get(id_)
+            if tally is None or tally.attempts < _FAILURES_MIN or not tally.first_ms:
+                continue
+            if group.ended_suspended(id_):  # It has got further since it failed.
                 continue
             if max(now_ms, group.delayed.get(id_, 0)) < tally.first_ms + _FAILING_MS:
                 continue

@@ -274,7 +274,7 @@ def _entry_state(
     group: Group, first: Tally, id_: EntryID
 ) -> tuple[int, int, Tally, tuple[Attempt, ...]]:
     """The fields of a PendingRecord other than the claim."""
-    until_ms = group.delayed.get(id_)
+    until_ms = group.delayed_until(id_)
     state = OWED if id_ in group.owed else CLAIMED
     if until_ms is not None:
         state = DELAYED

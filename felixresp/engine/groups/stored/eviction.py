@@ -33,7 +33,7 @@ def evict_idle_groups(stream: Stream, now_ms: int) -> None:
 
 def _is_idle(group: Group) -> bool:
     """Whether the group has no claims, no delays and no connected consumers."""
-    return not group.in_flight and not any(
+    return not (group.in_flight or group.suspended) and not any(
         consumer.is_connected for consumer in group.consumers.values()
     )
 
@@ -71,7 +71,7 @@ def mark_resident(group: Group) -> None:
     A group is evicted only if all its pending entries are owed. A record may still
     say delayed, because the end of a delay is not stored.
     """
-    group.owe(list(group.delayed))
+    group.owe(group.all_delays())
     group.resident = group.used = True
     group.evicted_counts = None
     group.look_ahead()

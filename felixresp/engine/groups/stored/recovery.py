@@ -55,7 +55,7 @@ def _resume_pending(group: Group, now_ms: int, *, claims_survive: bool) -> None:
             # The clock was ahead: restart the idle time.
             group.record(Extended(group, ids, handed_ms, 0))
     latest_ms = now_ms + group.visibility_max_ms
-    for id_, until_ms in list(group.delayed.items()):
+    for id_, until_ms in group.all_delays().items():
         history = group.histories.get(id_)
         failed_ms = history[-1].ended_ms if history else now_ms
         set_back_ms = failed_ms - now_ms if now_ms < failed_ms < until_ms else 0
@@ -134,11 +134,11 @@ def store_times_again(stream: Stream, now_ms: int) -> None:
     to the journal, which standbys follow. In memory they stay as they are."""
     changes = stream.ledger.changes
     for group in stream.groups.values():
-        if group.resident and group.in_flight:
+        if group.resident and (group.in_flight or group.suspended):
             group.touch_all()
             group.dirty.pending.update(group.pending.keys() - group.owed)
             for claim, ids in _claims(group).items():
                 times = claim.handed_ms, claim.deadline_ms
                 changes.append(Extended(group, tuple(ids), *times))
-            if untils := group.delayed.copy():
+            if untils := group.all_delays():
                 changes.append(HandedBack(group, untils, {}, now_ms, b"", b""))

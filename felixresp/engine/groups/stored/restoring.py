@@ -90,7 +90,8 @@ def restore_pending(
         if record.history:
             group.histories.update(zip(ids, repeat(tuple(record.history))))
         if record.state == DELAYED:
-            group.delayed.update(zip(ids, repeat(record.until_ms)))
+            untils = group.suspended if group.ended_suspended(ids[0]) else group.delayed
+            untils.update(zip(ids, repeat(record.until_ms)))
         elif record.state == OWED:
             owed += ids
     group.owe(owed)
