@@ -14,22 +14,27 @@ if not (find_spec("pydantic") and find_spec("redis")):
 
 from felixresp.tasks.app import App
 from felixresp.tasks.errors import (
+    ChildFailed,
     JobCancelled,
     JobFailed,
     QueueFull,
     Retry,
     SerializationError,
+    StepError,
+    Suspended,
     TaskTimeout,
     WorkerLost,
 )
 from felixresp.tasks.job import Job, JobStatus
 from felixresp.tasks.message import Message, TaskContext, current_job
 from felixresp.tasks.retries import Backoff
-from felixresp.tasks.task import Task
+from felixresp.tasks.task import Call, Task
 
 __all__ = [
     "App",
     "Backoff",
+    "Call",
+    "ChildFailed",
     "Job",
     "JobCancelled",
     "JobFailed",
@@ -38,6 +43,8 @@ __all__ = [
     "QueueFull",
     "Retry",
     "SerializationError",
+    "StepError",
+    "Suspended",
     "Task",
     "TaskContext",
     "TaskTimeout",

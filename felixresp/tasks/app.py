@@ -19,6 +19,7 @@ from typing import (
     overload,
 )
 
+from felixresp.client.round_trips import Command
 from felixresp.tasks import enqueueing, hooks
 from felixresp.tasks.codec import Codec, signature
 from felixresp.tasks.connection import ConnectionPool, checked_timeout
@@ -28,7 +29,7 @@ from felixresp.tasks.errors import seconds
 from felixresp.tasks.hooks import Hook
 from felixresp.tasks.job import Job
 from felixresp.tasks.message import Message
-from felixresp.tasks.queues import FIXED_SETTINGS, Command, Queue
+from felixresp.tasks.queues import FIXED_SETTINGS, Queue
 from felixresp.tasks.retries import MAX_ATTEMPTS, Backoff
 from felixresp.tasks.task import Call, Task
 from felixresp.worker.failures import ExceptionTypes

@@ -17,12 +17,13 @@ from typing import Any, NamedTuple, ParamSpec, TypeVar
 import redis
 from redis.exceptions import AuthenticationError, RedisError, ResponseError
 
+from felixresp.client.round_trips import Command
 from felixresp.tasks.errors import seconds
-from felixresp.tasks.queues import Command
 from felixresp.worker.client import is_transient, packed, pool_options
 
 P = ParamSpec("P")
 T = TypeVar("T")
+_Then = Callable[[list[Any]], Sequence[Command]] | None
 
 OUTAGE_MAX_S = 10.0  # Outlasts a failover.
 _TIMEOUT_MAX_S = 90  # Within the 100 s in which the server knows a resend.
@@ -96,13 +97,14 @@ class ConnectionPool:
             raise reply
         return reply
 
-    def send(self, commands: Sequence[Command]) -> list[Any]:
-        """Send commands that are safe to resend. Error replies are in the list."""
+    def send(self, commands: Sequence[Command], then: _Then = None) -> list[Any]:
+        """Send commands that are safe to resend. Error replies are in the list.
+        ``then`` turns the replies into more commands for the same connection."""
         deadline, delays = _deadline.get(None) or self.deadline(None), retry_delays()
         with until(deadline):
             while True:
                 try:
-                    return self._send_once(commands)
+                    return self._send_once(commands, then)
                 except (RedisError, OSError) as error:
                     left_s = deadline.resend - time.monotonic()
                     if left_s <= 0 or not is_outage(error):
@@ -123,22 +125,20 @@ class ConnectionPool:
             while True:
                 yield self._idle[os.getpid()].pop()
 
-    def _send_once(self, commands: Sequence[Command]) -> list[Any]:
+    def _send_once(self, commands: Sequence[Command], then: _Then) -> list[Any]:
         for connection in self._take_idle():
             with suppress(redis.ConnectionError):  # It was closed while idle.
-                return self._exchange(connection, commands)
-        return self._exchange(self._connect(), commands)
+                return self._exchange(connection, commands, then)
+        return self._exchange(self._connect(), commands, then)
 
-    def _exchange(self, connection: Any, commands: Sequence[Command]) -> list[Any]:
-        replies: list[Any] = []
+    def _exchange(
+        self, connection: Any, commands: Sequence[Command], then: _Then
+    ) -> list[Any]:
         try:
             self._limit_waits(connection)
-            connection.send_packed_command([packed(connection, commands)])
-            for _ in commands:
-                try:
-                    replies.append(connection.read_response())
-                except ResponseError as error:
-                    replies.append(error)
+            replies = _round_trip(connection, commands)
+            if then:
+                replies += _round_trip(connection, then(replies))
         except BaseException as error:
             connection.disconnect()
             if isinstance(error, redis.TimeoutError):  # Each other would cost a wait.
@@ -161,6 +161,17 @@ class ConnectionPool:
             )
         elif abs(socket.gettimeout() - wait_s) > wait_s / 100:  # Saves a system call.
             socket.settimeout(wait_s)
+
+
+def _round_trip(connection: Any, commands: Sequence[Command]) -> list[Any]:
+    connection.send_packed_command([packed(connection, commands)])
+    replies: list[Any] = []
+    for _ in commands:
+        try:
+            replies.append(connection.read_response())
+        except ResponseError as error:
+            replies.append(error)
+    return replies
 
 
 def is_outage(error: Exception) -> bool:

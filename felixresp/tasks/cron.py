@@ -11,8 +11,9 @@ from felixresp.tasks.codec import Codec, signature
 from felixresp.tasks.message import Message
 
 if TYPE_CHECKING:
+    from felixresp.client.round_trips import Command
     from felixresp.tasks.app import App
-    from felixresp.tasks.queues import Command, Queue
+    from felixresp.tasks.queues import Queue
     from felixresp.tasks.task import Task
 
 CRON_PREFIX = "task:"

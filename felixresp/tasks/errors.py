@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import KW_ONLY, dataclass
 from datetime import timedelta
+
+from felixresp.client.round_trips import Command
 
 
 class Retry(Exception):
@@ -31,7 +35,40 @@ class JobFailed(Exception):
 
 
 class JobCancelled(JobFailed):
-    """The job was cancelled before it ran."""
+    """The job was cancelled."""
+
+
+class ChildFailed(JobFailed):
+    """Why a parent is a dead letter. Its task cannot catch this."""
+
+
+class StepError(Exception):
+    """The task misuses its steps. The job is not retried."""
+
+
+class InvalidStepResult(StepError, SerializationError):
+    """A retry would repeat the step's effects."""
+
+
+@dataclass(eq=False)
+class Suspended(BaseException):
+    """Ends a run that has to wait. A task should let it pass."""
+
+    reason: str
+    delay_s: float = 0  # Until the job runs again, unless it is woken before.
+    _: KW_ONLY
+    keys: Sequence[str] = ()  # These are kept for as long as the steps.
+    sleep: str = ""  # The step's name, if it is a sleep.
+    is_backpressure: bool = False
+    # Makes the job a dead letter instead. ``writes`` go with that, provided that
+    # ``reads`` still have these ``replies``.
+    error: ChildFailed | None = None
+    reads: Sequence[Command] = ()
+    replies: Sequence[object] = ()
+    writes: Sequence[Command] = ()
+
+    def __str__(self) -> str:
+        return self.reason
 
 
 class TaskTimeout(Exception):

@@ -1,6 +1,6 @@
 """One attempt of a job: call its task, and choose the commands that settle it.
 
-No I/O happens here, so the worker and the test helper share every decision.
+The worker and the test helper share every decision. Only steps talk to the server.
 """
 
 from __future__ import annotations
@@ -12,29 +12,44 @@ import math
 import random
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import AsyncExitStack, ExitStack, contextmanager
+from contextlib import (
+    AbstractContextManager,
+    AsyncExitStack,
+    ExitStack,
+    contextmanager,
+    nullcontext,
+)
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from threading import Event
 from typing import TYPE_CHECKING, Any, Literal
 
+from redis.exceptions import RedisError
+
 from felixresp.client.job_format import store_result
-from felixresp.client.round_trips import fields_of
+from felixresp.client.round_trips import Command, fields_of, run_trips
+from felixresp.client.step_format import Parent
 from felixresp.tasks import hooks
+from felixresp.tasks.connection import in_thread
 from felixresp.tasks.errors import (
     YEAR_S,
     JobExpired,
     Retry,
     SerializationError,
+    Suspended,
     UnknownTask,
     WorkerLost,
     timed_out,
 )
 from felixresp.tasks.job import JobStatus
 from felixresp.tasks.message import Message, TaskContext
-from felixresp.tasks.queues import GROUP, Command, name_fields
+from felixresp.tasks.queues import GROUP, name_fields
 from felixresp.tasks.retries import Backoff
+from felixresp.tasks.steps import values
+from felixresp.tasks.steps.stored import StoredSteps
+from felixresp.tasks.steps.waking import Report, send_reports
+from felixresp.worker import CLAIM_MS
 from felixresp.worker.consumer import Entry, nack_command
 from felixresp.worker.failures import Failure, warn
 
@@ -44,6 +59,7 @@ if TYPE_CHECKING:
 
 _UNKNOWN_MAX_S = 86_400  # How long a job waits for a worker that knows its task.
 _SPARE_S = 30  # For what is not the task's own work, such as hooks after its end.
+_RETRY_MS = 1000
 _ORPHAN_TTL_S = 3600  # The result of a job without a task.
 
 
@@ -59,6 +75,7 @@ class Delivery:
     receipt: str
     last_reason: str
     is_expired: bool = False
+    claim_ms: int = CLAIM_MS  # Each write of a step extends the claim by this.
 
     @classmethod
     def read(cls, queue: str, stream: str, element: Entry) -> Delivery:
@@ -76,13 +93,15 @@ class Settlement:
     """``commands`` go out in order on one connection, and are safe to resend.
 
     A result comes first, and the ack or nack last.
-    A postponed job has not run, and has used no attempt.
+    A postponed job has not run. Neither it nor a suspended one has used an attempt.
     """
 
-    outcome: Literal["done", "retry", "dead", "expired", "postponed"]
+    outcome: Literal["done", "retry", "dead", "expired", "postponed", "suspended"]
     commands: list[Command]
     failure: Failure | None = None
     delay_s: float = 0
+    to_parent: Report | None = None  # It goes out before the commands.
+    wait: Suspended | None = None
 
 
 _plain_run: ContextVar[Run] = ContextVar("felixresp.tasks.run")
@@ -115,6 +134,12 @@ def untimed() -> Iterator[None]:
             run.untimed_until = before
 
 
+def ending_at_waits() -> AbstractContextManager[None]:
+    """In a plain task that wraps the user's: see ``StoredSteps.__enter__``."""
+    run = _plain_run.get(None)
+    return run.steps if run else nullcontext()
+
+
 class Run:
     """Use ``acall()`` if ``is_async``, and else ``call()``. Both raise nothing."""
 
@@ -136,6 +161,7 @@ class Run:
         self.before_failure_hooks: Callable[[Run, Settlement], None] | None = None
         self._app = app
         self._error = error
+        self.steps = StoredSteps(app, delivery, self.message, untimed)
         self._job = TaskContext(
             self.message.id,
             delivery.attempt,
@@ -144,6 +170,7 @@ class Run:
             self.message.due_time(delivery.entry_id),
             shutdown=shutdown,
             task=self.message.task,
+            _steps=self.steps,
         )
         self._args: list[Any] = []
         self._kwargs: dict[str, Any] = {}
@@ -158,6 +185,8 @@ class Run:
         """Run in this thread, and ``async`` hooks in ``loop``."""
         with self._job:
             settlement = self.refusal or self._attempt(loop)
+            if isinstance(settlement, Suspended):
+                settlement = self._suspend(settlement)
             for hook in self._failure_hooks(settlement):
                 with hooks.logged(hook.func):
                     hooks.call(hook, loop)
@@ -166,12 +195,18 @@ class Run:
     async def acall(self) -> Settlement:
         with self._job:
             settlement = await self._aattempt()
+            if isinstance(settlement, Suspended):
+                wait = settlement
+                try:
+                    settlement = await in_thread(self._suspend, wait)
+                except asyncio.CancelledError:  # The thread may or may not succeed.
+                    settlement = self._run_again(wait)
             for hook in self._failure_hooks(settlement):
                 with hooks.logged(hook.func):
                     await hooks.acall(hook)
         return settlement
 
-    def _attempt(self, loop: hooks.Loop) -> Settlement:
+    def _attempt(self, loop: hooks.Loop) -> Settlement | Suspended:
         assert self.task is not None
         try:
             with ExitStack() as stack:
@@ -179,15 +214,21 @@ class Run:
                 if self._error:
                     raise self._error
                 stack.callback(_plain_run.reset, _plain_run.set(self))
-                value = self.task.func(*self._args, **self._kwargs)
-                if inspect.iscoroutine(value):  # A plain decorator hid ``async``.
-                    value = asyncio.run(cancellable(value))
+                try:
+                    with self.steps:
+                        value = self.task.func(*self._args, **self._kwargs)
+                        if inspect.iscoroutine(value):  # A decorator hid ``async``.
+                            value = asyncio.run(cancellable(value))
+                except Suspended as wait:  # For the hooks this is no failure.
+                    return wait
                 return self._succeeded(value)
             return self._suppressed()
+        except Suspended as wait:  # From a step of a hook.
+            return wait
         except BaseException as error:
             return self._failed(error)
 
-    async def _aattempt(self) -> Settlement:
+    async def _aattempt(self) -> Settlement | Suspended:
         assert self.task is not None
         try:
             async with AsyncExitStack() as stack:
@@ -195,13 +236,45 @@ class Run:
                     await hooks.aenter(stack, self._app.run_hooks, self.message)
                     if self._error:
                         raise self._error
-                    value = await self.task.func(*self._args, **self._kwargs)
+                    with self.steps:
+                        value = await self.task.func(*self._args, **self._kwargs)
+                except Suspended as wait:
+                    return wait
                 except asyncio.CancelledError as error:
                     raise self.explained(error) from None
                 return self._succeeded(value)
             return self._suppressed()
+        except Suspended as wait:
+            return wait
         except BaseException as error:
             return self._failed(self.explained(error))
+
+    def _suspend(self, wait: Suspended) -> Settlement:
+        """This cannot be left to the commands: it needs WATCH."""
+        self.untimed_until = time.monotonic() + _SPARE_S
+        memory, dead = self.steps.memory, wait.error and self._dead(Failure(wait.error))
+        if not (memory and (dead or wait.delay_s)):  # The claim is lost.
+            return self._run_again(wait)
+        try:
+            if not dead:
+                memory.suspend(wait)
+                return self._run_again(wait)
+            if dead.to_parent:
+                run_trips(send_reports([dead.to_parent]), self._app.server.send)
+            *others, nack = dead.commands
+            own = [one for one in others if one[0] == "SET"]  # In the stream's slot.
+            if not memory.suspend(wait, [*own, nack]):
+                return self._run_again(wait)
+        except (RedisError, OSError) as error:
+            warn("job %s cannot be suspended, retrying: %s", self.message.id, error)
+            return self._run_again(wait, "DELAY", _RETRY_MS)
+        rest = [one for one in others if one[0] != "SET"]
+        return Settlement("dead", rest + self._run_again(wait).commands, dead.failure)
+
+    def _run_again(self, wait: Suspended, *options: str | int) -> Settlement:
+        """The nack does nothing if the job has given up this claim."""
+        claim = self.delivery.stream, GROUP, "SILENT", self.delivery.receipt
+        return Settlement("suspended", [nack_command(*claim, *options)], wait=wait)
 
     def explained(self, error: BaseException) -> BaseException:
         if not (self.is_timed_out and isinstance(error, asyncio.CancelledError)):
@@ -298,7 +371,9 @@ class Run:
     def _expired(self) -> Settlement:
         failure = Failure(JobExpired("the job is older than its queue's max_age_ms"))
         result = self._result(JobStatus.FAILED, json.dumps(failure.summary))
-        return Settlement("expired", [*result, self._ack()], failure)
+        commands = [*result, self._ack()]
+        report = self._report(values.error_record(failure.summary))
+        return Settlement("expired", commands, failure, to_parent=report)
 
     def _ack(self) -> Command:
         """By ID, not by receipt: the work is done even if the claim expired."""
@@ -306,17 +381,31 @@ class Run:
 
     def _succeeded(self, value: object) -> Settlement:
         assert self.task is not None
+        parent = self._parent()
         try:
-            text = self.task.codec.encode_result(value) if self.task.result_ttl else ""
+            is_wanted = self.task.result_ttl or parent
+            text = self.task.codec.encode_result(value) if is_wanted else ""
         except SerializationError as error:  # A retry would repeat the task's effects.
             return self._dead(Failure(error.with_traceback(None)))
+        report = parent and Report(parent, values.record_of(text))
+        if (memory := self.steps.memory) and "progress" in memory.fields:
+            text += f',"progress":{memory.fields["progress"]}'
         result = self._result(JobStatus.SUCCESSFUL, text)
-        return Settlement("done", [*result, self._ack()])
+        commands = [*result, *self.steps.forgetting(), self._ack()]
+        return Settlement("done", commands, to_parent=report)
 
     def _dead(self, failure: Failure, *options: str | int) -> Settlement:
         result = self._result(JobStatus.FAILED, json.dumps(failure.reason.decode()))
         nack = *self.nack("FATAL", failure), *options
-        return Settlement("dead", [*result, nack], failure)
+        report = self._report(values.error_record(failure.reason.decode()))
+        return Settlement("dead", [*result, nack], failure, to_parent=report)
+
+    def _parent(self) -> Parent | None:
+        return Parent.read(self.message.parent) if self.message.parent else None
+
+    def _report(self, record: str) -> Report | None:
+        parent = self._parent()
+        return parent and Report(parent, record)
 
     def _result(self, status: JobStatus, text: str) -> list[Command]:
         ttl_s = self.task.result_ttl if self.task else _ORPHAN_TTL_S

@@ -10,12 +10,17 @@ from collections.abc import Iterator
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from felixresp.client.job_format import result_key, store_result, time_of
-from felixresp.client.round_trips import fields_of
+from felixresp.client import cancelling
+from felixresp.client.job_format import job_id_of, result_key, store_result, time_of
+from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
+from felixresp.client.step_format import steps_key
 from felixresp.tasks.connection import ConnectionPool, in_thread
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed
 from felixresp.tasks.message import current_job
+from felixresp.tasks.steps.checks import NAME_MAX, is_name
+from felixresp.tasks.steps.values import signal_json
+from felixresp.tasks.steps.waking import send_signal
 from felixresp.worker.failures import warn
 
 if TYPE_CHECKING:
@@ -44,6 +49,7 @@ class Job(Generic[R_co]):
         self.task = task
         self.id = id_
         self.status = JobStatus.PENDING
+        self.progress: Any = None  # The last value of ``set_progress()``.
         self._place = place  # The stream and XADD's reply, where they are known.
         self._record: dict[str, Any] = {}
 
@@ -69,10 +75,18 @@ class Job(Generic[R_co]):
         return value
 
     def refresh(self) -> None:
-        keys = [result_key(stream, self.id) for stream in self._streams()]
-        for text in filter(None, self.task.app.server.call("MGET", *keys)):
+        streams = self._streams()
+        read = "MGET", *(result_key(stream, self.id) for stream in streams)
+        looks = [("HGET", steps_key(one, self.id), "progress") for one in streams]
+        *progress, results = self.task.app.server.send([*looks, read])
+        raise_first_error([results])
+        for text in progress:
+            if isinstance(text, str):  # The user may not be allowed HGET.
+                self.progress = json.loads(text)
+        for text in filter(None, results):
             self._record = json.loads(text)
             self.status = JobStatus(self._record["status"])
+            self.progress = self._record.get("progress", self.progress)
 
     async def arefresh(self) -> None:
         await in_thread(self.refresh)
@@ -95,9 +109,25 @@ class Job(Generic[R_co]):
             await self.arefresh()
         return self.return_value
 
-    def cancel(self) -> bool:
-        """Cancel a scheduled job. Return False for any other job."""
+    def signal(self, name: str, value: object = None) -> None:
+        """End the job's ``wait_for(name)``, now or when it gets there. Only the first
+        signal of a name counts."""
+        if not is_name(name):
+            msg = f"a signal's name is {name!r:.300}: pass 1 to {NAME_MAX} characters"
+            raise ValueError(msg)
+        text = signal_json(name, value)
+        trips = send_signal(self._streams(), self.id, name, text)
+        run_trips(trips, self.task.app.server.send)
+
+    async def asignal(self, name: str, value: object = None) -> None:
+        await in_thread(self.signal, name, value)
+
+    def cancel(self, *, any_state: bool = False) -> bool:
+        """Cancel a scheduled job, or with ``any_state`` any unfinished one, and the
+        children that it waits for. Return False for any other job."""
         pool = self.task.app.server
+        if any_state:
+            return self._cancel_unfinished()
         for stream, ticket in self._tickets():
             if not pool.call("XDEL", stream, ticket):
                 return False
@@ -108,8 +138,39 @@ class Job(Generic[R_co]):
             return True
         return False
 
-    async def acancel(self) -> bool:
-        return await in_thread(self.cancel)
+    async def acancel(self, *, any_state: bool = False) -> bool:
+        return await in_thread(self.cancel, any_state=any_state)
+
+    def _cancel_unfinished(self) -> bool:
+        self.refresh()
+        if self.status in (JobStatus.SUCCESSFUL, JobStatus.CANCELLED):
+            return False  # Without a search. A failed job may have been redriven.
+        for place in self._places():
+            trips = cancelling.cancel(place, self.task.result_ttl)
+            if run_trips(trips, self.task.app.server.send):
+                self.status = JobStatus.CANCELLED
+                return True
+        return False
+
+    def _places(self) -> Iterator[tuple[str, str]]:
+        """Where the job may be, the cheapest to find first. When it comes due, it moves
+        from the schedule to the end of its stream."""
+        pool, streams = self.task.app.server, self._streams()
+        yield from [self._place] if self._place else []
+        for stream in streams:
+            if entry_id := pool.call("HGET", steps_key(stream, self.id), "entry"):
+                yield stream, entry_id
+        since = str(max(time_of(self.id) - _CLOCK_SKEW_MS, 0))
+        ranges = (
+            [(self._place[1], "+")] if self._place else [(since, "+"), ("-", since)]
+        )
+        for start, end in ranges:
+            if not self._place:
+                yield from self._scheduled(start, end)
+            for stream in streams:
+                for entry_id, words in _entries(pool, stream, start, end):
+                    if job_id_of(entry_id, fields_of(words)) == self.id:
+                        yield stream, entry_id
 
     def _streams(self) -> list[str]:
         if self._place:
@@ -141,7 +202,7 @@ class Job(Generic[R_co]):
             _warned.add(running.task)
             warn(
                 "job %s of %s waits for the result of %s: when such jobs fill all"
-                " slots, the worker deadlocks; let that task enqueue the next step",
+                " slots, the worker deadlocks; use current_job().call()",
                 running.id,
                 running.task,
                 self.task.name,
@@ -154,12 +215,20 @@ class Job(Generic[R_co]):
         else:
             since_ms = max(time_of(self.id) - _CLOCK_SKEW_MS, 0)
             ranges = [(str(since_ms), "+"), ("-", str(since_ms))]
-        pool = self.task.app.server
         for start, end in ranges:
-            for stream in self._streams():
-                for entry in scheduled_jobs(pool, stream, start, end):
-                    if entry["fields"].get("id") == self.id:
-                        yield stream, entry["id"]
+            yield from self._scheduled(start, end)
+
+    def _scheduled(self, start: str, end: str) -> Iterator[tuple[str, str]]:
+        for stream in self._streams():
+            for entry in scheduled_jobs(self.task.app.server, stream, start, end):
+                if entry["fields"].get("id") == self.id:
+                    yield stream, entry["id"]
+
+
+def _entries(pool: ConnectionPool, stream: str, start: str, end: str) -> Iterator[Any]:
+    while page := pool.call("XRANGE", stream, start, end, "COUNT", _PAGE):
+        yield from page
+        start = f"({page[-1][0]}"
 
 
 def scheduled_jobs(

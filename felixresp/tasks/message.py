@@ -10,8 +10,14 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from threading import Event
 from types import TracebackType
+from typing import TYPE_CHECKING
 
 from felixresp.client.job_format import job_id_at, job_id_of
+from felixresp.tasks.steps.api import StepMethods
+from felixresp.tasks.steps.direct import DirectSteps
+
+if TYPE_CHECKING:
+    from felixresp.tasks.steps.stored import StoredSteps
 
 
 def new_job_id() -> str:
@@ -34,6 +40,7 @@ class Message:
     headers: dict[str, str] = field(default_factory=dict)
     due_at: str = ""  # Unix ms; only a cron job has it.
     unset: str = ""  # JSON: the fields of models in the arguments that were not set.
+    parent: str = ""  # JSON: the job and step that wait for this one.
 
     def fields(self) -> list[str]:
         """Names and values for XADD, without those that are empty."""
@@ -49,6 +56,7 @@ class Message:
             "unique": self.unique,
             "headers": json.dumps(self.headers) if self.headers else "",
             "due_at": self.due_at,
+            "parent": self.parent,
         }
         return [word for pair in values.items() if pair[1] for word in pair]
 
@@ -68,6 +76,7 @@ class Message:
             unique=fields.get("unique", ""),
             headers=_headers(fields["headers"]) if "headers" in fields else {},
             due_at=fields.get("due_at", ""),
+            parent=fields.get("parent", ""),
         )
 
     def due_time(self, entry_id: str) -> datetime:
@@ -90,7 +99,7 @@ _current: ContextVar[TaskContext] = ContextVar("felixresp.tasks.current_job")
 
 
 @dataclass(slots=True)
-class TaskContext:
+class TaskContext(StepMethods):
     """The running attempt. A test makes one: ``with TaskContext(attempt=3):``"""
 
     id: str = field(default_factory=new_job_id)
@@ -103,6 +112,9 @@ class TaskContext:
         default_factory=Event, repr=False, compare=False, kw_only=True
     )
     task: str = field(default="", compare=False, kw_only=True)  # Its name.
+    _steps: StoredSteps | DirectSteps = field(
+        default=DirectSteps(), repr=False, compare=False, kw_only=True
+    )
     _token: object = field(default=None, init=False, repr=False, compare=False)
 
     def __enter__(self) -> TaskContext:

@@ -11,13 +11,18 @@ from typing import TYPE_CHECKING, Any
 from redis.exceptions import RedisError, ResponseError
 
 from felixresp.client.job_format import result_key
-from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
+from felixresp.client.round_trips import (
+    Command,
+    fields_of,
+    raise_first_error,
+    run_trips,
+)
 from felixresp.system.processes import register_at_fork
 from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy.names import check_name
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message, new_job_id
-from felixresp.tasks.queues import Command, Queue, name_fields
+from felixresp.tasks.queues import Queue, name_fields
 
 if TYPE_CHECKING:
     from felixresp.tasks.task import Call

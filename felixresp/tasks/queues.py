@@ -7,12 +7,11 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from felixresp.client.job_format import HASH_TAG
+from felixresp.client.round_trips import Command
 from felixresp.tasks.cron import Cron
 from felixresp.tasks.errors import YEAR_S
 from felixresp.tasks.message import Message
 from felixresp.worker.partitions import partition_for, partition_keys
-
-Command = tuple[str | bytes | int, ...]
 
 GROUP = "workers"
 _FIELDS = "DUE-FIELD", "run_after", "UNIQUE-FIELD", "unique"

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, Self, TypeVa
 
 from felixresp.tasks.codec import Codec
 from felixresp.tasks.connection import in_thread
-from felixresp.tasks.errors import Retry
+from felixresp.tasks.errors import Retry, StepError
 from felixresp.tasks.job import Job
 from felixresp.tasks.message import Message
 from felixresp.tasks.queues import Queue
@@ -88,7 +88,7 @@ class Task(Generic[P, R_co]):
         return self.app.queue(self.queue_name)
 
     def gives_up(self, failure: Failure, attempt: int) -> bool:
-        if 0 < self.max_attempts <= attempt:
+        if 0 < self.max_attempts <= attempt or failure.is_one_of(StepError):
             return True
         return not isinstance(failure.error, Retry) and failure.is_one_of(
             self.give_up_on
@@ -126,7 +126,7 @@ class Task(Generic[P, R_co]):
         return replace(self, **{k: v for k, v in changes.items() if v is not None})
 
     def prepare(self, *args: P.args, **kwargs: P.kwargs) -> Call[R_co]:
-        """Encode a call for ``app.enqueue_many``. Raises SerializationError."""
+        """Encode a call for ``enqueue_many`` or a join. Raises SerializationError."""
         message = Message(self.name, self.queue_name, key=self.key, unique=self.unique)
         if self.unique_per == "task":
             message.unique = unique_value(self.name, self.unique)

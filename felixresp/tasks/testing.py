@@ -13,13 +13,16 @@ from itertools import count
 from threading import Event
 from typing import TYPE_CHECKING
 
-from felixresp.client.round_trips import raise_first_error
+from felixresp.client.round_trips import Command, raise_first_error, run_trips
+from felixresp.client.step_format import steps_key
 from felixresp.tasks import hooks, producer
 from felixresp.tasks.django import plain
+from felixresp.tasks.errors import Suspended
 from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.job import scheduled_jobs
 from felixresp.tasks.message import Message
 from felixresp.tasks.queues import GROUP
+from felixresp.tasks.steps.waking import send_reports
 from felixresp.worker.client import ResponseError
 
 if TYPE_CHECKING:
@@ -42,16 +45,19 @@ class Attempt:
 
 class InlineWorker:
     """Jobs run one at a time, in the order in which real time would bring them.
-    Timeouts, rates, the breaker and cron schedules do not apply."""
+    Timeouts, rates, the breaker and cron schedules do not apply. A job that waits for a
+    signal stays suspended."""
 
     def __init__(self, app: App) -> None:
         self._app = app
         self.shutdown = Event()  # What tasks see as ``current_job().shutdown``.
         self._skipped_s = 0.0
         self._order = count()
+        self._suspensions = 0
         # Scheduled jobs and retries: when each is due, and what makes it ready.
         self._later: list[tuple[float, int, Callable[[], object]]] = []
         self._unseen_from: dict[str, str] = {}  # A position in each stream's schedule.
+        self._joins: set[tuple[str, str]] = set()  # Streams and IDs of the parents.
 
     def run_until_empty(self, limit: int = 10_000) -> list[Attempt]:
         """Run every job, with its retries and the jobs that it enqueues. A task's
@@ -104,8 +110,11 @@ class InlineWorker:
             settings = queue.group_settings | dict.fromkeys(_PACING, "none")
             unpaced = replace(queue, group_settings=settings)
             producer.set_up(self._app.server, unpaced, stream)
+        while self._joins:  # The test may have removed a child.
+            self._wake(*self._joins.pop())
+        self._suspensions = 0
         while (delivery := self._poll()) or self._skip_to_next():
-            if delivery and len(attempts) >= limit:
+            if delivery and len(attempts) + self._suspensions >= limit:
                 msg = f"jobs are left after {limit} attempts: does a task loop?"
                 raise RuntimeError(msg)
             if delivery:
@@ -124,7 +133,9 @@ class InlineWorker:
             except ResponseError:  # The server is older than 0.4.0, or fails again.
                 reply = call()
             if reply:
-                return Delivery.read(queue, stream, reply[0])
+                return replace(
+                    Delivery.read(queue, stream, reply[0]), claim_ms=_CLAIM_MS
+                )
         return None
 
     def _settle(
@@ -140,10 +151,31 @@ class InlineWorker:
             nack = run.nack("FAIL", settlement.failure, delay_s=0)
             self._after(settlement.delay_s, partial(self._app.server.call, *nack))
         else:
+            if settlement.to_parent:
+                run_trips(send_reports([settlement.to_parent]), self._app.server.send)
             raise_first_error(self._app.server.send(settlement.commands))
-        if settlement.outcome != "postponed":
+        if settlement.wait:
+            self._suspensions += 1
+            self._wake_later(run, settlement.wait)
+        elif settlement.outcome != "postponed":
             job = run.message.task, run.message.id, run.delivery.attempt
             attempts.append(Attempt(*job, settlement.outcome, error, self._skipped_s))
+
+    def _wake_later(self, run: Run, wait: Suspended) -> None:
+        place = run.delivery.stream, run.delivery.entry_id
+        if wait.sleep:
+            key = steps_key(run.delivery.stream, run.message.id)
+            end = "HSET", key, f"step:{wait.sleep}", ""
+            self._after(wait.delay_s, partial(self._wake, *place, end))
+        elif wait.is_backpressure:
+            self._after(wait.delay_s, partial(self._wake, *place))
+        elif wait.keys:
+            self._joins.add(place)
+
+    def _wake(self, stream: str, entry_id: str, *then: Command) -> None:
+        (woken,) = self._app.server.send([("XJOB", "RUN", stream, GROUP, entry_id)])
+        if woken == entry_id:
+            self._app.server.send(then)
 
     def _after(self, delay_s: float, release: Callable[[], object]) -> None:
         due_s = self._skipped_s + delay_s

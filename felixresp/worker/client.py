@@ -221,6 +221,12 @@ async def _read(link: Any, count: int) -> list[Any]:
     return replies
 
 
+def is_full(reply: object) -> bool:
+    """Whether the server has refused a write for lack of memory or disk space."""
+    no_room = "OOM", "command not allowed when", "MISCONF"
+    return isinstance(reply, Exception) and str(reply).startswith(no_room)
+
+
 def is_transient(error: Exception) -> bool:
     return isinstance(error, _TRANSIENT) or str(error).startswith(_TRANSIENT_REPLIES)
 

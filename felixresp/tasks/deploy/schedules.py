@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 from redis.exceptions import ResponseError
 
-from felixresp.client.round_trips import RoundTrips, ask, fields_of
+from felixresp.client.round_trips import Command, RoundTrips, ask, fields_of
 from felixresp.tasks.cron import CRON_PREFIX, Cron
-from felixresp.tasks.queues import Command, Queue
+from felixresp.tasks.queues import Queue
 
 
 class Stored(NamedTuple):

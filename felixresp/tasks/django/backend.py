@@ -38,6 +38,10 @@ class Task(base.Task):  # type: ignore[misc]
         task = base.Task.using(self, **others)
         return replace(task, **own) if own else task
 
+    def prepare(self, *args: Any, **kwargs: Any) -> Any:
+        """A call for ``current_job().gather()`` or ``call()``."""
+        return self.get_backend().app.prepare(self, args, kwargs)
+
 
 class FelixrespBackend(BaseTaskBackend):  # type: ignore[misc]
     task_class = Task

@@ -44,7 +44,7 @@ def new_result(task: Any, job_id: str, args: Any, kwargs: Any) -> Any:
     )
 
 
-def dump(result: Any) -> str:
+def dump(result: Any, *, is_suspended: bool = False) -> str:
     task = result.task
     times = {name: getattr(result, name) for name in _TIMES}
     times["run_after"] = task.run_after
@@ -58,6 +58,7 @@ def dump(result: Any) -> str:
         "kwargs": result.kwargs,
         "errors": [[e.exception_class_path, e.traceback] for e in result.errors],
         "worker_ids": result.worker_ids,
+        **({"suspended": True} if is_suspended else {}),
     }
     return json.dumps(record | {k: at and at.timestamp() for k, at in times.items()})
 

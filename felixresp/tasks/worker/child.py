@@ -208,7 +208,9 @@ class _Child:
         if not run.refusal:
             took_s = job.took_s or time.monotonic() - self._activity.began[slot]
         name, outcome = run.task.name if run.task else "", settlement.outcome
-        return ipc.Finished(slot, settlement.commands, name, outcome, took_s)
+        is_resumed = bool(run.steps.memory and "entry" in run.steps.memory.fields)
+        sent = settlement.commands, name, outcome, took_s, settlement.to_parent
+        return ipc.Finished(slot, *sent, is_resumed)
 
     def _check(self, slot: int, job: ipc.Assignment, done: Future[Outcome]) -> None:
         if isinstance(failure := done.result(), Failure):
@@ -237,7 +239,8 @@ def _report(run: Run, settlement: Settlement, took_s: float | None) -> None:
     took = "" if took_s is None else f" after {took_s:.3f} s"
     failure, delay_s = settlement.failure, settlement.delay_s
     if failure is None:
-        log.info("%s %s%s", _label(run), settlement.outcome, took)
+        why = f": {_printable(str(settlement.wait))}" if settlement.wait else ""
+        log.info("%s %s%s%s", _label(run), settlement.outcome, took, why)
         return
     level, what = {
         "retry": (logging.WARNING, f"failed{took}, retry in {delay_s:.0f} s"),

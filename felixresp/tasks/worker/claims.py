@@ -9,18 +9,27 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from felixresp.tasks.queues import GROUP, Command
+from felixresp.client.round_trips import Command
+from felixresp.tasks.queues import GROUP
+from felixresp.tasks.steps.waking import Report
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
+from felixresp.tasks.worker.reports import Reports
 from felixresp.tasks.worker.settlements import Claim, Settlements
 from felixresp.worker import CLAIM_MS, RENEW_S
-from felixresp.worker.client import POLL_S, Client, RedisError, ResponseError, Stopped
+from felixresp.worker.client import (
+    POLL_S,
+    Client,
+    RedisError,
+    ResponseError,
+    Stopped,
+    is_full,
+)
 from felixresp.worker.consumer import POLL_GRACE_S, Consumer, Entry, nack_command
 from felixresp.worker.failures import Failure
 
 _RETRY_S = 1.0
-_NO_ROOM = "OOM", "command not allowed when", "MISCONF"
 
 
 class Claims:
@@ -51,6 +60,8 @@ class Claims:
         self._acked: set[str] = set()  # Since the last poll began.
         self._has_released = asyncio.Event()
         self._settlements = Settlements(client, stream, self._release)
+        self._tasks = asyncio.TaskGroup()
+        self._reports = Reports(client, self._tasks)
 
     @property
     def held(self) -> int:
@@ -75,7 +86,7 @@ class Claims:
             return None
         except (RedisError, OSError) as error:
             consumer.is_set_up = False
-            may_pass = str(error).startswith(_NO_ROOM)
+            may_pass = is_full(error)
             if isinstance(error, ResponseError) and not (self._has_polled or may_pass):
                 raise
             if self._last_error != str(error):
@@ -96,10 +107,15 @@ class Claims:
                 await consumer.give_back_all_but(self._held)
         return fresh
 
-    def settle(self, job: Assignment, commands: list[Command]) -> None:
+    def settle(
+        self, job: Assignment, commands: list[Command], report: Report | None = None
+    ) -> None:
         claim = self._held[job.id]
         claim.commands = commands
-        self._settlements.add(claim)
+        if report:
+            self._reports.add(report, partial(self._settlements.add, claim))
+        else:
+            self._settlements.add(claim)
 
     def nack(self, job: Assignment, *, has_begun: bool = False) -> Command:
         """Give the job back. The attempt counts only if it has failed, and the delivery
@@ -112,7 +128,7 @@ class Claims:
 
     async def run(self) -> None:
         """Send settlements and heartbeats, until this is cancelled."""
-        async with asyncio.TaskGroup() as tasks:
+        async with self._tasks as tasks:
             tasks.create_task(self._settlements.run())
             while True:
                 await asyncio.sleep(RENEW_S)
@@ -168,6 +184,8 @@ class Claims:
         except RedisError as error:
             log.warning("cannot renew the claims in %s: %s", self._stream, error)
             return
+        if not all(granted):  # A process may have suspended one, and will say so.
+            await asyncio.sleep(_RETRY_S)
         for claim, job, ms in zip(claims, jobs, granted, strict=True):
             if not (ms or claim.commands or claim.is_lost) and claim.latest is job:
                 claim.is_lost = True

@@ -7,8 +7,9 @@ import pickle
 from struct import Struct
 from typing import NamedTuple
 
-from felixresp.client.round_trips import fields_of
-from felixresp.tasks.queues import Command, Queue
+from felixresp.client.round_trips import Command, fields_of
+from felixresp.tasks.queues import Queue
+from felixresp.tasks.steps import waking
 from felixresp.worker.consumer import Entry, receipt_of
 
 LENGTH = Struct("<I")
@@ -63,6 +64,8 @@ class Finished(NamedTuple):
     task: str  # Empty if the application has no such task.
     outcome: str
     took_s: float | None  # None if the job did not start.
+    to_parent: waking.Report | None = None
+    is_resumed: bool = False  # An earlier run has reached a step.
 
 
 class Failed(NamedTuple):

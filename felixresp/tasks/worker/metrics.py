@@ -37,7 +37,7 @@ class Metrics:
         if report.took_s is None:
             return
         self._duration.labels(*labels).observe(report.took_s)
-        if job.attempt == 1 and not job.last_reason:  # Not a redrive either.
+        if job.attempt == 1 and not (job.last_reason or report.is_resumed):
             due_s = int(job.id.partition("-")[0]) / 1000
             waited_s = time.time() - report.took_s - due_s
             self._queue_time.labels(*labels).observe(max(waited_s, 0))

@@ -13,13 +13,13 @@ from typing import Any, TypeVar
 
 from redis.exceptions import NoPermissionError
 
-from felixresp.client.round_trips import RoundTrips, arun_trips
+from felixresp.client.round_trips import Command, RoundTrips, arun_trips
 from felixresp.tasks import producer
 from felixresp.tasks.app import App
 from felixresp.tasks.deploy.names import check_name
 from felixresp.tasks.deploy.once import replace_schedules
 from felixresp.tasks.deploy.reconciler import Reconciler
-from felixresp.tasks.queues import Command, Queue
+from felixresp.tasks.queues import Queue
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import (
     Client,

@@ -12,9 +12,10 @@ from typing import Any
 
 from redis import exceptions
 
+from felixresp.client.round_trips import Command
 from felixresp.tasks.errors import SerializationError
 from felixresp.tasks.job import JobStatus
-from felixresp.tasks.queues import GROUP, Command
+from felixresp.tasks.queues import GROUP
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import Client, RedisError, ResponseError, Stopped
@@ -23,6 +24,7 @@ from felixresp.worker.failures import Failure
 
 _LARGE = 2**18  # Characters. A server may close the connection for 1 MiB.
 _ALONE_MAX = 4  # Requests at once for single jobs.
+_ATOMIC = "SET", "DEL"
 _LINGER_S = 0.01  # For a poll to go with.
 _DISCONNECTS_MAX = (
     5  # In a row, for a large result, from a server that answers otherwise.
@@ -42,6 +44,12 @@ class Claim:
     @property
     def result(self) -> Command | None:
         return self.commands[0] if self.commands[0][0] == "SET" else None
+
+    @property
+    def atomic(self) -> list[Command]:
+        """What must not happen without the ack or nack: the result, and the deletion
+        of the job's steps."""
+        return [one for one in self.commands if one[0] in _ATOMIC]
 
     def ack_or_nack(self) -> Command:
         """The ack or nack, for the latest delivery. That was no attempt."""
@@ -67,6 +75,7 @@ class Claim:
         nack = nack_command(job.stream, GROUP, "FATAL", job.receipt)
         self.commands[0] = "SET", key, record, *expiry, "NX"
         self.commands[-1] = *nack, "REASON", reason
+        self.commands = [one for one in self.commands if one[0] != "DEL"]
 
 
 class _Batch:
@@ -76,15 +85,17 @@ class _Batch:
     def __init__(self, stream: str, claims: list[Claim]) -> None:
         self.claims = claims
         self.sent_for = [claim.latest for claim in claims]
-        stored = [claim for claim in claims if claim.result]
-        plain = [claim for claim in claims if not claim.result]
+        stored: list[Claim] = []
+        plain: list[Claim] = []
         # Before the results: a subclass's commands may have keys of another slot.
-        self._open = [one for claim in stored for one in claim.commands[1:-1]]
-        self._open += [one for claim in plain for one in claim.commands[:-1]]
+        self._open: list[Command] = []
+        self._atomic: list[Command] = []
+        for claim in claims:
+            self._atomic += (atomic := claim.atomic)
+            (stored if atomic else plain).append(claim)
+            self._open += [one for one in claim.commands[:-1] if one[0] not in _ATOMIC]
         self._open += _acks_and_nacks(stream, plain)
-        self._atomic = [one.commands[0] for one in stored] + _acks_and_nacks(
-            stream, stored
-        )
+        self._atomic += _acks_and_nacks(stream, stored)
         self.commands = self._open.copy()
         if stored:
             self.commands += [("MULTI",), *self._atomic, ("EXEC",)]
@@ -222,7 +233,7 @@ class Settlements:
         nacked = {one[6]: reply for one, reply in answers if one[0] == "XNACK"}
         settled, redelivered, refused = [], [], []
         for claim, job in zip(batch.claims, batch.sent_for, strict=True):
-            if claim.result and not isinstance(replies[-1], list):
+            if not isinstance(replies[-1], list) and claim.atomic:
                 refused.append(claim)
             elif claim.latest is job or claim.commands[-1][0] == "XACK":
                 settled.append(claim)

@@ -10,8 +10,9 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
+from felixresp.client.round_trips import Command
 from felixresp.tasks.app import App
-from felixresp.tasks.queues import Command
+from felixresp.tasks.steps.waking import Report
 from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.ipc import Assignment, Finished, Ready
 from felixresp.tasks.worker.options import Options, log
@@ -110,7 +111,7 @@ class Supervisor:
     # --- the Pool's listener
 
     def on_finished(self, job: Assignment, report: Finished) -> None:
-        self._settle(job, report.commands)
+        self._settle(job, report.commands, report.to_parent)
         if self._metrics:
             self._metrics.count(job, report)
 
@@ -179,9 +180,11 @@ class Supervisor:
         with suppress(TimeoutError):
             await asyncio.wait_for(_until(lambda: not self._unsettled), _SETTLE_S)
 
-    def _settle(self, job: Assignment, commands: list[Command]) -> None:
+    def _settle(
+        self, job: Assignment, commands: list[Command], to_parent: Report | None = None
+    ) -> None:
         self._unsettled += 1
-        self._claims[job.stream].settle(job, commands)
+        self._claims[job.stream].settle(job, commands, to_parent)
         if job.since:
             self._poller.charge(job.stream, time.monotonic() - job.since)
         self._poller.wake()

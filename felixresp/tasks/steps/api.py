@@ -1,0 +1,120 @@
+"""The methods that a task calls on ``current_job()``."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Awaitable, Callable, Iterable
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
+
+from felixresp.tasks.errors import JobFailed, StepError
+
+if TYPE_CHECKING:
+    from felixresp.tasks.steps.direct import DirectSteps
+    from felixresp.tasks.steps.stored import StoredSteps
+    from felixresp.tasks.task import Call
+
+P = ParamSpec("P")
+R = TypeVar("R")
+Duration = float | timedelta
+
+
+class StepMethods:
+    """Each but ``step`` and ``set_progress`` may end the run, which then begins again
+    from the top when the wait is over. docs/guides/workflows.md is the guide."""
+
+    __slots__ = ()
+    _steps: StoredSteps | DirectSteps
+
+    def step(
+        self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call the function, unless an earlier run has stored its result."""
+        if inspect.iscoroutinefunction(inspect.unwrap(function)):
+            msg = f"the function of the step {name!r} is async: await astep()"
+            raise StepError(msg)
+        value: R = self._steps.step(name, function, args, kwargs)
+        return value
+
+    async def astep(
+        self,
+        name: str,
+        function: Callable[P, Awaitable[R]],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> R:
+        value: R = await self._steps.astep(name, function, args, kwargs)
+        return value
+
+    def call(self, name: str, call: Call[R]) -> R:
+        """Enqueue a call from ``task.prepare()``, and wait for its result."""
+        return self.gather(name, [call])[0]
+
+    async def acall(self, name: str, call: Call[R]) -> R:
+        return (await self.agather(name, [call]))[0]
+
+    @overload
+    def gather(
+        self,
+        name: str,
+        calls: Iterable[Call[R]],
+        *,
+        return_exceptions: Literal[False] = False,
+    ) -> list[R]: ...
+    @overload
+    def gather(
+        self, name: str, calls: Iterable[Call[R]], *, return_exceptions: bool
+    ) -> list[R | JobFailed]: ...
+    def gather(
+        self, name: str, calls: Iterable[Call[Any]], *, return_exceptions: bool = False
+    ) -> list[Any]:
+        """Enqueue the calls, and wait for their results. If some are dead letters, this
+        job becomes one too, or else each is a JobFailed in the list."""
+        return self._steps.gather(name, calls, return_exceptions)
+
+    @overload
+    async def agather(
+        self,
+        name: str,
+        calls: Iterable[Call[R]],
+        *,
+        return_exceptions: Literal[False] = False,
+    ) -> list[R]: ...
+    @overload
+    async def agather(
+        self, name: str, calls: Iterable[Call[R]], *, return_exceptions: bool
+    ) -> list[R | JobFailed]: ...
+    async def agather(
+        self, name: str, calls: Iterable[Call[Any]], *, return_exceptions: bool = False
+    ) -> list[Any]:
+        return await self._steps.agather(name, calls, return_exceptions)
+
+    def sleep(self, name: str, duration: Duration) -> None:
+        """Wait, counting from the first time that this step was reached."""
+        self._steps.sleep(name, duration)
+
+    async def asleep(self, name: str, duration: Duration) -> None:
+        await self._steps.asleep(name, duration)
+
+    @overload
+    def wait_for(self, name: str, type: type[R], *, timeout: Duration) -> R: ...
+    @overload
+    def wait_for(self, name: str, type: object, *, timeout: Duration) -> Any: ...
+    def wait_for(self, name: str, type: object, *, timeout: Duration) -> Any:  # noqa: A002
+        """Return the value of the first ``Job.signal(name)``. Raises TimeoutError."""
+        return self._steps.wait_for(name, type, timeout)
+
+    @overload
+    async def await_for(self, name: str, type: type[R], *, timeout: Duration) -> R: ...
+    @overload
+    async def await_for(self, name: str, type: object, *, timeout: Duration) -> Any: ...
+    async def await_for(self, name: str, type: object, *, timeout: Duration) -> Any:  # noqa: A002
+        return await self._steps.await_for(name, type, timeout)
+
+    def set_progress(self, value: object) -> None:
+        """Any JSON, for ``Job.progress`` and the dashboard."""
+        self._steps.set_progress(value)
+
+    async def aset_progress(self, value: object) -> None:
+        await self._steps.aset_progress(value)

@@ -1,0 +1,85 @@
+"""Refuse steps that could never end, or that differ from those of an earlier run."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any
+
+from felixresp.tasks.errors import StepError
+
+if TYPE_CHECKING:
+    from felixresp.tasks.task import Call
+
+NAME_MAX = 200
+CHILDREN_MAX = 1_000_000
+STEPS_MAX = 100_000
+
+
+def is_name(name: object) -> bool:
+    return isinstance(name, str) and 0 < len(name) <= NAME_MAX
+
+
+def check_name(name: str, used: Collection[str]) -> None:
+    if not is_name(name):
+        msg = f"a step's name is {name!r:.300}: pass 1 to {NAME_MAX} characters"
+    elif name in used:
+        msg = f"two steps are named {name!r}: in a loop, number them"
+    elif len(used) >= STEPS_MAX:
+        msg = f"the step {name!r} is one of over {STEPS_MAX}: go on in a new job"
+    else:
+        return
+    raise StepError(msg)
+
+
+def checked_calls(
+    name: str, calls: Iterable[Call[Any]], held: Collection[tuple[str, str]] = ()
+) -> list[Call[Any]]:
+    """``held`` are the queues and keys of the jobs that would wait for these."""
+    listed: list[Call[Any]] = []
+    for call in calls:
+        if not (hasattr(call, "message") and hasattr(call, "task")):
+            msg = f"the step {name!r} takes calls: make each with task.prepare(...)"
+            raise TypeError(msg)
+        one, problem = call.message, ""
+        if one.run_after:
+            problem = "a child with run_after: sleep() before it, or within it"
+        elif one.unique:
+            problem = "a child with unique: another job's result would be missed"
+        elif getattr(call.task, "connection", None) is not None:
+            problem = "a child with connection: leave that option out"
+        elif (one.queue, one.key) in held:
+            problem = (
+                f"a child with the queue and key {one.key!r} of a job that waits for"
+                " it, so it could never start: change either"
+            )
+        elif len(listed) >= CHILDREN_MAX:
+            problem = f"over {CHILDREN_MAX} children: let children gather parts"
+        if problem:
+            msg = f"the step {name!r} has {problem}"
+            raise StepError(msg)
+        listed.append(call)
+    return listed
+
+
+def digest_of(calls: Iterable[Call[Any]]) -> str:
+    """Of the tasks and their arguments. The order within an argument does not count,
+    since that of a set differs between processes."""
+    digest = blake2b(digest_size=8)
+    for call in calls:
+        one = call.message
+        args = [_unordered(value) for value in json.loads(one.args)]
+        text = f"{one.task!r}{args}{_unordered(json.loads(one.kwargs))}"
+        digest.update(text.encode(errors="backslashreplace"))
+    return digest.hexdigest()
+
+
+def _unordered(value: object) -> str:
+    if isinstance(value, dict):
+        parts = [f"{key!r}:{_unordered(item)}" for key, item in value.items()]
+    elif isinstance(value, list):
+        parts = list(map(_unordered, value))
+    else:
+        return repr(value)
+    return f"[{','.join(sorted(parts))}]"

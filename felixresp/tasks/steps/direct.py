@@ -1,0 +1,88 @@
+"""The steps of a task that is called as a function: nothing is stored or waits."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+from felixresp.tasks.errors import JobFailed, seconds
+from felixresp.tasks.steps.api import Duration
+from felixresp.tasks.steps.checks import checked_calls
+from felixresp.tasks.steps.values import progress_json
+from felixresp.worker.failures import Failure
+
+if TYPE_CHECKING:
+    from felixresp.tasks.task import Call
+
+
+class DirectSteps:
+    def step(self, _: str, function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+        return function(*args, **kwargs)
+
+    async def astep(
+        self, _: str, function: Callable[..., Any], args: Any, kwargs: Any
+    ) -> Any:
+        return await awaited(function(*args, **kwargs))
+
+    def gather(
+        self, name: str, calls: Iterable[Call[Any]], return_exceptions: bool
+    ) -> list[Any]:
+        results = []
+        for call in checked_calls(name, calls):
+            try:
+                value = _call(call)
+                results.append(
+                    asyncio.run(value) if inspect.iscoroutine(value) else value
+                )
+            except Exception as error:
+                results.append(_failed(error, return_exceptions))
+        return results
+
+    async def agather(
+        self, name: str, calls: Iterable[Call[Any]], return_exceptions: bool
+    ) -> list[Any]:
+        results = []
+        for call in checked_calls(name, calls):
+            try:
+                results.append(await awaited(await asyncio.to_thread(_call, call)))
+            except Exception as error:
+                results.append(_failed(error, return_exceptions))
+        return results
+
+    def sleep(self, _: str, duration: Duration) -> None:
+        seconds("duration", duration)
+
+    async def asleep(self, name: str, duration: Duration) -> None:
+        self.sleep(name, duration)
+
+    def wait_for(self, name: str, _: object, timeout: Duration) -> Any:
+        seconds("timeout", timeout)
+        msg = f"no signal {name!r} can reach a task that is called directly"
+        raise TimeoutError(msg)
+
+    async def await_for(self, name: str, hint: object, timeout: Duration) -> Any:
+        return self.wait_for(name, hint, timeout)
+
+    def set_progress(self, value: object) -> None:
+        progress_json(value)
+
+    async def aset_progress(self, value: object) -> None:
+        self.set_progress(value)
+
+
+async def awaited(value: Any) -> Any:
+    return await value if inspect.isawaitable(value) else value
+
+
+def _call(call: Call[Any]) -> Any:
+    one = call.message
+    args, kwargs = call.task.codec.decode_call(one.args, one.kwargs, one.unset)
+    return call.task.func(*args, **kwargs)
+
+
+def _failed(error: Exception, return_exceptions: bool) -> JobFailed:
+    if not return_exceptions:
+        raise error
+    return JobFailed(Failure(error).reason.decode())

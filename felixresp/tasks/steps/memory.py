@@ -1,0 +1,163 @@
+"""A running job's hash: what its earlier runs have stored, and the claim to write."""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from redis.exceptions import RedisError, ResponseError
+
+from felixresp.client import cancelling
+from felixresp.client.round_trips import (
+    Command,
+    RoundTrips,
+    fields_of,
+    raise_first_error,
+    run_trips,
+)
+from felixresp.client.step_format import KEEP_MS, steps_key
+from felixresp.tasks.connection import ConnectionPool, is_outage
+from felixresp.tasks.errors import Suspended
+from felixresp.tasks.queues import GROUP
+from felixresp.worker.client import is_full
+from felixresp.worker.consumer import nack_command
+from felixresp.worker.failures import warn
+
+if TYPE_CHECKING:
+    from felixresp.tasks.execution import Delivery
+
+T = TypeVar("T")
+
+_TRIES = 3  # With a server that answers other requests.
+_PAUSE_S = 1.0
+
+
+class Memory:
+    """Making one loads the hash. Its methods outlast an outage, and raise Suspended if
+    the claim is lost, as it is when the job is cancelled."""
+
+    def __init__(
+        self,
+        pool: ConnectionPool,
+        delivery: Delivery,
+        job_id: str,
+        untimed: Callable[[], AbstractContextManager[None]],
+    ) -> None:
+        self.stream, self.entry_id = delivery.stream, delivery.entry_id
+        self.job_id = job_id
+        self.key = steps_key(self.stream, job_id)
+        self.fields: dict[str, str] = {}
+        self._pool, self._delivery, self._untimed = pool, delivery, untimed
+        claim = delivery.claim_ms, "IDS", 1, delivery.receipt
+        self._extend: Command = "XEXTEND", self.stream, GROUP, *claim
+        stored, settings, _ = self.write(
+            ("HGETALL", self.key),
+            ("XGROUP", "CONFIG", "GET", self.stream, GROUP, "max-age-ms"),
+            ("HSET", self.key, "entry", self.entry_id),
+        )
+        self.fields = fields_of(stored)
+        self.has_max_age = fields_of(settings)["max-age-ms"] != "0"
+
+    def remember(self, field: str, text: str, *more: Command) -> str:
+        """The first value wins, also between two runs of the job."""
+        if field not in self.fields:
+            first = ("HSETNX", self.key, field, text), ("HGET", self.key, field)
+            self.fields[field] = self.write(*first, *more)[1]
+        return self.fields[field]
+
+    def store(self, field: str, text: str) -> None:
+        self.fields[field] = text  # First, for the children of a cancelled job.
+        self.write(("HSET", self.key, field, text))
+
+    def began(self, name: str) -> dict[str, Any] | None:
+        text = self.fields.get(f"began:{name}")
+        return json.loads(text) if text else None
+
+    def write(self, *commands: Command) -> list[Any]:
+        keep = "PEXPIRE", self.key, KEEP_MS
+        replies = self.send([("MULTI",), *commands, keep, self._extend, ("EXEC",)])
+        if _is_lost(replies[-1]):
+            self._clean_up()
+            msg = "it was cancelled, or its claim was lost"
+            raise Suspended(msg)
+        raise_first_error(replies)
+        done: list[Any] = replies[-1][:-2]
+        return done
+
+    def run(self, trips: RoundTrips[T]) -> T:
+        return run_trips(trips, self.send)
+
+    def send(self, commands: Sequence[Command]) -> list[Any]:
+        """To fail instead of waiting would repeat the step, and use up attempts."""
+        tries, has_warned = 0, False
+        while True:
+            try:
+                replies = self._pool.send(commands)
+                if not (error := next(filter(is_full, replies), None)):
+                    return replies
+            except (RedisError, OSError) as failure:
+                error = failure
+                tries += not is_full(failure) and self._is_up()
+                if tries >= _TRIES or not is_outage(failure):
+                    raise
+            if not has_warned:
+                has_warned = True
+                warn("job %s waits for the server: %s", self.job_id, error)
+            with self._untimed():
+                time.sleep(_PAUSE_S)
+
+    def suspend(self, wait: Suspended, ending: Sequence[Command] = ()) -> bool:
+        """Give up the claim: for the wait, or else with ``ending``. Return False if the
+        job was woken during this run, since it must then run again."""
+        delay_ms = math.ceil(wait.delay_s * 1000)
+        nack = nack_command(self.stream, GROUP, "SILENT", self._delivery.receipt)
+        # With RETRYCOUNT the run counts for the queue's rates.
+        nack += "RETRYCOUNT", self._delivery.attempt - 1
+        nack += "DELAY", delay_ms, "REASON", str(wait).encode(errors="replace")
+        keep = [("PEXPIRE", key, KEEP_MS + delay_ms) for key in (self.key, *wait.keys)]
+        reads = [self._extend, ("HGET", self.key, "wakes"), *wait.reads]
+        watch = "WATCH", self.key, *(read[1] for read in wait.reads)
+        unchanged = [self.fields.get("wakes"), *wait.replies]
+
+        def unless_woken(commands: Sequence[Command]) -> Any:
+            def then(replies: list[Any]) -> list[Command]:
+                may_end = not _is_lost(replies[1:2]) and replies[2:] == unchanged
+                own = [*keep, *wait.writes, *commands] if may_end else []
+                return [("MULTI",), *own, ("EXEC",)]
+
+            replies = self._pool.send([watch, *reads], then)
+            if _is_lost(replies[1:2]):
+                self._clean_up()
+                return None
+            raise_first_error(replies, ignored=("Unrecognized",))
+            return replies[-1]
+
+        done = unless_woken(ending or [(*nack, "SUSPEND")])
+        if done and isinstance(done[-1], ResponseError):  # A server before 0.4.0.
+            done = unless_woken([nack])
+        return bool(done)
+
+    def _is_up(self) -> bool:
+        with self._untimed():
+            try:
+                self._pool.call("EXISTS", self.stream)
+            except (RedisError, OSError):
+                return False
+        return True
+
+    def _clean_up(self) -> None:
+        """A job that is gone has just written to its hash, and may have children that
+        whoever cancelled it could not know."""
+        (job,) = self.run(cancelling.read_jobs([(self.stream, self.entry_id)]))
+        if job.get("state", "finished") == "finished":
+            self.run(cancelling.discard_steps(self.stream, self.job_id, self.fields))
+
+
+def _is_lost(replies: Any) -> bool:
+    """The last of them is that of XEXTEND."""
+    last = replies[-1] if isinstance(replies, list) else None
+    return last == [0] or str(last).startswith("NOGROUP")

@@ -1,0 +1,62 @@
+"""The results of steps, signals and progress as JSON."""
+
+from __future__ import annotations
+
+import inspect
+import json
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from pydantic_core import to_json
+
+from felixresp.tasks.codec import Codec
+from felixresp.tasks.errors import SerializationError
+
+
+def codec_of(function: Callable[..., object], name: str) -> Codec:
+    """For the result of a step's function, which may be any callable."""
+    while isinstance(function := inspect.unwrap(function), partial):
+        function = function.func
+    if isinstance(function, type):
+        return codec_for(function, f"the step {name!r}")
+    if not inspect.isroutine(function):
+        function = type(function).__call__
+    return Codec(function, f"the step {name!r}")
+
+
+def codec_for(hint: object, name: str) -> Codec:
+    def returning() -> None: ...
+
+    returning.__annotations__ = {"return": hint}
+    return Codec(returning, name)
+
+
+def record_of(text: str) -> str:
+    """``text`` is from ``Codec.encode_result``."""
+    return f'{{"return_value":{text}}}'
+
+
+def error_record(reason: str) -> str:
+    return f'{{"error":{json.dumps(reason)}}}'
+
+
+def is_error(record: str) -> bool:
+    return record.startswith('{"error"')
+
+
+def signal_json(name: str, value: object) -> str:
+    """The type that reads it is known only to the job."""
+    try:
+        return to_json(value, by_alias=True, bytes_mode="base64").decode()
+    except ValueError as error:
+        msg = f"the signal {name!r}: {error}"
+        raise SerializationError(msg) from None
+
+
+def progress_json(value: Any) -> str:
+    try:
+        return json.dumps(value, allow_nan=False, separators=(",", ":"))
+    except (TypeError, ValueError, RecursionError) as error:
+        msg = f"progress must be plain JSON: {error}"
+        raise SerializationError(msg) from None

@@ -1,0 +1,103 @@
+"""End the wait of a suspended job: with its children's outcomes, or with a signal.
+
+A job is suspended only if its counter ``wakes`` is what it read at its start. So
+whoever raises the counter, and then sends XJOB RUN, cannot be missed. All of this may
+be repeated, and no transaction spans two slots.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from felixresp.client.job_format import result_key
+from felixresp.client.round_trips import (
+    Command,
+    RoundTrips,
+    ask,
+    in_transaction,
+    raise_first_error,
+)
+from felixresp.client.step_format import KEEP_MS, Parent, join_key, steps_key
+from felixresp.tasks.queues import GROUP
+from felixresp.tasks.steps.values import is_error
+
+
+class Report(NamedTuple):
+    """A child's outcome. It must reach the parent before the child is settled."""
+
+    parent: Parent
+    record: str
+
+
+def send_reports(reports: Sequence[Report]) -> RoundTrips[None]:
+    """Their parents are in one stream."""
+    stream = reports[0].parent.stream
+    joins: dict[tuple[str, str, int], list[str | int]] = {}  # With their successes.
+    commands: list[Command] = []
+    for parent, record in reports:
+        successes = joins.setdefault((parent.job_id, parent.step, parent.size), [])
+        if is_error(record):  # It must not replace the success of another run.
+            key = join_key(stream, parent.job_id, parent.step)
+            commands.append(("HSETNX", key, parent.position, record))
+        else:
+            successes += parent.position, record
+    reads: list[Command] = []
+    for (job_id, step, _), successes in joins.items():
+        key = join_key(stream, job_id, step)
+        commands += [("HSET", key, *successes)] if successes else []
+        commands.append(("PEXPIRE", key, KEEP_MS))
+        state = "HMGET", steps_key(stream, job_id), "entry", f"step:{step}"
+        reads += ("HLEN", key), state
+    replies = iter((yield from in_transaction(*commands, *reads))[len(commands) :])
+    for job_id, step, size in joins:
+        ended, (entry_id, has_ended) = next(replies), next(replies)
+        if not entry_id or has_ended is not None:
+            yield from ask(("DEL", join_key(stream, job_id, step)))
+        elif ended >= size:
+            yield from _wake_parent(stream, job_id, step, size, entry_id)
+
+
+def _wake_parent(
+    stream: str, job_id: str, step: str, size: int, entry_id: str
+) -> RoundTrips[None]:
+    key = steps_key(stream, job_id)
+    *_, ended, has_failed = yield from in_transaction(
+        *_raise_counter(key),
+        ("HLEN", join_key(stream, job_id, step)),
+        ("HEXISTS", key, f"failed:{step}"),
+    )
+    if ended >= size:  # Or else the parent has come first.
+        command = ("XDLQ", "REDRIVE") if has_failed else ("XJOB", "RUN")
+        yield from _wake((*command, stream, GROUP, entry_id))
+
+
+def send_signal(
+    streams: Sequence[str], job_id: str, name: str, text: str
+) -> RoundTrips[None]:
+    """Until the job has begun a step, its partition may be unknown."""
+    results = yield from ask(*(("GET", result_key(one, job_id)) for one in streams))
+    if any(result and '"FAILED"' not in result[:20] for result in results):
+        return
+    looks = [("HEXISTS", steps_key(one, job_id), "entry") for one in streams]
+    found = zip(streams, (yield from ask(*looks)), strict=True)
+    for stream in [one for one, has_begun in found if has_begun] or streams:
+        key = steps_key(stream, job_id)
+        *_, entry_id, has_begun, has_ended = yield from in_transaction(
+            ("HSETNX", key, f"signal:{name}", text),
+            *_raise_counter(key),
+            ("HGET", key, "entry"),
+            ("HEXISTS", key, f"began:{name}"),
+            ("HEXISTS", key, f"step:{name}"),
+        )
+        if entry_id and has_begun and not has_ended:
+            yield from _wake(("XJOB", "RUN", stream, GROUP, entry_id))
+
+
+def _raise_counter(key: str) -> list[Command]:
+    keep = [("PEXPIRE", key, KEEP_MS, condition) for condition in ("NX", "GT")]
+    return [("HINCRBY", key, "wakes", 1), *keep]
+
+
+def _wake(command: Command) -> RoundTrips[None]:
+    raise_first_error((yield [command]), ignored=("NOGROUP",))

@@ -1,0 +1,77 @@
+"""Send the outcomes of children to their parents, before the children are settled."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from felixresp.client.round_trips import arun_trips
+from felixresp.tasks.steps.waking import Report, send_reports
+from felixresp.tasks.worker.options import log
+from felixresp.worker.client import Client, RedisError, is_full, is_transient
+
+_Unsent = list[tuple[Report, Callable[[], None]]]
+
+_LARGE = 2**18  # Characters in one request.
+_TRIES = 5  # With a server that answers other requests.
+_PAUSE_MAX_S = 5.0
+
+
+class Reports:
+    """Each stream of parents has its own task, so that one shard holds up no other."""
+
+    def __init__(self, client: Client, tasks: asyncio.TaskGroup) -> None:
+        self._client = client
+        self._tasks = tasks
+        self._unsent: dict[str, _Unsent] = {}
+
+    def add(self, report: Report, then: Callable[[], None]) -> None:
+        stream = report.parent.stream
+        if stream not in self._unsent:
+            self._unsent[stream] = []
+            self._tasks.create_task(self._serve(stream))
+        self._unsent[stream].append((report, then))
+
+    async def _serve(self, stream: str) -> None:
+        """What finishes during one round trip goes out together in the next."""
+        while batch := self._unsent[stream]:
+            self._unsent[stream] = []
+            reports, is_sent = [report for report, _ in batch], False
+            if sum(len(report.record) for report in reports) < _LARGE:
+                with suppress(RedisError, OSError):
+                    await self._send(reports)
+                    is_sent = True
+            for report, then in batch:
+                if not is_sent:
+                    await self._send_alone(report)
+                then()
+        del self._unsent[stream]
+
+    async def _send(self, reports: list[Report]) -> None:
+        send = partial(self._client.send, grace_s=math.inf, once=True)
+        await arun_trips(send_reports(reports), send)
+
+    async def _send_alone(self, report: Report) -> None:
+        """Outlast an outage and a full server. After any other failure the parent will
+        find that its child is gone, and look for the result."""
+        parent, tries, pause_s = report.parent, 0, 0.1
+        while True:
+            try:
+                return await self._send([report])
+            except (RedisError, OSError) as error:
+                failure = error
+            if not is_full(failure):
+                tries += 1 if is_transient(failure) else _TRIES
+                with suppress(RedisError):  # This waits for the server.
+                    await self._client.call("EXISTS", parent.stream, grace_s=math.inf)
+            if tries >= _TRIES:
+                text = "cannot report to the parent %r in %r: %s"
+                return log.error(text, parent.job_id, parent.stream, failure)
+            if pause_s == 0.1 and is_full(failure):
+                text = "finished children wait until the server takes their results: %s"
+                log.warning(text, failure)
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, _PAUSE_MAX_S)
