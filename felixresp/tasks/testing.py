@@ -154,6 +154,7 @@ class InlineWorker:
             if settlement.to_parent:
                 run_trips(send_reports([settlement.to_parent]), self._app.server.send)
             raise_first_error(self._app.server.send(settlement.commands))
+        self._joins.discard((run.delivery.stream, run.delivery.entry_id))
         if settlement.wait:
             self._suspensions += 1
             self._wake_later(run, settlement.wait)

@@ -7,12 +7,11 @@ from dataclasses import replace
 from itertools import chain
 
 from felixresp.client.job_format import side_key
-from felixresp.client.round_trips import RoundTrips, ask, fields_of
+from felixresp.client.round_trips import Command, RoundTrips, ask, fields_of
 from felixresp.tasks.queues import (
     DEFAULT_SETTINGS,
     FIXED_SETTINGS,
     GROUP,
-    Command,
     Queue,
 )
 

@@ -18,11 +18,13 @@ def codec_of(function: Callable[..., object], name: str) -> Codec:
     """For the result of a step's function, which may be any callable."""
     while isinstance(function := inspect.unwrap(function), partial):
         function = function.func
+    label = f"the step {name!r}"
     if isinstance(function, type):
-        return codec_for(function, f"the step {name!r}")
+        return codec_for(function, label)
     if not inspect.isroutine(function):
         function = type(function).__call__
-    return Codec(function, f"the step {name!r}")
+    is_python = inspect.isfunction(getattr(function, "__func__", function))
+    return Codec(function, label) if is_python else codec_for(Any, label)
 
 
 def codec_for(hint: object, name: str) -> Codec:
