@@ -19,6 +19,7 @@ nav:
   - Guides:
       - guides/README.md
       - guides/tasks.md
+      - guides/workflows.md
       - guides/running-workers.md
       - guides/monitoring-workers.md
       - guides/deploys.md

@@ -33,7 +33,7 @@ from tests.bench.streams import (
     scheduling,
     wake,
 )
-from tests.bench.tasks import compare
+from tests.bench.tasks import compare, joins
 from tests.support.needs import REFERENCE_REDIS, missing
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
@@ -191,6 +191,8 @@ def _add_growing(runs: Subparsers) -> None:
     spread.add_argument("--messages", type=int, default=20_000, help="in a round")
     crashed = runs.add_parser("recovery", help="a start after kill -9")
     crashed.add_argument("--mib", type=int, nargs="+", default=[64, 900])
+    joined = runs.add_parser("joins", help="children, and jobs that are suspended")
+    joined.add_argument("--sizes", type=int, nargs="+", default=[10_000, 100_000])
     soaked = runs.add_parser("soak", help="memory and disk under an hour of churn")
     soaked.add_argument("--minutes", type=float, default=60)
 
@@ -214,6 +216,7 @@ _RUNS: Mapping[str, Run] = {
     "tasks": lambda o: compare.measure(
         o.only, o.venvs, compare.Size(o.processes, o.rounds, o.jobs, o.singles)
     ),
+    "joins": lambda o: joins.measure(o.sizes),
     "scaling": lambda o: scaling.measure(o.rows, o.rounds, o.scale),
     "crowd": lambda o: crowd.measure(o.workers, o.beside, o.rounds, redis=o.redis),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),

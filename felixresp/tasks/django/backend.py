@@ -42,6 +42,10 @@ class Task(base.Task):  # type: ignore[misc]
         """A call for ``current_job().gather()`` or ``call()``."""
         return self.get_backend().app.prepare(self, args, kwargs)
 
+    def get_job(self, result_id: str) -> Any:
+        """The Job of a TaskResult: for its progress, signals and cancelling."""
+        return self.get_backend().app.get_job(self, result_id)
+
 
 class FelixrespBackend(BaseTaskBackend):  # type: ignore[misc]
     task_class = Task

@@ -21,7 +21,7 @@ from felixresp.client.round_trips import (
 )
 from felixresp.client.step_format import KEEP_MS, steps_key
 from felixresp.tasks.connection import ConnectionPool, is_outage
-from felixresp.tasks.errors import Suspended
+from felixresp.tasks.errors import StepError, Suspended
 from felixresp.tasks.queues import GROUP
 from felixresp.worker.client import is_full
 from felixresp.worker.consumer import nack_command
@@ -102,8 +102,14 @@ class Memory:
             except (RedisError, OSError) as failure:
                 error = failure
                 tries += not is_full(failure) and self._is_up()
-                if tries >= _TRIES or not is_outage(failure):
+                if not is_outage(failure):
                     raise
+                if tries >= _TRIES:
+                    msg = (
+                        "the server hangs up on the data of a step: store less, or"
+                        " raise proto-max-bulk-len and client-query-buffer-limit"
+                    )
+                    raise StepError(msg) from failure
             if not has_warned:
                 has_warned = True
                 warn("job %s waits for the server: %s", self.job_id, error)

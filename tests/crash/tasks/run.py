@@ -1,6 +1,7 @@
 """Kill workers, their processes and the server: every job must end as done or dead.
 
-No job may overlap with itself or its key, nor start again without a reason.
+No job may overlap with itself or its key, nor start again without a reason. That holds
+for the children of a join too, and for the code after it.
 """
 
 from __future__ import annotations
@@ -31,14 +32,16 @@ from felixresp.client.round_trips import fields_of
 from felixresp.tasks import Job, JobStatus, Task
 from tests.crash.failover.owners import Servers
 from tests.crash.tasks import sample
+from tests.shards.nodes import Node
 from tests.support.postgresql import Pair
 from tests.support.repository import ROOT
 from tests.support.server_process import ServerProcess, environment, free_port
 
-_SUCCEEDING = sample.plain, sample.lasting, sample.flaky
+_SUCCEEDING = sample.plain, sample.lasting, sample.flaky, sample.joining
 _WEIGHTS = {
     sample.plain: 200,
     sample.flaky: 50,
+    sample.joining: 20,
     sample.failing: 20,
     sample.hanging: 1,
     sample.crashing: 1,
@@ -67,6 +70,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--kills", type=int, default=45)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--failover", action="store_true", help="over PostgreSQL")
+    parser.add_argument("--shards", action="store_true", help="two, behind a router")
     parser.add_argument(
         "--outage", type=float, default=35, help="seconds of each long outage; 0: none"
     )
@@ -74,6 +78,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def main(options: argparse.Namespace) -> int:
     run = with_failover if options.failover else on_one_server
+    if options.shards:
+        run = with_shards
     plan = (_KINDS * options.kills)[: options.kills]
     outcome = run(plan, options.seed, options.outage)
     print("\n".join(outcome.lines()))
@@ -104,6 +110,27 @@ def on_one_server(plan: Sequence[str], seed: int = 0, outage_s: float = 0) -> Ou
             server.kill()
 
 
+def with_shards(plan: Sequence[str], seed: int = 0, outage_s: float = 0) -> Outcome:
+    """The supervisor replaces a shard or router that is killed."""
+    with (
+        tempfile.TemporaryDirectory() as name,
+        Node(Path(name, "data")) as node,
+    ):
+        dice = random.Random(seed)
+
+        def crash() -> None:
+            os.kill(dice.choice(list(node.children().values())), signal.SIGKILL)
+
+        def stall() -> None:
+            os.kill(pid := dice.choice(list(node.children().values())), signal.SIGSTOP)
+            time.sleep(outage_s)
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGCONT)
+
+        outages = {"server": crash} | ({"stall": stall} if outage_s else {})
+        return _Run(Path(name), [node.port] * 2, seed).run(plan, outages)
+
+
 def with_failover(plan: Sequence[str], seed: int = 0, outage_s: float = 0) -> Outcome:
     with (
         tempfile.TemporaryDirectory() as name,
@@ -122,7 +149,7 @@ class _Run:
     def __init__(self, directory: Path, ports: Sequence[int], seed: int) -> None:
         self._directory = directory
         (directory / "locks").mkdir()
-        for name in "started", "ended", "overlaps", "needless":
+        for name in "started", "ended", "overlaps", "needless", "wrong":
             (directory / name).touch()
         self._ended = directory / "ended"
         self._urls = [f"redis://127.0.0.1:{port}" for port in ports]
@@ -184,6 +211,7 @@ class _Run:
         lasting = {self._enqueue(sample.lasting, key=key) for key in _LASTING_KEYS}
         for key in _LASTING_KEYS:
             self._enqueue(sample.plain, key=key)
+            self._enqueue(sample.joining)
         assert _wait(lambda: lasting <= set(map(int, self._lines("started"))))
         outage()
         self._wait_for_progress()
@@ -216,9 +244,9 @@ class _Run:
 
     def _kill_process(self) -> None:
         pid = self._workers[self._dice.randrange(len(self._urls))].pid
-        for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+        for child in _children_of(pid):
             with suppress(ProcessLookupError):
-                os.kill(int(child), signal.SIGKILL)
+                os.kill(child, signal.SIGKILL)
 
     def _wait_for_progress(self) -> None:
         enough = self._ended.stat().st_size + self._dice.randrange(10, 150)
@@ -256,12 +284,20 @@ class _Run:
             "jobs started": len(set(started)),
             "starts": len(started),
             "repeated successes": len(ended) - len(set(ended)),
+            "joins": sum(
+                job.task.name == sample.joining.name for job in self._jobs.values()
+            ),
             "needless starts": len(needless),
             "overlaps of a job": sum(name.startswith("job") for name in overlaps),
             "overlaps of a key": sum(name.startswith("key") for name in overlaps),
         }
         self._outcome.violations += [f"{name} overlaps" for name in overlaps]
         self._outcome.violations += [f"job-{n} starts needlessly" for n in needless]
+        self._outcome.violations += [f"join {n} is wrong" for n in self._lines("wrong")]
+
+
+def _children_of(pid: int) -> list[int]:
+    return list(map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split()))
 
 
 def _wait(condition: Callable[[], bool]) -> bool:

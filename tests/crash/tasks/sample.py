@@ -17,6 +17,8 @@ app = App()
 _PATIENT = {"max_attempts": 0, "backoff": 0.05}
 _DOOMED = {"max_attempts": 2, "backoff": 0.05}
 app.configure_queue("default", disconnect_grace_ms=500)
+app.configure_queue("parts", partitions=4, disconnect_grace_ms=500)
+PARTS = 5
 
 
 def _note(name: str, line: object) -> None:
@@ -81,6 +83,24 @@ async def flaky(number: int, key: str) -> None:
     with watched(number, key, current_job().attempt):
         if current_job().attempt == 1:
             raise OSError(number)
+
+
+@app.task(**_PATIENT, queue="parts")
+def part(number: int) -> int:
+    with watched(number, "", current_job().attempt):
+        return number
+
+
+@app.task(**_PATIENT)
+def joining(number: int, key: str) -> None:
+    """Its children have negative numbers."""
+    job, numbers = current_job(), [~(PARTS * number + at) for at in range(PARTS)]
+    found = job.gather("parts", map(part.prepare, numbers))
+    job.sleep("nap", 0.05)
+    if found != numbers:
+        _note("wrong", number)
+    with watched(number, key, job.attempt):
+        pass
 
 
 @app.task(**_DOOMED)

@@ -27,6 +27,14 @@ def test_a_failover_starts_no_job_again() -> None:
     assert outcome.counts["starts"] >= outcome.statuses["SUCCESSFUL"] > 0
 
 
+@pytest.mark.slow
+def test_joins_end_once_across_shards() -> None:
+    outcome = run.with_shards(["server"])
+
+    assert outcome.violations == []
+    assert outcome.counts["joins"] > 0
+
+
 def test_overlaps_and_needless_starts_are_noticed(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("locks").mkdir()

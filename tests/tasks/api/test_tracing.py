@@ -54,3 +54,18 @@ def test_broken_headers_do_not_fail_a_job(app, client, worker, headers):
     client.xadd("default", {"task": "mail", "headers": headers})
 
     assert [attempt.outcome for attempt in worker.run_until_empty()] == ["done"]
+
+
+def test_a_wait_is_no_error_and_a_child_is_in_its_parents_trace(app, worker):
+    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    instrument(app, provider)
+    child = app.task(name="child")(lambda: None)
+    app.task(name="parent")(lambda: current_job().call("a", child.prepare())).enqueue()
+
+    worker.run_until_empty()
+
+    spans = exporter.get_finished_spans()
+    assert {span.name for span in spans} >= {"send child", "process child"}
+    assert all(span.status.is_ok and not span.events for span in spans)
+    assert len({span.context.trace_id for span in spans}) == 1

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from typing import Any, assert_type
 
-from felixresp.tasks import App, Task
+from felixresp.tasks import App, JobFailed, Task, current_job
 
 app = App()
 
@@ -59,3 +59,18 @@ async def use() -> None:
     await count.aenqueue(7)  # type: ignore[arg-type]
     send.using(run_after=60)  # type: ignore[arg-type]
     app.task(retries=3)  # type: ignore[call-overload]
+
+
+async def with_steps() -> None:
+    job, calls = current_job(), [count.prepare("a")]
+    assert_type(job.step("a", send, "ann", order=17), str)
+    assert_type(await job.astep("a", count, "a"), int)
+    assert_type(job.call("a", calls[0]), int)
+    assert_type(await job.acall("a", calls[0]), int)
+    assert_type(job.gather("a", calls), list[int])
+    assert_type(await job.agather("a", calls), list[int])
+    assert_type(job.gather("a", calls, return_exceptions=True), list[int | JobFailed])
+    assert_type(job.wait_for("a", bool, timeout=timedelta(days=1)), bool)
+    assert_type(await job.await_for("a", list[int], timeout=5), list[int])
+    job.step("a", send, "ann", order="17")  # type: ignore[arg-type]
+    job.sleep("a", "5")  # type: ignore[arg-type]

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+from contextlib import suppress
 from importlib import import_module
 
 import django
 from django.conf import settings
 from django.db import connection
+
+from felixresp.tasks import current_job
 
 IS_BACKPORT = django.VERSION < (6, 0) or "FELIXRESP_DJANGO_BACKPORT" in os.environ
 BACKEND = "felixresp.tasks.django.backend.FelixrespBackend"
@@ -62,6 +65,20 @@ def count(counts, as_set=False):
 @tasks.task(takes_context=True)
 def tick(context):
     return context.task_result.task.queue_name
+
+
+@tasks.task(takes_context=True)
+def greet_all(context, names):
+    job = current_job()
+    job.sleep("first", 100 * 86_400)
+    calls = [greet.prepare(name) for name in names] + [flaky.prepare(len(names))]
+    return [*job.gather("all", calls), context.attempt]
+
+
+@tasks.task
+async def approve():
+    with suppress(BaseException):
+        return await current_job().await_for("ok", bool, timeout=3600)
 
 
 @tasks.task

@@ -17,7 +17,13 @@ from redis import ConnectionError as RedisConnectionError
 from redis import ResponseError
 from sentry_sdk.integrations.logging import LoggingIntegration
 
-from felixresp.tasks import QueueFull, TaskTimeout
+from felixresp.tasks import (
+    ChildFailed,
+    JobCancelled,
+    QueueFull,
+    TaskTimeout,
+    current_job,
+)
 from felixresp.tasks.errors import UnknownTask
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.sentry import instrument
@@ -25,9 +31,11 @@ from tests.support.waiting import until
 
 from .django_project import (
     add,
+    approve,
     count,
     flaky,
     greet,
+    greet_all,
     hang,
     no_task,
     statuses,
@@ -418,3 +426,52 @@ def test_the_system_check_names_a_wrong_schedule(schedule, entry, named):
 
     (error,) = (one for one in checks.run_checks() if one.id == "felixresp.E001")
     assert named in error.msg
+
+
+def test_a_task_gathers_others_in_one_attempt(worker, sent):
+    result = greet_all.enqueue(["ann"])
+    worker.run_until_empty()
+    result.refresh()
+
+    assert (result.return_value, result.attempts) == (["hello ann", 2, 1], 1)
+    assert result.errors == []
+    assert sent.count(("task_started", "RUNNING")) == 4  # One child has two attempts.
+    assert ("task_finished", "FAILED") not in sent
+
+
+def test_a_dead_child_fails_its_parent_until_it_is_redriven(worker, client, sent):
+    result = greet_all.enqueue(["ann", "bob", "cy"])
+    worker.run_until_empty()
+    result.refresh()
+
+    assert result.status == "FAILED"
+    assert result.errors[0].exception_class is ChildFailed
+    assert sent.count(("task_finished", "FAILED")) == 2
+
+    client.execute_command("XDLQ REDRIVE default workers ALL REASON KeyError")
+    worker.run_until_empty()
+    result.refresh()
+    assert result.return_value[:4] == ["hello ann", "hello bob", "hello cy", 4]
+
+
+def test_a_task_is_signalled_and_cancelled_through_its_job(worker, sent):
+    first, second = approve.enqueue(), approve.enqueue()
+    worker.run_until_empty()
+    assert approve.get_result(first.id).status == "RUNNING"
+    assert "task_finished" not in dict(sent)
+
+    approve.get_job(first.id).signal("ok", True)
+    assert approve.get_job(second.id).cancel(any_state=True)
+    worker.run_until_empty()
+
+    assert approve.get_result(first.id).return_value is True
+    assert approve.get_result(second.id).errors[0].exception_class is JobCancelled
+
+
+def test_a_direct_call_gathers_without_a_server(app):
+    app.url = "redis://127.0.0.1:1"
+
+    assert current_job().gather("a", [greet.prepare("ann"), tick.prepare()]) == [
+        "hello ann",
+        "default",
+    ]

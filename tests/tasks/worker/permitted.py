@@ -23,5 +23,12 @@ def remind() -> bool:
     return send.using(run_after=timedelta(hours=1)).enqueue(0).cancel()
 
 
+@app.task(queue="mail")
+def flow() -> int:
+    job = current_job()
+    job.set_progress(1)
+    return job.call("send", send.prepare(0)) + job.wait_for("go", int, timeout=60)
+
+
 @app.cron("0 3 1 1 *", queue="mail")
 def yearly() -> None: ...

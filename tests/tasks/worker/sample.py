@@ -40,6 +40,11 @@ def add(a: int, b: int) -> int:
     return a + b
 
 
+@app.task
+def total(count: int) -> int:
+    return sum(current_job().gather("sums", [add.prepare(n, 1) for n in range(count)]))
+
+
 @app.cron("0 3 1 1 *")
 def yearly() -> None: ...
 

@@ -41,7 +41,7 @@ def shop(request, server, monkeypatch):
     permitted.app.close()
 
 
-def serve(start, shop):
+def serve(start, shop, *others):
     worker = start("--processes", "1", app=APP, url=shop.app.url)
     retried, dead = shop.send.using(key="a").enqueue(1), shop.send.enqueue(2)
     delayed = shop.remind.using(run_after=timedelta(milliseconds=1), unique="a")
@@ -50,6 +50,8 @@ def serve(start, shop):
     assert retried.result(WAIT_S) == 1
     with pytest.raises(JobFailed, match="ConnectionError"):
         dead.result(WAIT_S)
+    for job in others:
+        job.result(WAIT_S)
     assert worker.stop() == 0
     assert "permission" not in worker.log
 
@@ -58,7 +60,10 @@ def serve(start, shop):
 def test_a_worker_runs_jobs_and_schedules(start, admin, shop):
     WORKER.create(admin)
 
-    serve(start, shop)
+    flow = shop.flow.enqueue()
+    flow.signal("go", 2)
+    serve(start, shop, flow)
+    assert flow.return_value == 2
     shop.app.queue("mail").crons.clear()
     shop.app.set_up("mail")
 
@@ -84,6 +89,9 @@ def test_a_producer_creates_the_queue_enqueues_and_cancels(admin, shop):
     assert shop.send.get_result(twin.id).cancel()
     with pytest.raises(JobCancelled):
         job.result(timeout=0)
+    flow = shop.flow.get_result(shop.flow.enqueue().id)
+    flow.signal("go", 1)
+    assert flow.cancel(any_state=True)
 
     assert denied(admin) <= SEARCH
     assert not allowed(admin, "mail") & {"xpoll", "xack", "xnack", "xcron|set"}
@@ -115,6 +123,7 @@ def named_in_the_library(known):
     """The commands with which a tuple or a call's arguments begin."""
     package = ROOT / "felixresp"
     files = {*package.glob("tasks/**/*.py"), package / "worker" / "consumer.py"}
+    files.add(package / "client" / "cancelling.py")
     for file in files - {package / "tasks" / "taskiq.py"}:
         for node in ast.walk(ast.parse(file.read_text())):
             parts = (

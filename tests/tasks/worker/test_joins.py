@@ -1,0 +1,120 @@
+"""Joins under the worker: its reports to parents, and a server that refuses them."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from felixresp.client.step_format import Parent
+from felixresp.tasks import connection, current_job
+from felixresp.tasks.steps import memory
+from felixresp.tasks.steps.waking import Report
+from tests.support.waiting import WAIT_S
+from tests.tasks.worker import sample
+from tests.tasks.worker.test_settlements import MIB, all_settled, holding, strict
+
+__all__ = ["strict"]
+
+
+@pytest.mark.slow
+def test_a_parent_needs_no_slot_while_its_children_run(start, client):
+    worker = start("--processes", "1", "--concurrency", "1")
+    jobs = [sample.total.enqueue(count) for count in (3, 120)]
+
+    assert [job.result(WAIT_S) for job in jobs] == [6, 7260]
+    assert worker.stop() == 0
+    assert "waiting for sums: 0 of 3 have ended" in worker.log
+    assert "WARNING" not in worker.log
+    assert client.keys("*:steps*") == []
+
+
+@pytest.fixture
+def fill(client):
+    """Fills the server's memory, and with ``reserve`` also that for running jobs."""
+
+    def fill(*, reserve=True):
+        client.config_set("maxmemory", 1)
+        if reserve:
+            client.set("{other}:result:large", "x" * 2 * MIB, ex=600)
+
+    yield fill
+    client.config_set("maxmemory", 0)
+
+
+def report(claims, job, parent_stream, size=1):
+    parent = Parent(parent_stream, "p", "1-0", "join", int(job.id[2:]), 9)
+    record = f'{{"return_value":"{"x" * size}"}}'
+    claims.settle(job, [("XACK", "default", "workers", job.id)], Report(parent, record))
+
+
+def test_a_child_is_not_acked_before_a_full_server_has_its_report(
+    app, client, caplog, fill
+):
+    client.hset("{up}:result:p:steps", "entry", "1-0")
+
+    async def main():
+        async with holding(app, 1) as (_, claims, (job,)):
+            fill()
+            report(claims, job, "up")
+            while "finished children wait" not in caplog.text:
+                await asyncio.sleep(0.01)
+            assert client.xpending("default", "workers")["pending"] == 1
+            client.config_set("maxmemory", 0)
+            await all_settled(claims)
+
+    asyncio.run(main())
+
+    assert client.hlen("{up}:result:p:steps:join") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("strict")
+def test_a_report_that_can_never_arrive_holds_up_no_other(app, client, caplog):
+    client.hset("{up}:result:p:steps", "entry", "1-0")
+    client.set("{odd}:result:p:steps:join", "no hash")
+
+    async def main():
+        async with holding(app, 3) as (_, claims, (large, odd, healthy)):
+            report(claims, large, "up", 2 * MIB)
+            report(claims, odd, "odd")
+            report(claims, healthy, "up")
+            await all_settled(claims)
+
+    asyncio.run(main())
+
+    assert client.hkeys("{up}:result:p:steps:join") == ["2"]
+    assert caplog.text.count("cannot report to the parent") == 2
+
+
+@pytest.mark.parametrize("reserve", [False, True])
+def test_a_step_uses_the_reserve_or_waits_for_room(
+    app, worker, client, monkeypatch, fill, reserve
+):
+    waits = []
+    monkeypatch.setattr(memory, "_PAUSE_S", 0)
+    monkeypatch.setattr(
+        memory, "warn", lambda *_: waits.append(client.config_set("maxmemory", 0))
+    )
+    app.task(name="a")(lambda: current_job().step("a", fill, reserve=reserve)).enqueue()
+
+    assert [one.outcome for one in worker.run_until_empty()] == ["done"]
+    assert len(waits) == reserve
+
+
+@pytest.mark.usefixtures("strict")
+def test_a_step_whose_result_the_server_hangs_up_on_fails(app, worker, monkeypatch):
+    monkeypatch.setattr(memory, "_PAUSE_S", 0)
+    monkeypatch.setattr(connection, "OUTAGE_MAX_S", 0)
+
+    @app.task
+    def flow() -> None:
+        current_job().step("large", lambda: "x" * 2 * MIB)
+
+    flow.enqueue()
+    (attempt,) = worker.run_until_empty()
+
+    assert (attempt.outcome, "proto-max-bulk-len" in str(attempt.error)) == (
+        "dead",
+        True,
+    )
