@@ -67,7 +67,7 @@ def test_only_0_means_one_try(enqueue, monkeypatch, timeout, tries):
     app = App(enqueue_timeout=timeout)
     errors = [redis.ConnectionError, redis.TimeoutError, redis.AuthenticationError]
 
-    def fail(_):
+    def fail(*_):
         raise errors.pop(0)
 
     monkeypatch.setattr(app.server, "_send_once", fail)

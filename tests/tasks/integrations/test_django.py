@@ -307,7 +307,7 @@ def test_the_enqueue_timeout_can_be_set(monkeypatch):
     backend = type(add.get_backend())("other", {"OPTIONS": {"ENQUEUE_TIMEOUT": 0}})
     errors = [RedisConnectionError, AssertionError]
 
-    def fail(_):
+    def fail(*_):
         raise errors.pop(0)
 
     monkeypatch.setattr(backend.app.server, "_send_once", fail)
