@@ -27,6 +27,7 @@ from felixresp.tasks.errors import (
 )
 from felixresp.tasks.job import Job, JobStatus
 from felixresp.tasks.message import Message, TaskContext, current_job
+from felixresp.tasks.outbox.table import outbox_sql
 from felixresp.tasks.retries import Backoff
 from felixresp.tasks.task import Call, Task
 
@@ -50,4 +51,5 @@ __all__ = [
     "TaskTimeout",
     "WorkerLost",
     "current_job",
+    "outbox_sql",
 ]

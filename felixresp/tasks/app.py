@@ -80,7 +80,14 @@ class App:
         url: str = "redis://localhost:6379",
         *,
         enqueue_timeout: float | timedelta | None = None,
+        outbox: Callable[[], object] | None = None,
     ) -> None:
+        """``outbox`` opens a DB-API connection, with which workers read the outbox."""
+        # A connection of sqlite3 is callable too.
+        if outbox is not None and (not callable(outbox) or hasattr(outbox, "cursor")):
+            msg = "outbox takes a function that connects: lambda: psycopg.connect(...)"
+            raise TypeError(msg)
+        self.outbox = outbox
         self.server = ConnectionPool(url)
         self.enqueue_timeout = checked_timeout(enqueue_timeout)
         self.tasks: dict[str, Task[..., Any]] = {}
@@ -203,6 +210,10 @@ class App:
 
     def result_commands(self, message: Message, ttl_s: float) -> list[Command]:  # noqa: ARG002
         """What a subclass sends along with a finished job's result."""
+        return []
+
+    def relay_commands(self, message: Message) -> list[Command]:  # noqa: ARG002
+        """What a subclass sends before a job from the outbox."""
         return []
 
     def _add_task(self, function: Any, options: TaskOptions) -> Task[..., Any]:

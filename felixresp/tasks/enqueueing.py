@@ -5,12 +5,17 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack
-from typing import TYPE_CHECKING, TypeVar
+from contextvars import copy_context
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from felixresp.tasks import hooks, pipeline, producer
 from felixresp.tasks.connection import in_thread, until
 from felixresp.tasks.job import Job
+from felixresp.tasks.message import Message
+from felixresp.tasks.outbox import drivers
 from felixresp.tasks.task import Call
 
 if TYPE_CHECKING:
@@ -23,11 +28,16 @@ def enqueue(
     app: App, calls: Iterable[Call[R]], loop: hooks.Loop = None
 ) -> list[Job[R]]:
     listed = _checked(calls)
-    jobs: dict[int, Job[R]] = {}
+    jobs = _outbox_jobs(listed)
+    if jobs and any(drivers.is_async(job.task.connection) for job in jobs.values()):
+        msg = "the connection is async: use aenqueue or aenqueue_many"
+        raise TypeError(msg)
     for batch in _batches(listed):
         with ExitStack() as stack:
             for call in batch:
                 hooks.enter(stack, app.enqueue_hooks, call.message, loop)
+            for connection, messages in _by_connection(batch) if jobs else ():
+                drivers.insert(connection, messages)
             for stream, group in _by_stream(batch).items():
                 with until(app.server.deadline(app.enqueue_timeout)):
                     entry_ids = producer.add_jobs(app.server, stream, group)
@@ -37,24 +47,57 @@ def enqueue(
 
 async def aenqueue(app: App, calls: Iterable[Call[R]]) -> list[Job[R]]:
     listed, timeout_s = _checked(calls), app.enqueue_timeout
-    if len(listed) == 1 and not app.enqueue_hooks:  # The usual call: a fast path.
+    # The usual call: a fast path.
+    if len(listed) == 1 and not app.enqueue_hooks and listed[0].task.connection is None:
         task, message = listed[0].task, listed[0].message
         stream = task.queue.stream_for(message)
         (entry_id,) = await pipeline.add_jobs(app.server, stream, listed, timeout_s)
         return [Job(task, message.id, (stream, entry_id))]
-    if any(map(_may_block, app.enqueue_hooks)):
+    jobs, may_block = _outbox_jobs(listed), any(map(_may_block, app.enqueue_hooks))
+    if may_block and not jobs:
         return await in_thread(enqueue, app, listed, asyncio.get_running_loop())
-    jobs: dict[int, Job[R]] = {}
     for batch in _batches(listed):
         async with AsyncExitStack() as stack:
-            for call in batch:
-                await hooks.aenter(stack, app.enqueue_hooks, call.message)
+            if may_block:
+                await _enter_in_thread(stack, app, batch)
+            else:
+                for call in batch:
+                    await hooks.aenter(stack, app.enqueue_hooks, call.message)
+            for connection, messages in _by_connection(batch):
+                await drivers.ainsert(connection, messages)
             for stream, group in _by_stream(batch).items():
                 entry_ids = await pipeline.add_jobs(
                     app.server, stream, group, timeout_s
                 )
                 jobs |= _jobs(stream, group, entry_ids)
     return [jobs[id(call)] for call in listed]
+
+
+async def _enter_in_thread(
+    stack: AsyncExitStack, app: App, batch: list[Call[R]]
+) -> None:
+    """Only the hooks leave the caller's task. An insert from elsewhere could come after
+    a cancellation, and so in another transaction."""
+    loop, thread, entered = (
+        asyncio.get_running_loop(),
+        ThreadPoolExecutor(1),
+        ExitStack(),
+    )
+    run: Any = partial(loop.run_in_executor, thread, copy_context().run)
+
+    async def leave(*details: Any) -> bool:
+        return bool(await asyncio.shield(run(entered.__exit__, *details)))
+
+    stack.callback(thread.shutdown, wait=False)
+    stack.push_async_exit(leave)
+    for call in batch:
+        await run(hooks.enter, entered, app.enqueue_hooks, call.message, loop)
+
+
+def _outbox_jobs(calls: list[Call[R]]) -> dict[int, Job[R]]:
+    """By the ``id()`` of each call."""
+    rows = [call for call in calls if call.task.connection is not None]
+    return {id(call): Job(call.task, call.message.id) for call in rows}
 
 
 def _jobs(stream: str, calls: list[Call[R]], entry_ids: list[str]) -> dict[int, Job[R]]:
@@ -89,8 +132,17 @@ def _batches(calls: list[Call[R]]) -> Iterator[list[Call[R]]]:
         yield calls[at : at + producer.BATCH_MAX]
 
 
+def _by_connection(calls: list[Call[R]]) -> Iterable[tuple[Any, list[Message]]]:
+    groups: dict[int, tuple[Any, list[Message]]] = {}
+    for call in calls:
+        if (connection := call.task.connection) is not None:
+            groups.setdefault(id(connection), (connection, []))[1].append(call.message)
+    return groups.values()
+
+
 def _by_stream(calls: list[Call[R]]) -> dict[str, list[Call[R]]]:
     groups: dict[str, list[Call[R]]] = {}
     for call in calls:
-        groups.setdefault(call.task.queue.stream_for(call.message), []).append(call)
+        if call.task.connection is None:
+            groups.setdefault(call.task.queue.stream_for(call.message), []).append(call)
     return groups

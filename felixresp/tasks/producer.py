@@ -77,7 +77,7 @@ def resolve_duplicates(
     """Give each duplicate its original's ID. If that has finished, add the job anew
     and replace its reply."""
     messages = [call.message for call in calls]
-    for at in _adopt_original_ids(pool, stream, messages, replies):
+    for at in adopt_original_ids(pool, stream, messages, replies):
         if calls[at].task.result_ttl >= _LOOKUP_MAX_S:  # Or its own result may be gone.
             messages[at].id = new_job_id()
             try:
@@ -120,7 +120,7 @@ def _send(
     return added
 
 
-def _adopt_original_ids(
+def adopt_original_ids(
     pool: ConnectionPool, stream: str, messages: Sequence[Message], entry_ids: list[str]
 ) -> list[int]:
     """XADD replies with the original's entry, which is read for its ID. Return the

@@ -14,6 +14,8 @@ from felixresp.tasks.message import Message
 from felixresp.worker.partitions import partition_for, partition_keys
 
 GROUP = "workers"
+DUE_MS_MAX = 10**13 - 1  # The server takes 13 digits: up to the year 2286.
+DUE_MS_MIN = 10**11
 _FIELDS = "DUE-FIELD", "run_after", "UNIQUE-FIELD", "unique"
 FIXED_SETTINGS: dict[str, str | int] = {
     "mode": "lease",

@@ -13,7 +13,8 @@ from felixresp.tasks.connection import in_thread
 from felixresp.tasks.errors import Retry, StepError
 from felixresp.tasks.job import Job
 from felixresp.tasks.message import Message
-from felixresp.tasks.queues import Queue
+from felixresp.tasks.outbox import drivers, table
+from felixresp.tasks.queues import DUE_MS_MAX, DUE_MS_MIN, Queue
 from felixresp.worker.failures import ExceptionTypes, Failure
 
 if TYPE_CHECKING:
@@ -23,8 +24,6 @@ P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 
 _PRIORITY_MAX = 100
-_DUE_MS_MAX = 10**13 - 1  # The server takes 13 digits: up to the year 2286.
-_DUE_MS_MIN = 10**11
 _KEPT = "__module__", "__name__", "__qualname__", "__doc__"
 
 
@@ -61,6 +60,7 @@ class Task(Generic[P, R_co]):
     key: str = ""
     unique: str = ""
     unique_per: Literal["queue", "task"] = "queue"
+    connection: Any = field(default=None, repr=False)  # Jobs join its transaction.
 
     if TYPE_CHECKING:
 
@@ -79,9 +79,21 @@ class Task(Generic[P, R_co]):
             msg = f'unique_per is {self.unique_per!r}: pass "queue" or "task"'
             raise ValueError(msg)
         _due_field(self.run_after)
+        if self.connection is not None:
+            self._check_outbox()
         # As functools.wraps does, which cannot write to a frozen dataclass.
         kept = {name: getattr(self.func, name, None) for name in _KEPT}
         vars(self).update(kept, __wrapped__=self.func)
+
+    def _check_outbox(self) -> None:
+        if not self.app.outbox:
+            msg = (
+                "connection= needs an outbox, or no worker would relay the job: pass"
+                " App(url, outbox=...)"
+            )
+            raise ValueError(msg)
+        drivers.check(self.connection)
+        table.check_storable(self.queue_name, self.name, self.key, self.unique)
 
     @property
     def queue(self) -> Queue:
@@ -98,7 +110,7 @@ class Task(Generic[P, R_co]):
         """Call the function here and now."""
         return self.func(*args, **kwargs)
 
-    def using(
+    def using(  # noqa: PLR0913
         self,
         *,
         run_after: datetime | timedelta | None = None,
@@ -107,6 +119,7 @@ class Task(Generic[P, R_co]):
         unique: str | None = None,
         unique_per: Literal["queue", "task"] | None = None,
         queue: str | None = None,
+        connection: object = None,
     ) -> Self:
         """Return a copy with other options for its jobs."""
         if queue is not None and queue not in self.app.queues:
@@ -122,6 +135,7 @@ class Task(Generic[P, R_co]):
             "unique": None if unique is None else str(unique),
             "unique_per": unique_per,
             "queue_name": queue,
+            "connection": connection,
         }
         return replace(self, **{k: v for k, v in changes.items() if v is not None})
 
@@ -139,7 +153,7 @@ class Task(Generic[P, R_co]):
         return Call(self, message)
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> Job[R_co]:
-        """Return when the job is durable."""
+        """Return when the job is durable, or with a ``connection`` is inserted."""
         return self.app.enqueue_many([self.prepare(*args, **kwargs)])[0]
 
     async def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Job[R_co]:
@@ -175,7 +189,7 @@ def _due_field(run_after: datetime | timedelta | None) -> str:
         text, is_past, is_far = f"+{ms}", ms <= 0, ms >= 10**12
     elif isinstance(run_after, datetime) and run_after.utcoffset() is not None:
         ms = math.ceil(run_after.timestamp() * 1000)
-        text, is_past, is_far = str(ms), ms < _DUE_MS_MIN, ms > _DUE_MS_MAX
+        text, is_past, is_far = str(ms), ms < DUE_MS_MIN, ms > DUE_MS_MAX
     else:
         msg = f"run_after is {run_after!r}: pass a timedelta or a datetime with tzinfo"
         raise ValueError(msg)

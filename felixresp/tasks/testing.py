@@ -21,6 +21,7 @@ from felixresp.tasks.errors import Suspended
 from felixresp.tasks.execution import Delivery, Run, Settlement
 from felixresp.tasks.job import scheduled_jobs
 from felixresp.tasks.message import Message
+from felixresp.tasks.outbox.relay import move_once
 from felixresp.tasks.queues import GROUP
 from felixresp.tasks.steps.waking import send_reports
 from felixresp.worker.client import ResponseError
@@ -113,12 +114,16 @@ class InlineWorker:
         while self._joins:  # The test may have removed a child.
             self._wake(*self._joins.pop())
         self._suspensions = 0
-        while (delivery := self._poll()) or self._skip_to_next():
+        while (delivery := self._poll()) or self._relay() or self._skip_to_next():
             if delivery and len(attempts) + self._suspensions >= limit:
                 msg = f"jobs are left after {limit} attempts: does a task loop?"
                 raise RuntimeError(msg)
             if delivery:
                 yield Run(self._app, delivery, self.shutdown)
+
+    def _relay(self) -> int:
+        move = partial(move_once, self._app)
+        return plain.outside_the_loop(move) if self._app.outbox else 0
 
     def _streams(self) -> list[tuple[str, str]]:
         queues = list(self._app.queues.values())

@@ -6,14 +6,17 @@ import threading
 from dataclasses import dataclass, replace
 from typing import Any
 
+from django.apps import apps
+from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 
 from felixresp.tasks.django.app import TASK_OPTIONS, DjangoApp
 from felixresp.tasks.django.framework import BaseTaskBackend, base
 
-_OPTIONS = {"URL", "ENQUEUE_TIMEOUT", "QUEUE_SETTINGS", "CRON"}
+_OPTIONS = {"URL", "ENQUEUE_TIMEOUT", "QUEUE_SETTINGS", "CRON", "OUTBOX"}
 _OPTIONS |= {name.upper() for name in TASK_OPTIONS}
+_OUTBOX_APP = "felixresp.tasks.django.outbox"
 # Django makes a backend for each thread. They share one App, and so its connections.
 _apps: dict[tuple[str, str], DjangoApp] = {}
 _apps_lock = threading.Lock()
@@ -66,6 +69,9 @@ class FelixrespBackend(BaseTaskBackend):  # type: ignore[misc]
         if unknown := self.options.get("QUEUE_SETTINGS", {}).keys() - self.queues:
             msg = f"TASKS[{alias!r}] has settings for {min(unknown)}: add it to QUEUES"
             raise ImproperlyConfigured(msg)
+        if self.options.get("OUTBOX") not in (None, *settings.DATABASES):
+            msg = f"set OUTBOX in TASKS[{alias!r}] to an alias from DATABASES"
+            raise ImproperlyConfigured(msg)
         key = alias, repr(params)
         with _apps_lock:
             self.app = _apps.get(key) or _apps.setdefault(key, self._make_app())
@@ -82,6 +88,9 @@ class FelixrespBackend(BaseTaskBackend):  # type: ignore[misc]
             self.app.add_schedules()
         except ImproperlyConfigured as error:
             return [checks.Error(str(error), id="felixresp.E001")]
+        if self.app.outbox and not apps.is_installed(_OUTBOX_APP):
+            msg = f"OUTBOX needs a table: add {_OUTBOX_APP!r} to INSTALLED_APPS"
+            return [checks.Error(msg, id="felixresp.E002")]
         return []
 
     def _make_app(self) -> DjangoApp:

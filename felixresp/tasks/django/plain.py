@@ -6,6 +6,7 @@ import asyncio
 import os
 import sys
 from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import (
     AbstractContextManager,
     ExitStack,
@@ -53,6 +54,16 @@ async def in_test_thread(function: Callable[[], T]) -> T:
     if database := _database():
         function = partial(database.call_in_transactions, function)
     return await asyncio.to_thread(function)
+
+
+def outside_the_loop(function: Callable[[], T]) -> T:
+    """Call a plain function in a test's transaction, also from an event loop, where
+    Django refuses queries."""
+    if not (database := _database()):
+        return function()
+    with ThreadPoolExecutor(1) as thread:
+        result: T = thread.submit(database.call_in_transactions, function).result()
+    return result
 
 
 def _database() -> Any:

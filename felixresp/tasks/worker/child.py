@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from contextvars import copy_context
 from functools import partial
 from importlib import import_module
@@ -25,6 +25,7 @@ from felixresp.tasks import hooks
 from felixresp.tasks.app import App
 from felixresp.tasks.django.plain import prepare_worker
 from felixresp.tasks.execution import Delivery, Run, Settlement
+from felixresp.tasks.outbox.running import relaying
 from felixresp.tasks.queues import GROUP
 from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.options import Options, log, set_up_logging
@@ -54,7 +55,9 @@ def main() -> None:
         keep_logging()
         child = _Child(app, channel, runner.get_loop(), activity, options.max_memory)
         queues = [app.queues[name] for name in options.queues or app.queues]
-        child.serve(ipc.Ready(app.url, queues), messages)
+        is_shared = slots == options.concurrency
+        with relaying(app, channel.send) if is_shared else nullcontext():
+            child.serve(ipc.Ready(app.url, queues), messages)
         for hook in app.stop_hooks:
             with hooks.logged(hook):
                 hooks.call(hook, runner)

@@ -8,6 +8,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from felixresp.client.round_trips import Command, fields_of
+from felixresp.tasks.outbox.running import RelayReport
 from felixresp.tasks.queues import Queue
 from felixresp.tasks.steps import waking
 from felixresp.worker.consumer import Entry, receipt_of
@@ -95,7 +96,7 @@ class Recycle(NamedTuple):
     reason: str
 
 
-Report = Ready | Finished | Failed | Isolate | Overdue | Recycle
+Report = Ready | Finished | Failed | Isolate | Overdue | Recycle | RelayReport
 
 
 def frame(message: object) -> bytes:

@@ -30,6 +30,12 @@ class Metrics:
         self._running = self._gauge("running_jobs", "Jobs that have a slot.")
         self._slots = self._gauge("slots", "How many jobs can run at once.")
         self._processes = self._gauge("processes", "Processes that can run jobs.")
+        self._stuck = self._gauge(
+            "outbox_stuck_seconds", "The time since a relay was last known to work."
+        )
+        self._held = self._gauge(
+            "outbox_held_queues", "Full or unknown queues with rows in the outbox."
+        )
 
     def count(self, job: Assignment, report: Finished) -> None:
         labels = job.queue, report.task
@@ -46,6 +52,8 @@ class Metrics:
         self._running.set(pool.running)
         self._slots.set(pool.slots)
         self._processes.set(len(pool.processes))
+        self._stuck.set(pool.relay.stuck_s)
+        self._held.set(pool.relay.held_queues)
         return generate_latest(self._registry)
 
     def _histogram(self, name: str, text: str) -> Histogram:

@@ -16,6 +16,7 @@ from typing import Protocol
 
 from felixresp.system.memory import usable_bytes
 from felixresp.tasks.errors import WorkerLost
+from felixresp.tasks.outbox.running import RelayReport, RelayStatus
 from felixresp.tasks.worker import ipc
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import Options, log
@@ -47,6 +48,7 @@ class Pool:
         self.slots = options.processes * options.concurrency
         self.running = 0  # Jobs that have a slot.
         self.app: ipc.Ready | None = None
+        self.relay = RelayStatus()
         self._shared: list[Process] = []
         self._isolated: list[Process] = []
         self._waiting: deque[Assignment] = deque()
@@ -170,6 +172,8 @@ class Pool:
             process.kill_overdue(report.slot, report.stack)
         elif isinstance(report, ipc.Recycle):
             process.recycle(report.reason)
+        elif isinstance(report, RelayReport):
+            self.relay.note(report)
         else:
             self.app, self._loaded_at = self.app or report, time.monotonic()
             self._has_crashed &= process.is_isolated

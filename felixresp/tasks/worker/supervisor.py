@@ -77,6 +77,8 @@ class Supervisor:
             return "the worker has no process"
         if time.monotonic() - self._polled_at > _UNHEALTHY_S:
             return "the worker has free slots, and does not poll: see its log"
+        if self.pool.relay.stuck_s > _UNHEALTHY_S:
+            return "the outbox's relay is stuck: see the workers' logs"
         return ""
 
     # --- the Poller's job runner

@@ -1,0 +1,1 @@
+"""The entry in INSTALLED_APPS whose migration creates the outbox's table."""

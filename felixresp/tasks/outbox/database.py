@@ -1,0 +1,148 @@
+"""The relay's connection to the application's database."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from threading import Timer
+from typing import Any
+
+from felixresp.system.support import IS_POSIX
+from felixresp.tasks.outbox import drivers
+from felixresp.tasks.outbox.table import COLUMNS, TABLE, Row, as_text
+
+TIMEOUT_S = 10  # The database's own. The socket is cut after twice that.
+_DIALECTS = {
+    **dict.fromkeys(("psycopg", "psycopg2"), "postgresql"),
+    **dict.fromkeys(("pymysql", "MySQLdb", "mysql", "mariadb"), "mysql"),
+    "sqlite3": "sqlite",
+}
+_IDENTITY = {
+    "postgresql": f"SELECT current_database(), '{TABLE}'::regclass::oid,"
+    " extract(epoch FROM pg_postmaster_start_time())::text",
+    "mysql": "SELECT @@hostname, @@port, database()",
+    "sqlite": "SELECT file FROM pragma_database_list WHERE name = 'main'",
+}
+# For one transaction, since PgBouncer passes a session's settings on to others.
+_TIMEOUTS = (
+    "SELECT set_config('statement_timeout', %s, true),"
+    " set_config('idle_in_transaction_session_timeout', %s, true)"
+)
+_UNKNOWN_MAX = 20
+
+
+class Database:
+    """Each statement is a transaction of its own. After an error, close it."""
+
+    def __init__(self, connect: Callable[[], Any]) -> None:
+        self._connection = self._opened = connect()
+        self._socket: socket.socket | None = None
+        try:
+            self._set_up()
+        except BaseException:
+            self.close()
+            raise
+
+    def identity(self) -> str:
+        """What tells this table from that of another database."""
+        query = _IDENTITY.get(self._dialect)
+        host = socket.gethostname() if self._dialect == "sqlite" else ""
+        return " ".join([host, *map(as_text, self._run(query)[0] if query else ())])
+
+    def oldest(self, queues: Sequence[str], count: int) -> list[Row]:
+        """Each row has ``seq``, then COLUMNS. There is no cursor on ``seq``, which
+        would skip a transaction that commits late."""
+        query = f"SELECT seq, {', '.join(COLUMNS)} FROM {TABLE} WHERE queue IN"
+        marks = drivers.placeholders(self._connection, len(queues))
+        return self._run(f"{query} ({marks}) ORDER BY seq LIMIT {count:d}", queues)
+
+    def other_queues(self, queues: Sequence[str]) -> dict[str, int]:
+        """With their numbers of rows."""
+        query = f"SELECT queue, count(*) AS n FROM {TABLE} WHERE queue NOT IN"
+        marks = drivers.placeholders(self._connection, len(queues))
+        query += f" ({marks}) GROUP BY queue LIMIT {_UNKNOWN_MAX}"
+        return {as_text(name): count for name, count in self._run(query, queues)}
+
+    def delete(self, seqs: Sequence[int]) -> None:
+        rows = f"FROM {TABLE}"
+        if self._dialect == "mysql":  # A scan would wait for uncommitted rows.
+            rows = f"{TABLE} {rows} FORCE INDEX (PRIMARY)"
+        self._run(f"DELETE {rows} WHERE seq IN ({', '.join(map('{:d}'.format, seqs))})")
+
+    def close(self) -> None:
+        if self._socket:
+            self._socket.close()
+        if not self._is_in_a_test:
+            with suppress(Exception):
+                self._opened.close()
+
+    @property
+    def _is_in_a_test(self) -> bool:
+        """In a test of Django's, the connection and its transaction are the test's."""
+        return bool(getattr(self._connection, "in_atomic_block", False))
+
+    def _set_up(self) -> None:
+        raw = self._unwrapped()
+        known = drivers.libraries(raw) & _DIALECTS.keys()
+        self._dialect = _DIALECTS[known.pop()] if known else ""
+        if self._is_in_a_test:
+            return
+        holder = getattr(raw, "_sock", raw)  # PyMySQL has no public way to its socket.
+        if IS_POSIX and hasattr(holder, "fileno"):
+            is_blocking = os.get_blocking(holder.fileno())
+            self._socket = socket.socket(fileno=os.dup(holder.fileno()))
+            self._socket.setblocking(is_blocking)  # The driver shares this flag.
+        if self._dialect == "postgresql":
+            raw.commit()
+            raw.autocommit = False  # The timeouts last for a transaction.
+            if hasattr(raw, "prepare_threshold"):
+                raw.prepare_threshold = None  # PgBouncer may lose prepared statements.
+        elif self._dialect == "mysql":  # A relay that is frozen then holds no lock.
+            waits = "lock_wait_timeout = {0:d}, innodb_lock_wait_timeout = {0:d}"
+            self._run(f"SET autocommit = 1, {waits.format(TIMEOUT_S)}")
+        elif self._dialect == "sqlite":
+            raw.isolation_level = None
+            raw.text_factory = as_text  # A row may have invalid UTF-8.
+
+    def _unwrapped(self) -> Any:
+        """The driver's own connection."""
+        connection = self._connection
+        if "django" in drivers.libraries(connection):
+            connection.ensure_connection()
+            return connection.connection
+        if hasattr(connection, "dbapi_connection"):  # SQLAlchemy's raw_connection().
+            connection.detach()  # Its settings must not return to the pool.
+            connection = self._connection = connection.dbapi_connection
+        is_dbapi = hasattr(connection, "cursor") and hasattr(connection, "commit")
+        if not is_dbapi or drivers.is_async(connection):
+            msg = (
+                f"outbox= has returned the type {type(connection).__name__}: let it"
+                " return a new DB-API connection that is not async, as psycopg.connect"
+                " and engine.raw_connection do"
+            )
+            raise TypeError(msg)
+        return connection
+
+    def _run(self, statement: str, values: Sequence[str] = ()) -> list[Row]:
+        # Unlike keepalives, this also ends the wait for a proxy that has gone silent.
+        deadline = Timer(2 * TIMEOUT_S, self._cut)
+        deadline.daemon = True
+        deadline.start()
+        try:
+            with closing(self._connection.cursor()) as cursor:
+                if self._dialect == "postgresql" and not self._is_in_a_test:
+                    cursor.execute(_TIMEOUTS, [f"{TIMEOUT_S}s"] * 2)
+                cursor.execute(statement, tuple(values))
+                rows = cursor.fetchall() if cursor.description else []
+            if not self._is_in_a_test:
+                self._connection.commit()  # Or MySQL would show one snapshot for ever.
+        finally:
+            deadline.cancel()
+        return [tuple(r.values() if isinstance(r, Mapping) else r) for r in rows]
+
+    def _cut(self) -> None:
+        if self._socket:
+            with suppress(OSError):
+                self._socket.shutdown(socket.SHUT_RDWR)

@@ -1,0 +1,83 @@
+"""Insert jobs through the caller's connection, whichever library it is from."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Iterable
+from contextlib import closing
+from importlib import import_module
+from typing import Any
+
+from felixresp.tasks.message import Message
+from felixresp.tasks.outbox.table import COLUMNS, TABLE, to_row
+
+_INSERT = f"INSERT INTO {TABLE} ({', '.join(COLUMNS)}) VALUES ({{}})"
+
+
+def libraries(connection: object) -> set[str]:
+    """The packages that define its class and the bases."""
+    return {kind.__module__.partition(".")[0] for kind in type(connection).__mro__}
+
+
+def placeholders(connection: Any, count: int) -> str:
+    connection = getattr(connection, "dbapi_connection", connection)  # Of a pool.
+    modules = map(sys.modules.get, libraries(connection))
+    is_qmark = any(getattr(one, "paramstyle", "") == "qmark" for one in modules)
+    return ", ".join(["?" if is_qmark else "%s"] * count)
+
+
+def is_async(connection: Any) -> bool:
+    return inspect.iscoroutinefunction(connection.commit)
+
+
+def check(connection: object) -> None:
+    """An engine or a pool has no transaction to join."""
+    can_execute = hasattr(connection, "cursor") or _is_sqlalchemy(connection)
+    if not (can_execute and hasattr(connection, "commit")):
+        msg = (
+            f"connection has the type {type(connection).__name__}: pass a connection"
+            " of psycopg, sqlite3, a MySQL driver or Django, or SQLAlchemy's Session or"
+            " Connection"
+        )
+        raise TypeError(msg)
+
+
+def insert(connection: Any, messages: Iterable[Message]) -> None:
+    """Never commits."""
+    if _is_sqlalchemy(connection):
+        connection.execute(*_for_sqlalchemy(messages))
+        return
+    with closing(connection.cursor()) as cursor:
+        cursor.executemany(*_for_cursor(connection, messages))
+
+
+async def ainsert(connection: Any, messages: Iterable[Message]) -> None:
+    if "django" in libraries(connection):
+        await import_module("asgiref.sync").sync_to_async(insert)(connection, messages)
+    elif not is_async(connection):  # It may be bound to this thread.
+        insert(connection, messages)
+    elif _is_sqlalchemy(connection):
+        await connection.execute(*_for_sqlalchemy(messages))
+    else:
+        cursor = connection.cursor()
+        cursor = await cursor if inspect.isawaitable(cursor) else cursor
+        async with cursor:
+            await cursor.executemany(*_for_cursor(connection, messages))
+
+
+def _is_sqlalchemy(connection: object) -> bool:
+    return "sqlalchemy" in libraries(connection) and hasattr(
+        type(connection), "execute"
+    )
+
+
+def _for_cursor(connection: Any, messages: Iterable[Message]) -> tuple[str, Any]:
+    statement = _INSERT.format(placeholders(connection, len(COLUMNS)))
+    return statement, list(map(to_row, messages))
+
+
+def _for_sqlalchemy(messages: Iterable[Message]) -> tuple[Any, Any]:
+    statement = _INSERT.format(", ".join(f":{name}" for name in COLUMNS))
+    rows = [dict(zip(COLUMNS, to_row(one), strict=True)) for one in messages]
+    return import_module("sqlalchemy").text(statement), rows

@@ -1,0 +1,195 @@
+"""Move the outbox's rows to their queues.
+
+Any number of relays may run at once: all send in the order of ``seq``, and the server
+drops repeats. So no lock is needed, which PgBouncer would not keep.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from binascii import crc32
+from bisect import bisect
+from contextlib import closing
+from dataclasses import replace
+from itertools import accumulate
+from typing import TYPE_CHECKING, NamedTuple
+
+from redis.exceptions import RedisError, ResponseError
+
+from felixresp.tasks import producer
+from felixresp.tasks.connection import Deadline, raise_first_error, until
+from felixresp.tasks.errors import QueueFull
+from felixresp.tasks.message import Message
+from felixresp.tasks.outbox.database import Database
+from felixresp.tasks.outbox.table import Row, from_row
+from felixresp.tasks.queues import Command, Queue, name_fields
+from felixresp.worker.client import fields_of
+from felixresp.worker.partitions import partition_for
+
+if TYPE_CHECKING:
+    from felixresp.tasks.app import App
+
+BATCH = 500
+BATCH_BYTES = 8 << 20
+POLL_S = 0.05
+STALE_S = 1.0
+HOLD_S = 1.0
+_REPLY_S = 5.0
+_WINDOW_S = 3600
+_PRODUCERS = 64  # The server remembers 100 IDs for each.
+
+Jobs = dict[int, Message]  # By seq.
+
+
+class Hold(NamedTuple):
+    """A queue has refused a job, and its rows are left out for a while."""
+
+    error: Exception
+    until: float  # By ``time.monotonic``.
+
+
+class Relay:
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self.holds: dict[str, Hold] = {}
+        self.pause_s = 0.0  # Before the next move.
+        self._limit = BATCH
+        self._poll_s = 0.0
+        self._was_stale = False
+
+    @property
+    def error(self) -> Exception | None:
+        """A refusal other than the backpressure of a full queue."""
+        errors = (hold.error for hold in self.holds.values())
+        return next((one for one in errors if not isinstance(one, QueueFull)), None)
+
+    def move(self, database: Database) -> int:
+        """Move one batch, and return its number of rows. Raises database errors."""
+        now = time.monotonic()
+        held = {name: hold for name, hold in self.holds.items() if hold.until > now}
+        queues = [name for name in list(self._app.queues) if name not in held]
+        rows = self._poll(database, queues)
+        # After a stall, another relay may have moved these rows and so many more that
+        # the server has forgotten them. But one that always stalls must get on.
+        stale_at = math.inf if self._was_stale else time.monotonic() + STALE_S
+        self._was_stale = False
+        sent: list[int] = []
+        refusals: dict[str, tuple[Exception, float]] = {}
+        for (name, stream), jobs in self._by_stream(rows).items():
+            began = time.monotonic()
+            try:
+                with until(without_resends()):
+                    self._prepare(self._app.queues[name], stream, jobs)
+                    if time.monotonic() > stale_at:
+                        self._was_stale, self.pause_s = True, 0
+                        break
+                    self._send(self._app.queues[name], stream, jobs, sent)
+            except (QueueFull, RedisError, OSError) as error:
+                # One that took some is being emptied. A timeout must stay rare.
+                hold_s = HOLD_S / 10 if jobs.keys() & sent else HOLD_S
+                refusals[name] = error, max(hold_s, time.monotonic() - began)
+        if sent:
+            database.delete(sent)
+        now = time.monotonic()
+        self.holds = held | {k: Hold(e, now + s) for k, (e, s) in refusals.items()}
+        return len(sent)
+
+    def _poll(self, database: Database, queues: list[str]) -> list[Row]:
+        began = time.monotonic()
+        rows = database.oldest(queues, self._limit) if queues else []
+        # Dead rows behind an old snapshot make every poll slow; one alone is chance.
+        before, self._poll_s = self._poll_s, time.monotonic() - began
+        self.pause_s = max(POLL_S, 4 * min(before, self._poll_s))
+        sizes = (sum(len(one) for one in row if isinstance(one, str)) for row in rows)
+        count = max(bisect(list(accumulate(sizes)), BATCH_BYTES), 1)
+        if count < len(rows) or len(rows) == self._limit:
+            self.pause_s = 0
+        self._limit = count if count < len(rows) else min(2 * self._limit, BATCH)
+        return rows[:count]
+
+    def _by_stream(self, rows: list[Row]) -> dict[tuple[str, str], Jobs]:
+        """Every relay must pick the same partition for a row."""
+        groups: dict[tuple[str, str], Jobs] = {}
+        for seq, *values in rows:
+            job = from_row(seq, values)
+            partitions = self._app.queues[job.queue].partitions
+            stream = partition_for(
+                job.queue, partitions, job.key or job.unique or job.id
+            )
+            groups.setdefault((job.queue, stream), {})[seq] = job
+        return groups
+
+    def _prepare(self, queue: Queue, stream: str, jobs: Jobs) -> None:
+        """A longer window is left alone: a change makes the server forget all IDs."""
+        server = self._app.server
+        (reply,) = server.send([("XCFGGET", stream)])
+        if isinstance(reply, ResponseError):
+            producer.set_up(server, queue, stream)
+            reply = server.call("XCFGGET", stream)
+        settings = fields_of(reply)
+        window_s, size = settings["idmp-duration"], settings["idmp-maxsize"]
+        commands = [
+            one for job in jobs.values() for one in self._app.relay_commands(job)
+        ]
+        if (
+            window_s < _WINDOW_S
+            or size < producer.BATCH_MAX
+            or not settings["due-field"]
+        ):
+            window = "IDMP-DURATION", max(window_s, _WINDOW_S)
+            kept = "IDMP-MAXSIZE", max(size, producer.BATCH_MAX)
+            commands.append((*name_fields(stream), *window, *kept))
+        if commands:
+            raise_first_error(server.send(commands))
+
+    def _send(self, queue: Queue, stream: str, jobs: Jobs, sent: list[int]) -> None:
+        """In one transaction, so that no job overtakes one that a full queue refused.
+        Adds the rows that were accepted to ``sent``, then raises the first refusal."""
+        adds = (_add_command(stream, seq, job) for seq, job in jobs.items())
+        replies = self._app.server.send([("MULTI",), *adds, ("EXEC",)])
+        with producer.explained(queue):
+            if error := producer.first_error(replies):
+                raise error
+            pairs = zip(jobs, replies[-1], strict=True)
+            added = {seq: reply for seq, reply in pairs if isinstance(reply, str)}
+            sent += added
+            self._forget_absorbed(stream, [(jobs[seq], added[seq]) for seq in added])
+            raise_first_error(replies[-1])
+
+    def _forget_absorbed(self, stream: str, added: list[tuple[Message, str]]) -> None:
+        """Delete what a subclass of App keeps for a job that a unique twin absorbed."""
+        app = self._app
+        if any(job.unique and app.result_commands(job, 0) for job, _ in added):
+            twins, entry_ids = [replace(job) for job, _ in added], [e for _, e in added]
+            ended = producer.adopt_original_ids(app.server, stream, twins, entry_ids)
+            commands: list[Command] = []
+            for at, (job, _) in enumerate(added):
+                if twins[at].id != job.id or at in ended:
+                    commands += app.result_commands(job, 0)
+            app.server.send(commands)
+
+
+def move_once(app: App) -> int:
+    """For the test worker. Return how many rows were moved, and raise any error."""
+    assert app.outbox is not None
+    relay = Relay(app)
+    with closing(Database(app.outbox)) as database:
+        while not (moved := relay.move(database)) and not (
+            relay.pause_s or relay.error
+        ):
+            pass
+    if relay.error:
+        raise relay.error
+    return moved
+
+
+def without_resends() -> Deadline:
+    """After an outage the rows are read again: another relay may have been quicker."""
+    return Deadline(0, time.monotonic() + _REPLY_S)
+
+
+def _add_command(stream: str, seq: int, job: Message) -> Command:
+    row = f"{seq}:{job.id}"
+    once = "IDMP", f"outbox:{crc32(row.encode()) % _PRODUCERS}", row
+    return "XADD", stream, "NOMKSTREAM", *once, "*", *job.fields()

@@ -1,0 +1,175 @@
+"""The relay as a thread of a worker's process, and what the supervisor learns of it."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from hashlib import blake2b
+from threading import Event, Thread
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from redis.exceptions import RedisError
+
+from felixresp.client.job_format import side_key
+from felixresp.tasks.connection import raise_first_error, until
+from felixresp.tasks.outbox.database import Database
+from felixresp.tasks.outbox.relay import Relay, without_resends
+from felixresp.tasks.queues import Command
+from felixresp.worker.failures import warn
+
+if TYPE_CHECKING:
+    from felixresp.tasks.app import App
+
+LEASE_MS = 3000
+CHECK_IN_S = 1.0
+LOG_S = 60.0
+_STOP_S = 1.0
+
+
+class RelayReport(NamedTuple):
+    works: bool  # This relay, or the one that has the lease.
+    held_queues: int = 0
+
+
+class RelayStatus:
+    """In the supervisor. A relay that hangs reports nothing, so the time counts."""
+
+    def __init__(self) -> None:
+        self._worked_at: float | None = None
+        self.held_queues = 0
+
+    @property
+    def stuck_s(self) -> float:
+        return 0 if self._worked_at is None else time.monotonic() - self._worked_at
+
+    def note(self, report: RelayReport) -> None:
+        if report.works or self._worked_at is None:
+            self._worked_at, self.held_queues = time.monotonic(), report.held_queues
+
+
+@contextmanager
+def relaying(app: App, report: Callable[[RelayReport], None]) -> Iterator[None]:
+    """Relay in the background, if the app has an outbox."""
+    if not app.outbox:
+        yield
+        return
+    stop = Event()
+    loop = _Loop(app, app.outbox, report)
+    thread = Thread(target=loop.run, args=[stop], name="felixresp-relay", daemon=True)
+    report(RelayReport(works=False))
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join(_STOP_S)
+
+
+class _Loop:
+    """The lease only spares the database the polls of all relays but one."""
+
+    def __init__(
+        self,
+        app: App,
+        connect: Callable[[], Any],
+        report: Callable[[RelayReport], None],
+    ) -> None:
+        self._app = app
+        self._connect = connect
+        self._report = report
+        self._relay = Relay(app)
+        self._name = os.urandom(8).hex()
+        self._database: Database | None = None
+        self._lease = ""  # Its key, once the database is known.
+        self._leads = True
+        self._works = False
+        self._unknown: dict[str, int] = {}
+        self._check_in_at = self._move_at = self._count_at = 0.0
+        self._logged_at: dict[str, float] = {}
+
+    def run(self, stop: Event) -> None:
+        """At least one step, however soon the process is recycled."""
+        while True:
+            try:
+                pause_s = self._step()
+            except Exception as error:
+                self._warn("", "cannot relay the outbox, retrying: %r", error)
+                self._resign()
+                pause_s = CHECK_IN_S
+            if stop.wait(pause_s):
+                return self._resign()
+
+    def _step(self) -> float:
+        """Return the pause before the next."""
+        if self._lease and time.monotonic() >= self._check_in_at:
+            self._check_in()
+        if self._leads and not self._database:
+            self._database = Database(self._connect)
+            # Workers with other queues, or of another database, must relay too.
+            text = repr([self._database.identity(), *sorted(self._app.queues)])
+            digest = blake2b(text.encode(), digest_size=8).hexdigest()
+            self._lease = side_key(min(self._app.queues), f"outbox:{digest}")
+            self._check_in()
+        if self._database and time.monotonic() >= self._move_at:
+            self._move(self._database)
+        next_at = min(self._check_in_at, self._move_at if self._leads else math.inf)
+        return max(next_at - time.monotonic(), 0)
+
+    def _move(self, database: Database) -> None:
+        relay = self._relay
+        relay.move(database)
+        if time.monotonic() >= self._count_at:
+            self._count_at = time.monotonic() + LOG_S
+            self._unknown = database.other_queues(list(self._app.queues))
+            for name, count in self._unknown.items():
+                text = "%d rows stay in the outbox: the app has no queue %r"
+                warn(text, count, name[:200])
+        for name, hold in relay.holds.items():
+            self._warn(name, "rows of %s stay in the outbox: %s", name, hold.error)
+        self._move_at = time.monotonic() + relay.pause_s
+        worked, self._works = self._works, not relay.error
+        if self._works and not worked:  # The process may not last until the next.
+            self._check_in()
+
+    def _check_in(self) -> None:
+        """Take or renew the lease, and learn whether its holder works. If the server
+        does not say, each relay goes on as before."""
+        take = "SET", self._lease, self._name, "PX", LEASE_MS
+        status = f"{self._lease}:works"
+        held = len(self._relay.holds) + len(self._unknown) if self._works else None
+        own = [] if held is None else [("SET", status, held, "PX", LEASE_MS)]
+        with suppress(RedisError, OSError):
+            *_, renewed, taken, (held,) = self._send(
+                *own, (*take, "IFEQ", self._name), (*take, "NX"), ("MGET", status)
+            )
+            self._leads = bool(renewed or taken)
+        self._report(RelayReport(held is not None, int(held or 0)))
+        self._check_in_at = time.monotonic() + CHECK_IN_S
+        if not self._leads:
+            self._close()
+
+    def _resign(self) -> None:
+        """Another relay may have a better way to the database."""
+        self._close()
+        if self._lease:
+            with suppress(RedisError, OSError):
+                self._send(("SET", self._lease, "", "PX", 1, "IFEQ", self._name))
+
+    def _close(self) -> None:
+        if self._database:
+            self._database.close()
+        self._database, self._works = None, False
+
+    def _send(self, *commands: Command) -> list[Any]:
+        with until(without_resends()):
+            replies = self._app.server.send(commands)
+        raise_first_error(replies)
+        return replies
+
+    def _warn(self, subject: str, text: str, *values: object) -> None:
+        if time.monotonic() >= self._logged_at.get(subject, -math.inf) + LOG_S:
+            self._logged_at[subject] = time.monotonic()
+            warn(text, *values)

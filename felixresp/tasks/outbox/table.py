@@ -1,0 +1,107 @@
+"""The outbox's table, and a job as one of its rows."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Sequence
+from typing import Any
+
+from felixresp.tasks.message import Message
+from felixresp.tasks.queues import DUE_MS_MAX, DUE_MS_MIN
+
+TABLE = "felixresp_outbox"
+_NAME_MAX = 200
+_COLUMNS = {
+    "id": f"varchar({_NAME_MAX}) NOT NULL DEFAULT ({{new_id}})",
+    "queue": f"{{exact}}({_NAME_MAX}) NOT NULL DEFAULT 'default'",
+    "task": "{text} NOT NULL",
+    "args": "{text}",
+    "kwargs": "{text}",
+    "unset": "{text}",
+    "run_after": "bigint",
+    "priority": "integer",
+    "job_key": "{text}",
+    "unique_value": "{text}",
+    "headers": "{text}",
+    "due_at": "bigint",
+}
+COLUMNS = tuple(_COLUMNS)
+# The fields of a stream entry. SQL reserves the two names that differ.
+_FIELDS = [{"job_key": "key", "unique_value": "unique"}.get(c, c) for c in COLUMNS]
+_DIALECTS = {
+    "postgresql": {
+        "seq": "bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
+        "new_id": "gen_random_uuid()::text",
+        # Each poll reads the deleted rows. Truncation would lock inserts out.
+        "options": " WITH (autovacuum_vacuum_scale_factor = 0,"
+        " autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,"
+        " vacuum_truncate = false)",
+    },
+    "mysql": {
+        "seq": "bigint AUTO_INCREMENT PRIMARY KEY",
+        "new_id": "uuid()",
+        "exact": "varbinary",  # Collations ignore case, or spaces at the end.
+        "text": "longtext",
+        "options": " ENGINE = InnoDB CHARACTER SET utf8mb4",
+    },
+    "sqlite": {
+        "seq": "integer PRIMARY KEY AUTOINCREMENT",
+        "new_id": "lower(hex(randomblob(16)))",
+    },
+}
+_UNSTORABLE = re.compile("[\0\ud800-\udfff]")
+
+Row = tuple[Any, ...]
+
+
+def outbox_sql(dialect: str) -> str:
+    """The statement that creates the table, for "postgresql", "mysql" or "sqlite"."""
+    if dialect not in _DIALECTS:
+        msg = f"the dialect is {dialect!r}: pass one of {', '.join(_DIALECTS)}"
+        raise ValueError(msg)
+    columns = "".join(f",\n    {name} {kind}" for name, kind in _COLUMNS.items())
+    words = {"exact": "varchar", "text": "text", "options": ""} | _DIALECTS[dialect]
+    return f"CREATE TABLE {TABLE} (\n    seq {{seq}}{columns}\n){{options}}".format_map(
+        words
+    )
+
+
+def check_storable(queue: str, *texts: str) -> None:
+    """The database's own refusal would abort the caller's transaction."""
+    if len(queue.encode(errors="replace")) > _NAME_MAX:
+        msg = f"the outbox takes queue names of up to {_NAME_MAX} bytes: shorten it"
+        raise ValueError(msg)
+    for text in filter(_UNSTORABLE.search, (queue, *texts)):
+        msg = f"the outbox cannot store {text!r}: leave out NUL and lone surrogates"
+        raise ValueError(msg)
+
+
+def to_row(message: Message) -> Row:
+    """The values of COLUMNS. A delay counts from now, by this machine's clock."""
+    now_ms = time.time_ns() // 1_000_000 + 1 if message.run_after[:1] == "+" else 0
+    own = {
+        "run_after": now_ms + int(message.run_after or 0),
+        "priority": int(message.priority or 0),
+        "due_at": int(message.due_at or 0),
+        "headers": message.headers and json.dumps(message.headers),
+    }
+    return tuple(own.get(name, getattr(message, name)) or None for name in _FIELDS)
+
+
+def from_row(seq: int, values: Sequence[Any]) -> Message:
+    """Any row gives a message that the server takes, so that none blocks its queue."""
+    fields = dict(zip(_FIELDS, map(as_text, values), strict=True))
+    due = values[COLUMNS.index("run_after")]  # In SQLite it can have any type.
+    is_later = isinstance(due, int | float) and due >= DUE_MS_MIN
+    fields["run_after"] = str(int(min(due, DUE_MS_MAX))) if is_later else ""
+    if not fields["headers"]:
+        del fields["headers"]
+    return Message.read(fields["queue"], f"outbox-{seq}", fields)
+
+
+def as_text(value: object) -> str:
+    if isinstance(value, bytes | bytearray):
+        return value.decode(errors="replace")
+    return "" if value is None else str(value)
