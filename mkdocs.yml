@@ -24,6 +24,7 @@ nav:
       - guides/monitoring-workers.md
       - guides/deploys.md
       - guides/django-and-taskiq.md
+      - guides/outbox.md
       - guides/frameworks.md
       - guides/streams-in-python.md
       - guides/streams.md

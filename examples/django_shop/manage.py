@@ -2,6 +2,7 @@
 
 pip install '/path/to/felixresp[django]'
 felixresp &
+python manage.py migrate
 python manage.py felixresp_worker &
 python manage.py runserver &
 curl localhost:8000/invoices -d '{"customer": "ann", "prices": ["19.99", "0.01"]}'

@@ -34,6 +34,7 @@ from tests.bench.streams import (
     wake,
 )
 from tests.bench.tasks import compare, joins
+from tests.bench.tasks import compare, outbox
 from tests.support.needs import REFERENCE_REDIS, missing
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
@@ -50,6 +51,7 @@ _NEEDS = {
     "frameworks": ("npm", _PEERS),
     "tasks": (_PEERS,),
     "shards": ("gcc", "haproxy", "initdb"),
+    "outbox": ("initdb",),
     "soak": ("initdb",),
     "instructions": ("valgrind", _PEERS),
     "pages": ("chromium", "chromedriver"),
@@ -136,6 +138,9 @@ def _add_features(runs: Subparsers) -> None:
     worked.add_argument("--rounds", type=int, default=5)
     worked.add_argument("--jobs", type=int, default=2000, help="in a round")
     worked.add_argument("--venvs", type=Path, default=_VENVS, help="to install them in")
+    relayed = runs.add_parser("outbox", help="from commit to start, and rows a second")
+    relayed.add_argument("--rows", type=int, default=50_000, help="in the backlog")
+    relayed.add_argument("--singles", type=int, default=200, help="for the idle worker")
     tasks = runs.add_parser("tasks", help="the task API beside Celery and others")
     others = list(compare.PACKAGES)
     tasks.add_argument("--only", choices=others, nargs="*", default=others)
@@ -217,6 +222,7 @@ _RUNS: Mapping[str, Run] = {
         o.only, o.venvs, compare.Size(o.processes, o.rounds, o.jobs, o.singles)
     ),
     "joins": lambda o: joins.measure(o.sizes),
+    "outbox": lambda o: outbox.measure(o.rows, o.singles),
     "scaling": lambda o: scaling.measure(o.rows, o.rounds, o.scale),
     "crowd": lambda o: crowd.measure(o.workers, o.beside, o.rounds, redis=o.redis),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),

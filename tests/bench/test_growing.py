@@ -20,7 +20,7 @@ from tests.bench.streams import (
     scaling,
     scheduling,
 )
-from tests.bench.tasks import coroutines
+from tests.bench.tasks import coroutines, outbox
 from tests.support.needs import REFERENCE_REDIS, needs
 
 pytestmark = [needs("gcc", REFERENCE_REDIS), pytest.mark.slow]
@@ -37,6 +37,7 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "idle": lambda: idle.measure(5, 5, 0.01, wait_s=0),
     "large": lambda: large.compare([100_000], 200_000),
     "memory": lambda: memory.table([2000]),
+    "outbox": lambda: outbox.measure(600, 2),
     "recovery": lambda: recovery.measure([100_000]),
     "lanes": lambda: scheduling.loop_rates(1, 100),
     "lateness": lambda: scheduling.lateness(3),

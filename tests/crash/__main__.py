@@ -11,6 +11,7 @@ from tests.crash.faults import run as faults
 from tests.crash.frameworks import full_memory
 from tests.crash.frameworks import run as frameworks
 from tests.crash.groups import verbs
+from tests.crash.outbox import run as outbox
 from tests.crash.report import Report
 from tests.crash.scheduling import run as scheduling
 from tests.crash.shards import run as shards
@@ -60,6 +61,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     full_memory.add_options(runs.add_parser("memory", help="fill it under frameworks"))
     tasks.add_options(runs.add_parser("tasks", help="kill task workers and the server"))
+    outbox.add_options(runs.add_parser("outbox", help="kill relays and databases"))
     grow.add_options(runs.add_parser("grow", help="split into 8 shards under load"))
     shards.add_options(runs.add_parser("shards", help="kill whole nodes with shards"))
     return parser
@@ -73,6 +75,7 @@ def main() -> int:
         "gap": gap.main,
         "grow": grow.main,
         "memory": full_memory.main,
+        "outbox": outbox.main,
         "schedule": _schedule,
         "tasks": tasks.main,
         "shards": shards.main,

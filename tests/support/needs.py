@@ -21,6 +21,7 @@ import pytest
 from conformance import servers
 
 PID_NAMESPACE = "unshare", "--map-root-user", "--pid", "--fork", "--kill-child"
+NODE_MODULES = "/usr/share/nodejs"  # Debian's.
 REFERENCE_REDIS = f"redis-server {servers.AUTHORITY}"
 
 # Debian's packages, for programs whose package has another name.
@@ -29,6 +30,7 @@ _PACKAGES = {
     "chromedriver": "chromium-driver",
     "gcc": "gcc libc6-dev",
     "initdb": "postgresql",
+    "mariadbd": "mariadb-server-core",
     "node": "nodejs",
     "pg_dump": "postgresql-client",
     "prlimit": "util-linux",
@@ -98,6 +100,10 @@ _OTHERS: dict[str, tuple[Callable[[], object], str]] = {
     "Laravel": (
         lambda: _php_has("Illuminate"),
         "apt-get install php-cli php-redis php-laravel-framework",
+    ),
+    "node-redis": (
+        lambda: find("node") and Path(NODE_MODULES, "redis").exists(),
+        "apt-get install nodejs node-redis",
     ),
     "glibc": (lambda: platform.libc_ver()[0], "use a system such as Debian"),
 }

@@ -5,9 +5,17 @@ import django
 DEBUG = True
 SECRET_KEY = "only an example"
 ROOT_URLCONF = "shop.urls"
-INSTALLED_APPS = ["felixresp.tasks.django", "shop"]
+INSTALLED_APPS = ["felixresp.tasks.django", "felixresp.tasks.django.outbox", "shop"]
 if django.VERSION < (6, 0):
     INSTALLED_APPS.append("django_tasks")
+
+DATABASES = {
+    "default": {
+        "ENGINE": "django.db.backends.sqlite3",
+        "NAME": os.environ.get("SHOP_DATABASE", "shop.sqlite3"),
+    }
+}
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 
 TASKS = {
     "default": {
@@ -15,6 +23,7 @@ TASKS = {
         "QUEUES": ["default", "invoices"],
         "OPTIONS": {
             "URL": os.environ.get("REDIS_URL", "redis://localhost:6379"),
+            "OUTBOX": "default",  # Jobs join the transactions of this database.
             "TIMEOUT": 60,
         },
     }

@@ -1,16 +1,20 @@
 import json
 
+from django.db import transaction
 from django.http import JsonResponse
 from django.urls import path
 from django.views.decorators.http import require_GET, require_POST
 
+from shop.models import Order
 from shop.tasks import write_invoice
 
 
 @require_POST
 def create_invoice(request):
-    order = json.loads(request.body)
-    result = write_invoice.enqueue(order["customer"], order["prices"])
+    data = json.loads(request.body)
+    with transaction.atomic():  # The order and its job are stored both, or neither.
+        order = Order.objects.create(customer=data["customer"], prices=data["prices"])
+        result = write_invoice.enqueue(order.id)
     return JsonResponse({"id": result.id}, status=202)
 
 

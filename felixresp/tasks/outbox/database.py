@@ -66,10 +66,14 @@ class Database:
         return {as_text(name): count for name, count in self._run(query, queues)}
 
     def delete(self, seqs: Sequence[int]) -> None:
-        rows = f"FROM {TABLE}"
-        if self._dialect == "mysql":  # A scan would wait for uncommitted rows.
-            rows = f"{TABLE} {rows} FORCE INDEX (PRIMARY)"
-        self._run(f"DELETE {rows} WHERE seq IN ({', '.join(map('{:d}'.format, seqs))})")
+        if self._dialect != "mysql":
+            listed = ", ".join(f"{seq:d}" for seq in seqs)
+            self._run(f"DELETE FROM {TABLE} WHERE seq IN ({listed})")
+            return
+        # For IN it may scan the table, despite a hint, and wait for uncommitted rows.
+        sent = " UNION ALL ".join(f"SELECT {seq:d} AS n" for seq in seqs)
+        join = f"STRAIGHT_JOIN {TABLE} FORCE INDEX (PRIMARY) ON seq = n"
+        self._run(f"DELETE {TABLE} FROM ({sent}) AS sent {join}")
 
     def close(self) -> None:
         if self._socket:

@@ -42,10 +42,16 @@ def ask(url, body=None):
 
 @pytest.mark.usefixtures("client")
 @pytest.mark.parametrize("example", COMMANDS)
-def test_a_request_enqueues_a_job_and_another_reads_its_result(server, example):
+def test_a_request_enqueues_a_job_and_another_reads_its_result(
+    server, example, tmp_path
+):
     port = free_port()
     url = f"http://{HOST}:{port}/invoices"
     variables = environment() | {"REDIS_URL": server.url}
+    if example == "django_shop":
+        variables["SHOP_DATABASE"] = str(tmp_path / "shop.sqlite3")
+        migrate = sys.executable, EXAMPLES / example / "manage.py", "migrate"
+        subprocess.run(migrate, env=variables, check=True, timeout=WAIT_S)
 
     with ExitStack() as stack:
         processes = []
