@@ -78,12 +78,10 @@ async def _enter_in_thread(
 ) -> None:
     """Only the hooks leave the caller's task. An insert from elsewhere could come after
     a cancellation, and so in another transaction."""
-    loop, thread, entered = (
-        asyncio.get_running_loop(),
-        ThreadPoolExecutor(1),
-        ExitStack(),
-    )
-    run: Any = partial(loop.run_in_executor, thread, copy_context().run)
+    loop, entered = asyncio.get_running_loop(), ExitStack()
+    thread = ThreadPoolExecutor(1)  # The same for both ends of a hook.
+    in_context: Any = copy_context().run
+    run = partial(loop.run_in_executor, thread, in_context)
 
     async def leave(*details: Any) -> bool:
         return bool(await asyncio.shield(run(entered.__exit__, *details)))

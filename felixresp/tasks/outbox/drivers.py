@@ -67,9 +67,9 @@ async def ainsert(connection: Any, messages: Iterable[Message]) -> None:
 
 
 def _is_sqlalchemy(connection: object) -> bool:
-    return "sqlalchemy" in libraries(connection) and hasattr(
-        type(connection), "execute"
-    )
+    """Its ``raw_connection()`` is a plain one."""
+    kind = type(connection)
+    return hasattr(kind, "execute") and "sqlalchemy" in libraries(connection)
 
 
 def _for_cursor(connection: Any, messages: Iterable[Message]) -> tuple[str, Any]:

@@ -12,19 +12,19 @@ from binascii import crc32
 from bisect import bisect
 from contextlib import closing
 from dataclasses import replace
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import TYPE_CHECKING, NamedTuple
 
 from redis.exceptions import RedisError, ResponseError
 
+from felixresp.client.round_trips import fields_of, raise_first_error
 from felixresp.tasks import producer
-from felixresp.tasks.connection import Deadline, raise_first_error, until
+from felixresp.tasks.connection import Deadline, until
 from felixresp.tasks.errors import QueueFull
 from felixresp.tasks.message import Message
 from felixresp.tasks.outbox.database import Database
 from felixresp.tasks.outbox.table import Row, from_row
 from felixresp.tasks.queues import Command, Queue, name_fields
-from felixresp.worker.client import fields_of
 from felixresp.worker.partitions import partition_for
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ STALE_S = 1.0
 HOLD_S = 1.0
 _REPLY_S = 5.0
 _WINDOW_S = 3600
-_PRODUCERS = 64  # The server remembers 100 IDs for each.
+_PRODUCERS, _IDS_EACH = 64, 100  # What the server remembers must exceed a batch.
 
 Jobs = dict[int, Message]  # By seq.
 
@@ -69,11 +69,11 @@ class Relay:
         now = time.monotonic()
         held = {name: hold for name, hold in self.holds.items() if hold.until > now}
         queues = [name for name in list(self._app.queues) if name not in held]
-        rows = self._poll(database, queues)
         # After a stall, another relay may have moved these rows and so many more that
         # the server has forgotten them. But one that always stalls must get on.
-        stale_at = math.inf if self._was_stale else time.monotonic() + STALE_S
+        stale_at = math.inf if self._was_stale else now + STALE_S
         self._was_stale = False
+        rows = self._poll(database, queues)
         sent: list[int] = []
         refusals: dict[str, tuple[Exception, float]] = {}
         for (name, stream), jobs in self._by_stream(rows).items():
@@ -113,10 +113,8 @@ class Relay:
         groups: dict[tuple[str, str], Jobs] = {}
         for seq, *values in rows:
             job = from_row(seq, values)
-            partitions = self._app.queues[job.queue].partitions
-            stream = partition_for(
-                job.queue, partitions, job.key or job.unique or job.id
-            )
+            queue, by = self._app.queues[job.queue], job.key or job.unique or job.id
+            stream = partition_for(queue.name, queue.partitions, by)
             groups.setdefault((job.queue, stream), {})[seq] = job
         return groups
 
@@ -129,16 +127,10 @@ class Relay:
             reply = server.call("XCFGGET", stream)
         settings = fields_of(reply)
         window_s, size = settings["idmp-duration"], settings["idmp-maxsize"]
-        commands = [
-            one for job in jobs.values() for one in self._app.relay_commands(job)
-        ]
-        if (
-            window_s < _WINDOW_S
-            or size < producer.BATCH_MAX
-            or not settings["due-field"]
-        ):
+        commands = list(chain(*map(self._app.relay_commands, jobs.values())))
+        if window_s < _WINDOW_S or size < _IDS_EACH or not settings["due-field"]:
             window = "IDMP-DURATION", max(window_s, _WINDOW_S)
-            kept = "IDMP-MAXSIZE", max(size, producer.BATCH_MAX)
+            kept = "IDMP-MAXSIZE", max(size, _IDS_EACH)
             commands.append((*name_fields(stream), *window, *kept))
         if commands:
             raise_first_error(server.send(commands))
@@ -173,12 +165,10 @@ class Relay:
 def move_once(app: App) -> int:
     """For the test worker. Return how many rows were moved, and raise any error."""
     assert app.outbox is not None
-    relay = Relay(app)
+    relay, moved = Relay(app), 0
     with closing(Database(app.outbox)) as database:
-        while not (moved := relay.move(database)) and not (
-            relay.pause_s or relay.error
-        ):
-            pass
+        while not (moved or relay.pause_s or relay.error):
+            moved = relay.move(database)
     if relay.error:
         raise relay.error
     return moved

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from redis.exceptions import RedisError
 
 from felixresp.client.job_format import side_key
-from felixresp.tasks.connection import raise_first_error, until
+from felixresp.client.round_trips import raise_first_error
+from felixresp.tasks.connection import until
 from felixresp.tasks.outbox.database import Database
 from felixresp.tasks.outbox.relay import Relay, without_resends
 from felixresp.tasks.queues import Command

@@ -63,9 +63,8 @@ def outbox_sql(dialect: str) -> str:
         raise ValueError(msg)
     columns = "".join(f",\n    {name} {kind}" for name, kind in _COLUMNS.items())
     words = {"exact": "varchar", "text": "text", "options": ""} | _DIALECTS[dialect]
-    return f"CREATE TABLE {TABLE} (\n    seq {{seq}}{columns}\n){{options}}".format_map(
-        words
-    )
+    template = f"CREATE TABLE {TABLE} (\n    seq {{seq}}{columns}\n){{options}}"
+    return template.format_map(words)
 
 
 def check_storable(queue: str, *texts: str) -> None:

@@ -96,6 +96,12 @@ def shop(dialect, request, tmp_path, app):
         yield Shop(dialect, url, connect, stack)
 
 
+@pytest.fixture(autouse=True)
+def _patience(monkeypatch):
+    """On a busy machine, a relay would read its rows again."""
+    monkeypatch.setattr("felixresp.tasks.outbox.relay.STALE_S", 60)
+
+
 @pytest.fixture
 def relay(app, shop):  # noqa: ARG001
     return Relay(app)

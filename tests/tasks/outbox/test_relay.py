@@ -166,7 +166,8 @@ def test_large_rows_go_in_smaller_batches(shop, echo, relay, reader, monkeypatch
     assert asked == [BATCH, 1, 2, 4]
 
 
-def test_slow_polls_get_long_pauses(echo, relay, clock):  # noqa: ARG001
+@pytest.mark.usefixtures("echo")
+def test_slow_polls_get_long_pauses(relay, clock):
     def pause_after(took_s):
         def oldest(*_):
             clock.now += took_s
@@ -180,7 +181,7 @@ def test_slow_polls_get_long_pauses(echo, relay, clock):  # noqa: ARG001
 
 def test_rows_are_read_again_after_a_stall(shop, app, echo, reader, client, clock):
     def stall(_):
-        clock.now += 2
+        clock.now += 61
         return []
 
     app.relay_commands, relay = stall, Relay(app)
