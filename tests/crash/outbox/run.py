@@ -136,7 +136,7 @@ def _write(url: str, writer: int, enough: threading.Event) -> None:
     orders, dice = count(writer, _WRITERS), random.Random(writer)
     while not enough.wait(0.1):
         with (
-            suppress(psycopg.OperationalError),
+            suppress(psycopg.OperationalError, psycopg.InterfaceError),
             psycopg.connect(url, prepare_threshold=None) as connection,
         ):
             while not enough.is_set():
