@@ -45,6 +45,7 @@ ASYNC_ROOMS = (
     "storage/survey.py",
     "storage/local/shard_file.py",
     "cli/shards/",
+    "client/round_trips.py",
 )
 VALUES = [
     f"engine/{room}"

@@ -33,8 +33,7 @@ from tests.bench.streams import (
     scheduling,
     wake,
 )
-from tests.bench.tasks import compare, joins
-from tests.bench.tasks import compare, outbox
+from tests.bench.tasks import compare, joins, outbox
 from tests.support.needs import REFERENCE_REDIS, missing
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"

@@ -2,6 +2,7 @@ from decimal import Decimal
 
 import django
 
+from felixresp.tasks import current_job
 from shop.models import Order
 
 if django.VERSION < (6, 0):
@@ -11,6 +12,15 @@ else:
 
 
 @task(queue_name="invoices")
+def price_line(price: str) -> str:
+    """In a real shop this would ask a tax service."""
+    return str(Decimal(price).quantize(Decimal("0.01")))
+
+
+@task(queue_name="invoices")
 def write_invoice(order_id: int) -> str:
+    """Suspended, without a worker, until every line has its price."""
     order = Order.objects.get(id=order_id)
-    return f"{order.customer} owes {sum(map(Decimal, order.prices))}"
+    calls = [price_line.prepare(price) for price in order.prices]
+    lines = current_job().gather("lines", calls)
+    return f"{order.customer} owes {sum(map(Decimal, lines))}"

@@ -47,7 +47,7 @@ def checked_calls(
             problem = "a child with run_after: sleep() before it, or within it"
         elif one.unique:
             problem = "a child with unique: another job's result would be missed"
-        elif getattr(call.task, "connection", None) is not None:
+        elif call.task.connection is not None:
             problem = "a child with connection: leave that option out"
         elif (one.queue, one.key) in held:
             problem = (

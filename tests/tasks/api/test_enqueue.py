@@ -58,8 +58,8 @@ def test_a_job_has_the_documented_fields(echo, client):
 def test_a_resent_batch_adds_no_second_job(app, echo, worker, monkeypatch, options):
     send, lost = app.server._send_once, set()
 
-    def lose_each_first_reply(commands):
-        replies = send(commands)
+    def lose_each_first_reply(commands, then):
+        replies = send(commands, then)
         if repr(commands) not in lost:
             lost.add(repr(commands))
             raise redis.ConnectionError

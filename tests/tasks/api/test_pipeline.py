@@ -33,15 +33,15 @@ class Wire:
         self._send = app.server._send_once
         monkeypatch.setattr(app.server, "_send_once", self._send_once)
 
-    def _send_once(self, commands):
+    def _send_once(self, commands, then):
         adds = [words for words in commands if words[:2] == ("XADD", "mail")]
         if not adds:
-            return self._send(commands)
+            return self._send(commands, then)
         self.batches.append(adds)
         if not self.is_open.is_set():
             self._arrived.release()
             assert self.is_open.wait(WAIT_S)
-        replies = self._send(commands)
+        replies = self._send(commands, then)
         self.after_reply()
         return replies
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import sqlite3
 import subprocess
 import sys
 from collections import Counter
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from datetime import date, timedelta
 from types import SimpleNamespace
 
@@ -22,6 +23,7 @@ from felixresp.tasks import (
     JobStatus,
     StepError,
     current_job,
+    outbox_sql,
 )
 
 DAY = timedelta(days=1)
@@ -292,6 +294,20 @@ def test_children_that_could_not_end_are_refused(app, worker, queues, options, m
     assert "the step 'a' has" in str(first.error)
     assert message in str(first.error)
     assert queues.added() == 2
+
+
+def test_a_child_in_a_transaction_is_refused(app, shop, worker, tmp_path):
+    app.outbox = lambda: sqlite3.connect(tmp_path / "db")
+
+    @app.task
+    def flow() -> None:
+        current_job().call("a", shop.part.using(connection=connection).prepare(1))
+
+    with closing(app.outbox()) as connection:
+        connection.execute(outbox_sql("sqlite"))
+        flow.enqueue()
+
+        assert "a child with connection" in str(worker.run_until_empty()[0].error)
 
 
 def test_a_child_of_another_server_is_refused(app, worker):
