@@ -18,6 +18,8 @@ from getpass import getpass
 from typing import Any
 
 from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.round_trips import RoundTrips, T, run_trips
+from felixresp.client.text_replies import as_bytes, as_text
 from felixresp.client.url import BadUrl, ServerUrl
 
 Arg = bytes | str | int
@@ -60,6 +62,9 @@ class Client:
         encoded = [packed(args) for args in requests]
         self.send(b"".join(encoded))
         return self.receive(len(encoded))
+
+    def run(self, trips: RoundTrips[T]) -> T:
+        return run_trips(trips, lambda sent: as_text(self.ask_all(as_bytes(sent))))
 
     def send(self, data: bytes) -> None:
         with self._translating_errors():

@@ -56,6 +56,7 @@ class Description:
     keys_ready: int = 0
     unseen: int = 0
     expired: int = 0
+    suspended: int = 0
 
     def as_row(self, name: bytes) -> Group:
         """Build the row of a group that XOVERVIEW left out: it lists only the worst."""
@@ -73,6 +74,7 @@ class Description:
             rate=self.settings.get("rate", b"none").decode(),
             key_rate=self.settings.get("key-rate", b"none").decode(),
             expired=self.expired,
+            suspended=self.suspended,
         )
 
 
@@ -170,6 +172,11 @@ class EntryStory:
     key: bytes = b""  # The value of the group's key-field.
     behind: bytes = b""  # The entry of that key that this one waits for.
     renewed: int = 0  # The claim is being renewed.
+
+    @property
+    def attempted(self) -> Sequence[Attempt]:
+        """The history without its suspension, which is no attempt."""
+        return [one for one in self.history if one.ended != "suspend"]
 
 
 @dataclass(frozen=True, slots=True)

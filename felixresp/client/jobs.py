@@ -5,25 +5,28 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
+from felixresp.client.cancelling import RESULT_TTL_S, discard_steps
 from felixresp.client.connection import Request
+from felixresp.client.errors import ReplyError
 from felixresp.client.job_format import job_id_at, job_id_of, store_result
 from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import RoundTrips
+from felixresp.client.step_format import steps_key
+from felixresp.client.text_replies import as_text
 
-STATES = "running", "retrying", "waiting", "scheduled"
+STATES = "running", "retrying", "suspended", "waiting", "scheduled"
 # In this order, a job that comes due during a search is not missed.
 EVERYWHERE = "scheduled", "all"
 # The states in which each change applies.
 APPLIES = {
-    "run": ("scheduled", "retrying"),
-    "cancel": ("scheduled", "waiting", "retrying"),
+    "run": ("scheduled", "retrying", "suspended"),
+    "cancel": ("scheduled", "waiting", "retrying", "suspended"),
 }
 Fields = Sequence[tuple[bytes, bytes]]
 
 _COUNT_MAX = 1000
-_RESULT_TTL_S = 3600  # The tools do not know the task's own result_ttl.
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,15 +86,29 @@ class JobScan:
             self._states = self._states[1:]
 
 
-def cancelled_result(key: bytes, job: Job) -> Request | None:
-    """The command that ends the wait for a cancelled task job's result."""
-    if not job.field(b"task"):
+def task_job_id(entry_id: bytes, fields: Fields) -> str:
+    """The job's own ID; empty if it is no task job."""
+    first = {as_text(name): as_text(value) for name, value in reversed(fields)}
+    return job_id_of(as_text(entry_id), first) if first.get("task") else ""
+
+
+def end_cancelled(key: bytes, job: Job) -> RoundTrips[tuple[str, str] | None]:
+    """After XJOB CANCEL, end the wait for a task job's result, delete its steps and
+    cancel its children. Return the part that failed, and the error."""
+    stream, job_id = as_text(key), task_job_id(job.id, job.fields)
+    if not job_id:
         return None
-    text = partial(str, encoding="latin-1")  # Any bytes pass through unchanged.
-    fields = {text(name): text(value) for name, value in reversed(job.fields)}
-    job_id = job_id_of(text(job.id), fields)
-    (command,) = store_result(text(key), job_id, _RESULT_TTL_S, "CANCELLED")
-    return [str(word).encode("latin-1") for word in command]
+    stored, has_steps = yield [
+        *store_result(stream, job_id, RESULT_TTL_S, "CANCELLED"),
+        ("EXISTS", steps_key(stream, job_id)),
+    ]
+    # Most jobs have no steps, and cancelling those needs no permission to look.
+    if has_steps == 1 or job.state == "suspended":
+        try:
+            yield from discard_steps(stream, job_id)
+        except ReplyError as error:
+            return "steps", str(error)
+    return ("result", str(stored)) if isinstance(stored, ReplyError) else None
 
 
 def new_fields(

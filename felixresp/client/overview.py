@@ -48,6 +48,7 @@ class Group:
     longest_run_id: bytes = b""
     failing_since: int = 0  # Of a job that keeps failing.
     failing_id: bytes = b""
+    suspended: int = 0
 
 
 @dataclass(frozen=True, slots=True)

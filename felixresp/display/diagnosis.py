@@ -264,7 +264,9 @@ def _and_waiting(group: Group) -> str:
 
 
 def _counts(group: Group) -> str:
-    if not (group.waiting or group.in_work or group.delayed):
+    others = (group.delayed, "retrying"), (group.suspended, "suspended")
+    more = "".join(f", {number(count)} {state}" for count, state in others if count)
+    if not (group.waiting or group.in_work or more):
         return "No jobs are waiting."
     text = f"{counted(group.waiting, 'job')} waiting, {number(group.in_work)} running"
-    return f"{text}, {number(group.delayed)} retrying." if group.delayed else f"{text}."
+    return f"{text}{more}."

@@ -85,6 +85,10 @@ def _pending(
     story: EntryStory, attempts_max: int, now: int, blocked_by: Sequence[str]
 ) -> tuple[str, str]:
     next_attempt = _attempt(story.attempts + 1, attempts_max)
+    if story.state == "suspended":
+        reason = quoted(story.history[-1].reason) if story.history else ""
+        latest = f"It resumes at {due(story.until, now)}, or when it is woken."
+        return "Suspended", f"The job waits without a worker{reason}. {latest}"
     if story.state == "delayed":
         until = timestamp(story.until, now)
         text = f"The job's backoff ends at {until}. Next is {next_attempt}."
@@ -157,10 +161,10 @@ def pattern_line(row: Reason) -> str:
 def long_reasons(story: EntryStory) -> Sequence[tuple[str, str]]:
     """Return the reasons of which lists show only a part, newest first, each with a
     title. One that repeats is returned once."""
-    first = max(story.attempts - len(story.history), 0) + 1
+    first = max(story.attempts - len(story.attempted), 0) + 1
     reasons = [
         (f"Attempt {number}", attempt.reason)
-        for number, attempt in enumerate(story.history, first)
+        for number, attempt in enumerate(story.attempted, first)
     ]
     titles: dict[str, str] = {}
     for title, reason in (*reversed(reasons), ("Last failure", story.last_reason)):

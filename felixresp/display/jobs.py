@@ -11,7 +11,11 @@ from felixresp.display.formatting import age, due
 from felixresp.display.scheduling import preview
 from felixresp.display.task_calls import task_call
 
-NO_RESULT = "Its result could not be stored, so a caller that waits for it times out"
+# What can fail after a cancellation.
+NOT_ENDED = {
+    "result": "Its result could not be stored, so a caller that waits for it times out",
+    "steps": "Its steps could not be discarded, so its children may still run",
+}
 
 
 class Wording(NamedTuple):
@@ -24,12 +28,12 @@ CHANGES = {
     "run": Wording(
         "Run",
         "is waiting for a worker",
-        "Only a scheduled or retrying job can be run now.",
+        "Only a scheduled, retrying or suspended job can be run now.",
     ),
     "cancel": Wording(
         "Cancel",
         "was cancelled",
-        "Only a scheduled, waiting or retrying job can be cancelled.",
+        "Only a scheduled, waiting, retrying or suspended job can be cancelled.",
     ),
 }
 
@@ -45,6 +49,8 @@ def progress(job: Job, now: int) -> str:
         return f"due {due(job.until, now)}"
     if job.state == "retrying":
         return f"attempt {job.attempts + 1} at {due(job.until, now)}"
+    if job.state == "suspended":
+        return f"at most until {due(job.until, now)}"
     if job.state == "running":
         return f"for {age(now - job.since)} on {printable(job.consumer)}"
     time = entry_time(job.id, now)
@@ -53,7 +59,11 @@ def progress(job: Job, now: int) -> str:
 
 def effect(change: str, job: Job) -> str:
     if change == "cancel":
-        return "The job is deleted from the stream, for all groups, and does not run."
+        text = "The job is deleted from the stream, for all groups, and does not run."
+        children = " The children that it waits for are cancelled too."
+        return text + children if job.state == "suspended" else text
+    if job.state == "suspended":
+        return "The job resumes now, and is suspended again unless its step has ended."
     if job.state == "scheduled":
         return "The job joins the waiting jobs now, and does not run again when due."
     return (

@@ -64,7 +64,9 @@ def stream_notes(stream: Stream, now: int) -> Iterator[str]:
     if parts := [counted(count, noun) for count, noun in counts if count]:
         when = f"; next due at {due(stream.next_due, now)}" if stream.next_due else ""
         yield f"{' and '.join(parts)}{when}."
-    backlogs = [one.waiting + one.in_work + one.delayed for one in stream.groups]
+    backlogs = [
+        one.waiting + one.in_work + one.delayed + one.suspended for one in stream.groups
+    ]
     if 0 < stream.max_backlog <= max(backlogs, default=stream.length):
         limit = number(stream.max_backlog)
         yield f"The backlog is at its limit of {limit}, so XADD is refused."

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from functools import cache
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import cache, partial
 from ssl import SSLContext
 from typing import Any
 
@@ -27,11 +27,14 @@ from redis.exceptions import (
 from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import lacks_lists
+from felixresp.client.round_trips import Command, RoundTrips, T, arun_trips
+from felixresp.client.text_replies import as_bytes, as_text
 from felixresp.client.url import ServerUrl
 
 _POOL_SIZE = 4  # Concurrent requests per user.
 _CONNECT_S = 3
 _REPLY_S = 10
+_Request = Callable[[Any], Awaitable[Any]]  # Takes a client of redis-py.
 
 
 class Unreachable(Exception):
@@ -79,6 +82,19 @@ class _Connection:
         self.is_expired = False
 
 
+async def _pipelined(commands: Sequence[Command], client: Any) -> Any:
+    async with client.pipeline(transaction=False) as pipeline:
+        for command in commands:
+            pipeline.execute_command(*as_bytes(command))
+        return await pipeline.execute(raise_on_error=False)
+
+
+def _in_round_trip(reply: Any) -> Any:
+    if isinstance(reply, list):
+        return list(map(_in_round_trip, reply))
+    return ReplyError(str(reply)) if isinstance(reply, Exception) else as_text(reply)
+
+
 class Backend:
     """One user's connections, opened on demand."""
 
@@ -106,9 +122,23 @@ class Backend:
 
     async def ask(self, *arguments: Arg, timeout_s: float = _REPLY_S) -> Any:
         """Run a command. Raises ReplyError, SignedOut or Unreachable."""
+        return await self._send(
+            lambda client: client.execute_command(*arguments), timeout_s
+        )
+
+    async def run(self, trips: RoundTrips[T]) -> T:
+        """Raises SignedOut or Unreachable."""
+
+        async def send(commands: list[Command]) -> list[Any]:
+            replies = await self._send(partial(_pipelined, commands), _REPLY_S)
+            return list(map(_in_round_trip, replies))
+
+        return await arun_trips(trips, send)
+
+    async def _send(self, request: _Request, timeout_s: float) -> Any:
         try:
             async with asyncio.timeout(timeout_s):
-                return await self._execute(arguments)
+                return await self._execute(request)
         except AuthenticationError as error:
             raise SignedOut(str(error)) from None
         except NoPermissionError as error:
@@ -140,13 +170,13 @@ class Backend:
         for connection in self._connections:
             await connection.pool.disconnect()
 
-    async def _execute(self, arguments: Sequence[Arg]) -> Any:
+    async def _execute(self, request: _Request) -> Any:
         async with asyncio.timeout(_REPLY_S):
             connection = await self._idle.get()
         try:
             if connection.is_expired:
                 await connection.pool.disconnect()
                 connection.is_expired = False
-            return await connection.client.execute_command(*arguments)
+            return await request(connection.client)
         finally:
             self._idle.put_nowait(connection)

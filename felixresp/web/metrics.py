@@ -79,6 +79,7 @@ _GROUP_GAUGES: Sequence[_Spec] = (
     ("waiting_entries", "waiting", 1, "Entries that wait for a worker."),
     ("claimed_entries", "in_work", 1, "Entries that are running."),
     ("delayed_entries", "delayed", 1, "Entries that are retrying."),
+    ("suspended_entries", "suspended", 1, "Entries that are suspended."),
     ("dead_letters", "dead_letters", 1, "Entries in the dead-letter queue."),
     ("consumers", "consumers", 1, "Consumers in the group, connected or not."),
     ("workers", "workers", 1, "Connected consumers."),

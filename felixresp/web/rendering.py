@@ -8,6 +8,8 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from felixresp.client.steps import GROUP
+from felixresp.client.text_replies import as_bytes
 from felixresp.display import (
     diagnosis,
     escaping,
@@ -15,6 +17,7 @@ from felixresp.display import (
     formatting,
     jobs,
     scheduling,
+    steps,
 )
 from felixresp.display.task_calls import task_call
 from felixresp.web.links import in_url, link, name_in_url
@@ -37,6 +40,7 @@ class Rendering:
         self._templates.filters |= {
             "age": formatting.age,
             "brief": escaping.printable_value,
+            "bytes": as_bytes,
             "clock": _clock,
             "content": jobs.content,
             "due": formatting.due,
@@ -65,6 +69,10 @@ class Rendering:
             "shares": shares,
             "stream_notes": scheduling.stream_notes,
             "sentence": diagnosis.sentence,
+            "child_of": steps.child_of,
+            "join_summary": steps.join_summary,
+            "step_kind": steps.step_kind,
+            "task_group": GROUP,
             "task_call": task_call,
             "server": server,
         }

@@ -6,8 +6,9 @@ import os
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from felixresp.cli.admin.entry_steps import step_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -17,9 +18,11 @@ from felixresp.client.details import Description, EntryStory, Letter, Scheduled
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import exactly, read_overview
 from felixresp.client.reply_maps import read_map
+from felixresp.client.steps import Steps, read_steps
 from felixresp.display.escaping import printable, shell_quoted, value_lines
 from felixresp.display.explanations import attempt_end, entry_state, long_reasons
 from felixresp.display.formatting import age, timestamp
+from felixresp.display.steps import unreadable
 from felixresp.display.task_calls import task_call
 
 _DESCRIPTION = "Show one job: its state, its delivery attempts and its fields."
@@ -40,6 +43,7 @@ class Entry:
     now: int
     blocked_by: Sequence[str] = ()  # Why the group is not delivering.
     has_tickets: bool = False  # The stream schedules jobs.
+    steps: Steps = field(default_factory=Steps)
 
 
 def add_parser(commands: Subparsers) -> None:
@@ -114,6 +118,7 @@ def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
         overview.now,
         description.blocked_by,
         any(stream.due_field for stream in overview.rows),
+        server.run(read_steps(key, story.id, fields or ())),
     )
 
 
@@ -131,7 +136,10 @@ def _lines(terminal: Terminal, entry: Entry, target: str) -> Iterator[str]:
     if call := task_call(entry.fields or ()):
         yield from terminal.paragraph(call)
     yield from terminal.paragraph(why)
-    if story.history:
+    yield from step_lines(terminal, entry.steps, entry.now)
+    if text := unreadable(entry.steps, story):
+        yield from terminal.paragraph(text)
+    if story.attempted:
         yield ""
         yield from _history(terminal, entry)
     for title, text in long_reasons(story):
@@ -151,7 +159,7 @@ def _history(terminal: Terminal, entry: Entry) -> Iterator[str]:
         Column("Duration"),
         Column("Outcome", is_name=True),
     )
-    first = entry.story.attempts - len(entry.story.history) + 1
+    first = entry.story.attempts - len(entry.story.attempted) + 1
     rows = [
         (
             str(number),
@@ -160,7 +168,7 @@ def _history(terminal: Terminal, entry: Entry) -> Iterator[str]:
             age(attempt.lasted),
             attempt_end(attempt),
         )
-        for number, attempt in enumerate(entry.story.history, max(first, 1))
+        for number, attempt in enumerate(entry.story.attempted, max(first, 1))
     ]
     yield from terminal.table(columns, rows)
 

@@ -220,6 +220,8 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     yield f"Waiting   {number(described.lag)}{again}"
     yield f"Running   {number(described.claimed)}"
     yield f"Retrying  {number(described.delayed)}"
+    if described.suspended:
+        yield f"Suspended {number(described.suspended)}"
     yield f"Finished  {finished_part(explained.position, now)}"
     if entry := explained.position.waits_for:
         attempts_max = int(described.settings.get("max-attempts", 0))

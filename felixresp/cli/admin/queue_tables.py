@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import zip_longest
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
@@ -105,7 +106,7 @@ def _notes(
     for stream in overview.rows:
         key, notes = printable(stream.key), list(stream_notes(stream, overview.now))
         # A busy queue always holds its newest entries, which is not worth a line.
-        delayed = sum(group.delayed for group in stream.groups)
+        delayed = sum(group.delayed + group.suspended for group in stream.groups)
         if (
             stream.length > stream.waiting + stream.in_work + delayed
             or not stream.groups
@@ -128,7 +129,7 @@ def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
     def sign(cell: str) -> str:
         return terminal.paint(cell, RED if cell == _BAD else "")
 
-    columns = (
+    columns = [
         Column("", is_name=True, paint=sign),
         Column("Queue", is_name=True),
         Column("Group", is_name=True),
@@ -141,16 +142,26 @@ def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
         Column("In/s", drop_order=3, paint=figure),
         Column("Acked/s", drop_order=2, paint=figure),
         Column("Workers", drop_order=6, paint=figure),
-    )
-    rows = [(row, one.scheduled) for one in overview.rows for row in _rows(one)]
+    ]
+    rows: list[list[str]] = []
+    suspended = [one.suspended for stream in overview.rows for one in stream.groups]
+    for stream in overview.rows:
+        counts = [number(group.suspended) for group in stream.groups]
+        for row, count in zip_longest(_rows(stream), counts, fillvalue=""):
+            rows.append([*row, number(stream.scheduled), count])
     if overview.streams > 1:
-        rows.append((_totals(overview), overview.scheduled))
-    if overview.scheduled:
-        scheduled = Column("Scheduled", drop_order=5, paint=figure)
-        cells = [(*row, number(count)) for row, count in rows]
-        yield from terminal.table((*columns, scheduled), cells)
-    else:
-        yield from terminal.table(columns, [row for row, _ in rows])
+        rows.append([*_totals(overview), number(overview.scheduled), ""])
+    # These columns appear only where such jobs exist.
+    for name, is_shown in (
+        ("Scheduled", overview.scheduled),
+        ("Suspended", any(suspended)),
+    ):
+        if is_shown:
+            columns.append(Column(name, drop_order=5, paint=figure))
+        else:
+            for cells in rows:
+                del cells[len(columns)]
+    yield from terminal.table(columns, rows)
 
 
 def _rows(stream: Stream) -> Iterator[Sequence[str]]:

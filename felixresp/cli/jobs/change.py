@@ -13,14 +13,14 @@ from felixresp.cli.jobs.lookup import add_job, find_job, find_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.connection import Client
-from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.jobs import APPLIES, cancelled_result
+from felixresp.client.errors import FatalError
+from felixresp.client.jobs import APPLIES, end_cancelled
 from felixresp.display.escaping import printable
-from felixresp.display.jobs import CHANGES, NO_RESULT, effect
+from felixresp.display.jobs import CHANGES, NOT_ENDED, effect
 
 _SUMMARIES = {
-    "run": "run a scheduled or retrying job now",
-    "cancel": "delete a scheduled, waiting or retrying job",
+    "run": "run a scheduled, retrying or suspended job now",
+    "cancel": "delete a scheduled, waiting, retrying or suspended job",
 }
 _EPILOG = """
 examples:
@@ -53,11 +53,11 @@ def _run(server: Client, args: Namespace) -> int:
     if not reply:
         msg = f"nothing was changed: {printable(job.id)} is no longer {job.state}"
         raise FatalError(msg)
-    if change == "cancel" and (request := cancelled_result(queue.stream.key, job)):
-        try:
-            server.ask(*request)
-        except ReplyError as error:
-            print(f"{NO_RESULT}: {printable(str(error).encode())}", file=sys.stderr)
+    if change == "cancel" and (
+        failed := server.run(end_cancelled(queue.stream.key, job))
+    ):
+        part, error = failed
+        print(f"{NOT_ENDED[part]}: {printable(error.encode())}", file=sys.stderr)
     id_ = reply if change == "run" else job.id
     print(json_line({"id": id_}) if args.json else f"{printable(id_)} {wording.done}.")
     return 0

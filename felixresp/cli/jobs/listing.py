@@ -13,14 +13,16 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.connection import Client
-from felixresp.client.errors import FatalError
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.jobs import EVERYWHERE, STATES, Job, JobScan
+from felixresp.client.steps import read_steps
 from felixresp.display.escaping import printable, reason_line, value_lines
 from felixresp.display.jobs import content, progress
 
 _LIST = (
-    "List the first running, retrying, waiting and scheduled jobs of a queue, or search"
-    " them. Scheduled jobs come soonest first, unless they are searched."
+    "List the first running, retrying, suspended, waiting and scheduled jobs of a"
+    " queue, or search them. Scheduled jobs come soonest first, unless they are"
+    " searched."
 )
 _LIST_EPILOG = """
 examples:
@@ -47,7 +49,7 @@ def add_parsers(commands: Subparsers) -> None:
         "--text",
         default="",
         help="only jobs with this text in a field, such as a task's name, an argument"
-        " or the job's own ID; with --state retrying also in the last failure",
+        " or the job's own ID; with --state retrying or suspended also in the reason",
     )
     command.add_argument(
         "--count",
@@ -74,8 +76,12 @@ def _list(server: Client, args: Namespace) -> int:
     jobs, has_more = list[Job](), False
     for states in parts:
         scan = JobScan(queue.target, states, text, args.count + 1)
-        while not scan.is_done:
-            scan.take(server.ask(*scan.request()))
+        try:
+            while not scan.is_done:
+                scan.take(server.ask(*scan.request()))
+        except ReplyError as error:  # Before 0.4.0 no job is suspended.
+            if "suspended" not in states or str(error) != "syntax error":
+                raise
         jobs += scan.jobs[: args.count]
         has_more |= len(scan.jobs) > args.count
     if args.json:
@@ -102,7 +108,8 @@ def job_table(terminal: Terminal, jobs: Sequence[Job], now: int) -> Iterator[str
         for job in jobs
     ]
     if any(job.reason for job in jobs):
-        columns.append(Column("Last failure", is_name=True))
+        has_waits = any(job.state == "suspended" for job in jobs)
+        columns.append(Column("Reason" if has_waits else "Last failure", is_name=True))
         for row, job in zip(rows, jobs, strict=True):
             row.append(reason_line(job.reason))
     return terminal.table(columns, rows)
@@ -112,7 +119,8 @@ def _show(server: Client, args: Namespace) -> int:
     queue = find_queue(server, args)
     job = find_job(server, queue, os.fsencode(args.id))
     if args.json:
-        print(json_line(job))
+        steps = server.run(read_steps(queue.stream.key, job.id, job.fields))
+        print(json_line(job, steps=steps))
     elif queue.stream.group_count:
         args.group, args.id = queue.group, job.id
         return show_entry(server, args)

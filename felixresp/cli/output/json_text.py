@@ -25,6 +25,8 @@ def _plain(data: Any) -> Any:
             return {"hex": data.hex()}
     if is_dataclass(data):
         return {one.name: _plain(getattr(data, one.name)) for one in fields(data)}
+    if hasattr(data, "_asdict"):
+        data = data._asdict()
     if isinstance(data, dict):
         return {name: _plain(value) for name, value in data.items()}
     if isinstance(data, list | tuple):

@@ -1,4 +1,4 @@
-"""The page of one job: state, delivery attempts and fields."""
+"""The page of one job: state, steps, delivery attempts and fields."""
 
 from __future__ import annotations
 
@@ -9,15 +9,17 @@ from felixresp.client.details import Attempt, Description, EntryStory, Letter
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import exactly, read_overview
 from felixresp.client.reply_maps import named, read_map
+from felixresp.client.steps import read_steps
 from felixresp.display.escaping import whole_characters
 from felixresp.display.explanations import entry_state, long_reasons
+from felixresp.display.steps import unreadable
 from felixresp.display.task_calls import task_call
 from felixresp.web.visit import Page, Visit
 from felixresp.web.widgets.field_values import Value, read_value
 
 _FIELDS_MAX, _NAME_BYTES = 200, 1024
 _TEXT_MAX = 2**20  # Characters after which further fields are omitted.
-_PENDING = ("claimed", "reserved", "delayed", "owed")
+_PENDING = ("claimed", "reserved", "delayed", "suspended", "owed")
 _BAR_MIN = 0.5  # Minimum width of a bar, in percent.
 
 
@@ -73,9 +75,10 @@ async def _letter(
 
 
 async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, object]:
-    """Fetch the fields. A user may view a group without permission to read its
-    stream."""
+    """Fetch the fields and the steps. A user may view a group without permission to
+    read its stream."""
     flat: Sequence[bytes]
+    fields_error = ""
     try:
         if story.state == "scheduled":
             found = await visit.ask("XSCHEDULE", "LIST", key, story.id, story.id)
@@ -84,19 +87,23 @@ async def _fields(visit: Visit, key: bytes, story: EntryStory) -> dict[str, obje
             found = await visit.ask("XRANGE", key, story.id, story.id)
             flat = found[0][1] if found else ()
     except ReplyError as error:
-        return {"fields": (), "call": None, "left_out": 0, "fields_error": str(error)}
+        flat, fields_error = (), str(error)
+    fields = list(zip(flat[::2], flat[1::2], strict=True))
+    steps = await visit.session.server.run(read_steps(key, story.id, fields))
     pairs: list[tuple[bytes, Value]] = []
     budget = _TEXT_MAX
-    for name, value in zip(flat[::2], flat[1::2], strict=True):
+    for name, value in fields:
         if len(pairs) == _FIELDS_MAX or budget <= 0:
             break
         pairs.append((whole_characters(name[:_NAME_BYTES]), read_value(value)))
         budget -= len(pairs[-1][1].text)
     return {
         "fields": pairs,
-        "call": task_call(zip(flat[::2], flat[1::2], strict=True)),
+        "call": task_call(fields),
         "left_out": len(flat) // 2 - len(pairs),
-        "fields_error": "",
+        "fields_error": fields_error,
+        "steps": steps,
+        "steps_error": unreadable(steps, story),
     }
 
 
@@ -106,8 +113,8 @@ def _buttons(story: EntryStory, allowed: Sequence[str]) -> Sequence[str]:
     applies = {
         "redrive": state == "dead" and story.present,
         "discard": state == "dead",
-        "run": state in ("scheduled", "delayed"),
-        "cancel": state in ("scheduled", "new", "delayed", "owed"),
+        "run": state in ("scheduled", "delayed", "suspended"),
+        "cancel": state in ("scheduled", "new", "delayed", "suspended", "owed"),
     }
     give_up = ["give-up"] if state in _PENDING and "nack" in allowed else []
     return [do for do in allowed if applies.get(do)] + give_up
@@ -115,7 +122,7 @@ def _buttons(story: EntryStory, allowed: Sequence[str]) -> Sequence[str]:
 
 def _rows(story: EntryStory) -> Sequence[Row]:
     """Lay out the attempts. The server keeps only the last ones of a long history."""
-    history = story.history
+    history = story.attempted
     if not history:
         return []
     began = history[0].began

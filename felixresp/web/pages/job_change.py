@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
-from felixresp.client.jobs import APPLIES, Job, cancelled_result
+from felixresp.client.jobs import APPLIES, Job, end_cancelled
 from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import printable
-from felixresp.display.jobs import CHANGES, NO_RESULT, content, effect, progress
+from felixresp.display.jobs import CHANGES, NOT_ENDED, content, effect, progress
 from felixresp.web.backend import Unreachable
 from felixresp.web.pages.change import NO_REPLY, refusal
 from felixresp.web.pages.jobs import Queue, find_queue
@@ -58,11 +58,16 @@ async def change_job(visit: Visit) -> Redirect:
         text = f"The job is no longer {job.state}."
         return Redirect("jobs", back, Flash(_UNCHANGED, text))
     title = f"The job {CHANGES[do].done}."
-    if do == "cancel" and (request := cancelled_result(queue.stream.key, job)):
+    if do == "cancel":
         try:
-            await visit.ask(*request)
-        except (ReplyError, Unreachable) as error:
-            return Redirect("jobs", back, Flash(title, f"{NO_RESULT}.", str(error)))
+            failed = await visit.session.server.run(
+                end_cancelled(queue.stream.key, job)
+            )
+        except Unreachable as error:
+            failed = "steps" if job.state == "suspended" else "result", str(error)
+        if failed:
+            note = Flash(title, f"{NOT_ENDED[failed[0]]}.", failed[1])
+            return Redirect("jobs", back, note)
     return Redirect("jobs", back, Flash(title, content(job.fields)))
 
 

@@ -54,6 +54,8 @@ async def find_queue(visit: Visit) -> Queue:
         "running": group.claimed,
         "retrying": group.delayed,
     }
+    if group.suspended:  # Most queues never have any.
+        counts["suspended"] = group.suspended
     return Queue(stream, name, counts, group.allowed_on_jobs, found.now)
 
 

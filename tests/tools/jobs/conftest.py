@@ -1,9 +1,13 @@
 """A server whose queue ``mail`` has one task job in each state."""
 
+import io
+
 import pytest
 from redis import Redis
 
+from felixresp.cli.subcommands import SUBCOMMANDS
 from tests.support.server_process import HOST, ServerProcess
+from tests.web.reader import Reader
 
 HOUR_MS = 3_600_000
 
@@ -37,3 +41,29 @@ def mail(redis):
     failure = "DELAY", HOUR_MS, "REASON", 'OSError: down\n  File "shop.py"'
     ask("XNACK", "mail", "workers", "FAIL", "IDS", 1, ids["retrying"], *failure)
     return ids
+
+
+class Keyboard(io.StringIO):
+    def isatty(self):
+        return True
+
+
+@pytest.fixture
+def call(server, monkeypatch, capsys):
+    """Run a command line; return its output, after checking its exit status."""
+    monkeypatch.setenv("FELIXRESP_URL", server.url)
+
+    def run(line, *more, status=0, typed=None):
+        name, *args = line.split()
+        stdin = io.StringIO() if typed is None else Keyboard(typed)
+        monkeypatch.setattr("sys.stdin", stdin)
+        assert SUBCOMMANDS[name].load().run([*args, *more]) == status
+        return "".join(capsys.readouterr())
+
+    return run
+
+
+@pytest.fixture
+def reader(server):
+    with Reader(server.url) as one:
+        yield one

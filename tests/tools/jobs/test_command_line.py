@@ -1,6 +1,5 @@
 """``felixresp jobs``, ``pause`` and ``resume``, and how commands take their server."""
 
-import io
 import json
 from datetime import timedelta
 
@@ -9,29 +8,8 @@ import pytest
 from felixresp.cli import web
 from felixresp.cli.admin import dead
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.cli.subcommands import SUBCOMMANDS
 from felixresp.tasks import App, JobCancelled
 from felixresp.web import serving
-
-
-class Keyboard(io.StringIO):
-    def isatty(self):
-        return True
-
-
-@pytest.fixture
-def call(server, monkeypatch, capsys):
-    """Run a command line; return its output, after checking its exit status."""
-    monkeypatch.setenv("FELIXRESP_URL", server.url)
-
-    def run(line, *more, status=0, typed=None):
-        name, *args = line.split()
-        stdin = io.StringIO() if typed is None else Keyboard(typed)
-        monkeypatch.setattr("sys.stdin", stdin)
-        assert SUBCOMMANDS[name].load().run([*args, *more]) == status
-        return "".join(capsys.readouterr())
-
-    return run
 
 
 def states(call, options=""):

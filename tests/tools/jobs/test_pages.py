@@ -6,15 +6,8 @@ import pytest
 
 from felixresp.web.pages import jobs
 from felixresp.web.widgets.charts import chart, shares
-from tests.web.reader import Reader
 
 pytestmark = pytest.mark.usefixtures("mail")
-
-
-@pytest.fixture
-def reader(server):
-    with Reader(server.url) as one:
-        yield one
 
 
 def shown(page):

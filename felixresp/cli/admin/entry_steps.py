@@ -1,0 +1,67 @@
+"""The lines on a job's parent, progress, steps and children."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from felixresp.cli.output.table import Column
+from felixresp.cli.output.terminal import Terminal
+from felixresp.client.steps import GROUP, Join, Steps
+from felixresp.client.text_replies import as_bytes
+from felixresp.display.escaping import printable, reason_line, shell_quoted
+from felixresp.display.formatting import counted, number, timestamp
+from felixresp.display.jobs import content
+from felixresp.display.steps import child_of, join_summary, step_kind
+
+
+def step_lines(terminal: Terminal, steps: Steps, now: int) -> Iterator[str]:
+    if parent := steps.parent:
+        stream, entry_id = map(shell_quoted, as_bytes((parent.stream, parent.entry_id)))
+        yield ""
+        yield from terminal.paragraph(child_of(parent))
+        yield f"Its parent: felixresp jobs show {stream} {GROUP.decode()} {entry_id}"
+    if steps.progress:
+        yield ""
+        yield from terminal.paragraph(f"Progress: {printable(steps.progress)}")
+    if steps.latest:
+        columns = [
+            Column(name, is_name=True) for name in ("Step", "Kind", "Reached", "Ended")
+        ]
+        rows = [
+            (
+                printable(one.name),
+                step_kind(one),
+                timestamp(one.at, now),
+                "yes" if one.has_ended else "no",
+            )
+            for one in steps.latest
+        ]
+        yield ""
+        yield from terminal.table(columns, rows)
+        if more := steps.count - len(rows):
+            yield f"and {counted(more, 'earlier step')}"
+    if steps.join:
+        yield ""
+        yield from _children(terminal, steps.join)
+
+
+def _children(terminal: Terminal, join: Join) -> Iterator[str]:
+    title = f"Children of “{printable(join.step)}”"
+    yield from terminal.paragraph(f"{title}: {join_summary(join)}")
+    names = "Queue", "Entry", "State", "Job", "Reason"
+    columns = [
+        Column("Child"),
+        *(Column(name, is_name=name != "Entry") for name in names),
+    ]
+    rows = [
+        (
+            number(one.position + 1),
+            printable(one.stream),
+            printable(one.job.id),
+            one.job.state,
+            content(one.job.fields),
+            reason_line(one.job.reason),
+        )
+        for one in join.children
+    ]
+    yield from terminal.table(columns, rows)

@@ -1,0 +1,140 @@
+"""Both tools show and cancel suspended jobs, with their steps and children."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from felixresp.client import steps
+from felixresp.client.jobs import JobScan
+from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
+
+GUIDE = Path(__file__).parents[3] / "docs" / "operate" / "dashboard.md"
+
+
+@pytest.fixture
+def family(redis):
+    return suspended_parent(redis, 3)
+
+
+def page_of(reader, id_, key="albums"):
+    return reader.get(f"/entry?key={key}&group=workers&id={id_}")
+
+
+def sign_in_as(reader, redis, user):
+    """With the rules that the manual gives."""
+    rules = re.search(f"ACL SETUSER {user} on >\\w+ (.*)", GUIDE.read_text())[1]
+    words = re.findall(r"\(.*?\)|\S+", rules)
+    redis.execute_command("ACL SETUSER", user, "reset", "on", ">pw", *words)
+    reader.sign_in(user, "pw")
+
+
+@pytest.mark.usefixtures("family")
+def test_the_state_is_counted_and_listed(call, reader):
+    assert "Retrying  0\nSuspended 1\n" in call("explain albums")
+    head, row = [line.split() for line in call("queues --match albums").splitlines()[-2:]]
+    assert (head[-1], row[-1]) == ("Suspended", "1")
+    assert WAITS in call("jobs list albums")
+    assert call("jobs list albums --state retrying --json") == ""
+    assert "and 1 suspended" in reader.get("/queue?key=albums").text
+    jobs = reader.get("/jobs?key=albums")
+    assert WAITS in reader.get(jobs.links["Suspended 1"]).text
+    gauge = 'felixresp_group_suspended_entries{group="workers",stream="albums"} 1'
+    assert gauge in reader.get("/metrics").html
+
+
+@pytest.mark.usefixtures("mail")
+def test_a_server_that_lacks_the_state_has_no_such_jobs(call, monkeypatch):
+    request = JobScan.request
+
+    def unknown_state(scan):
+        return ["other" if word == "suspended" else word for word in request(scan)]
+
+    monkeypatch.setattr(JobScan, "request", unknown_state)
+
+    assert len(call("jobs list mail --json").splitlines()) == 4
+
+
+def test_the_command_line_shows_steps_children_and_parent(call, family):
+    id_, children = family
+
+    text = call(f"jobs show albums {JOB_ID}")
+    assert text.startswith("Suspended")
+    assert WAITS in text
+    assert 'Progress: {"done":"<b>half"}' in text
+    assert re.search(f"list +function .* yes\n{STEP} +3 children .* no\n", text)
+    states = re.findall(r"photos +(\S+) +(\w+)", text)
+    assert states == [
+        (children[2], "dead"), (children[0], "finished"), (children[1], "waiting")
+    ]  # fmt: skip
+    assert "secret" not in text
+    assert "Attempt" not in text
+    dead = call(f"dead show photos workers {children[2]}")
+    assert f"Its parent: felixresp jobs show albums workers {id_}" in dead
+    child = json.loads(call("jobs show photos child-1 --json"))
+    assert child["steps"]["parent"]["entry_id"] == id_
+
+
+def test_a_dead_child_is_redriven_from_its_dead_parent(reader, redis):
+    id_, children = suspended_parent(redis, 250)
+    redis.execute_command("XNACK", "albums", "workers", "FATAL", "IDS", 1, id_)
+    sign_in_as(reader, redis, "ops")
+
+    parent = page_of(reader, id_)
+    shown = re.findall(r"resize\((\d+)\)", parent.text)
+    assert (shown[:2], len(shown)) == (["249", "1"], steps.CHILDREN_MAX - 1)
+    assert "2 of 250 have ended" in parent.text
+    assert not re.search("<i>resize|<b>half", parent.html)
+    others = reader.get(parent.links["Search photos for the others"])
+    assert "Next page" in others.links
+    child = reader.get(parent.links["250.resize(249)"])
+    assert reader.get(child.links["Show its parent"]).text == parent.text
+    reader.send(reader.get(child.links["Retry this job…"]).forms["do"])
+    assert page_of(reader, children[-1], "photos").heading == "Waiting"
+
+
+@pytest.mark.parametrize("tool", ["command line", "dashboard"])
+def test_cancelling_takes_the_steps_and_the_children(call, reader, redis, family, tool):
+    id_, children = family
+    if tool == "dashboard":
+        sign_in_as(reader, redis, "ops")
+        question = reader.get(page_of(reader, id_).links["Cancel this job…"])
+        text = reader.send(question.forms["job"]).text
+    else:
+        text = call(f"jobs cancel albums {JOB_ID} --yes")
+
+    assert "was cancelled" in text
+    assert "could not" not in text
+    assert [entry for entry, _ in redis.xrange("photos")] == children[2:]
+    assert redis.exists(KEY, OUTCOMES) == redis.xlen("albums") == 0
+    for key in (f"{{albums}}:result:{JOB_ID}", "{photos}:result:child-1"):
+        assert "CANCELLED" in redis.get(key)
+
+
+def test_missing_permissions_are_named_only_where_steps_exist(reader, redis, family):
+    sign_in_as(reader, redis, "viewer")
+    assert "3 children" in page_of(reader, family[0]).text
+    rules = "reset", "on", ">pw", "~*", "+@consume", "+@manage", "+xrange", "+set"
+    redis.execute_command("ACL SETUSER", "bob", *rules)
+    reader.sign_in("bob", "pw")
+
+    parent, child = page_of(reader, family[0]), page_of(reader, family[1][1], "photos")
+    assert "steps cannot be read" in parent.text
+    assert "steps cannot be read" not in child.text
+    for page, is_warned in ((child, False), (parent, True)):
+        question = reader.get(page.links["Cancel this job…"])
+        text = reader.send(question.forms["job"]).text
+        assert ("children may still run" in text) == is_warned
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [("began:x", "[1]"), ("began:x", '{"at":1e999}'), (f"sent:{STEP}:0", "[[1,[]]]")],
+)
+def test_damaged_steps_do_not_hide_the_job(call, reader, redis, family, field, value):
+    redis.hset(KEY, field, value)
+
+    for text in (call(f"explain albums {family[0]}"), page_of(reader, family[0]).text):
+        assert "steps cannot be read" in text
+        assert JOB_ID in text
