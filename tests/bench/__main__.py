@@ -31,6 +31,7 @@ from tests.bench.streams import (
     memory,
     scaling,
     scheduling,
+    suspended,
     wake,
 )
 from tests.bench.tasks import compare, joins, outbox
@@ -170,6 +171,10 @@ def _add_growing(runs: Subparsers) -> None:
     rested.add_argument("--readers", type=int, default=5000)
     rested.add_argument("--groups", type=int, default=1000)
     rested.add_argument("--seconds", type=float, default=10)
+    asleep = runs.add_parser("suspended", help="the CPU that suspended jobs cost")
+    asleep.add_argument("--jobs", type=int, default=100_000)
+    asleep.add_argument("--rounds", type=int, default=500)
+    asleep.add_argument("--seconds", type=float, default=10)
     taken = runs.add_parser("footprint", help="disk by size, and memory after a burst")
     taken.add_argument("--bytes", type=int, nargs="+", default=footprint.SIZES)
     taken.add_argument("--total-mib", type=int, default=100)
@@ -226,6 +231,7 @@ _RUNS: Mapping[str, Run] = {
     "crowd": lambda o: crowd.measure(o.workers, o.beside, o.rounds, redis=o.redis),
     "drain": lambda o: drain.compare(o.entries, o.rounds, o.consumers, o.count),
     "idle": lambda o: idle.measure(o.readers, o.groups, o.seconds),
+    "suspended": lambda o: suspended.measure(o.jobs, o.rounds, o.seconds),
     "footprint": lambda o: footprint.measure(o.bytes, o.total_mib * MiB),
     "large": lambda o: large.compare([n * MiB for n in o.mib], o.total_mib * MiB),
     "shared": lambda o: shared.measure(o.rounds),

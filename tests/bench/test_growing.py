@@ -19,6 +19,7 @@ from tests.bench.streams import (
     memory,
     scaling,
     scheduling,
+    suspended,
 )
 from tests.bench.tasks import coroutines, outbox
 from tests.support.needs import REFERENCE_REDIS, needs
@@ -35,6 +36,7 @@ RUNS: dict[str, Callable[[], Iterator[str]]] = {
     "drain": lambda: drain.compare(2000, 1, 2, 100),
     "footprint": lambda: footprint.measure([500], 100_000),
     "idle": lambda: idle.measure(5, 5, 0.01, wait_s=0),
+    "suspended": lambda: suspended.measure(150, 2, 0.01),
     "large": lambda: large.compare([100_000], 200_000),
     "memory": lambda: memory.table([2000]),
     "outbox": lambda: outbox.measure(600, 2),

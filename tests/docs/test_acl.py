@@ -21,6 +21,7 @@ from tests.docs.rules import (
     used,
 )
 from tests.support.server_process import HOST, ServerProcess, free_port
+from tests.tools.jobs.joins import suspended_parent
 from tests.web.jobs import bury
 from tests.web.reader import Reader
 
@@ -197,6 +198,7 @@ def test_prometheus_reads_the_metrics(server, admin):
 @pytest.mark.parametrize("user", ["viewer", "ops"])
 @pytest.mark.slow
 def test_the_tools_show_everything(server, admin, mail, user):
+    parent = suspended_parent(admin, 3)[0]
     rule = printed("dashboard", user)
     rule.create(admin)
     dead, busy = "key=mail&group=senders", "key=busy&group=workers"
@@ -213,6 +215,7 @@ def test_the_tools_show_everything(server, admin, mail, user):
     commands = [
         *("queues", "explain busy", "explain busy workers", "explain busy workers 3-0"),
         *("jobs list busy", "jobs show busy 4-0", "dead list mail"),
+        f"jobs show albums {parent}",
     ]
 
     with Reader(server.url) as reader:

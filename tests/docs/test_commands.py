@@ -40,7 +40,8 @@ FIELDS = {
         oldest finished-rate dead-letters groups name state since waiting in-work
         delayed owed oldest finished finished-rate dead-letters dead-hour workers
         last-poll blocked-by keys keys-blocked rate key-rate expired deliverable
-        consumers longest-run longest-run-id failing-since failing-id group-count
+        consumers longest-run longest-run-id failing-since failing-id suspended
+        group-count
         scheduled next-due cron-schedules retention held-by group id state due-field
         unique-field max-backlog scheduled""",
     "XGROUP DESCRIBE jobs workers": """
@@ -48,7 +49,7 @@ FIELDS = {
         redriven oldest-pending id age state holder attempts next-deadline blocked-by
         polls-capped skipped lapsed-while-connected mode paused visibility-ms
         visibility-learned settings state since finished finished-rate blocked-since
-        allowed allowed-on-jobs keys keys-ready unseen expired""",
+        allowed allowed-on-jobs keys keys-ready unseen expired suspended""",
     "XGROUP WORKERS jobs workers": (
         "name holds oldest attempts since until last-poll connected"
     ),

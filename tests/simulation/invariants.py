@@ -132,6 +132,8 @@ def _check_counts(group: Group, model: naive.Group) -> None:
     same(Promise.COUNTS, group.in_flight, model.in_flight)
     same(Promise.COUNTS, list(group.owed_from()), model.having(OWED))
     same(Promise.COUNTS, sorted(group.claimed()), model.having(CLAIMED))
+    behind = [i for i in group.behind if i in group.pending]
+    same(Promise.COUNTS, behind, sorted(i for i in model.pending if i <= group.cursor))
     same(Promise.COUNTS, group.last_pending(), max(model.pending, default=0))
     same(Promise.COUNTS, group.activity.polls_capped, model.capped)
     same(Promise.COUNTS, group.activity.skipped, model.skipped)

@@ -150,7 +150,12 @@ def _describe_pending(group: Group, id_: int, now_ms: int) -> tuple[object, ...]
     times = handout.handed_ms, handout.began_ms, group.tally(id_)
     until_ms = group.delayed_until(id_) or 0
     if until_ms > now_ms:
-        return "delayed", holder, times, until_ms
+        return (
+            "suspended" if id_ in group.suspended else "delayed",
+            holder,
+            times,
+            until_ms,
+        )
     if until_ms or id_ in group.owed:
         return "owed", holder, times
     deadline_ms = handout.returns_ms if handout.member_left else handout.deadline_ms

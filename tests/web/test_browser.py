@@ -10,7 +10,8 @@ from selenium.webdriver import Chrome, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.wait import WebDriverWait
 
-from tests.support.server_process import ServerProcess
+from tests.support.server_process import HOST, ServerProcess
+from tests.tools.jobs.joins import suspended_parent
 from tests.web.chromium import DESK, PHONE, chromium, complaints, hosts, show_as
 from tests.web.jobs import bury
 from tests.web.process import pages
@@ -143,8 +144,10 @@ def test_an_open_page_takes_fresh_figures(
 
 @pytest.mark.parametrize("width", [PHONE, DESK])
 def test_every_page_fits(
-    browser: Chrome, address: str, ids: list[str], width: int
+    browser: Chrome, address: str, server: ServerProcess, ids: list[str], width: int
 ) -> None:
+    with Redis(HOST, server.port, decode_responses=True, protocol=2) as texts:
+        parent = suspended_parent(texts, 3)[0]
     place = "key=webhook&group=deliver"
     show_as(browser, width)
     for path in (
@@ -154,6 +157,7 @@ def test_every_page_fits(
         f"dead?{place}",
         f"dead?{place}&text=order",
         f"entry?{place}&id={ids[0]}",
+        f"entry?key=albums&group=workers&id={parent}",
         f"ask?{place}&do=redrive&which=match",
         "sign-in",
     ):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import islice
 
 from felixresp.commands.args import Args, entry_id, loose_id
 from felixresp.commands.context import Context
@@ -348,9 +347,11 @@ def _explain_cursor(ctx: Context, group: Group) -> list[_Pair]:
     gap = next(group.pending_from(group.cursor + 1), None)
     waits = gap is not None and (gap <= group.head or group.cursor < group.head)
     waiting = 0
-    if waits and gap is not None:
-        above = islice(group.pending_from(gap), len(group.pending))
-        waiting = sum(1 for id_ in above if id_ <= group.head)
+    if waits:
+        # Counting those outside the range is quick however many are suspended.
+        below = sum(map(group.pending.__contains__, group.behind))
+        above = sum(1 for _ in group.pending_from(group.head + 1))
+        waiting = len(group.pending) - below - above
     pairs: list[_Pair] = [
         (b"cursor", format_id(ctx.at_once(partial(shown_cursor, group)))),
         (b"head", format_id(ctx.at_once(partial(last_delivered, group)))),

@@ -5,7 +5,10 @@ import pytest
 from felixresp.commands.groups import xjob_scan
 from tests.commands.driver import Driver
 from tests.simulation.scheduling.node import Node
+from tests.support import fork_server
 from tests.support.replies import as_dict
+from tests.support.server_process import ServerProcess
+from tests.support.wire import Wire
 
 HOUR_MS = 3_600_000
 SUSPEND = f"DELAY {HOUR_MS} REASON waits SUSPEND"
@@ -210,3 +213,18 @@ def test_it_survives_a_crash_a_checkpoint_and_a_dump(tmp_path):
     assert job(node, "t") == before
     assert before["state"] == "suspended"
     node.harness.close()
+
+
+@pytest.mark.slow
+def test_it_survives_a_backup(tmp_path):
+    file, restored = str(tmp_path / "backup"), tmp_path / "new"
+    with ServerProcess.start(tmp_path / "old") as server, Wire(server.port) as wire:
+        wire.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+        wire.call("XADD", "s", "1-0", "k", "a")
+        wire.call(*f"XNACK s g SILENT IDS 1 1-0 FORCE {SUSPEND}".split())
+        assert fork_server.run("backup", server.url, file).returncode == 0
+
+    assert fork_server.run("restore", file, str(restored)).returncode == 0
+    with ServerProcess.start(restored) as server, Wire(server.port) as wire:
+        found = as_dict(wire.call("XJOB", "GET", "s", "g", "1-0"))
+    assert (found[b"state"], found[b"reason"]) == (b"suspended", b"waits")

@@ -205,6 +205,19 @@ def test_a_group_is_behind_when_more_comes_in_for_five_minutes(
     assert group(driver)["state"] == "runs"
 
 
+def test_jobs_that_start_in_time_and_are_suspended_leave_no_group_behind(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
+    driver.script("XGROUP CREATE s g 0 MKSTREAM")
+    for _ in range(12):
+        id_ = driver.show("XADD s * f v")
+        assert group(driver)["state"] == "runs"
+        driver.script("XPOLL s g a")
+        driver.script(f"XNACK s g SILENT IDS 1 {id_} DELAY 3600000 SUSPEND")
+        clocked.advance(MINUTE_MS * 3 // 4)
+
+
 def test_a_single_burst_leaves_no_group_behind(clocked: ClockedDriver) -> None:
     driver = clocked.driver
     driver.script("XGROUP CREATE s g 0 MKSTREAM")

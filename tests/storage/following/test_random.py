@@ -61,6 +61,8 @@ COMMANDS = """
 8 XREADGROUP GROUP {group} c{few} COUNT {few} STREAMS {stream} >
 4 XACK {stream} {group} {id} {id} {id}
 2 XNACK {stream} {group} FAIL IDS 1 {id}
+2 XNACK {stream} {group} SILENT IDS 1 {id} DELAY {n}000 REASON r{n} FORCE SUSPEND
+1 XJOB RUN {stream} {group} {id}
 1 XAUTOCLAIM {stream} {group} c{few} 0 0 COUNT {few}
 """
 RARE = "FLUSHALL", "SWAPDB 0 1", "XGROUP DESTROY {stream} {group}", "SCRIPT FLUSH"

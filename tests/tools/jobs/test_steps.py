@@ -33,7 +33,9 @@ def sign_in_as(reader, redis, user):
 @pytest.mark.usefixtures("family")
 def test_the_state_is_counted_and_listed(call, reader):
     assert "Retrying  0\nSuspended 1\n" in call("explain albums")
-    head, row = [line.split() for line in call("queues --match albums").splitlines()[-2:]]
+    head, row = [
+        line.split() for line in call("queues --match albums").splitlines()[-2:]
+    ]
     assert (head[-1], row[-1]) == ("Suspended", "1")
     assert WAITS in call("jobs list albums")
     assert call("jobs list albums --state retrying --json") == ""
@@ -88,7 +90,7 @@ def test_a_dead_child_is_redriven_from_its_dead_parent(reader, redis):
     assert not re.search("<i>resize|<b>half", parent.html)
     others = reader.get(parent.links["Search photos for the others"])
     assert "Next page" in others.links
-    child = reader.get(parent.links["250.resize(249)"])
+    child = reader.get(parent.links["resize(249)"])
     assert reader.get(child.links["Show its parent"]).text == parent.text
     reader.send(reader.get(child.links["Retry this job…"]).forms["do"])
     assert page_of(reader, children[-1], "photos").heading == "Waiting"
