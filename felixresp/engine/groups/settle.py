@@ -154,6 +154,13 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     is_unstarted = options.mode == SILENT and not is_started
     if limits is not None and is_unstarted:
         limits.refund(ended)
+    # Its ack may be days away. A later suspension can be a mere look at its children.
+    if (
+        limits is not None
+        and options.suspend
+        and not all(map(group.was_suspended, ended))
+    ):
+        limits.close_breaker()
     if forced:
         force(group, forced)
     nacked = {*wanted, *forced}

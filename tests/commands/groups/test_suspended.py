@@ -159,6 +159,18 @@ def test_it_counts_for_no_limit_of_the_group(driver):
         driver.script(f"XACK s g {id_}")
 
 
+def test_only_the_first_suspension_closes_the_breaker(driver):
+    driver.run([*b"XGROUP CONFIG SET s g breaker".split(), b"1 1000"])
+    for is_open in (False, True):
+        driver.script("XNACK s g FAIL IDS 1 1-0 DELAY 0")
+        wait(driver, 1000)
+        assert list(polled(driver)) == ["1-0"]
+        suspend(driver)
+        driver.script("XJOB RUN s g 1-0")
+
+        assert bool(polled(driver)) != is_open
+
+
 def test_a_group_with_only_suspended_entries_is_idle_whatever_failed_before(driver):
     driver.script("XNACK s g FAIL IDS 1 1-0 DELAY 0\nXPOLL s g ann\n" * 2)
     suspend(driver)

@@ -188,6 +188,8 @@ class Group:
         item = self.pending[id_]
         item.attempts -= 1
         item.state, item.until_ms = SUSPENDED, until_ms
+        if id_ not in self.once_suspended:
+            self.failures, self.probe_ms, self.probe = 0, None, None
         self.once_suspended.add(id_)
         if id_ not in self.entries:
             self.finish(id_)

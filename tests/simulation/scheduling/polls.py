@@ -106,6 +106,8 @@ class Poll:
             return
         group.refundable[id_] = group.handed[-1]
         group.new.discard(id_)
+        if id_ not in group.pending:  # A seek has made it new.
+            group.once_suspended.discard(id_)
         item = group.pending.setdefault(id_, Pending(group.entries[id_]))
         item.state, item.until_ms = CLAIMED, self.now_ms + VISIBILITY_MS
         item.attempts += 1

@@ -277,7 +277,7 @@ def nack(world: World) -> None:
 
 
 def suspend(world: World) -> None:
-    """A suspension refunds no rate, and is no failure for the breaker."""
+    """A suspension refunds no rate, and an entry's first closes the breaker."""
     name, group = _group(world)
     for id_ in _some(world, group.having(SUSPENDED))[:1]:
         require(
