@@ -27,7 +27,7 @@ from felixresp.client.text_replies import as_bytes, as_text
 GROUP = b"workers"  # Of every queue of tasks.
 STEPS_MAX, CHILDREN_MAX = 100, 50
 _SCANS_MAX = 20  # Calls of one scan.
-_BATCHES_MAX = 2000  # Dead children are looked for in these.
+_BATCHES_MAX = 2000  # Only the children in these are shown.
 _STREAMS_MAX = 100
 _SHOWN_BYTES = 1000
 
@@ -52,8 +52,9 @@ class Child:
 class Join:
     step: bytes
     count: int
-    ended: int
-    children: Sequence[Child]  # The dead ones first.
+    has_failed: bool  # The job is a dead letter because of these children.
+    ended: int  # After a failure, only those that succeeded.
+    children: Sequence[Child]  # The dead ones, then those that have not ended.
 
 
 @dataclass(slots=True)
@@ -114,20 +115,18 @@ def _read_join(stream: str, job_id: str, step: Step) -> RoundTrips[Join]:
     outcomes = join_key(stream, job_id, name)
     starts = range(0, step.count, SENT_BATCH)[:_BATCHES_MAX]
     batches = [f"sent:{name}:{at}" for at in starts]
-    ended, sent = yield from ask(
-        ("HLEN", outcomes), ("HMGET", steps_key(stream, job_id), *batches)
+    keys, (has_failed, *sent) = yield from ask(
+        ("HKEYS", outcomes),
+        ("HMGET", steps_key(stream, job_id), f"failed:{name}", *batches),
     )
-    positions = {
-        (queue, entry_id): position
-        for position, queue, entry_id in children(
-            dict(zip(batches, sent, strict=True)), name
-        )
-    }
-    dead = yield from _dead_among(positions, job_id)
-    first = sorted(dead, key=positions.__getitem__) + list(
-        islice(positions, CHILDREN_MAX)
+    known = children(dict(zip(batches, sent, strict=True)), name)
+    positions = {(queue, entry_id): at for at, queue, entry_id in known}
+    dead = sorted(
+        (yield from _dead_among(positions, job_id)), key=positions.__getitem__
     )
-    places = list(dict.fromkeys(first))[:CHILDREN_MAX]
+    ended = set(map(int, keys)) - {positions[one] for one in dead if has_failed}
+    others = (place for place, at in positions.items() if at not in ended)
+    places = list(dict.fromkeys([*dead, *islice(others, CHILDREN_MAX)]))[:CHILDREN_MAX]
     rows = yield from read_jobs(places)
     ends = yield from ask(*(("HEXISTS", outcomes, positions[one]) for one in places))
     shown = []
@@ -138,7 +137,7 @@ def _read_join(stream: str, job_id: str, step: Step) -> RoundTrips[Join]:
                 Job, as_bytes([word for pair in row.items() for word in pair])
             )
         shown.append(Child(positions[place], as_bytes(place[0]), job))
-    return Join(step.name, step.count, ended, shown)
+    return Join(step.name, step.count, bool(has_failed), len(ended), shown)
 
 
 def _dead_among(positions: dict[Place, int], job_id: str) -> RoundTrips[list[Place]]:
@@ -160,6 +159,4 @@ def _dead_among(positions: dict[Place, int], job_id: str) -> RoundTrips[list[Pla
             places = [(stream, fields_of(letter)["id"]) for letter in letters]
             found += filter(positions.__contains__, places)
         cursors = {stream: at for stream, at in cursors.items() if at != "0"}
-        if len(found) >= CHILDREN_MAX:
-            break
     return found

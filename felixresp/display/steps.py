@@ -25,12 +25,10 @@ def child_of(parent: Parent) -> str:
 
 
 def join_summary(join: Join) -> str:
-    text = f"{number(join.ended)} of {number(join.count)} have ended."
-    if len(join.children) < join.count:
-        text += f" {number(len(join.children))} are shown."
-    if any(child.job.state == "dead" for child in join.children):
-        text += " Redrive the dead ones, and this job goes on."
-    return text
+    text = f"{number(join.ended)} of {number(join.count)} have"
+    if join.has_failed:
+        return f"{text} succeeded. Redrive this job or the others, and it goes on."
+    return f"{text} ended."
 
 
 def unreadable(steps: Steps, story: EntryStory) -> str:

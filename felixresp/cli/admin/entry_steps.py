@@ -64,4 +64,5 @@ def _children(terminal: Terminal, join: Join) -> Iterator[str]:
         )
         for one in join.children
     ]
-    yield from terminal.table(columns, rows)
+    if rows:
+        yield from terminal.table(columns, rows)

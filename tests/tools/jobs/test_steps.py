@@ -67,9 +67,8 @@ def test_the_command_line_shows_steps_children_and_parent(call, family):
     assert 'Progress: {"done":"<b>half"}' in text
     assert re.search(f"list +function .* yes\n{STEP} +3 children .* no\n", text)
     states = re.findall(r"photos +(\S+) +(\w+)", text)
-    assert states == [
-        (children[2], "dead"), (children[0], "finished"), (children[1], "waiting")
-    ]  # fmt: skip
+    assert states == [(children[2], "dead"), (children[1], "waiting")]
+    assert "2 of 3 have ended.\n" in text
     assert "secret" not in text
     assert "Attempt" not in text
     dead = call(f"dead show photos workers {children[2]}")
@@ -81,17 +80,19 @@ def test_the_command_line_shows_steps_children_and_parent(call, family):
 def test_a_dead_child_is_redriven_from_its_dead_parent(reader, redis):
     id_, children = suspended_parent(redis, 250)
     redis.execute_command("XNACK", "albums", "workers", "FATAL", "IDS", 1, id_)
+    redis.hset(KEY, f"failed:{STEP}", 1)
+    redis.hset(OUTCOMES, mapping=dict.fromkeys(range(100), "{}"))
     sign_in_as(reader, redis, "ops")
 
     parent = page_of(reader, id_)
     shown = re.findall(r"resize\((\d+)\)", parent.text)
-    assert (shown[:2], len(shown)) == (["249", "1"], steps.CHILDREN_MAX - 1)
-    assert "2 of 250 have ended" in parent.text
+    assert (shown[:2], len(shown)) == (["249", "100"], steps.CHILDREN_MAX)
+    assert "100 of 250 have succeeded. Redrive" in parent.text
     assert not re.search("<i>resize|<b>half", parent.html)
-    others = reader.get(parent.links["Search photos for the others"])
+    others = reader.get(parent.links["Search photos for more"])
     assert "Next page" in others.links
     child = reader.get(parent.links["resize(249)"])
-    assert reader.get(child.links["Show its parent"]).text == parent.text
+    assert reader.get(child.links["Show its parent"]).links == parent.links
     reader.send(reader.get(child.links["Retry this job…"]).forms["do"])
     assert page_of(reader, children[-1], "photos").heading == "Waiting"
 
