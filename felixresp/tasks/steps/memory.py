@@ -145,6 +145,8 @@ class Memory:
         done = unless_woken(ending or [(*nack, "SUSPEND")])
         if done and isinstance(done[-1], ResponseError):  # A server before 0.4.0.
             done = unless_woken([nack])
+        elif not (done or ending):  # A plain nack would count as a retry.
+            self._pool.send([(*nack, "DELAY", 0, "SUSPEND")])
         return bool(done)
 
     def _is_up(self) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import uuid
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -194,10 +195,14 @@ def test_a_signal_during_the_run_is_not_lost(app, worker):
         finally:
             flow.get_result(job.id).signal("go", 7)
 
-    job = flow.enqueue()
+    def retries():
+        return re.search(r"entries_retried:\d+", app.server.call("INFO"))[0]
+
+    job, before = flow.enqueue(), retries()
     worker.run_until_empty()
 
     assert job.result(0) == 7
+    assert retries() == before
 
 
 def test_a_timeout_is_final(app, worker):
