@@ -222,7 +222,10 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     yield f"Retrying  {number(described.delayed)}"
     if described.suspended:
         yield f"Suspended {number(described.suspended)}"
-    yield f"Finished  {finished_part(explained.position, now)}"
+    but = (
+        f", except {number(described.redriven)} redriven" if described.redriven else ""
+    )
+    yield f"Finished  {finished_part(explained.position, now)}{but}"
     if entry := explained.position.waits_for:
         attempts_max = int(described.settings.get("max-attempts", 0))
         text = oldest_unfinished(entry, attempts_max, now, described.blocked_by)

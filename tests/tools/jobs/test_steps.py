@@ -46,6 +46,19 @@ def test_the_state_is_counted_and_listed(call, reader):
     assert gauge in reader.get("/metrics").html
 
 
+def test_a_redriven_job_that_waits_is_not_called_finished(call, reader, redis, family):
+    for words in (
+        "XNACK albums workers FATAL IDS 1 {}",
+        "XDLQ REDRIVE albums workers {}",
+        "XPOLL albums workers w1",
+        "XNACK albums workers SILENT IDS 1 {} DELAY 3600000 SUSPEND",
+    ):
+        redis.execute_command(*words.format(family[0]).split())
+
+    assert "Finished  everything, except 1 redriven\n" in call("explain albums")
+    assert "are finished" not in reader.get("/queue?key=albums").text
+
+
 @pytest.mark.usefixtures("mail")
 def test_a_server_that_lacks_the_state_has_no_such_jobs(call, monkeypatch):
     request = JobScan.request
