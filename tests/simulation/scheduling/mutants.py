@@ -61,8 +61,9 @@ BUGS = (
     (
         "a load uses up the rate of a key",
         "groups/lanes/choice.py",
-        "lanes.key_rate.refund(lane.key, self._now_ms, self._now_ms)",
-        "pass",
+        "lanes.key_rate.refund(lane.key, self._now_ms, self._now_ms)\n"
+        "            assert step.ring is not None\n",
+        "pass\n            if step.ring is None:\n                continue\n",
     ),
     (
         "a rate's window is too short",
