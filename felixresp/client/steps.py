@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 
-from felixresp.client.cancelling import Place, read_jobs
+from felixresp.client.cancelling import Place
 from felixresp.client.errors import ReplyError
 from felixresp.client.jobs import Fields, Job, task_job_id
 from felixresp.client.reply_maps import read_map
@@ -127,15 +127,13 @@ def _read_join(stream: str, job_id: str, step: Step) -> RoundTrips[Join]:
     ended = set(map(int, keys)) - {positions[one] for one in dead if has_failed}
     others = (place for place, at in positions.items() if at not in ended)
     places = list(dict.fromkeys([*dead, *islice(others, CHILDREN_MAX)]))[:CHILDREN_MAX]
-    rows = yield from read_jobs(places)
+    rows = yield [("XJOB", "GET", queue, GROUP, id_) for queue, id_ in places]
+    raise_first_error(rows, ignored=("NOGROUP",))
     ends = yield from ask(*(("HEXISTS", outcomes, positions[one]) for one in places))
     shown = []
     for place, row, has_ended in zip(places, rows, ends, strict=True):
         job = Job(as_bytes(place[1]), "finished" if has_ended else "deleted")
-        if row:
-            job = read_map(
-                Job, as_bytes([word for pair in row.items() for word in pair])
-            )
+        job = read_map(Job, as_bytes(row)) if isinstance(row, list) else job
         shown.append(Child(positions[place], as_bytes(place[0]), job))
     return Join(step.name, step.count, bool(has_failed), len(ended), shown)
 
@@ -143,20 +141,16 @@ def _read_join(stream: str, job_id: str, step: Step) -> RoundTrips[Join]:
 def _dead_among(positions: dict[Place, int], job_id: str) -> RoundTrips[list[Place]]:
     """Search the dead letters for the parent's ID. The outcomes would tell too, but
     only together with all return values."""
-    streams = dict.fromkeys([stream for stream, _ in positions], "0")
-    cursors, found = dict(islice(streams.items(), _STREAMS_MAX)), list[Place]()
-    options = "COUNT", CHILDREN_MAX, "TEXT", job_id
-    for _ in range(_SCANS_MAX):
-        replies = yield [
-            ("XDLQ", "SCAN", stream, GROUP, cursor, *options)
-            for stream, cursor in cursors.items()
-        ]
-        raise_first_error(replies, ignored=("NOGROUP",))
-        for stream, reply in zip(list(cursors), replies, strict=True):
-            cursors[stream], _, letters = (
-                reply if isinstance(reply, list) else ("0", 0, ())
-            )
+    streams = dict.fromkeys(stream for stream, _ in positions)
+    options, found = ("COUNT", CHILDREN_MAX, "TEXT", job_id), list[Place]()
+    for stream in islice(streams, _STREAMS_MAX):
+        cursor = "0"
+        for _ in range(_SCANS_MAX):
+            (reply,) = yield [("XDLQ", "SCAN", stream, GROUP, cursor, *options)]
+            raise_first_error([reply], ignored=("NOGROUP",))
+            cursor, _, letters = reply if isinstance(reply, list) else ("0", 0, ())
             places = [(stream, fields_of(letter)["id"]) for letter in letters]
             found += filter(positions.__contains__, places)
-        cursors = {stream: at for stream, at in cursors.items() if at != "0"}
+            if cursor == "0" or len(found) >= CHILDREN_MAX:
+                break
     return found
