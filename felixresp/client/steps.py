@@ -29,7 +29,7 @@ STEPS_MAX, CHILDREN_MAX = 100, 50
 _SCANS_MAX = 20  # Calls of one scan.
 _BATCHES_MAX = 2000  # Only the children in these are shown.
 _STREAMS_MAX = 100
-_SHOWN_BYTES = 1000
+_SHOWN = 1000  # Characters of the progress.
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,9 @@ def _read(steps: Steps, stream: str, job_id: str) -> RoundTrips[None]:
         ("HGET", key, "progress"),
         *(("HEXISTS", key, f"step:{one[1]}") for one in latest),
     )
-    steps.progress, steps.count = as_bytes(progress or "")[:_SHOWN_BYTES], len(began)
+    text = json.dumps(json.loads(progress), ensure_ascii=False) if progress else ""
+    steps.progress = as_bytes(text[:_SHOWN] + "…" * (len(text) > _SHOWN))
+    steps.count = len(began)
     steps.latest = [
         Step(as_bytes(name), kind, at, count, bool(has_ended))
         for (at, name, kind, count), has_ended in zip(latest, ends, strict=True)

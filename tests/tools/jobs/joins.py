@@ -31,7 +31,7 @@ def suspended_parent(redis, count):
     ask("XNACK", "photos", "workers", "FATAL", *failure)
     fields = {
         "entry": id_,
-        "progress": '{"done":"<b>half"}',
+        "progress": json.dumps({"done": "<b>half ü"}),
         "began:list": '{"kind":"step","at":1000}',
         "step:list": '{"return_value":"secret"}',
         f"began:{STEP}": json.dumps({"kind": "gather", "at": 2000, "count": count}),

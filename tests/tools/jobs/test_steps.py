@@ -77,7 +77,7 @@ def test_the_command_line_shows_steps_children_and_parent(call, family):
     text = call(f"jobs show albums {JOB_ID}")
     assert text.startswith("Suspended")
     assert WAITS in text
-    assert 'Progress: {"done":"<b>half"}' in text
+    assert 'Progress: {"done": "<b>half ü"}' in text
     assert re.search(f"list +function .* yes\n{STEP} +3 children .* no\n", text)
     states = re.findall(r"photos +(\S+) +(\w+)", text)
     assert states == [(children[2], "dead"), (children[1], "waiting")]
