@@ -30,7 +30,7 @@ HOMES = {
     "xxhash": ("keys",),
 }
 # Users import these into their programs, beside redis-py.
-FOR_USERS = ("pytest_plugin.py", "worker/", "tasks/")
+FOR_USERS = ("pytest_plugin.py", "worker/", "tasks/", "celery/")
 ASYNC_ROOMS = (
     "server",
     "web",

@@ -11,6 +11,8 @@ import re
 from collections.abc import Mapping
 
 HASH_TAG = re.compile(r"[^{]*\{[^}]+\}")
+# Seven days. The odd millisecond marks a stream as a queue of felixresp.celery.
+CELERY_FOLLOW_MAX_MS = 7 * 86_400_000 + 1
 
 
 def job_id_at(now_ms: int) -> str:

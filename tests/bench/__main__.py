@@ -34,7 +34,7 @@ from tests.bench.streams import (
     suspended,
     wake,
 )
-from tests.bench.tasks import compare, joins, outbox
+from tests.bench.tasks import brokers, compare, joins, outbox
 from tests.support.needs import REFERENCE_REDIS, missing
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
@@ -141,6 +141,11 @@ def _add_features(runs: Subparsers) -> None:
     relayed = runs.add_parser("outbox", help="from commit to start, and rows a second")
     relayed.add_argument("--rows", type=int, default=50_000, help="in the backlog")
     relayed.add_argument("--singles", type=int, default=200, help="for the idle worker")
+    celery = runs.add_parser("celery", help="Celery on felixresp:// and on Redis")
+    pools = list(brokers.POOLS)
+    celery.add_argument("--only", choices=pools, nargs="+", default=pools)
+    celery.add_argument("--rounds", type=int, default=3)
+    celery.add_argument("--jobs", type=int, default=1500, help="in the backlog")
     tasks = runs.add_parser("tasks", help="the task API beside Celery and others")
     others = list(compare.PACKAGES)
     tasks.add_argument("--only", choices=others, nargs="*", default=others)
@@ -222,6 +227,7 @@ _RUNS: Mapping[str, Run] = {
     "scheduling": lambda o: _parts(_SCHEDULING, o),
     "types": lambda o: _parts(_TYPES, o),
     "frameworks": lambda o: jobs.measure(o.only, o.venvs, o.rounds, o.jobs),
+    "celery": lambda o: brokers.measure(o.only, o.rounds, o.jobs),
     "tasks": lambda o: compare.measure(
         o.only, o.venvs, compare.Size(o.processes, o.rounds, o.jobs, o.singles)
     ),

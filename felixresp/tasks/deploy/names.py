@@ -6,9 +6,9 @@ import re
 
 from redis.exceptions import ResponseError
 
+from felixresp.client.job_format import CELERY_FOLLOW_MAX_MS
 from felixresp.client.round_trips import RoundTrips, fields_of
-from felixresp.tasks.deploy.settings import read_marks
-from felixresp.tasks.queues import Queue
+from felixresp.tasks.queues import GROUP, Queue
 
 _BINDINGS = "_kombu.binding."  # With an exchange's name: the set of its queues.
 _SEPARATOR = "\x06\x16"  # The queue's name is the last part of a member.
@@ -18,9 +18,18 @@ _PAGES_MAX = 100
 
 def check_name(queue: Queue, stream: str) -> RoundTrips[None]:
     """Raises ResponseError. What the user may not look at counts as absent."""
-    # That the key exists is not enough: a list may be gone a moment later.
-    if stream != queue.name or (yield from read_marks([stream]))[stream]:
+    if stream != queue.name:
         return
+    # That the key exists is not enough: a list may be gone a moment later.
+    (reply,) = yield [("XGROUP", "CONFIG", "GET", stream, GROUP, "follow-max-ms")]
+    if follow_max_ms := fields_of(reply).get("follow-max-ms"):
+        if int(follow_max_ms) != CELERY_FOLLOW_MAX_MS:
+            return
+        msg = (
+            f"{stream} is a Celery queue on felixresp://: give the tasks another queue="
+            " or database, or if Celery is gone for good, delete that key"
+        )
+        raise ResponseError(msg)
     if bindings := (yield from _celery_bindings(stream)):
         msg = (
             f"{stream} is a Celery queue, which a stream of that name would break: give"

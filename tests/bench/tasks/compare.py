@@ -91,23 +91,23 @@ def _round(name: str, python: str, size: Size) -> Round:
         starts = Path(file.name)
         variables = {"BENCH_URL": server.url, "BENCH_STARTS": file.name}
         command = _WORKERS[name].format(processes=size.processes, url=server.url)
-        with _program([python, f"{name}_app.py"], variables, talks=True) as producer:
-            began_ns = _enqueue(producer, jobs)
+        with program([python, f"{name}_app.py"], variables, talks=True) as producer:
+            began_ns = enqueue(producer, jobs)
             enqueued_per_s = jobs / (time.monotonic_ns() - began_ns) * 1e9
-            with _program([python, "-m", *command.split()], variables):
+            with program([python, "-m", *command.split()], variables):
                 # While the first third runs, the other processes start.
-                stamps = sorted(_stamps(starts, jobs))[jobs // 3 :]
+                stamps = sorted(stamps_of(starts, jobs))[jobs // 3 :]
                 waits = []
                 for count in range(jobs + 1, jobs + size.singles + 1):
                     time.sleep(random.uniform(0.01, 0.03))
-                    began_ns = _enqueue(producer, 1)
-                    waits.append(_stamps(starts, count)[-1] - began_ns)
+                    began_ns = enqueue(producer, 1)
+                    waits.append(stamps_of(starts, count)[-1] - began_ns)
     jobs_per_s = (len(stamps) - 1) / (stamps[-1] - stamps[0]) * 1e9
     return Round(enqueued_per_s, jobs_per_s, median(waits) / 1e6)
 
 
 @contextmanager
-def _program(
+def program(
     command: list[str], variables: dict[str, str], *, talks: bool = False
 ) -> Iterator[subprocess.Popen[str]]:
     pipe = subprocess.PIPE if talks else subprocess.DEVNULL
@@ -128,12 +128,12 @@ def _program(
             os.killpg(process.pid, signal.SIGKILL)
 
 
-def _enqueue(producer: subprocess.Popen[str], count: int) -> int:
+def enqueue(producer: subprocess.Popen[str], count: int) -> int:
     print(count, file=producer.stdin, flush=True)
     return int(producer.stdout.readline())
 
 
-def _stamps(starts: Path, count: int) -> list[int]:
+def stamps_of(starts: Path, count: int) -> list[int]:
     """When each job started. Waits until that many have."""
     deadline = time.monotonic() + _LIMIT_S
     while True:

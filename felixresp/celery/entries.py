@@ -1,0 +1,77 @@
+"""kombu's messages as stream entries, and back."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+from kombu.utils.json import dumps, loads
+
+Message = dict[str, Any]
+
+RESEND_ID = "felixresp_resend_id"  # A property.
+_DUE_MS_MIN, _DUE_MS_MAX = 10**11, 10**13 - 1  # The server takes 12 or 13 digits.
+_QUOTED = re.compile(r"'((?:\\'|[^'])*+)'")
+
+
+class Claim(NamedTuple):
+    """A message's delivery tag."""
+
+    queue: str
+    entry_id: str
+    consumer: str
+
+
+def words_of(message: Message, priority: int) -> list[str | bytes | int]:
+    """The entry's fields and values. Workers need only ``message``."""
+    headers = message["headers"]
+    fields = {
+        "task": _text(headers.get("task")),
+        "id": _text(headers.get("id")),
+        "args": _text(_as_json(headers.get("argsrepr"))),
+        "kwargs": _text(_as_json(headers.get("kwargsrepr"))),
+        "run_after": _due_ms(headers.get("eta")),
+        "priority": -priority,  # As on redis://, 0 goes first.
+        "message": dumps(message),
+    }
+    return [word for pair in fields.items() if pair[1] for word in pair]
+
+
+def message_of(words: list[bytes], claim: Claim, deliveries: int) -> Message:
+    """Raises LookupError, TypeError, AttributeError or ValueError if there is none."""
+    fields = dict(zip(words[::2], words[1::2], strict=True))
+    message: Message = loads(fields[b"message"])
+    properties = message["properties"]
+    properties.pop(RESEND_ID, None)  # Publishing it anew is no resend.
+    properties["delivery_tag"] = claim
+    properties["delivery_info"]["redelivered"] = deliveries > 0
+    if fields.get(b"run_after") == b"0":  # XJOB RUN has ended its wait.
+        message["headers"]["eta"] = None
+    return message
+
+
+def _text(value: object) -> bytes:
+    return str(value or "").encode(errors="backslashreplace")
+
+
+def _as_json(shown: object) -> str:
+    """Celery's repr of arguments, near enough to JSON for the tools to show a call.
+    The body would be exact, but callers set ``argsrepr`` to hide secrets."""
+    text = str(shown or "")
+    if text.startswith("(") and text.endswith(")"):
+        text = f"[{text[1:-1].removesuffix(',')}]"
+    return _QUOTED.sub(lambda found: json.dumps(found[1].replace("\\'", "'")), text)
+
+
+def _due_ms(eta: Any) -> int:
+    if not eta:
+        return 0
+    try:
+        due = datetime.fromisoformat(eta)
+    except (TypeError, ValueError):
+        return 0  # The worker reads it, or rejects the task.
+    due = due if due.tzinfo else due.replace(tzinfo=UTC)  # As the worker reads it.
+    return min(max(math.ceil(due.timestamp() * 1000), _DUE_MS_MIN), _DUE_MS_MAX)

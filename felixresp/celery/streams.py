@@ -1,0 +1,222 @@
+"""What a channel asks of the server: a queue is a stream with one group."""
+
+from __future__ import annotations
+
+import os
+import socket
+import threading
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from kombu.transport.redis import PRIORITY_STEPS, Channel
+from redis import ConnectionPool, Redis, RedisError, ResponseError
+
+from felixresp.celery.entries import Claim
+from felixresp.client.job_format import CELERY_FOLLOW_MAX_MS, side_key
+
+Command = Sequence[str | bytes | int]
+
+GROUP = "workers"
+_SETTINGS = {
+    "mode": "lease",
+    "priority-field": "priority",
+    # AMQP's rule. It needs no heartbeat, so a task may hold the GIL.
+    "claims-follow": "connection",
+    "follow-max-ms": CELERY_FOLLOW_MAX_MS,
+    "disconnect-grace-ms": 5000,
+    "visibility-timeout-ms": 5000,  # What is left of a claim after a restart.
+    "learn-visibility": "no",
+    "max-attempts": 5,
+    "max-in-flight": 2**31 - 1,  # The workers' prefetch is the limit.
+}
+_NEVER_IDLE_MS = 10**12  # CLAIM is there only for the delivery counts.
+_PAGE = 1000
+_MISSING = "NOGROUP", "no such key", "UNBLOCKED", "The XGROUP subcommand requires"
+_PROGRAM = os.urandom(8).hex()
+
+
+class Streams:
+    """Threads and greenlets take turns: kombu's pool refuses an eleventh connection."""
+
+    def __init__(
+        self, pool: ConnectionPool, prefix: str, settings: Mapping[str, object]
+    ) -> None:
+        self._client = Redis(connection_pool=pool)
+        self._client.response_callbacks.clear()  # They differ between its releases.
+        self._prefix = prefix
+        self._settings = settings
+        self._lock = threading.RLock()
+        self._unsettled: deque[Command] = deque()  # At most one for each claim.
+        self._consumer = consumer_name()
+        self.expiry_ms: dict[str, int | None] = {}  # By declared queue.
+
+    def _call(self, *words: str | bytes | int) -> Any:
+        with self._lock:
+            try:
+                return self._client.execute_command(*words)  # type: ignore[no-untyped-call]
+            except RedisError as error:
+                if not isinstance(error, ResponseError):
+                    self._consumer = consumer_name()
+                raise
+
+    def _ask(self, queue: str, *words: str | bytes | int) -> Any:
+        """Return None if the queue does not exist."""
+        try:
+            return self._call(*words)
+        except ResponseError as error:
+            if str(error).startswith("WRONGTYPE"):
+                raise _list_in_the_way(queue) from None
+            if not is_missing(error):
+                raise
+            return None
+
+    def _transaction(self, commands: list[Command]) -> None:
+        with self._lock, self._client.pipeline() as multi:
+            for command in commands:
+                multi.execute_command(*command)
+            replies = multi.execute(raise_on_error=False)
+        for reply in replies:
+            if isinstance(reply, Exception) and "BUSYGROUP" not in str(reply):
+                raise reply
+
+    def set_up(self, queue: str, *, update: bool = False) -> None:
+        """Create the queue, or with ``update`` also store its settings anew. Raises
+        ValueError if the name is taken or a setting is bad."""
+        key = self._prefix + queue
+        if found := self._ask(queue, "XCFGGET", key):
+            if _map(found)[b"unique-field"] == b"unique":
+                msg = (
+                    f"{queue} is a queue of felixresp.tasks: give Celery another queue"
+                    " or database"
+                )
+                raise ValueError(msg)
+            if not update:
+                return
+        elif self._call("EXISTS", *(f"{key}{Channel.sep}{n}" for n in PRIORITY_STEPS)):
+            raise _list_in_the_way(queue)
+        expiry_ms = self.expiry_ms.get(queue)
+        settings = _SETTINGS if expiry_ms else _SETTINGS | self._checked_settings(key)
+        stream = "XCFGSET", key, "DUE-FIELD", "run_after", "RETENTION", "QUEUE"
+        self._transaction([*_group(key, settings), stream, self._expire(queue)])
+
+    def _checked_settings(self, key: str) -> dict[str, object]:
+        """Try them on a stream that nobody sees, since a transaction undoes nothing."""
+        if not self._settings:
+            return {}
+        settings = {name.replace("_", "-"): v for name, v in self._settings.items()}
+        trial = side_key(key, "defaults")
+        try:
+            self._transaction([*_group(trial, settings), ("DEL", trial)])
+        except ResponseError as error:
+            msg = f"the server refuses group_settings in the transport options: {error}"
+            raise ValueError(msg) from None
+        return settings
+
+    def _expire(self, queue: str) -> Command:
+        key, expiry_ms = self._prefix + queue, self.expiry_ms.get(queue)
+        return ("PEXPIRE", key, expiry_ms) if expiry_ms else ("PERSIST", key)
+
+    def renew(self, queue: str) -> None:
+        self._call(*self._expire(queue))
+
+    def add(self, queue: str, resend_id: str, words: Command) -> bool:
+        """Return False if the queue does not exist."""
+        once = "IDMP", f"{_PROGRAM}-{os.getpid()}", resend_id
+        add = "XADD", self._prefix + queue, "NOMKSTREAM", *once, "*", *words
+        return self._ask(queue, *add) is not None
+
+    def read_command(
+        self, queues: Sequence[str], consumer: str, count: int, *options: str | int
+    ) -> Command:
+        start = "XREADGROUP", "GROUP", GROUP, consumer, "CLAIM", _NEVER_IDLE_MS
+        streams = *(self._prefix + queue for queue in queues), *">" * len(queues)
+        return *start, "COUNT", count, "MAXCOUNT", count, *options, "STREAMS", *streams
+
+    def claims(self, reply: Any, consumer: str) -> list[tuple[Claim, list[bytes], int]]:
+        """Each entry of a read, with its fields and its earlier deliveries."""
+        found = []
+        for key, entries in reply.items() if isinstance(reply, dict) else reply or ():
+            queue = key.decode().removeprefix(self._prefix)
+            for entry_id, words, _, deliveries in entries:
+                found += [
+                    (Claim(queue, entry_id.decode(), consumer), words, deliveries)
+                ]
+        return found
+
+    def claim_one(self, queue: str) -> list[tuple[Claim, list[bytes], int]]:
+        with self._lock:
+            reply = self._ask(queue, *self.read_command([queue], self._consumer, 1))
+            return self.claims(reply, self._consumer)
+
+    def ack(self, claim: Claim) -> None:
+        """By ID alone: the work is done even if the claim was lost."""
+        self.settle(("XACK", self._prefix + claim.queue, GROUP, claim.entry_id))
+
+    def nack(self, claim: Claim, mode: str, reason: str | bytes = "") -> None:
+        start = "XNACK", self._prefix + claim.queue, GROUP, mode
+        ids = "IDS", 1, claim.entry_id, "CONSUMER", claim.consumer
+        self.settle((*start, *ids, *(("REASON", reason) if reason else ())))
+
+    def settle(self, *commands: Command) -> None:
+        """Send these, after any that failed earlier. A lost one would leave its task
+        claimed for as long as the worker stays connected."""
+        with self._lock:
+            self._unsettled += commands
+            while self._unsettled:
+                self._ask("a claim's queue", *self._unsettled[0])
+                self._unsettled.popleft()
+
+    def exists(self, queue: str) -> bool:
+        return bool(self._call("EXISTS", self._prefix + queue))
+
+    def waiting(self, queue: str) -> int:
+        group = self._ask(queue, "XGROUP", "DESCRIBE", self._prefix + queue, GROUP)
+        return int(_map(group)[b"lag"]) if group else 0
+
+    def purge(self, queue: str) -> int:
+        key, count = self._prefix + queue, 0
+        for state in ("SCHEDULED", "WAITING"):  # In the order that tasks move.
+            scan, cursor = ("XJOB", "SCAN", key, GROUP, state), b"0"
+            while page := self._ask(queue, *scan, cursor, "COUNT", _PAGE):
+                cursor, ids = page[0], [_map(job)[b"id"] for job in page[1]]
+                if ids:
+                    delete = "XDELEX", key, "DELREF", "IDS", len(ids), *ids
+                    count += self._call(*delete).count(1)
+                if cursor == b"0":
+                    break
+        return count
+
+    def disconnect(self) -> None:
+        self._client.connection_pool.disconnect()
+
+
+def consumer_name() -> str:
+    """A new one for each connection. Under its old name a worker would keep the claims
+    of a reply that it never got."""
+    return f"{socket.gethostname()[:64]}-{os.getpid()}-{os.urandom(4).hex()}"
+
+
+def is_missing(error: ResponseError) -> bool:
+    return str(error).startswith(_MISSING)
+
+
+def _group(key: str, settings: Mapping[str, object]) -> list[Command]:
+    words = [str(word) for pair in settings.items() for word in pair]
+    return [
+        ("XGROUP", "CREATE", key, GROUP, 0, "MKSTREAM"),
+        ("XGROUP", "CONFIG", "SET", key, GROUP, *words),
+    ]
+
+
+def _map(reply: Any) -> dict[bytes, Any]:
+    if isinstance(reply, dict):  # RESP3
+        return reply
+    return dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+def _list_in_the_way(queue: str) -> ValueError:
+    return ValueError(
+        f"the queue {queue} is in use as a list, and felixresp:// needs a stream of"
+        " that name: drain it with a worker on redis://, or use another database"
+    )

@@ -1,0 +1,232 @@
+"""kombu's Redis transport, with streams in place of its lists.
+
+Connections, routing, fanout over pub/sub and the event loop stay kombu's.
+kombu_check.py lists the private methods that are overridden here.
+"""
+
+from __future__ import annotations
+
+import ssl
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from queue import Empty
+from typing import Any
+from uuid import uuid4
+
+from kombu.transport import redis, virtual
+from kombu.transport.base import to_rabbitmq_queue_arguments
+from redis import ResponseError
+
+from felixresp.celery.entries import RESEND_ID, Claim, Message, message_of, words_of
+from felixresp.celery.streams import Streams, consumer_name, is_missing
+
+_POLL_COUNT_MAX = 100
+_UNDECLARED_REPLIES_MS = 86_400_000  # Celery's default for result_expires.
+_LIST_OPTIONS = "ack_emulation", "priority_steps"
+_REJECTED = (
+    "the worker rejected the task, and its log says why: is the task registered?"
+)
+
+
+class QoS(virtual.QoS):
+    """Settles claims in the server."""
+
+    def ack(self, delivery_tag: Claim | str) -> None:
+        super().ack(delivery_tag)
+        if isinstance(delivery_tag, Claim):  # A fanout message has none.
+            self.channel.streams.ack(delivery_tag)
+
+    def reject(self, delivery_tag: Claim | str, requeue: bool = False) -> None:
+        failure = getattr(self._delivered.get(delivery_tag), "failure", "")
+        super().ack(delivery_tag)
+        if not isinstance(delivery_tag, Claim):
+            return
+        if requeue:  # Without a failure it is no attempt: rpc:// does so at each look.
+            mode = "FAIL" if failure else "SILENT"
+            self.channel.streams.nack(delivery_tag, mode, failure)
+        else:
+            self.channel.streams.nack(delivery_tag, "FATAL", failure or _REJECTED)
+
+    def restore_unacked(self) -> list[Any]:
+        """What cannot be given back now returns once the connection has closed."""
+        self._flush()
+        with suppress(*self.channel.connection_errors):
+            for message in list(self._delivered.values()):
+                self.channel._restore(message)
+        self._delivered.clear()
+        return []
+
+
+class Channel(redis.Channel):
+    QoS = QoS
+    group_settings: Mapping[str, object] = {}
+    from_transport_options = (
+        *(o for o in redis.Channel.from_transport_options if o not in _LIST_OPTIONS),
+        "group_settings",
+    )
+    # kombu writes several of these keys in one transaction: with shards, in one slot.
+    keyprefix_queue = "_kombu.binding.{felixresp}.%s"
+    keyprefix_binding_permanent = "_kombu.binding_permanent.{felixresp}.%s"
+    priority_steps = (0,)
+    supports_batch_publish = False  # kombu's batches would not create a missing queue.
+    socket_connect_timeout = 5
+    socket_timeout = 30
+    socket_keepalive = True
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        if not isinstance(self.group_settings, Mapping):
+            msg = 'group_settings must be a dict, such as {"rate": "100 1000"}'
+            raise TypeError(msg)
+        self.streams = Streams(self.pool, self.global_keyprefix, self.group_settings)
+        self._no_ack: dict[str, bool] = {}  # By queue.
+        self._poll_socket = None
+        self._consumer = ""
+        self.delivered_at = 0.0
+
+    def prepare_queue_arguments(self, arguments: Any, **kwargs: Any) -> Any:
+        return to_rabbitmq_queue_arguments(arguments, **kwargs)
+
+    def _new_queue(self, queue: str, auto_delete: bool = False, **kwargs: Any) -> None:
+        """Whether it needs a stream shows later: a fanout queue does not."""
+        # With the arguments, kombu would run Lua, which needs a password.
+        super()._new_queue(queue, auto_delete=auto_delete)
+        expiry_ms = (kwargs.get("arguments") or {}).get("x-expires")
+        self.streams.expiry_ms[queue] = expiry_ms if auto_delete else None
+        self.streams.renew(queue)
+
+    def _queue_bind(
+        self, exchange: str, routing_key: str, pattern: str, queue: str
+    ) -> None:
+        if self.typeof(exchange).type != "fanout":
+            self.streams.set_up(queue)
+        super()._queue_bind(exchange, routing_key, pattern, queue)
+
+    def _put(self, queue: str, message: Message, **_: Any) -> None:
+        # kombu's retry of a publish keeps the properties, but not the delivery tag.
+        resend_id = message["properties"].setdefault(RESEND_ID, uuid4().hex)
+        words = words_of(message, self._get_message_priority(message))
+        while not self.streams.add(queue, resend_id, words):
+            self._create(queue, is_task="task" in message["headers"])
+
+    def _create(self, queue: str, *, is_task: bool) -> None:
+        """A reply must not leave a stream for good if its receiver is gone."""
+        if is_task or queue in self.streams.expiry_ms:
+            self.streams.set_up(queue)
+            return
+        self.streams.expiry_ms[queue] = _UNDECLARED_REPLIES_MS
+        try:
+            self.streams.set_up(queue)
+        finally:
+            del self.streams.expiry_ms[queue]
+
+    def basic_consume(self, queue: str, no_ack: bool, *args: Any, **kwargs: Any) -> Any:
+        if queue not in self._fanout_queues:
+            self.streams.set_up(queue, update=True)
+        self._no_ack[queue] = no_ack
+        return super().basic_consume(queue, no_ack, *args, **kwargs)
+
+    def _brpop_start(self, timeout: float | None = None) -> None:
+        if not (queues := self._queue_cycle.consume(len(self.active_queues))):
+            return
+        self.streams.settle()
+        for queue in filter(self.streams.expiry_ms.get, queues):
+            self.streams.renew(queue)
+        connection = self.client.connection
+        if connection._sock is not self._poll_socket:
+            self._poll_socket, self._consumer = connection._sock, consumer_name()
+        count = min(self.qos.can_consume_max_estimate() or 1, _POLL_COUNT_MAX)
+        if "can_consume" in vars(self.qos):  # worker_disable_prefetch has replaced it.
+            count = 1
+        block = "BLOCK", int((timeout or self.brpop_timeout or 1) * 1000)
+        command = self.streams.read_command(queues, self._consumer, count, *block)
+        self._in_poll, self._brpop_sent_at = connection, time.monotonic()
+        # A health check could reconnect, under the old name and unseen by the poller.
+        connection.send_command(*command, check_health=False)
+
+    def _brpop_read(self, **_: Any) -> bool:
+        try:
+            reply = self.client.connection.read_response()
+        except ResponseError as error:
+            if not is_missing(error):
+                raise
+            for queue in self.active_queues:
+                self.streams.set_up(queue, update=True)
+            reply = None
+        finally:
+            self._in_poll = None
+        if not (claims := self.streams.claims(reply, self._consumer)):
+            raise Empty
+        self.delivered_at = time.monotonic()
+        self._queue_cycle.rotate(claims[0][0].queue)
+        for claim, words, deliveries in claims:
+            if self._closing or claim.queue not in self.active_queues:
+                self.streams.nack(claim, "SILENT")
+            elif message := self._message(claim, words, deliveries):
+                if self._no_ack[claim.queue]:
+                    self.streams.ack(claim)
+                self.connection._deliver(message, claim.queue)
+        return True
+
+    def _message(
+        self, claim: Claim, words: list[bytes], deliveries: int
+    ) -> Message | None:
+        """An entry that is none becomes a dead letter, and stops no worker."""
+        try:
+            message = message_of(words, claim, deliveries)
+            self.Message(message, channel=self)
+        except (LookupError, TypeError, AttributeError, ValueError) as error:
+            self.streams.nack(claim, "FATAL", f"not a message of Celery: {error!r}")
+            return None
+        return message
+
+    def _get(self, queue: str) -> Message:
+        while claims := self.streams.claim_one(queue):
+            if message := self._message(*claims[0]):
+                return message
+        raise Empty
+
+    def basic_get(self, queue: str, no_ack: bool = False, **kwargs: Any) -> Any:
+        message = super().basic_get(queue, no_ack, **kwargs)
+        if message and no_ack:
+            self.streams.ack(message.delivery_tag)
+        return message
+
+    def _restore(self, message: Any, **_: Any) -> None:
+        if isinstance(message.delivery_tag, Claim):
+            self.streams.nack(message.delivery_tag, "SILENT")
+
+    def _size(self, queue: str) -> int:
+        return self.streams.waiting(queue)
+
+    def _has_queue(self, queue: str, **_: Any) -> bool:
+        return self.streams.exists(queue)
+
+    def _purge(self, queue: str) -> int:
+        return self.streams.purge(queue)
+
+    def close(self) -> None:
+        try:
+            super().close()
+        finally:
+            self.streams.disconnect()  # kombu gives tasks back after it disconnects.
+
+
+class Transport(redis.Transport):
+    Channel = Channel
+    # driver_type stays "redis": Celery bases events, mingle and gossip on it.
+    driver_name = "felixresp"
+    implements = redis.Transport.implements.extend(batch_publish=False)
+
+
+class TLSTransport(Transport):
+    """Unlike rediss://, it verifies the server unless it is told not to."""
+
+    def __init__(self, client: Any, **kwargs: Any) -> None:
+        given = client.ssl if isinstance(client.ssl, dict) else {}
+        options = {name: value for name, value in given.items() if value is not None}
+        mode = options.setdefault("ssl_cert_reqs", ssl.CERT_REQUIRED)
+        options.setdefault("ssl_check_hostname", mode not in (ssl.CERT_NONE, "none"))
+        client.ssl = options
+        super().__init__(client, **kwargs)

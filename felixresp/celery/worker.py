@@ -1,0 +1,97 @@
+"""Make Celery's worker keep a task until it has ended, and say why one failed."""
+
+from __future__ import annotations
+
+import logging
+from functools import cache
+from typing import Any
+
+from billiard.einfo import ExceptionWithTraceback
+from celery import Celery
+from celery.exceptions import Reject, TimeLimitExceeded
+from kombu.utils.imports import symbol_by_name
+
+from felixresp.worker.failures import Failure, reason_of
+
+_log = logging.getLogger("felixresp.celery")
+_DEFAULTS = {
+    "task_acks_late": True,
+    "task_reject_on_worker_lost": True,
+    # 5.7 splits it in two, which fall back to it. Setting those would override an
+    # application or a task that still uses this name.
+    "task_acks_on_failure_or_timeout": False,
+}
+
+
+def configure(app: Celery) -> None:
+    """Acknowledge a task after it has run, run it again if its process dies, and keep
+    it as a dead letter if it fails. What the application sets itself has precedence.
+
+    Raises RuntimeError if the application's tasks have read their settings already.
+    """
+    if app.finalized:
+        msg = "call felixresp.celery.configure(app) right after app = Celery(...)"
+        raise RuntimeError(msg)
+    app.on_after_configure.connect(_add_defaults)
+    if app.configured:
+        _add_defaults(app)
+
+
+def _add_defaults(sender: Celery, **_: object) -> None:
+    """Just before Celery's own: app.add_defaults() would override a config module."""
+    sender.conf.maps.insert(-1, _DEFAULTS)
+    sender.conf.defaults.insert(-1, _DEFAULTS)
+
+
+def prepare_worker(sender: Any, **_: object) -> None:
+    """For the signal worker_init. A task may have any base and Request of its own."""
+    with sender.app.connection_for_read() as connection:
+        if connection.transport.driver_name != "felixresp":
+            return
+    tasks = sender.app.tasks
+    for task in tasks.values():
+        task.Request = _explaining(symbol_by_name(task.Request))
+    early = [name for name in sorted(tasks) if not tasks[name].acks_late]
+    if early := [name for name in early if not name.startswith("celery.")]:
+        _log.warning(
+            "%d of the tasks, such as %s, are acknowledged before they run, so a killed"
+            " worker loses them: call felixresp.celery.configure(app), and do not turn"
+            " acks_late off",
+            len(early),
+            early[0],
+        )
+
+
+@cache
+def _explaining(base: Any) -> Any:
+    if getattr(base, "explains", False):
+        return base
+
+    class Request(base):
+        """Leaves the failure on the message, for its nack."""
+
+        explains = True
+        _timed_out = False
+
+        def on_timeout(self, soft: bool, timeout: float) -> Any:
+            if not soft:
+                self._explain(TimeLimitExceeded(timeout), "")
+            return super().on_timeout(soft, timeout)
+
+        def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
+            error = exc_info.exception
+            if isinstance(error, ExceptionWithTraceback):
+                error = error.exc
+            if not (isinstance(error, Reject) and error.requeue):
+                self._explain(error, exc_info.traceback)
+            return super().on_failure(exc_info, *args, **kwargs)
+
+        def _explain(self, error: BaseException, traceback: str) -> None:
+            self._timed_out |= isinstance(error, TimeLimitExceeded)
+            self.message.failure = reason_of(Failure(error).summary, traceback or "")
+
+        def reject(self, requeue: bool = False) -> Any:
+            # Celery would run it again, though it has told the backend that it failed.
+            return super().reject(requeue=requeue and not self._timed_out)
+
+    return Request

@@ -1,0 +1,80 @@
+"""Run Celery's own integration tests of the canvas, on a felixresp server.
+
+    python -m tests.celery.canvas felixresp [PYTEST ARGUMENTS]
+    python -m tests.celery.canvas redis
+
+The tests come from the source distribution of the installed Celery. A run takes
+minutes, most of them waiting.
+"""
+
+from __future__ import annotations
+
+import argparse
+import subprocess
+import sys
+import tarfile
+import tempfile
+from importlib.metadata import version
+from pathlib import Path
+
+from tests.support.repository import ROOT
+from tests.support.server_process import HOST, ServerProcess, environment
+
+PLUGINS = "pytest-rerunfailures", "pytest-subtests", "pytest-timeout"
+# For pytest's -p. Celery's fixtures make their applications with TestApp.
+CONFIGURING = """
+import celery.contrib.testing.app as testing
+import felixresp.celery
+
+plain = testing.TestApp
+
+def configured(*args, **kwargs):
+    app = plain(*args, **kwargs)
+    felixresp.celery.configure(app)
+    return app
+
+testing.TestApp = configured
+"""
+
+
+def fetch(home: Path) -> Path:
+    """Return a folder with Celery's tests, and without its package."""
+    pip, name = (sys.executable, "-m", "pip", "-q"), f"celery-{version('celery')}"
+    source = "--no-binary=celery", name.replace("-", "==")
+    subprocess.run([*pip, "download", "--no-deps", f"-d{home}", *source], check=True)
+    with tarfile.open(home / f"{name}.tar.gz") as archive:
+        wanted = f"{name}/t/", f"{name}/pyproject.toml"
+        members = [one for one in archive if one.name.startswith(wanted)]
+        archive.extractall(home, members, filter="data")
+    target = f"--target={home / name}"
+    subprocess.run([*pip, "install", "--no-deps", target, *PLUGINS], check=True)
+    return home / name
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("scheme", choices=("felixresp", "redis"))
+    options, for_pytest = parser.parse_known_args()
+    with (
+        tempfile.TemporaryDirectory() as home,
+        ServerProcess.start(Path(home, "data")) as server,
+    ):
+        folder = fetch(Path(home))
+        command = [sys.executable, "-m", "pytest", "t/integration/test_canvas.py"]
+        command += ["-p", "celery.contrib.pytest"]
+        if options.scheme == "felixresp":
+            (folder / "configuring.py").write_text(CONFIGURING)
+            command += ["-p", "configuring"]
+        variables = {
+            "PYTHONPATH": str(ROOT),
+            "TEST_BROKER": f"{options.scheme}://{HOST}:{server.port}",
+            "TEST_BACKEND": server.url,
+            "REDIS_HOST": HOST,
+            "REDIS_PORT": str(server.port),
+        }
+        env = environment() | variables
+        return subprocess.call([*command, *for_pytest], cwd=folder, env=env)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,77 @@
+"""The application that the tests' workers run. Its tasks report in a folder."""
+
+import ctypes
+import json
+import os
+import signal
+import time
+from pathlib import Path
+
+from celery import Celery, Task
+from celery.exceptions import Reject
+
+import felixresp.celery
+
+
+def create(folder, settings):
+    app = Celery("shop", set_as_current=False)
+    if settings.get("configure", True):
+        felixresp.celery.configure(app)
+    app.conf.update(settings)
+
+    def task(function, **options):
+        return app.task(function, name=function.__name__, shared=False, **options)
+
+    def note(name):
+        with Path(folder, "starts").open("a") as file:
+            print(name, file=file)
+
+    @task
+    def hold(name):
+        """Runs until a file has that name."""
+        note(name)
+        while not Path(folder, name).exists():
+            time.sleep(0.01)
+
+    @task
+    def hold_the_gil(name, seconds):
+        note(name)
+        ctypes.PyDLL(None).sleep(seconds)
+
+    @task
+    def add(first, second=0):
+        return first + second
+
+    @task
+    def crash(name):
+        note(name)
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    def read(name):
+        note(name)
+        return Path(folder, name).read_text()
+
+    def retry(self, name):
+        note(name)
+        if not self.request.retries:
+            raise self.retry(countdown=3600)
+
+    def requeue(name):
+        note(name)
+        if Path(folder, "starts").read_text().split().count(name) < 7:
+            raise Reject(requeue=True)
+
+    task(note)
+    task(sum_up)
+    task(read, base=type("OwnBase", (Task,), {}))
+    task(retry, bind=True)
+    task(requeue)
+    return app
+
+
+def sum_up(numbers):
+    return sum(numbers)
+
+
+if "SHOP" in os.environ:
+    app = create(*json.loads(os.environ["SHOP"]))

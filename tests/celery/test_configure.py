@@ -1,0 +1,113 @@
+"""configure(), and the checks when felixresp.celery is imported."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from configparser import ConfigParser
+from types import SimpleNamespace
+
+import pytest
+from celery import Celery
+from kombu.transport.redis import Channel
+
+from felixresp.celery import configure
+from felixresp.celery.kombu_check import TESTED, check_kombu
+from felixresp.celery.worker import prepare_worker
+from tests.celery.shop import sum_up
+from tests.support.repository import ROOT
+
+
+def flags(app, **options):
+    task = app.task(sum_up, name="task", shared=False, **options)
+    on_failure = getattr(task, "acks_on_failure", task.acks_on_failure_or_timeout)
+    return task.acks_late, task.reject_on_worker_lost, on_failure
+
+
+@pytest.mark.parametrize("is_loaded", [False, True])
+def test_configure_sets_defaults_without_a_deprecation_warning(is_loaded):
+    app = Celery(set_as_current=False)
+    if is_loaded:
+        assert not app.conf.task_acks_late
+
+    configure(app)
+
+    assert flags(app) == (True, True, False)
+
+
+@pytest.mark.parametrize("namespace", [None, "CELERY"])
+def test_the_applications_own_settings_have_precedence(namespace):
+    app = Celery(set_as_current=False)
+    name = "CELERY_TASK_ACKS_LATE" if namespace else "task_acks_late"
+
+    configure(app)
+    app.config_from_object(SimpleNamespace(**{name: False}), namespace=namespace)
+
+    assert flags(app, acks_on_failure_or_timeout=True) == (False, True, True)
+
+
+def test_configure_refuses_to_come_too_late():
+    app = Celery(set_as_current=False)
+    app.finalize()
+
+    with pytest.raises(RuntimeError, match="right after app = Celery"):
+        configure(app)
+
+
+@pytest.mark.parametrize(
+    ("scheme", "is_configured", "warns"),
+    [("felixresp", False, True), ("felixresp", True, False), ("redis", False, False)],
+)
+def test_a_worker_warns_of_early_acks(shop, caplog, scheme, is_configured, warns):
+    url = shop.url.replace("felixresp", scheme)
+    app = shop.variant(broker_url=url, configure=is_configured)
+
+    prepare_worker(SimpleNamespace(app=app))
+
+    assert ("call felixresp.celery.configure(app)" in caplog.text) == warns
+
+
+def test_an_untested_kombu_gets_a_warning(monkeypatch):
+    monkeypatch.setattr("kombu.__version__", "5.70.0")
+
+    with pytest.warns(RuntimeWarning, match="not tested with kombu 5.70.0; install"):
+        check_kombu()
+
+
+def test_changed_private_parts_get_an_error(monkeypatch):
+    monkeypatch.delattr(Channel, "_brpop_start")
+    monkeypatch.delattr(Channel, "_in_poll")
+    monkeypatch.setattr(Channel, "_put", lambda _self, _queues, _message: None)
+
+    with pytest.raises(ImportError, match="in _in_poll, _brpop_start, _put; install"):
+        check_kombu()
+
+
+def test_the_extra_allows_only_the_tested_releases():
+    setup = ConfigParser()
+    setup.read(ROOT / "setup.cfg")
+    extra = setup["options.extras_require"]["celery"]
+
+    bounds = re.findall(r"(celery|kombu)>=5\.(\d+),<5\.(\d+)", extra)
+
+    allowed = {n: tuple(f"5.{m}" for m in range(int(a), int(b))) for n, a, b in bounds}
+    assert allowed == {"celery": TESTED, "kombu": TESTED}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("spoil", "said"),
+    [
+        ("import sys; sys.modules['celery'] = None", "pip install '.[celery]'"),
+        ("import kombu.transport.redis as r; del r.Channel._put", "changed in _put"),
+    ],
+)
+def test_the_import_says_what_is_wrong(spoil, said):
+    command = sys.executable, "-c", f"{spoil}; import felixresp.celery"
+
+    done = subprocess.run(
+        command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False
+    )
+
+    assert said in done.stderr.splitlines()[-1]

@@ -1,0 +1,198 @@
+"""Real workers: how tasks end, what survives a kill, and Celery's other programs."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from urllib.request import urlopen
+
+import pytest
+from celery import chord
+
+from tests.celery.running import ALONE, SHORT_GRACE, Shop
+from tests.support.server_process import HOST, free_port
+from tests.support.waiting import WAIT_S, until
+from tests.web.reader import Reader
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
+    """The first task outlasts every timeout, and lets no heartbeat run."""
+    flags = *ALONE, f"--pool={pool}"
+    first = shop.worker(*flags, options={"visibility_timeout": 0.1})
+    shop.send("hold_the_gil", "long", 1)
+    shop.send("hold", "running")
+    shop.send("note", "prefetched")
+    until(lambda: shop.starts("running") and shop.group()["claimed"] == 2)
+    assert [job["attempts"] for job in shop.jobs("RUNNING")] == [1, 1]
+
+    first.kill()
+    second = shop.worker(*flags)
+    until(lambda: shop.starts("running") == 2)
+    shop.release("running")
+    shop.send("read", "missing")
+    shop.send("note", "later", countdown=0.5)
+    until(lambda: shop.starts("later"))
+    shop.until_idle()
+
+    assert " ".join(shop.starts()) == "long running running prefetched missing later"
+    assert "in read\n" in shop.dead_letters()[0]["reason"]
+    assert "acknowledged before they run" not in second.log
+
+
+def test_a_warm_shutdown_finishes_one_task_and_gives_back_the_others(shop):
+    shop.send("hold", "running")
+    shop.send("note", "prefetched")
+    worker = shop.worker(*ALONE)
+    until(lambda: shop.starts("running"))
+
+    worker.process.terminate()
+    until(lambda: "Warm shutdown" in worker.log)
+    shop.release("running")
+
+    assert worker.process.wait(WAIT_S) == 0
+    left = [(job["fields"][1], job["attempts"]) for job in shop.jobs("WAITING")]
+    assert left == ([] if shop.starts("prefetched") else [("note", 0)])
+    assert shop.group()["in-flight"] == 0
+
+
+def test_without_configure_the_worker_warns_and_without_prefetch_it_takes_one(shop):
+    for name in "ab":
+        shop.send("hold", name)
+
+    worker = shop.worker(*ALONE, configure=False, worker_disable_prefetch=True)
+
+    until(lambda: shop.starts("a") and shop.group()["claimed"] == 0)
+    assert shop.group()["lag"] == 1
+    assert "call felixresp.celery.configure(app)" in worker.log
+
+
+class TestOneWorker:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def running(server, tmp_path_factory):
+        folder, backend = tmp_path_factory.mktemp("shop"), f"{server.url}/1"
+        with Shop(folder, server.port, result_backend=backend) as shop:
+            shop.client.flushall()
+            grace = SHORT_GRACE | {"max-attempts": 2}
+            worker = shop.worker("-E", "-n", "one@here", grace=grace)
+            until(lambda: "ready." in worker.log)
+            yield shop
+
+    @pytest.fixture
+    def shop(self, running):
+        yield running
+        running.until_idle()
+        running.client.execute_command("XDLQ DISCARD celery workers ALL")
+
+    def test_a_failure_is_a_dead_letter_that_can_be_redriven(self, shop, server):
+        result = shop.send("read", "file")
+        (letter,) = until(shop.dead_letters)
+        assert letter["reason"].startswith("FileNotFoundError: [Errno 2]")
+        assert "Traceback (most recent call last)" in letter["reason"]
+        assert (letter["attempts"], result.state) == (1, "FAILURE")
+        with Reader(server.url) as reader:
+            page = reader.get("/dead?key=celery&group=workers")
+        assert 'read("file")' in page.text
+
+        shop.release("file")
+        shop.client.execute_command("XDLQ REDRIVE celery workers ALL")
+
+        until(lambda: shop.app.AsyncResult(result.id).result == "released")
+
+    def test_a_task_that_kills_its_process_is_dead_after_its_attempts(self, shop):
+        result = shop.send("crash", "crash")
+
+        (letter,) = until(shop.dead_letters)
+
+        assert "WorkerLostError" in letter["reason"].splitlines()[0]
+        assert (shop.starts("crash"), result.state) == (2, "PENDING")
+
+    def test_a_time_limit_and_an_unknown_task_make_dead_letters_at_once(self, shop):
+        shop.send("hold", "for-ever", time_limit=0.2)
+        shop.app.send_task("unknown")
+
+        until(lambda: len(shop.dead_letters()) == 2)
+
+        late, unknown = shop.dead_letters()
+        assert "TimeLimitExceeded" in late["reason"].splitlines()[0]
+        assert "is the task registered?" in unknown["reason"]
+        assert late["attempts"] == unknown["attempts"] == 1
+
+    def test_a_task_may_requeue_itself_without_limit(self, shop):
+        shop.send("requeue", "requeue").get(WAIT_S)
+
+        assert (shop.starts("requeue"), shop.dead_letters()) == (7, [])
+
+    def test_a_retry_waits_in_the_server_until_it_is_run_by_hand(self, shop):
+        result = shop.send("retry", "retry")
+        (job,) = until(lambda: shop.jobs("SCHEDULED"))
+        shop.until_idle()
+        inspect = shop.app.control.inspect(["one@here"], timeout=WAIT_S)
+        assert inspect.scheduled() == {"one@here": []}
+
+        shop.client.execute_command("XJOB RUN celery workers", job["id"])
+
+        result.get(WAIT_S)
+        assert shop.starts("retry") == 2
+
+    def test_chains_groups_and_chords(self, shop):
+        add, sum_up = shop.app.tasks["add"], shop.app.tasks["sum_up"]
+
+        result = (chord([add.s(n) for n in range(5)], sum_up.s()) | add.s(100))()
+
+        assert result.get(WAIT_S) == 110
+
+    def test_control_commands_leave_no_stream(self, shop):
+        shop.send("hold", "active")
+        until(lambda: shop.starts("active"))
+        control, worker = shop.app.control, {"destination": ["one@here"]}
+        control.revoke("revoked", reply=True, timeout=WAIT_S, **worker)
+        revoked = shop.send("note", "revoked", task_id="revoked")
+
+        (active,) = control.inspect(timeout=WAIT_S, **worker).active()["one@here"]
+        shop.release("active")
+        shop.until_idle()
+
+        assert active["args"] == ["active"]
+        assert (revoked.state, shop.starts("revoked")) == ("REVOKED", 0)
+        assert shop.streams() == {"celery"}
+
+    def test_flower_sees_the_tasks_that_beat_sends(self, shop):
+        port = free_port()
+        flags = f"--port={port}", f"--address={HOST}"
+        schedule = {"often": {"task": "add", "args": [20, 22], "schedule": 0.2}}
+        programs = (
+            shop.start("flower", *flags),
+            shop.start("beat", beat_schedule=schedule),
+        )
+
+        def seen(path):
+            url = f"http://{HOST}:{port}/api/{path}"
+            with suppress(OSError), urlopen(url, timeout=WAIT_S) as reply:
+                return json.load(reply)
+            return {}
+
+        until(lambda: "42" in [task["result"] for task in seen("tasks").values()])
+        until(lambda: "one@here" in seen("workers?refresh=1"))
+        for program in programs:
+            program.kill()
+
+
+def test_a_state_that_comes_over_the_broker_can_be_read_again(server, tmp_path):
+    with Shop(tmp_path, server.port, result_backend="rpc://") as shop:
+        shop.client.flushall()
+        shop.worker(*ALONE, task_track_started=True)
+        result = shop.send("hold", "running")
+
+        def state():
+            shop.app.backend._cache.clear()
+            return result.state
+
+        until(lambda: state() == "STARTED")
+        assert [state() for _ in range(6)] == ["STARTED"] * 6
+        shop.release("running")
+        result.get(WAIT_S)
+        assert shop.client.ttl(shop.app.thread_oid) > 0
