@@ -219,6 +219,15 @@ class Transport(redis.Transport):
     driver_name = "felixresp"
     implements = redis.Transport.implements.extend(batch_publish=False)
 
+    def drain_events(self, connection: Any, timeout: float | None = None) -> Any:
+        """Nothing wakes a gevent worker whose slots are full when a task ends. So it
+        times out early, and the sooner the younger its tasks are."""
+        for channel in self.channels:
+            if timeout and not channel.qos.can_consume():
+                age_s = time.monotonic() - channel.delivered_at
+                timeout = min(timeout, 0.002 + age_s / 4)
+        return super().drain_events(connection, timeout)
+
 
 class TLSTransport(Transport):
     """Unlike rediss://, it verifies the server unless it is told not to."""

@@ -49,7 +49,7 @@ _NEEDS = {
     **dict.fromkeys(("goals", "drain", "memory", "types"), ("gcc", _PEERS)),
     **dict.fromkeys(("wake", "large", "gaps"), (_PEERS,)),
     "frameworks": ("npm", _PEERS),
-    "tasks": (_PEERS,),
+    **dict.fromkeys(("tasks", "celery"), (_PEERS,)),
     "shards": ("gcc", "haproxy", "initdb"),
     "outbox": ("initdb",),
     "soak": ("initdb",),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -19,7 +20,7 @@ from tests.celery.running import SHORT_GRACE
 from tests.storage.postgresql.proxy import Proxy
 from tests.support.certificates import Authority
 from tests.support.server_process import HOST, ServerProcess, free_port
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_S, until
 
 CELERY = Queue("celery", Exchange("celery"), "celery")
 
@@ -117,6 +118,18 @@ def test_ten_priorities_and_no_more_claims_than_free_slots(shop):
 
     assert first_arguments(poll()) == list(range(8))
     assert (shop.group()["claimed"], shop.group()["lag"]) == (7, 2)
+
+
+def test_a_full_consumer_does_not_sleep_through_its_timeout(shop):
+    shop.send("add", 1)
+    connection = quick(shop)
+    until(consume(connection, prefetch=1))
+    began = time.monotonic()
+
+    with pytest.raises(TimeoutError):
+        connection.drain_events(timeout=WAIT_S)
+
+    assert time.monotonic() - began < WAIT_S
 
 
 def test_queues_take_turns_and_a_cancelled_one_is_left_alone(shop):
