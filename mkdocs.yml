@@ -26,6 +26,8 @@ nav:
       - guides/django-and-taskiq.md
       - guides/outbox.md
       - guides/frameworks.md
+      - guides/celery.md
+      - guides/from-celery.md
       - guides/streams-in-python.md
       - guides/streams.md
       - guides/recipes.md

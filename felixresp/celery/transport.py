@@ -160,14 +160,21 @@ class Channel(redis.Channel):
             raise Empty
         self.delivered_at = time.monotonic()
         self._queue_cycle.rotate(claims[0][0].queue)
-        for claim, words, deliveries in claims:
-            if self._closing or claim.queue not in self.active_queues:
+        try:
+            while claims:
+                self._hand_over(*claims.pop(0))
+        finally:  # A callback may raise.
+            for claim, _words, _deliveries in claims:
                 self.streams.nack(claim, "SILENT")
-            elif message := self._message(claim, words, deliveries):
-                if self._no_ack[claim.queue]:
-                    self.streams.ack(claim)
-                self.connection._deliver(message, claim.queue)
         return True
+
+    def _hand_over(self, claim: Claim, words: list[bytes], deliveries: int) -> None:
+        if self._closing or claim.queue not in self.active_queues:
+            self.streams.nack(claim, "SILENT")
+        elif message := self._message(claim, words, deliveries):
+            if self._no_ack[claim.queue]:
+                self.streams.ack(claim)
+            self.connection._deliver(message, claim.queue)
 
     def _message(
         self, claim: Claim, words: list[bytes], deliveries: int

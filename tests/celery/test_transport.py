@@ -153,6 +153,20 @@ def test_queues_take_turns_and_a_cancelled_one_is_left_alone(shop):
     assert (shop.group("c")["claimed"], shop.group("c")["lag"]) == (0, 1)
 
 
+def test_a_callback_that_raises_strands_no_other_task(shop):
+    for _ in range(3):
+        shop.send("add", 1)
+    connection = quick(shop)
+    consumer = connection.Consumer([CELERY], on_message=lambda _: 1 / 0)
+    consumer.qos(prefetch_count=3)
+    consumer.consume()
+
+    with pytest.raises(ZeroDivisionError):
+        connection.drain_events(timeout=WAIT_S)
+
+    assert (shop.group()["claimed"], shop.group()["lag"]) == (1, 2)
+
+
 def test_closing_gives_back_claims_without_an_attempt(shop):
     shop.send("add", 1)
     connection = quick(shop)
@@ -359,9 +373,12 @@ def test_tls_verifies_the_server_and_a_password_is_sent(shop, tmp_path):
     ):
         with pytest.raises(OperationalError, match=why):
             connect(shop, bad).ensure_connection(max_retries=0)
-    shop.variant(broker_url=f"{url}?ssl_cert_reqs=none").send_task("add", [1])
+    shop.variant(broker_url=f"{url}?ssl_cert_reqs=none").send_task("note", [1])
     use_ssl = {"ssl_ca_certs": str(authority.file)}
-    shop.variant(broker_url=url, broker_use_ssl=use_ssl).send_task("add", [2])
+    shop.variant(broker_url=url, broker_use_ssl=use_ssl).send_task("note", [2])
 
-    poll = consume(quick(shop, f"{url}?{trust}"))
-    assert first_arguments(until(poll)) == [1, 2]
+    shop.worker("--without-mingle", broker_url=f"{url}?{trust}")
+    until(lambda: shop.starts() == ["1", "2"])
+    assert shop.variant(broker_url=f"{url}?{trust}").control.ping(
+        limit=1, timeout=WAIT_S
+    )

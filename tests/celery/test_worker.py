@@ -23,6 +23,7 @@ def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
     flags = *ALONE, f"--pool={pool}"
     first = shop.worker(*flags, options={"visibility_timeout": 0.1})
     shop.send("hold_the_gil", "long", 1)
+    shop.until_idle()
     shop.send("hold", "running")
     shop.send("note", "prefetched")
     until(lambda: shop.starts("running") and shop.group()["claimed"] == 2)

@@ -9,7 +9,7 @@ A session is a block fenced as ``console``, and the next ones that have the line
     alice> quit                              closes it
     $ redis-cli -3 XACK jobs workers 1-0     the same on a connection of its own
     $ python -c '...'                        runs Python; pytest works too
-    $ felixresp worker m:app 2> log &        starts a task worker
+    $ felixresp worker m:app 2> log &        starts a task worker; celery works too
     $ felixresp queues                       any other command of felixresp
     $ echo hello > a.txt                     whatever else a shell can do
 
@@ -126,6 +126,10 @@ class Stage:
                 self._write_files()
                 words = ["-m", "felixresp", "worker", app]
                 program = Program(words, log, self._directory)
+                self._program = self._stack.enter_context(closing(program))
+            case ["celery", *words, "2>", log, "&"]:
+                self._write_files()
+                program = Program(["-m", "celery", *words], log, self._directory)
                 self._program = self._stack.enter_context(closing(program))
             case ["felixresp", *flags, "&"]:
                 server = ServerProcess.start(self._directory / "data", *flags)
