@@ -42,7 +42,7 @@ class Streams:
     def __init__(
         self, pool: ConnectionPool, prefix: str, settings: Mapping[str, object]
     ) -> None:
-        self._client = Redis(connection_pool=pool)
+        self._client: Any = Redis(connection_pool=pool)
         self._client.response_callbacks.clear()  # They differ between its releases.
         self._prefix = prefix
         self._settings = settings
@@ -54,7 +54,7 @@ class Streams:
     def _call(self, *words: str | bytes | int) -> Any:
         with self._lock:
             try:
-                return self._client.execute_command(*words)  # type: ignore[no-untyped-call]
+                return self._client.execute_command(*words)
             except RedisError as error:
                 if not isinstance(error, ResponseError):
                     self._consumer = consumer_name()
@@ -181,8 +181,8 @@ class Streams:
             while page := self._ask(queue, *scan, cursor, "COUNT", _PAGE):
                 cursor, ids = page[0], [_map(job)[b"id"] for job in page[1]]
                 if ids:
-                    delete = "XDELEX", key, "DELREF", "IDS", len(ids), *ids
-                    count += self._call(*delete).count(1)
+                    delete = "XDELEX", key, "DELREF", "IDS", len(ids)
+                    count += self._call(*delete, *ids).count(1)
                 if cursor == b"0":
                     break
         return count

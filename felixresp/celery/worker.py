@@ -54,7 +54,7 @@ def prepare_worker(sender: Any, **_: object) -> None:
     early = [name for name in sorted(tasks) if not tasks[name].acks_late]
     if early := [name for name in early if not name.startswith("celery.")]:
         _log.warning(
-            "%d of the tasks, such as %s, are acknowledged before they run, so a killed"
+            "%s of the tasks, such as %s, are acknowledged before they run, so a killed"
             " worker loses them: call felixresp.celery.configure(app), and do not turn"
             " acks_late off",
             len(early),

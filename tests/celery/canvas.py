@@ -20,7 +20,10 @@ from pathlib import Path
 from tests.support.repository import ROOT
 from tests.support.server_process import HOST, ServerProcess, environment
 
+TESTS = "t/integration/test_canvas.py"
 PLUGINS = "pytest-rerunfailures", "pytest-subtests", "pytest-timeout"
+# It publishes a property that is no JSON, and excuses only URLs that begin with redis.
+ONLY_FOR_AMQP = f"{TESTS}::test_chain::test_chord_header_id_duplicated_on_rabbitmq"
 # For pytest's -p. Celery's fixtures make their applications with TestApp.
 CONFIGURING = """
 import celery.contrib.testing.app as testing
@@ -60,11 +63,11 @@ def main() -> int:
         ServerProcess.start(Path(home, "data")) as server,
     ):
         folder = fetch(Path(home))
-        command = [sys.executable, "-m", "pytest", "t/integration/test_canvas.py"]
+        command = [sys.executable, "-m", "pytest", TESTS]
         command += ["-p", "celery.contrib.pytest"]
         if options.scheme == "felixresp":
             (folder / "configuring.py").write_text(CONFIGURING)
-            command += ["-p", "configuring"]
+            command += ["-p", "configuring", "--deselect", ONLY_FOR_AMQP]
         variables = {
             "PYTHONPATH": str(ROOT),
             "TEST_BROKER": f"{options.scheme}://{HOST}:{server.port}",

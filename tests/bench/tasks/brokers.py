@@ -33,7 +33,7 @@ class Round(NamedTuple):
 def measure(pools: Sequence[str], rounds: int, jobs: int) -> Iterator[str]:
     yield f"{circumstances()}, {rounds} rounds:"
     yield ""
-    yield "| pool | broker | tasks/s | ratio | a CPU second | ratio | enqueues/s | ratio |"
+    yield "| pool | broker | tasks/s | ratio | a CPU s | ratio | enqueues/s | ratio |"
     yield "|---|---|---|---|---|---|---|---|"
     for pool in pools:
         found = [{b: _round(b, pool, jobs) for b in _BROKERS} for _ in range(rounds)]
