@@ -236,7 +236,9 @@ def test_the_oldest_environment_pins_the_bounds_of_setup_cfg() -> None:
     bounds = re.sub('.*"darwin"', "", bounds)  # That environment is on Linux.
 
     pins = {pin.replace(">=", "==") for pin in re.findall(r"[\w-]+>=[\d.]+", bounds)}
-    assert pins - set(tox["testenv:oldest"]["deps"].split()) == set()
+    for name in ("oldest", "oldest-celery"):
+        pins -= set(tox[f"testenv:{name}"]["deps"].split())
+    assert pins == set()
 
 
 def test_what_the_guide_names_is_there() -> None:

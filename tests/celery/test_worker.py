@@ -46,16 +46,16 @@ def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
 def test_a_warm_shutdown_finishes_one_task_and_gives_back_the_others(shop):
     shop.send("hold", "running")
     shop.send("note", "prefetched")
-    worker = shop.worker(*ALONE)
+    worker = shop.worker(*ALONE, "-ldebug")
     until(lambda: shop.starts("running"))
 
     worker.process.terminate()
-    until(lambda: "Warm shutdown" in worker.log)
+    until(lambda: "Canceling task consumer" in worker.log)
     shop.release("running")
 
     assert worker.process.wait(WAIT_S) == 0
     left = [(job["fields"][1], job["attempts"]) for job in shop.jobs("WAITING")]
-    assert left == ([] if shop.starts("prefetched") else [("note", 0)])
+    assert left == [("note", 0)]
     assert shop.group()["in-flight"] == 0
 
 
