@@ -56,7 +56,7 @@ class Streams:
             try:
                 return self._client.execute_command(*words)
             except RedisError as error:
-                if not isinstance(error, ResponseError):
+                if not isinstance(error, ResponseError):  # The connection is lost.
                     self._consumer = consumer_name()
                 raise
 
