@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import groupby, islice
+from operator import itemgetter
 from typing import Any
 
 from felixresp.client.job_format import job_id_of, result_key, store_result
@@ -33,9 +35,9 @@ def read_jobs(places: list[Place]) -> RoundTrips[list[dict[str, Any]]]:
 
 def cancel(place: Place, ttl_s: float) -> RoundTrips[bool]:
     """Return whether the job was unfinished."""
-    count, below = yield from _delete([place], ttl_s)
+    was_unfinished, below = yield from _delete(place[0], [place[1]], ttl_s)
     yield from _delete_all(below)
-    return bool(count)
+    return was_unfinished
 
 
 def discard_steps(
@@ -50,37 +52,39 @@ def discard_steps(
 
 def _delete_all(places: list[Place]) -> RoundTrips[None]:
     while places:
-        batch, places[-_BATCH:] = places[-_BATCH:], []
-        places += (yield from _delete(batch, RESULT_TTL_S))[1]
+        below: list[Place] = []
+        for stream, group in groupby(sorted(places), itemgetter(0)):
+            while batch := [entry_id for _, entry_id in islice(group, _BATCH)]:
+                below += (yield from _delete(stream, batch, RESULT_TTL_S))[1]
+        places = below
 
 
-def _delete(places: list[Place], ttl_s: float) -> RoundTrips[tuple[int, list[Place]]]:
-    """Return how many were unfinished, and their children."""
-    found = yield from read_jobs(places)
-    jobs = [
-        (*place, job_id_of(place[1], fields_of(job["fields"])))
-        for place, job in zip(places, found, strict=True)
+def _delete(
+    stream: str, entry_ids: list[str], ttl_s: float
+) -> RoundTrips[tuple[bool, list[Place]]]:
+    """Return whether the first was unfinished, and the children of all."""
+    found = yield from read_jobs([(stream, one) for one in entry_ids])
+    jobs = {
+        entry_id: job_id_of(entry_id, fields_of(job["fields"]))
+        for entry_id, job in zip(entry_ids, found, strict=True)
         if job.get("state") in UNFINISHED
-    ]
-    results = yield from ask(*(("GET", result_key(one[0], one[2])) for one in jobs))
-    commands: list[Command] = []
-    ends = []
-    for (stream, entry_id, job_id), result in zip(jobs, results, strict=True):
-        key = steps_key(stream, job_id)
-        commands += [("MULTI",), ("XJOB", "GET", stream, _GROUP, entry_id)]
-        commands += [("HGETALL", key), ("DEL", key)]
-        commands += [("XDELEX", stream, "DELREF", "IDS", 1, entry_id)]
+    }
+    if not jobs:
+        return False, []
+    results = yield from ask(*(("GET", result_key(stream, j)) for j in jobs.values()))
+    keys = [steps_key(stream, job_id) for job_id in jobs.values()]
+    commands: list[Command] = [("XJOB", "GET", stream, _GROUP, entry_ids[0])]
+    commands += [("HGETALL", key) for key in keys]
+    commands += [("DEL", *keys), ("XDELEX", stream, "DELREF", "IDS", len(jobs), *jobs)]
+    for job_id, result in zip(jobs.values(), results, strict=True):
         if result and "SUCCESSFUL" not in result[:30]:  # From before a redrive.
-            commands += [("DELEX", result_key(stream, job_id), "IFEQ", result)]
-        commands += [*store_result(stream, job_id, ttl_s, "CANCELLED"), ("EXEC",)]
-        ends.append(len(commands) - 1)
-    replies = yield from ask(*commands)
-    count, below = 0, []
-    for (stream, _, job_id), end in zip(jobs, ends, strict=True):
-        job, stored = map(fields_of, replies[end][:2])
-        count += job.get("state") in (*UNFINISHED, "dead")
-        below += yield from _end_joins(stream, job_id, stored)
-    return count, below
+            commands.append(("DELEX", result_key(stream, job_id), "IFEQ", result))
+        commands += store_result(stream, job_id, ttl_s, "CANCELLED")
+    first, *replies = yield from in_transaction(*commands)
+    below = []
+    for job_id, stored in zip(jobs.values(), replies, strict=False):
+        below += yield from _end_joins(stream, job_id, fields_of(stored))
+    return fields_of(first).get("state") in (*UNFINISHED, "dead"), below
 
 
 def _end_joins(

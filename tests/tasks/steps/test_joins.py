@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sqlite3
 import subprocess
 import sys
@@ -443,3 +444,18 @@ def test_a_cancel_amid_the_fan_out_leaves_no_child(app, shop, worker, queues):
 
     assert worker.run_until_empty() == []
     assert (queues.added("parts"), queues.step_keys()) == (200, [])
+
+
+def test_children_are_cancelled_in_few_transactions(app, shop, worker, queues):
+    app.configure_queue("parts", partitions=2)
+    app.set_up("parts")
+    for stream in shop.part.queue.streams:
+        queues.call("XGROUP", "PAUSE", stream, "workers")
+    job = shop.whole.enqueue(300)
+    worker.run_until_empty()
+    queues.call("CONFIG", "RESETSTAT")
+
+    assert job.cancel(any_state=True)
+    assert [queues.call("XLEN", one) for one in shop.part.queue.streams] == [0, 0]
+    assert len(queues.call("KEYS", "*parts*:result:*")) == 300
+    assert re.search("cmdstat_exec:calls=[45],", queues.call("INFO", "commandstats"))
