@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from felixresp.client.job_format import result_key
+from felixresp.client.round_trips import Command
 
 KEEP_MS = 30 * 86_400_000  # After the job's last activity.
 SENT_BATCH = 100  # The children in each field ``sent:NAME:AT``.
@@ -21,6 +22,11 @@ def steps_key(stream: str, job_id: str) -> str:
 
 def join_key(stream: str, job_id: str, step: str) -> str:
     return f"{steps_key(stream, job_id)}:{step}"
+
+
+def keep(key: str) -> list[Command]:
+    """Never for less than before: the job may be in a long sleep."""
+    return [("PEXPIRE", key, KEEP_MS, condition) for condition in ("NX", "GT")]
 
 
 class Parent(NamedTuple):

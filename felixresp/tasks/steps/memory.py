@@ -19,7 +19,7 @@ from felixresp.client.round_trips import (
     raise_first_error,
     run_trips,
 )
-from felixresp.client.step_format import KEEP_MS, steps_key
+from felixresp.client.step_format import KEEP_MS, keep, steps_key
 from felixresp.tasks.connection import ConnectionPool, is_outage
 from felixresp.tasks.errors import StepError, Suspended
 from felixresp.tasks.queues import GROUP
@@ -78,14 +78,14 @@ class Memory:
         return json.loads(text) if text else None
 
     def write(self, *commands: Command) -> list[Any]:
-        keep = "PEXPIRE", self.key, KEEP_MS
-        replies = self.send([("MULTI",), *commands, keep, self._extend, ("EXEC",)])
+        after = *keep(self.key), self._extend
+        replies = self.send([("MULTI",), *commands, *after, ("EXEC",)])
         if _is_lost(replies[-1]):
             self._clean_up()
             msg = "it was cancelled, or its claim was lost"
             raise Suspended(msg)
         raise_first_error(replies)
-        done: list[Any] = replies[-1][:-2]
+        done: list[Any] = replies[-1][: len(commands)]
         return done
 
     def run(self, trips: RoundTrips[T]) -> T:
@@ -124,7 +124,7 @@ class Memory:
         # With RETRYCOUNT the run counts for the queue's rates.
         nack += "RETRYCOUNT", self._delivery.attempt - 1
         nack += "DELAY", delay_ms, "REASON", str(wait).encode(errors="replace")
-        keep = [("PEXPIRE", key, KEEP_MS + delay_ms) for key in (self.key, *wait.keys)]
+        kept = [("PEXPIRE", key, KEEP_MS + delay_ms) for key in (self.key, *wait.keys)]
         reads = [self._extend, ("HGET", self.key, "wakes"), *wait.reads]
         watch = "WATCH", self.key, *(read[1] for read in wait.reads)
         unchanged = [self.fields.get("wakes"), *wait.replies]
@@ -132,7 +132,7 @@ class Memory:
         def unless_woken(commands: Sequence[Command]) -> Any:
             def then(replies: list[Any]) -> list[Command]:
                 may_end = not _is_lost(replies[1:2]) and replies[2:] == unchanged
-                own = [*keep, *wait.writes, *commands] if may_end else []
+                own = [*kept, *wait.writes, *commands] if may_end else []
                 return [("MULTI",), *own, ("EXEC",)]
 
             replies = self._pool.send([watch, *reads], then)

@@ -18,7 +18,7 @@ from felixresp.client.round_trips import (
     in_transaction,
     raise_first_error,
 )
-from felixresp.client.step_format import KEEP_MS, Parent, join_key, steps_key
+from felixresp.client.step_format import KEEP_MS, Parent, join_key, keep, steps_key
 from felixresp.tasks.queues import GROUP
 from felixresp.tasks.steps.values import is_error
 
@@ -95,8 +95,7 @@ def send_signal(
 
 
 def _raise_counter(key: str) -> list[Command]:
-    keep = [("PEXPIRE", key, KEEP_MS, condition) for condition in ("NX", "GT")]
-    return [("HINCRBY", key, "wakes", 1), *keep]
+    return [("HINCRBY", key, "wakes", 1), *keep(key)]
 
 
 def _wake(command: Command) -> RoundTrips[None]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from functools import partial
 from pathlib import Path
+from threading import Event
 
 import pytest
 
@@ -20,6 +21,7 @@ from felixresp.tasks import (
     Suspended,
     current_job,
 )
+from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.testing import InlineWorker
 from tests.support.waiting import until
 
@@ -152,6 +154,20 @@ def test_a_sleep_counts_from_its_first_run(app, queues):
     queues.call("HSET", key, "began:nap", '{"kind":"sleep","at":0,"until":1}')
     queues.call("XJOB", "RUN", "default", "workers", before["id"])
     assert [one.outcome for one in worker.run_until_empty()] == ["done"]
+
+
+def test_a_late_write_does_not_shorten_the_memory_of_a_long_sleep(app, queues):
+    @app.task
+    def nap() -> None:
+        current_job().sleep("nap", 365 * DAY)
+
+    job = nap.enqueue()
+    (entry,) = queues.call("XPOLL", "default", "workers", "w")
+    delivery = Delivery.read("default", "default", entry)
+    for _ in range(2):  # The second run has lost its claim.
+        assert Run(app, delivery, Event()).call().outcome == "suspended"
+
+    assert queues.call("TTL", f"{{default}}:result:{job.id}:steps") > 394 * 86_400
 
 
 @pytest.fixture(params=[1, 3], ids=["one stream", "partitions"])
