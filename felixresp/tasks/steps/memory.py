@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, TypeVar
 
+import redis
 from redis.exceptions import RedisError, ResponseError
 
 from felixresp.client import cancelling
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_TRIES = 3  # With a server that answers other requests.
+_TRIES = 3  # Hang-ups of a server that answers other requests.
 _PAUSE_S = 1.0
 
 
@@ -101,9 +102,9 @@ class Memory:
                     return replies
             except (RedisError, OSError) as failure:
                 error = failure
-                tries += not is_full(failure) and self._is_up()
                 if not is_outage(failure):
                     raise
+                tries += isinstance(failure, redis.ConnectionError) and self._is_up()
                 if tries >= _TRIES:
                     msg = (
                         "the server hangs up on the data of a step: store less, or"

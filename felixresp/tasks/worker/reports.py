@@ -8,6 +8,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+import redis
+
 from felixresp.client.round_trips import arun_trips
 from felixresp.tasks.steps.waking import Report, send_reports
 from felixresp.tasks.worker.options import log
@@ -16,7 +18,7 @@ from felixresp.worker.client import Client, RedisError, is_full, is_transient
 _Unsent = list[tuple[Report, Callable[[], None]]]
 
 _LARGE = 2**18  # Characters in one request.
-_TRIES = 5  # With a server that answers other requests.
+_TRIES = 5  # Hang-ups of a server that answers other requests.
 _PAUSE_MAX_S = 5.0
 
 
@@ -63,10 +65,12 @@ class Reports:
                 return await self._send([report])
             except (RedisError, OSError) as error:
                 failure = error
-            if not is_full(failure):
-                tries += 1 if is_transient(failure) else _TRIES
+            if isinstance(failure, redis.ConnectionError):
+                tries += 1
                 with suppress(RedisError):  # This waits for the server.
                     await self._client.call("EXISTS", parent.stream, grace_s=math.inf)
+            elif not (is_full(failure) or is_transient(failure)):
+                tries = _TRIES
             if tries >= _TRIES:
                 text = "cannot report to the parent %r in %r: %s"
                 return log.error(text, parent.job_id, parent.stream, failure)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from redis import exceptions
 
 from felixresp.client.step_format import Parent
 from felixresp.tasks import connection, current_job
@@ -118,3 +119,21 @@ def test_a_step_whose_result_the_server_hangs_up_on_fails(app, worker, monkeypat
         "dead",
         True,
     )
+
+
+@pytest.mark.parametrize("error", [exceptions.TryAgainError, exceptions.TimeoutError])
+def test_a_parent_waits_for_the_shard_of_its_children(app, worker, monkeypatch, error):
+    send, failures = app.server.send, [error("no shard")] * 5
+
+    def without_a_shard(commands, *then):
+        if failures and commands[0][:2] == ("XADD", "parts"):
+            raise failures.pop()
+        return send(commands, *then)
+
+    monkeypatch.setattr(memory, "_PAUSE_S", 0)
+    monkeypatch.setattr(app.server, "send", without_a_shard)
+    part = app.task(name="part", queue="parts")(lambda: 7)
+    job = app.task(name="a")(lambda: current_job().call("a", part.prepare())).enqueue()
+    worker.run_until_empty()
+
+    assert (job.result(0), failures) == (7, [])
