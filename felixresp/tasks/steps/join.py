@@ -77,6 +77,9 @@ class Join:
         memory, count = self._memory, len(self._calls)
         known = {at: (stream, id_) for at, stream, id_ in self._children()}
         if f"failed:{self._name}" in memory.fields:  # It has been redriven.
+            records = self._read(range(count))
+            if None in records:  # By hand. Some children may have failed once more.
+                memory.write(*self._forgetting(_failed(records)))
             self._look_after(known, waited_s, retry=True)
         elif len(known) == count:
             self._look_after(known, waited_s, retry=False)
@@ -103,8 +106,7 @@ class Join:
 
     def _raise_failures(self, records: list[str]) -> None:
         """Forget them, so that the join is complete when the last has been redriven."""
-        failed = [at for at, record in enumerate(records) if is_error(record)]
-        if not failed:
+        if not (failed := _failed(records)):
             return
         task, child = self._calls[failed[0]].message.task, self._child_id(failed[0])
         text = json.loads(records[failed[0]])["error"]
@@ -123,8 +125,11 @@ class Join:
             keys=[self._key],
             reads=[("HMGET", self._key, *page) for page in _pages(failed)],
             replies=[[records[at] for at in page] for page in _pages(failed)],
-            writes=[flag, *(("HDEL", self._key, *page) for page in _pages(failed))],
+            writes=[flag, *self._forgetting(failed)],
         )
+
+    def _forgetting(self, positions: list[int]) -> list[Command]:
+        return [("HDEL", self._key, *page) for page in _pages(positions)]
 
     # --- children without an outcome
 
@@ -247,6 +252,10 @@ class Join:
         parent = self._memory.job_id
         text = json.dumps([self._memory.stream, parent, self._name, at]).encode()
         return f"{time_of(parent):012x}{blake2b(text, digest_size=10).hexdigest()}"
+
+
+def _failed(records: list[str]) -> list[int]:
+    return [at for at, record in enumerate(records) if record and is_error(record)]
 
 
 def _pages(items: Sequence[Any]) -> Iterator[Sequence[Any]]:

@@ -132,6 +132,19 @@ def test_redriving_a_parent_retries_only_its_failed_children(shop, worker, queue
     assert shop.runs == {0: 1, 1: 4, 2: 1, 3: 3, 4: 1, "after": 1}
 
 
+def test_redriving_a_parent_retries_a_child_that_has_failed_again(shop, worker, queues):
+    shop.broken.update({0, 1})
+    job = shop.whole.enqueue(2)
+    worker.run_until_empty()
+    queues.redrive("parts", queues.dead("parts")[0]["id"])
+    worker.run_until_empty()
+    shop.broken.clear()
+    queues.redrive()
+    worker.run_until_empty()
+
+    assert job.result(0) == [0, 1]
+
+
 def test_a_list_with_failures_never_changes(app, shop, worker, queues):
     seen = []
 
