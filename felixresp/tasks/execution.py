@@ -60,6 +60,7 @@ if TYPE_CHECKING:
 _UNKNOWN_MAX_S = 86_400  # How long a job waits for a worker that knows its task.
 _SPARE_S = 30  # For what is not the task's own work, such as hooks after its end.
 _RETRY_MS = 1000
+_ANSWER_S = 0.2  # If a step's request takes longer, the task's timeout pauses.
 _ORPHAN_TTL_S = 3600  # The result of a job without a task.
 
 
@@ -161,7 +162,7 @@ class Run:
         self.before_failure_hooks: Callable[[Run, Settlement], None] | None = None
         self._app = app
         self._error = error
-        self.steps = StoredSteps(app, delivery, self.message, untimed)
+        self.steps = StoredSteps(app, delivery, self.message)
         self._job = TaskContext(
             self.message.id,
             delivery.attempt,
@@ -180,6 +181,10 @@ class Run:
         self.timeout = task.timeout if task else None
         if error:
             self.timeout = _SPARE_S
+
+    def is_untimed(self, now: float) -> bool:
+        asked_at = min(self.steps.asked_at, default=now)
+        return now < self.untimed_until or now - asked_at > _ANSWER_S
 
     def call(self, loop: hooks.Loop = None) -> Settlement:
         """Run in this thread, and ``async`` hooks in ``loop``."""

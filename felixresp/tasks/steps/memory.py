@@ -46,13 +46,13 @@ class Memory:
         pool: ConnectionPool,
         delivery: Delivery,
         job_id: str,
-        untimed: Callable[[], AbstractContextManager[None]],
+        asking: Callable[[], AbstractContextManager[None]],
     ) -> None:
         self.stream, self.entry_id = delivery.stream, delivery.entry_id
         self.job_id = job_id
         self.key = steps_key(self.stream, job_id)
         self.fields: dict[str, str] = {}
-        self._pool, self._delivery, self._untimed = pool, delivery, untimed
+        self._pool, self._delivery, self._asking = pool, delivery, asking
         claim = delivery.claim_ms, "IDS", 1, delivery.receipt
         self._extend: Command = "XEXTEND", self.stream, GROUP, *claim
         stored, settings, _ = self.write(
@@ -93,6 +93,10 @@ class Memory:
         return run_trips(trips, self.send)
 
     def send(self, commands: Sequence[Command]) -> list[Any]:
+        with self._asking():
+            return self._send(commands)
+
+    def _send(self, commands: Sequence[Command]) -> list[Any]:
         """To fail instead of waiting would repeat the step, and use up attempts."""
         tries, has_warned = 0, False
         while True:
@@ -114,8 +118,7 @@ class Memory:
             if not has_warned:
                 has_warned = True
                 warn("job %s waits for the server: %s", self.job_id, error)
-            with self._untimed():
-                time.sleep(_PAUSE_S)
+            time.sleep(_PAUSE_S)
 
     def suspend(self, wait: Suspended, ending: Sequence[Command] = ()) -> bool:
         """Give up the claim: for the wait, or else with ``ending``. Return False if the
@@ -151,11 +154,10 @@ class Memory:
         return bool(done)
 
     def _is_up(self) -> bool:
-        with self._untimed():
-            try:
-                self._pool.call("EXISTS", self.stream)
-            except (RedisError, OSError):
-                return False
+        try:
+            self._pool.call("EXISTS", self.stream)
+        except (RedisError, OSError):
+            return False
         return True
 
     def _clean_up(self) -> None:

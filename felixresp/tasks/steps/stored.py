@@ -7,7 +7,7 @@ import json
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -44,16 +44,10 @@ _DAY_S = 86_400
 class StoredSteps:
     """Talks to the server only when the task asks for a step."""
 
-    def __init__(
-        self,
-        app: App,
-        delivery: Delivery,
-        message: Message,
-        untimed: Callable[[], AbstractContextManager[None]],
-    ) -> None:
+    def __init__(self, app: App, delivery: Delivery, message: Message) -> None:
         self.memory: Memory | None = None
         self._app, self._delivery, self._message = app, delivery, message
-        self._untimed = untimed
+        self.asked_at: list[float] = []  # When each unanswered request began.
         self._loading = threading.Lock()
         self._names: set[str] = set()
         self._wait = ""  # The step that is waiting.
@@ -100,12 +94,12 @@ class StoredSteps:
     ) -> Any:
         codec = self._codec(name, function)
         if not self.memory:
-            await in_thread(self._load)
+            await self._in_thread(self._load)
         with self._using() as memory:
             is_new = self._is_new(memory, name, "step")
         if is_new:
             began_s, value = time.time(), await awaited(function(*args, **kwargs))
-            await in_thread(self._store, name, codec, began_s, value)
+            await self._in_thread(self._store, name, codec, began_s, value)
         return codec.decode_result(json.loads(memory.fields[f"step:{name}"]))
 
     def _codec(self, name: str, function: Callable[..., Any]) -> Codec:
@@ -132,7 +126,7 @@ class StoredSteps:
             memory.store("progress", text)
 
     async def aset_progress(self, value: object) -> None:
-        await in_thread(self.set_progress, value)
+        await self._in_thread(self.set_progress, value)
 
     # --- waits
 
@@ -223,7 +217,7 @@ class StoredSteps:
     async def _await(self, wait: Callable[..., T], name: str, *args: Any) -> T:
         with self._alone(name):
             await asyncio.sleep(0)  # A second wait is noticed before this one begins.
-            return await in_thread(wait, name, *args)
+            return await self._in_thread(wait, name, *args)
 
     @contextmanager
     def _alone(self, name: str) -> Iterator[None]:
@@ -271,6 +265,25 @@ class StoredSteps:
         )
         return stored
 
+    @contextmanager
+    def _asking(self) -> Iterator[None]:
+        self.asked_at.append(now := time.monotonic())
+        try:
+            yield
+        finally:
+            self.asked_at.remove(now)
+
+    async def _in_thread(self, function: Callable[..., T], *args: Any) -> T:
+        """In an outage, the requests of other jobs may have all threads."""
+
+        def call() -> T:
+            queued.close()
+            return function(*args)
+
+        with ExitStack() as queued:
+            queued.enter_context(self._asking())
+            return await in_thread(call)
+
     def _load(self) -> None:
         with self._using():
             pass
@@ -283,7 +296,7 @@ class StoredSteps:
         try:
             with self._loading:
                 self.memory = self.memory or Memory(
-                    self._app.server, self._delivery, self._message.id, self._untimed
+                    self._app.server, self._delivery, self._message.id, self._asking
                 )
             yield self.memory
         except Suspended as end:

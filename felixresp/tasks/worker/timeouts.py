@@ -176,7 +176,7 @@ class Watchdog:
         blocker = None if self._loop_ran.is_set() else _job_in(self._loop)
         for timer in timers:
             is_waiting = blocker and timer.task and timer is not blocker
-            if is_waiting or now < timer.run.untimed_until:
+            if is_waiting or timer.run.is_untimed(now):
                 timer.due += passed_s
             elif passed_s > FROZEN_S:
                 timer.due += passed_s - FROZEN_S

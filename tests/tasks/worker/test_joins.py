@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import time
+from threading import Event
 
 import pytest
 from redis import exceptions
 
 from felixresp.client.step_format import Parent
 from felixresp.tasks import connection, current_job
+from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.steps import memory
 from felixresp.tasks.steps.waking import Report
 from tests.support.waiting import WAIT_S
@@ -137,3 +140,28 @@ def test_a_parent_waits_for_the_shard_of_its_children(app, worker, monkeypatch, 
     worker.run_until_empty()
 
     assert (job.result(0), failures) == (7, [])
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_the_timeout_pauses_while_a_step_waits_for_the_server(
+    app, monkeypatch, is_async
+):
+    async def report() -> None:
+        await current_job().aset_progress(1)
+
+    app.task(name="a")(
+        report if is_async else lambda: current_job().set_progress(1)
+    ).enqueue()
+    (entry,) = app.server.call("XPOLL", "default", "workers", "w")
+    run = Run(app, Delivery.read("default", "default", entry), Event())
+    send, pauses = app.server.send, []
+
+    def watched(commands):
+        pauses.append([run.is_untimed(time.monotonic() + s) for s in (-60, 1)])
+        return send(commands)
+
+    monkeypatch.setattr(app.server, "send", watched)
+
+    assert (asyncio.run(run.acall()) if is_async else run.call()).outcome == "done"
+    assert pauses == [[False, True]] * 2
+    assert not run.is_untimed(time.monotonic() + 1)
