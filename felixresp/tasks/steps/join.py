@@ -150,6 +150,8 @@ class Join:
                     over[at] = state == "dead"
             if over:
                 self._settle(over, places, retry=retry)
+            elif not retry:  # The end is far, and a later look will find the rest.
+                break
         if retry:
             flag = f"failed:{self._name}"
             result = result_key(memory.stream, memory.job_id)

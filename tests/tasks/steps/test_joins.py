@@ -26,6 +26,7 @@ from felixresp.tasks import (
     current_job,
     outbox_sql,
 )
+from felixresp.tasks.steps import join
 
 DAY = timedelta(days=1)
 
@@ -212,6 +213,23 @@ def test_a_parent_looks_after_as_long_as_it_has_waited(shop, worker, queues, cap
     queues.call("XJOB", "RUN", "parts", "workers", queues.jobs("ALL", "parts")[0]["id"])
     assert 3600 <= next_look_s(86_400) < 3700
     assert "does a worker serve it?" in caplog.text
+
+
+def test_a_look_ends_at_a_page_of_unfinished_children(
+    shop, worker, queues, monkeypatch
+):
+    monkeypatch.setattr(join, "_PAGE", 2)
+    shop.slow.update(range(6))
+    job = shop.whole.enqueue(6)
+    worker.run_until_empty()
+    queues.call("CONFIG", "RESETSTAT")
+    worker.run_until_empty()
+    assert "cmdstat_xjob|get:calls=2," in queues.call("INFO", "commandstats")
+    queues.call("DEL", "parts")
+    worker.run_until_empty()
+
+    with pytest.raises(JobFailed, match="6 of 6 jobs"):
+        job.result(0)
 
 
 def test_a_child_of_an_older_worker_counts_by_its_result(app, shop, worker, queues):
