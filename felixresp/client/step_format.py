@@ -50,6 +50,7 @@ class Parent(NamedTuple):
         try:
             words = json.loads(text)
             keys = tuple((queue, key) for queue, key in (words[6:] or [[]])[0])
+            "".join(words[:4]).encode(errors="surrogateescape")  # They will be sent.
         except (ValueError, TypeError, KeyError, RecursionError):
             return None
         is_ours = list(map(type, words[:6])) == [str, str, str, str, int, int]

@@ -289,7 +289,11 @@ def test_children_pass_the_enqueue_hooks(app, shop, worker):
     assert seen == ["", shop.whole.name, ""]
 
 
-@pytest.mark.parametrize("text", ["17", '"x"', "[1,2,3,4,5,6]", '{"a":1}', "[" * 5000])
+@pytest.mark.parametrize(
+    "text",
+    ["17", '"x"', "[1,2,3,4,5,6]", '{"a":1}', "[" * 5000, r'["\ud800","","","",0,1]'],
+    ids=range(6),
+)
 def test_a_producer_may_have_its_own_field_parent(shop, worker, queues, text):
     queues.call(
         "XADD", "parts", "*", "task", shop.part.name, "args", "[1]", "parent", text
