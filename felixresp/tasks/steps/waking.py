@@ -62,12 +62,15 @@ def _wake_parent(
     stream: str, job_id: str, step: str, size: int, entry_id: str
 ) -> RoundTrips[None]:
     key = steps_key(stream, job_id)
-    *_, ended, has_failed = yield from in_transaction(
+    *_, ended, has_failed, is_unfinished = yield from in_transaction(
         *_raise_counter(key),
         ("HLEN", join_key(stream, job_id, step)),
         ("HEXISTS", key, f"failed:{step}"),
+        ("HEXISTS", key, "entry"),
     )
-    if ended >= size:  # Or else the parent has come first.
+    if not is_unfinished:  # The counter has made a new hash.
+        yield from ask(("HDEL", key, "wakes"))
+    elif ended >= size:  # Or else the parent has come first.
         command = ("XDLQ", "REDRIVE") if has_failed else ("XJOB", "RUN")
         yield from _wake((*command, stream, GROUP, entry_id))
 

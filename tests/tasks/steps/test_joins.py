@@ -15,7 +15,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from felixresp.client.round_trips import fields_of
+from felixresp.client.round_trips import fields_of, run_trips
+from felixresp.client.step_format import Parent
 from felixresp.tasks import (
     App,
     ChildFailed,
@@ -27,6 +28,7 @@ from felixresp.tasks import (
     outbox_sql,
 )
 from felixresp.tasks.steps import join
+from felixresp.tasks.steps.waking import Report, send_reports
 
 DAY = timedelta(days=1)
 
@@ -230,6 +232,25 @@ def test_a_look_ends_at_a_page_of_unfinished_children(
 
     with pytest.raises(JobFailed, match="6 of 6 jobs"):
         job.result(0)
+
+
+def test_a_late_report_leaves_nothing_of_a_finished_parent(app, shop, worker, queues):
+    shop.slow.add(0)
+    job = shop.whole.enqueue(1)
+    worker.run_until_empty()
+    (child,) = queues.jobs("SUSPENDED", "parts")
+    parent = Parent.read(fields_of(child["fields"])["parent"])
+    report = Report(parent, '{"return_value":"0001-01-01"}')
+
+    def send(commands):
+        replies = app.server.send(commands)
+        worker.run_until_empty()  # The parent looks, and ends.
+        return replies
+
+    run_trips(send_reports([report]), send)
+
+    assert job.result(0) == [0]
+    assert queues.call("KEYS", "{default}*:steps*") == []
 
 
 def test_a_child_of_an_older_worker_counts_by_its_result(app, shop, worker, queues):
