@@ -166,8 +166,8 @@ class Join:
         """``over`` tells for each whether it is a dead letter."""
         memory = self._memory
         # A worker of 0.3.0 does not report, but it stores a result.
-        reads = [("GET", result_key(places[at][0], self._child_id(at))) for at in over]
-        results = memory.run(ask(*reads))
+        keys = {at: result_key(places[at][0], self._child_id(at)) for at in over}
+        results = memory.run(ask(*(("GET", key) for key in keys.values())))
         writes: list[Command] = []
         redrives: list[Command] = []
         again = {}
@@ -187,6 +187,7 @@ class Join:
                 )
             else:
                 again[at] = places[at][1]
+                redrives.append(("DEL", keys[at]))  # It may say CANCELLED.
         memory.write(*writes, ("PEXPIRE", self._key, KEEP_MS))
         memory.run(ask(*redrives))
         self._enqueue(list(again), 0, again)

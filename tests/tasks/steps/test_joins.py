@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections import Counter
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from datetime import date, timedelta
 from types import SimpleNamespace
 
@@ -146,6 +147,22 @@ def test_redriving_a_parent_retries_a_child_that_has_failed_again(shop, worker, 
     worker.run_until_empty()
 
     assert job.result(0) == [0, 1]
+
+
+def test_a_cancelled_child_that_is_retried_takes_signals(shop, worker, queues):
+    shop.slow.add(0)
+    job = shop.whole.enqueue(1)
+    worker.run_until_empty()
+    (entry,) = queues.jobs("SUSPENDED", "parts")
+    child_id = fields_of(entry["fields"])["id"]
+    replace(shop.part, result_ttl=60).get_result(child_id).cancel(any_state=True)
+    worker.run_until_empty()
+    queues.redrive()
+    worker.run_until_empty()
+    shop.part.get_result(child_id).signal("go")
+    worker.run_until_empty()
+
+    assert job.result(0) == [0]
 
 
 def test_a_list_with_failures_never_changes(app, shop, worker, queues):
