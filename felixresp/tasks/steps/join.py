@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from felixresp.client.cancelling import UNFINISHED, read_jobs
 from felixresp.client.job_format import result_key, time_of
-from felixresp.client.round_trips import Command, ask, raise_first_error
+from felixresp.client.round_trips import Command, ask
 from felixresp.client.step_format import (
     KEEP_MS,
     SENT_BATCH,
@@ -26,6 +26,7 @@ from felixresp.tasks.message import Message
 from felixresp.tasks.queues import GROUP
 from felixresp.tasks.steps.memory import Memory
 from felixresp.tasks.steps.values import error_record, is_error
+from felixresp.worker.client import is_full
 from felixresp.worker.failures import warn
 from felixresp.worker.partitions import partition_for
 
@@ -207,15 +208,17 @@ class Join:
             sent = json.loads(self._memory.fields.get(field, "[]")) or [None] * size
             full = ""
             for at, (stream, reply) in self._add(batch, old or {}).items():
-                is_full = str(reply).startswith("FULL")
-                if isinstance(reply, Exception) and not is_full:
+                if str(reply).startswith("FULL"):
+                    full = f"{stream} is at its max_backlog"
+                elif is_full(reply):
+                    full = f"the server has no memory for more jobs in {stream}"
+                elif isinstance(reply, Exception):
                     with producer.explained(self._calls[at].task.queue):
-                        raise_first_error([reply])
-                sent[at - start] = None if is_full else [stream, reply]
-                full = full or (stream if is_full else "")
+                        raise reply
+                sent[at - start] = [stream, reply] if isinstance(reply, str) else None
             self._memory.store(field, json.dumps(sent, separators=(",", ":")))
-            if full:
-                reason = f"waiting for {self._name}: {full} is at its max_backlog"
+            if full:  # To wait here would take a slot from the jobs that make room.
+                reason = f"waiting for {self._name}: {full}"
                 delay_s = min(max(waited_s / 10, 1), _LOOK_MIN_S)
                 raise Suspended(reason, delay_s, keys=[self._key], is_backpressure=True)
 
@@ -233,7 +236,8 @@ class Join:
                 add = "XADD", stream, "NOMKSTREAM", "IDMP", name, once, "*"
                 adds[at] = *add, *message.fields()
             order = sorted(adds, key=lambda at: adds[at][1])  # A commit for each shard.
-            while None in (replies := self._memory.send([adds[at] for at in order])):
+            commands = [adds[at] for at in order]
+            while None in (replies := self._memory.send(commands, needs_room=False)):
                 pairs = zip(order, replies, strict=True)
                 missing = {str(adds[at][1]): at for at, one in pairs if one is None}
                 for stream, at in missing.items():

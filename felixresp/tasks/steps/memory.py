@@ -92,17 +92,19 @@ class Memory:
     def run(self, trips: RoundTrips[T]) -> T:
         return run_trips(trips, self.send)
 
-    def send(self, commands: Sequence[Command]) -> list[Any]:
+    def send(
+        self, commands: Sequence[Command], *, needs_room: bool = True
+    ) -> list[Any]:
         with self._asking():
-            return self._send(commands)
+            return self._send(commands, needs_room)
 
-    def _send(self, commands: Sequence[Command]) -> list[Any]:
+    def _send(self, commands: Sequence[Command], needs_room: bool) -> list[Any]:
         """To fail instead of waiting would repeat the step, and use up attempts."""
         tries, has_warned = 0, False
         while True:
             try:
                 replies = self._pool.send(commands)
-                if not (error := next(filter(is_full, replies), None)):
+                if not (needs_room and (error := next(filter(is_full, replies), None))):
                     return replies
             except (RedisError, OSError) as failure:
                 error = failure

@@ -9,6 +9,7 @@ from threading import Event
 import pytest
 from redis import exceptions
 
+from felixresp.client.round_trips import fields_of
 from felixresp.client.step_format import Parent
 from felixresp.tasks import connection, current_job
 from felixresp.tasks.execution import Delivery, Run
@@ -104,6 +105,19 @@ def test_a_step_uses_the_reserve_or_waits_for_room(
 
     assert [one.outcome for one in worker.run_until_empty()] == ["done"]
     assert len(waits) == reserve
+
+
+def test_a_parent_gives_up_its_slot_while_the_server_is_full(app, monkeypatch, fill):
+    monkeypatch.setattr(memory, "warn", lambda *_: pytest.fail("it keeps its slot"))
+    part = app.task(name="part")(lambda: 7)
+    app.task(name="a")(lambda: current_job().call("a", part.prepare())).enqueue()
+    (entry,) = app.server.call("XPOLL", "default", "workers", "w")
+    fill(reserve=False)
+    Run(app, Delivery.read("default", "default", entry), Event()).call()
+    job = fields_of(app.server.call("XJOB", "GET", "default", "workers", entry[0]))
+
+    assert job["state"] == "suspended"
+    assert "the server has no memory" in job["reason"]
 
 
 @pytest.mark.usefixtures("strict")
