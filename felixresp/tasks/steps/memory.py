@@ -124,16 +124,16 @@ class Memory:
 
     def suspend(self, wait: Suspended, ending: Sequence[Command] = ()) -> bool:
         """Give up the claim: for the wait, or else with ``ending``. Return False if the
-        job was woken during this run, since it must then run again."""
+        job must run again: it was woken during this run, or a failure is no more."""
         delay_ms = math.ceil(wait.delay_s * 1000)
         nack = nack_command(self.stream, GROUP, "SILENT", self._delivery.receipt)
         # With RETRYCOUNT the run counts for the queue's rates.
         nack += "RETRYCOUNT", self._delivery.attempt - 1
         nack += "DELAY", delay_ms, "REASON", str(wait).encode(errors="replace")
         kept = [("PEXPIRE", key, KEEP_MS + delay_ms) for key in (self.key, *wait.keys)]
-        reads = [self._extend, ("HGET", self.key, "wakes"), *wait.reads]
-        watch = "WATCH", self.key, *(read[1] for read in wait.reads)
-        unchanged = [self.fields.get("wakes"), *wait.replies]
+        reads = wait.reads or [("HGET", self.key, "wakes")]
+        unchanged = wait.replies or [self.fields.get("wakes")]
+        watch = "WATCH", self.key, *(read[1] for read in reads)
 
         def unless_woken(commands: Sequence[Command]) -> Any:
             def then(replies: list[Any]) -> list[Command]:
@@ -141,7 +141,7 @@ class Memory:
                 own = [*kept, *wait.writes, *commands] if may_end else []
                 return [("MULTI",), *own, ("EXEC",)]
 
-            replies = self._pool.send([watch, *reads], then)
+            replies = self._pool.send([watch, self._extend, *reads], then)
             if _is_lost(replies[1:2]):
                 self._clean_up()
                 return None

@@ -25,6 +25,7 @@ from felixresp.tasks import (
     JobFailed,
     JobStatus,
     StepError,
+    Suspended,
     current_job,
     outbox_sql,
 )
@@ -163,6 +164,25 @@ def test_a_cancelled_child_that_is_retried_takes_signals(shop, worker, queues):
     worker.run_until_empty()
 
     assert job.result(0) == [0]
+
+
+def test_a_wake_up_does_not_make_a_parent_fail_twice(app, shop, worker):
+    ends = []
+
+    @app.task
+    def flow() -> None:
+        try:
+            current_job().call("a", shop.part.prepare(0))
+        except Suspended as wait:
+            if wait.error and ends.count(ChildFailed) < 2:
+                ends.append(type(wait.error))
+                job.signal("other")
+
+    shop.broken.add(0)
+    job = flow.enqueue()
+    worker.run_until_empty()
+
+    assert ends == [ChildFailed]
 
 
 def test_a_list_with_failures_never_changes(app, shop, worker, queues):
