@@ -160,11 +160,7 @@ class Job(Generic[R_co]):
         for stream in streams:
             if entry_id := pool.call("HGET", steps_key(stream, self.id), "entry"):
                 yield stream, entry_id
-        since = str(max(time_of(self.id) - _CLOCK_SKEW_MS, 0))
-        ranges = (
-            [(self._place[1], "+")] if self._place else [(since, "+"), ("-", since)]
-        )
-        for start, end in ranges:
+        for start, end in self._ranges():
             if not self._place:
                 yield from self._scheduled(start, end)
             for stream in streams:
@@ -209,14 +205,15 @@ class Job(Generic[R_co]):
             )
 
     def _tickets(self) -> Iterator[tuple[str, str]]:
-        """Search the schedule, first from the time at which the job was enqueued."""
+        for start, end in self._ranges():
+            yield from self._scheduled(start, start if self._place else end)
+
+    def _ranges(self) -> list[tuple[str, str]]:
+        """Of the IDs to search, first from the time at which the job was enqueued."""
         if self._place:
-            ranges = [(self._place[1], self._place[1])]
-        else:
-            since_ms = max(time_of(self.id) - _CLOCK_SKEW_MS, 0)
-            ranges = [(str(since_ms), "+"), ("-", str(since_ms))]
-        for start, end in ranges:
-            yield from self._scheduled(start, end)
+            return [(self._place[1], "+")]
+        since = str(max(time_of(self.id) - _CLOCK_SKEW_MS, 0))
+        return [(since, "+"), ("-", since)]
 
     def _scheduled(self, start: str, end: str) -> Iterator[tuple[str, str]]:
         for stream in self._streams():

@@ -92,10 +92,10 @@ class StepMethods:
 
     def sleep(self, name: str, duration: Duration) -> None:
         """Wait, counting from the first time that this step was reached."""
-        self._steps.sleep(name, duration)
+        self._steps.wait(self._steps.sleep, name, duration)
 
     async def asleep(self, name: str, duration: Duration) -> None:
-        await self._steps.asleep(name, duration)
+        await self._steps.await_(self._steps.sleep, name, duration)
 
     @overload
     def wait_for(self, name: str, type: type[R], *, timeout: Duration) -> R: ...
@@ -103,18 +103,18 @@ class StepMethods:
     def wait_for(self, name: str, type: object, *, timeout: Duration) -> Any: ...
     def wait_for(self, name: str, type: object, *, timeout: Duration) -> Any:  # noqa: A002
         """Return the value of the first ``Job.signal(name)``. Raises TimeoutError."""
-        return self._steps.wait_for(name, type, timeout)
+        return self._steps.wait(self._steps.wait_for, name, type, timeout)
 
     @overload
     async def await_for(self, name: str, type: type[R], *, timeout: Duration) -> R: ...
     @overload
     async def await_for(self, name: str, type: object, *, timeout: Duration) -> Any: ...
     async def await_for(self, name: str, type: object, *, timeout: Duration) -> Any:  # noqa: A002
-        return await self._steps.await_for(name, type, timeout)
+        return await self._steps.await_(self._steps.wait_for, name, type, timeout)
 
     def set_progress(self, value: object) -> None:
         """Any JSON, for ``Job.progress`` and the dashboard."""
         self._steps.set_progress(value)
 
     async def aset_progress(self, value: object) -> None:
-        await self._steps.aset_progress(value)
+        await self._steps.in_thread(self._steps.set_progress, value)

@@ -54,22 +54,21 @@ class DirectSteps:
     def sleep(self, _: str, duration: Duration) -> None:
         seconds("duration", duration)
 
-    async def asleep(self, name: str, duration: Duration) -> None:
-        self.sleep(name, duration)
-
     def wait_for(self, name: str, _: object, timeout: Duration) -> Any:
         seconds("timeout", timeout)
         msg = f"no signal {name!r} can reach a task that is called directly"
         raise TimeoutError(msg)
 
-    async def await_for(self, name: str, hint: object, timeout: Duration) -> Any:
-        return self.wait_for(name, hint, timeout)
-
     def set_progress(self, value: object) -> None:
         progress_json(value)
 
-    async def aset_progress(self, value: object) -> None:
-        self.set_progress(value)
+    def wait(self, function: Callable[..., Any], *args: Any) -> Any:
+        return function(*args)
+
+    async def await_(self, function: Callable[..., Any], *args: Any) -> Any:
+        return function(*args)
+
+    in_thread = await_
 
 
 async def awaited(value: Any) -> Any:

@@ -76,7 +76,9 @@ class Join:
 
     def _collect(self, waited_s: float) -> list[str]:
         memory, count = self._memory, len(self._calls)
-        known = {at: (stream, id_) for at, stream, id_ in self._children()}
+        known = {
+            at: (stream, id_) for at, stream, id_ in children(memory.fields, self._name)
+        }
         if f"failed:{self._name}" in memory.fields:  # It has been redriven.
             records = self._read(range(count))
             if None in records:  # By hand. Some children may have failed once more.
@@ -84,7 +86,7 @@ class Join:
             self._look_after(known, waited_s, retry=True)
         elif len(known) == count:
             self._look_after(known, waited_s, retry=False)
-        enqueued = {at for at, _, _ in self._children()}
+        enqueued = {at for at, _, _ in children(memory.fields, self._name)}
         self._enqueue([at for at in range(count) if at not in enqueued], waited_s)
         (ended,) = memory.run(ask(("HLEN", self._key)))
         if ended >= count:
@@ -97,9 +99,6 @@ class Join:
             min(max(waited_s, _LOOK_MIN_S), _LOOK_MAX_S),
             keys=[self._key],
         )
-
-    def _children(self) -> Iterator[tuple[int, str, str]]:
-        return children(self._memory.fields, self._name)
 
     def _read(self, positions: Sequence[int]) -> list[Any]:
         reads = (ask(("HMGET", self._key, *page)) for page in _pages(positions))

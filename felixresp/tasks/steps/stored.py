@@ -82,27 +82,23 @@ class StoredSteps:
     def step(
         self, name: str, function: Callable[..., Any], args: Any, kwargs: Any
     ) -> Any:
-        codec = self._codec(name, function)
-        with self._using() as memory:
-            is_new = self._is_new(memory, name, "step")
-        if is_new:
-            self._store(name, codec, time.time(), function(*args, **kwargs))
-        return codec.decode_result(json.loads(memory.fields[f"step:{name}"]))
+        codec, record = self._find(name, function)
+        if not record:
+            record = self._store(name, codec, time.time(), function(*args, **kwargs))
+        return codec.decode_result(json.loads(record))
 
     async def astep(
         self, name: str, function: Callable[..., Any], args: Any, kwargs: Any
     ) -> Any:
-        codec = self._codec(name, function)
-        if not self.memory:
-            await self._in_thread(self._load)
-        with self._using() as memory:
-            is_new = self._is_new(memory, name, "step")
-        if is_new:
+        find = partial(self._find, name, function)
+        codec, record = find() if self.memory else await self.in_thread(find)
+        if not record:
             began_s, value = time.time(), await awaited(function(*args, **kwargs))
-            await self._in_thread(self._store, name, codec, began_s, value)
-        return codec.decode_result(json.loads(memory.fields[f"step:{name}"]))
+            record = await self.in_thread(self._store, name, codec, began_s, value)
+        return codec.decode_result(json.loads(record))
 
-    def _codec(self, name: str, function: Callable[..., Any]) -> Codec:
+    def _find(self, name: str, function: Callable[..., Any]) -> tuple[Codec, str]:
+        """With the record of an earlier run, if there is one."""
         self._name(name)
         if not callable(function):
             msg = f"the step {name!r} takes a function and its arguments, not a result"
@@ -110,52 +106,36 @@ class StoredSteps:
         codec = values.codec_of(function, name)
         with _not_retried():
             codec.check_result()
-        return codec
+        with self._using() as memory:
+            is_new = self._is_new(memory, name, "step")
+        return codec, "" if is_new else memory.fields[f"step:{name}"]
 
-    def _store(self, name: str, codec: Codec, began_s: float, value: object) -> None:
+    def _store(self, name: str, codec: Codec, began_s: float, value: object) -> str:
         with _not_retried():
             record = values.record_of(codec.encode_result(value))
         with self._using(despite_end=True) as memory:
             began = json.dumps({"kind": "step", "at": int(began_s * 1000)})
             note = "HSETNX", memory.key, f"began:{name}", began
-            memory.remember(f"step:{name}", record, note)
+            return memory.remember(f"step:{name}", record, note)
 
     def set_progress(self, value: object) -> None:
         text = values.progress_json(value)
         with self._using() as memory:
             memory.store("progress", text)
 
-    async def aset_progress(self, value: object) -> None:
-        await self._in_thread(self.set_progress, value)
-
     # --- waits
 
     def gather(
         self, name: str, calls: Iterable[Call[Any]], return_exceptions: bool
     ) -> list[Any]:
-        listed = list(calls)  # A generator may have steps of its own.
-        with self._alone(name):
-            return self._gather(name, listed, return_exceptions, None)
+        # A generator may have steps of its own.
+        return self.wait(self._gather, name, [*calls], return_exceptions, None)
 
     async def agather(
         self, name: str, calls: Iterable[Call[Any]], return_exceptions: bool
     ) -> list[Any]:
         loop = asyncio.get_running_loop()
-        return await self._await(self._gather, name, [*calls], return_exceptions, loop)
-
-    def sleep(self, name: str, duration: Duration) -> None:
-        with self._alone(name):
-            self._sleep(name, duration)
-
-    async def asleep(self, name: str, duration: Duration) -> None:
-        await self._await(self._sleep, name, duration)
-
-    def wait_for(self, name: str, hint: object, timeout: Duration) -> Any:
-        with self._alone(name):
-            return self._wait_for(name, hint, timeout)
-
-    async def await_for(self, name: str, hint: object, timeout: Duration) -> Any:
-        return await self._await(self._wait_for, name, hint, timeout)
+        return await self.await_(self._gather, name, [*calls], return_exceptions, loop)
 
     def _gather(
         self, name: str, calls: list[Call[Any]], lenient: bool, loop: hooks.Loop
@@ -179,7 +159,7 @@ class StoredSteps:
             join = Join(self._app, memory, name, calls, held, loop)
             return join.results(began["at"] / 1000, lenient)
 
-    def _sleep(self, name: str, duration: Duration) -> None:
+    def sleep(self, name: str, duration: Duration) -> None:
         with self._using() as memory:
             if self._is_new(memory, name, "sleep"):
                 left_s = self._left(memory, name, "sleep", "duration", duration)
@@ -188,7 +168,7 @@ class StoredSteps:
                     raise Suspended(msg, left_s, sleep=name)
                 memory.remember(f"step:{name}", "")
 
-    def _wait_for(self, name: str, hint: object, timeout: Duration) -> Any:
+    def wait_for(self, name: str, hint: object, timeout: Duration) -> Any:
         codec = values.codec_for(hint, f"the signal {name!r}")
         with _not_retried():
             codec.check_result()
@@ -214,10 +194,14 @@ class StoredSteps:
         )
         return float(began["until"]) / 1000 - time.time()
 
-    async def _await(self, wait: Callable[..., T], name: str, *args: Any) -> T:
+    def wait(self, wait: Callable[..., T], name: str, *args: Any) -> T:
+        with self._alone(name):
+            return wait(name, *args)
+
+    async def await_(self, wait: Callable[..., T], name: str, *args: Any) -> T:
         with self._alone(name):
             await asyncio.sleep(0)  # A second wait is noticed before this one begins.
-            return await self._in_thread(wait, name, *args)
+            return await self.in_thread(wait, name, *args)
 
     @contextmanager
     def _alone(self, name: str) -> Iterator[None]:
@@ -273,7 +257,7 @@ class StoredSteps:
         finally:
             self.asked_at.remove(now)
 
-    async def _in_thread(self, function: Callable[..., T], *args: Any) -> T:
+    async def in_thread(self, function: Callable[..., T], *args: Any) -> T:
         """In an outage, the requests of other jobs may have all threads."""
 
         def call() -> T:
@@ -283,10 +267,6 @@ class StoredSteps:
         with ExitStack() as queued:
             queued.enter_context(self._asking())
             return await in_thread(call)
-
-    def _load(self) -> None:
-        with self._using():
-            pass
 
     @contextmanager
     def _using(self, *, despite_end: bool = False) -> Iterator[Memory]:

@@ -63,7 +63,8 @@ def _wake_parent(
 ) -> RoundTrips[None]:
     key = steps_key(stream, job_id)
     *_, ended, has_failed, is_unfinished = yield from in_transaction(
-        *_raise_counter(key),
+        ("HINCRBY", key, "wakes", 1),
+        *keep(key),
         ("HLEN", join_key(stream, job_id, step)),
         ("HEXISTS", key, f"failed:{step}"),
         ("HEXISTS", key, "entry"),
@@ -88,17 +89,14 @@ def send_signal(
         key = steps_key(stream, job_id)
         *_, entry_id, has_begun, has_ended = yield from in_transaction(
             ("HSETNX", key, f"signal:{name}", text),
-            *_raise_counter(key),
+            ("HINCRBY", key, "wakes", 1),
+            *keep(key),
             ("HGET", key, "entry"),
             ("HEXISTS", key, f"began:{name}"),
             ("HEXISTS", key, f"step:{name}"),
         )
         if entry_id and has_begun and not has_ended:
             yield from _wake(("XJOB", "RUN", stream, GROUP, entry_id))
-
-
-def _raise_counter(key: str) -> list[Command]:
-    return [("HINCRBY", key, "wakes", 1), *keep(key)]
 
 
 def _wake(command: Command) -> RoundTrips[None]:
