@@ -80,7 +80,7 @@ class App:
         url: str = "redis://localhost:6379",
         *,
         enqueue_timeout: float | timedelta | None = None,
-        outbox: Callable[[], object] | None = None,
+        outbox: Callable[[], Any] | None = None,
     ) -> None:
         """``outbox`` opens a DB-API connection, with which workers read the outbox."""
         # A connection of sqlite3 is callable too.

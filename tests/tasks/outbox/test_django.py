@@ -38,4 +38,4 @@ def test_the_projects_tests_pass(shop, server, tmp_path):
         check=False,
     )
 
-    assert (ended.returncode, "Ran 6 tests" in ended.stderr) == (0, True), ended.stderr
+    assert (ended.returncode, "Ran 7 tests" in ended.stderr) == (0, True), ended.stderr

@@ -13,7 +13,7 @@ from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
 from django.utils import timezone
 
-from felixresp.tasks import App
+from felixresp.tasks import App, current_job
 from felixresp.tasks.django import records
 from felixresp.tasks.django.backend import FelixrespBackend
 from felixresp.tasks.django.framework import exceptions, signals, tasks
@@ -28,6 +28,11 @@ plain = App(app.url, outbox=lambda: connection)
 @tasks.task
 def add(a, b):
     return a + b
+
+
+@tasks.task
+def approve():
+    return current_job().wait_for("approved", bool, timeout=60)
 
 
 @plain.task(queue="plain")
@@ -63,6 +68,13 @@ class InTheTestsTransaction(TestCase):
             with pytest.raises(exceptions.TaskResultDoesNotExist):
                 add.get_result(job_id)
         assert len(InlineWorker(app).run_until_empty()) == 1
+
+    def test_a_signal_reaches_a_job_that_is_still_a_row(self):
+        result = approve.using(queue_name="other").enqueue()
+        approve.get_job(result.id).signal("approved", value=True)
+        InlineWorker(app).run_until_empty()
+
+        assert approve.get_result(result.id).return_value is True
 
     async def test_async(self):
         result = await add.aenqueue(1, 2)

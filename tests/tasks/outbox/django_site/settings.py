@@ -15,6 +15,7 @@ DATABASES = {"default": json.loads(os.environ["DATABASE"])}
 TASKS = {
     "default": {
         "BACKEND": "felixresp.tasks.django.backend.FelixrespBackend",
+        "QUEUES": ["default", "other"],
         "OPTIONS": {"URL": os.environ["REDIS_URL"]},
     }
 }
