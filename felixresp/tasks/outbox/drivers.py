@@ -16,8 +16,9 @@ _INSERT = f"INSERT INTO {TABLE} ({', '.join(COLUMNS)}) VALUES ({{}})"
 
 
 def libraries(connection: object) -> set[str]:
-    """The packages that define its class and the bases."""
-    return {kind.__module__.partition(".")[0] for kind in type(connection).__mro__}
+    """The packages that define its class and the bases. A tracer's proxy has the
+    ``__class__`` of its target."""
+    return {kind.__module__.partition(".")[0] for kind in connection.__class__.__mro__}
 
 
 def placeholders(connection: Any, count: int) -> str:

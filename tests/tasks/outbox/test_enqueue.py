@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 import threading
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import fields, replace
 from datetime import timedelta
 
@@ -114,6 +115,23 @@ def test_aenqueue_takes_a_plain_connection_too(shop, echo, worker):
     worker.run_until_empty()
 
     assert job.result(0) == 1
+
+
+def test_a_connection_may_be_a_tracers_proxy(shop, app, echo, worker):
+    class Proxy:
+        """As those of wrapt, which OpenTelemetry uses, it has its target's class."""
+
+        __class__ = sqlite3.Connection
+
+        def __init__(self):
+            self._target = shop.connect()
+
+        def __getattr__(self, name):
+            return getattr(self._target, name)
+
+    app.outbox = Proxy
+    with closing(Proxy()) as connection:
+        check_transactions(connection, echo, worker)
 
 
 def test_the_server_is_not_needed(shop, app, echo):
