@@ -47,10 +47,10 @@ def check(connection: object) -> None:
 def insert(connection: Any, messages: Iterable[Message]) -> None:
     """Never commits."""
     if _is_sqlalchemy(connection):
-        connection.execute(*_for_sqlalchemy(messages))
+        _execute(connection, None, messages)
         return
     with closing(connection.cursor()) as cursor:
-        cursor.executemany(*_for_cursor(connection, messages))
+        _execute(connection, cursor, messages)
 
 
 async def ainsert(connection: Any, messages: Iterable[Message]) -> None:
@@ -59,12 +59,12 @@ async def ainsert(connection: Any, messages: Iterable[Message]) -> None:
     elif not is_async(connection):  # It may be bound to this thread.
         insert(connection, messages)
     elif _is_sqlalchemy(connection):
-        await connection.execute(*_for_sqlalchemy(messages))
+        await _execute(connection, None, messages)
     else:
         cursor = connection.cursor()
         cursor = await cursor if inspect.isawaitable(cursor) else cursor
         async with cursor:
-            await cursor.executemany(*_for_cursor(connection, messages))
+            await _execute(connection, cursor, messages)
 
 
 def _is_sqlalchemy(connection: object) -> bool:
@@ -73,12 +73,14 @@ def _is_sqlalchemy(connection: object) -> bool:
     return hasattr(kind, "execute") and "sqlalchemy" in libraries(connection)
 
 
-def _for_cursor(connection: Any, messages: Iterable[Message]) -> tuple[str, Any]:
+def _execute(connection: Any, cursor: Any, messages: Iterable[Message]) -> Any:
+    """SQLAlchemy needs no cursor. With an async connection, await the result."""
+    rows = list(map(to_row, messages))
+    if cursor is None:
+        statement = _INSERT.format(", ".join(f":{name}" for name in COLUMNS))
+        named = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
+        return connection.execute(import_module("sqlalchemy").text(statement), named)
     statement = _INSERT.format(placeholders(connection, len(COLUMNS)))
-    return statement, list(map(to_row, messages))
-
-
-def _for_sqlalchemy(messages: Iterable[Message]) -> tuple[Any, Any]:
-    statement = _INSERT.format(", ".join(f":{name}" for name in COLUMNS))
-    rows = [dict(zip(COLUMNS, to_row(one), strict=True)) for one in messages]
-    return import_module("sqlalchemy").text(statement), rows
+    if len(rows) == 1:  # psycopg's executemany prepares, which PgBouncer may refuse.
+        return cursor.execute(statement, rows[0])
+    return cursor.executemany(statement, rows)

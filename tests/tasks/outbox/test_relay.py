@@ -212,7 +212,7 @@ def test_partitions_on_shards(shop, tmp_path):
 
 
 @only("postgresql")
-def test_the_relay_leaves_nothing_in_pgbouncers_connections(
+def test_enqueue_and_relay_leave_nothing_in_pgbouncers_connections(
     shop, postgres, echo, relay
 ):
     with pgbouncer(postgres.port) as port:
@@ -220,7 +220,8 @@ def test_the_relay_leaves_nothing_in_pgbouncers_connections(
         connect = partial(psycopg.connect, url, autocommit=True, row_factory=dict_row)
         with closing(Database(connect)) as reader:
             for number in range(8):
-                add(shop, echo, [number])
+                with connect() as request:
+                    echo.using(connection=request).enqueue(number)
                 assert relay.move(reader) == 1
         with connect() as other:
             query = "SELECT count(*), current_setting('statement_timeout') AS timeout"
