@@ -76,10 +76,11 @@ class Relay:
         rows = self._poll(database, queues)
         sent: list[int] = []
         refusals: dict[str, tuple[Exception, float]] = {}
+        # One deadline for all streams: a silent shard may have many.
+        began, deadline = time.monotonic(), without_resends()
         for (name, stream), jobs in self._by_stream(rows).items():
-            began = time.monotonic()
             try:
-                with until(without_resends()):
+                with until(deadline):
                     self._prepare(self._app.queues[name], stream, jobs)
                     if time.monotonic() > stale_at:
                         self._was_stale, self.pause_s = True, 0

@@ -14,7 +14,7 @@ import pytest
 import redis
 from psycopg.rows import dict_row
 
-from felixresp.tasks import App, QueueFull
+from felixresp.tasks import App, QueueFull, connection
 from felixresp.tasks.job import scheduled_jobs
 from felixresp.tasks.outbox import database as database_module
 from felixresp.tasks.outbox import relay as relay_module
@@ -153,6 +153,21 @@ def test_a_refusal_is_an_error_of_its_queue_alone(shop, app, echo, reader, clien
         move_once(app)
 
     assert (arguments(client), len(reader.oldest(["taken"], 9))) == (["2"], 1)
+
+
+def test_silent_streams_share_one_wait(shop, app, echo, reader, clock, monkeypatch):
+    def silence(*_):
+        clock.now = max(clock.now, connection._deadline.get().reply)
+        raise redis.TimeoutError
+
+    app.configure_queue("default", partitions=8)
+    add(shop, echo, range(50))
+    monkeypatch.setattr(app.server, "send", silence)
+    relay, began = Relay(app), clock.now
+
+    assert relay.move(reader) == 0
+    assert clock.now - began == pytest.approx(5)
+    assert relay.holds["default"].until - clock.now == pytest.approx(5)
 
 
 def test_large_rows_go_in_smaller_batches(shop, echo, relay, reader, monkeypatch):
