@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from threading import Timer
 from typing import Any
@@ -36,8 +36,11 @@ _UNKNOWN_MAX = 20
 class Database:
     """Each statement is a transaction of its own. After an error, close it."""
 
-    def __init__(self, connect: Callable[[], Any]) -> None:
-        self._connection = self._opened = connect()
+    def __init__(self, connect: Any) -> None:
+        """``connect`` is an App's ``outbox``."""
+        self._connection = connect()
+        # In a test of Django's, the connection and its transaction are the test's.
+        self._is_in_a_test = getattr(self._connection, "in_atomic_block", False)
         self._socket: socket.socket | None = None
         try:
             self._set_up()
@@ -80,12 +83,7 @@ class Database:
             self._socket.close()
         if not self._is_in_a_test:
             with suppress(Exception):
-                self._opened.close()
-
-    @property
-    def _is_in_a_test(self) -> bool:
-        """In a test of Django's, the connection and its transaction are the test's."""
-        return bool(getattr(self._connection, "in_atomic_block", False))
+                self._connection.close()
 
     def _set_up(self) -> None:
         raw = self._unwrapped()

@@ -165,7 +165,6 @@ class Relay:
 
 def move_once(app: App) -> int:
     """For the test worker. Return how many rows were moved, and raise any error."""
-    assert app.outbox is not None
     relay, moved = Relay(app), 0
     with closing(Database(app.outbox)) as database:
         while not (moved or relay.pause_s or relay.error):

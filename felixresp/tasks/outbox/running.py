@@ -52,12 +52,8 @@ class RelayStatus:
 
 @contextmanager
 def relaying(app: App, report: Callable[[RelayReport], None]) -> Iterator[None]:
-    """Relay in the background, if the app has an outbox."""
-    if not app.outbox:
-        yield
-        return
-    stop = Event()
-    loop = _Loop(app, app.outbox, report)
+    """Relay in the background."""
+    stop, loop = Event(), _Loop(app, report)
     thread = Thread(target=loop.run, args=[stop], name="felixresp-relay", daemon=True)
     report(RelayReport(works=False))
     thread.start()
@@ -71,14 +67,8 @@ def relaying(app: App, report: Callable[[RelayReport], None]) -> Iterator[None]:
 class _Loop:
     """The lease only spares the database the polls of all relays but one."""
 
-    def __init__(
-        self,
-        app: App,
-        connect: Callable[[], Any],
-        report: Callable[[RelayReport], None],
-    ) -> None:
+    def __init__(self, app: App, report: Callable[[RelayReport], None]) -> None:
         self._app = app
-        self._connect = connect
         self._report = report
         self._relay = Relay(app)
         self._name = os.urandom(8).hex()
@@ -107,7 +97,7 @@ class _Loop:
         if self._lease and time.monotonic() >= self._check_in_at:
             self._check_in()
         if self._leads and not self._database:
-            self._database = Database(self._connect)
+            self._database = Database(self._app.outbox)
             # Workers with other queues, or of another database, must relay too.
             text = repr([self._database.identity(), *sorted(self._app.queues)])
             digest = blake2b(text.encode(), digest_size=8).hexdigest()

@@ -25,7 +25,6 @@ _COLUMNS = {
     "job_key": "{text}",
     "unique_value": "{text}",
     "headers": "{text}",
-    "due_at": "bigint",
 }
 COLUMNS = tuple(_COLUMNS)
 # The fields of a stream entry. SQL reserves the two names that differ.
@@ -83,7 +82,6 @@ def to_row(message: Message) -> Row:
     own = {
         "run_after": now_ms + int(message.run_after or 0),
         "priority": int(message.priority or 0),
-        "due_at": int(message.due_at or 0),
         "headers": message.headers and json.dumps(message.headers),
     }
     return tuple(own.get(name, getattr(message, name)) or None for name in _FIELDS)
@@ -95,8 +93,7 @@ def from_row(seq: int, values: Sequence[Any]) -> Message:
     due = values[COLUMNS.index("run_after")]  # In SQLite it can have any type.
     is_later = isinstance(due, int | float) and due >= DUE_MS_MIN
     fields["run_after"] = str(int(min(due, DUE_MS_MAX))) if is_later else ""
-    if not fields["headers"]:
-        del fields["headers"]
+    fields["headers"] = fields["headers"] or "{}"
     return Message.read(fields["queue"], f"outbox-{seq}", fields)
 
 

@@ -55,8 +55,8 @@ def main() -> None:
         keep_logging()
         child = _Child(app, channel, runner.get_loop(), activity, options.max_memory)
         queues = [app.queues[name] for name in options.queues or app.queues]
-        is_shared = slots == options.concurrency
-        with relaying(app, channel.send) if is_shared else nullcontext():
+        relays = app.outbox and slots == options.concurrency  # Not if isolated.
+        with relaying(app, channel.send) if relays else nullcontext():
             child.serve(ipc.Ready(app.url, queues), messages)
         for hook in app.stop_hooks:
             with hooks.logged(hook):

@@ -152,7 +152,7 @@ def test_all_of_a_message_survives_the_row(shop, app, client):
     @contextmanager
     def trace(message):
         message.headers["trace"] = f"{TEXT}\0"
-        message.run_after, message.due_at = str(10**12), "1700000000000"
+        message.run_after = str(10**12)
         yield
 
     connection = shop.open()
@@ -165,7 +165,7 @@ def test_all_of_a_message_survives_the_row(shop, app, client):
     (entry,) = entries(client, "mail")
     assert Message.read("mail", "", entry) == call.message
     empty = {one.name for one in fields(Message) if not getattr(call.message, one.name)}
-    assert empty <= {"parent"}  # A child of a join is never a row.
+    assert empty == {"due_at", "parent"}  # No cron job or child is ever a row.
     InlineWorker(app).run_until_empty()
     assert job.result(0) == ["name", f"{TEXT}\0"]
 
