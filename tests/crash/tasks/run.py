@@ -36,6 +36,7 @@ from tests.shards.nodes import Node
 from tests.support.postgresql import Pair
 from tests.support.repository import ROOT
 from tests.support.server_process import ServerProcess, environment, free_port
+from tests.support.waiting import until
 
 _SUCCEEDING = sample.plain, sample.lasting, sample.flaky, sample.joining
 _WEIGHTS = {
@@ -111,18 +112,22 @@ def on_one_server(plan: Sequence[str], seed: int = 0, outage_s: float = 0) -> Ou
 
 
 def with_shards(plan: Sequence[str], seed: int = 0, outage_s: float = 0) -> Outcome:
-    """The supervisor replaces a shard or router that is killed."""
+    """The router is spared: for the shards its end would be that of every worker."""
     with (
         tempfile.TemporaryDirectory() as name,
         Node(Path(name, "data")) as node,
     ):
         dice = random.Random(seed)
 
+        def a_shard() -> int:
+            name = f"shard {dice.randrange(2)}"
+            return until(lambda: node.children().get(name))
+
         def crash() -> None:
-            os.kill(dice.choice(list(node.children().values())), signal.SIGKILL)
+            os.kill(a_shard(), signal.SIGKILL)
 
         def stall() -> None:
-            os.kill(pid := dice.choice(list(node.children().values())), signal.SIGSTOP)
+            os.kill(pid := a_shard(), signal.SIGSTOP)
             time.sleep(outage_s)
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGCONT)
