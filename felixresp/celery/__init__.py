@@ -9,11 +9,12 @@ try:
     from celery.signals import worker_init
     from kombu.transport import TRANSPORT_ALIASES
     from redis import Redis  # noqa: F401  # Without it kombu fails obscurely.
+
+    from felixresp.celery.kombu_check import check_kombu
 except ModuleNotFoundError as error:
     msg = f"felixresp.celery needs {error.name}: {install_hint('celery')}"
     raise ModuleNotFoundError(msg, name=error.name) from None
 
-from felixresp.celery.kombu_check import check_kombu
 from felixresp.celery.worker import configure, prepare_worker
 
 __all__ = ["configure"]

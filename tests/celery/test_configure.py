@@ -85,14 +85,15 @@ def test_changed_private_parts_get_an_error(monkeypatch):
 
 
 def test_the_extra_allows_only_the_tested_releases():
+    """With kombu's own extra: its Redis transport imports more than redis-py."""
     setup = ConfigParser()
     setup.read(ROOT / "setup.cfg")
     extra = setup["options.extras_require"]["celery"]
 
-    bounds = re.findall(r"(celery|kombu)>=5\.(\d+),<5\.(\d+)", extra)
+    bounds = re.findall(r"(celery|kombu\[redis])>=5\.(\d+),<5\.(\d+)", extra)
 
     allowed = {n: tuple(f"5.{m}" for m in range(int(a), int(b))) for n, a, b in bounds}
-    assert allowed == {"celery": TESTED, "kombu": TESTED}
+    assert allowed == {"celery": TESTED, "kombu[redis]": TESTED}
 
 
 @pytest.mark.slow
@@ -100,6 +101,7 @@ def test_the_extra_allows_only_the_tested_releases():
     ("spoil", "said"),
     [
         ("import sys; sys.modules['celery'] = None", "pip install '.[celery]'"),
+        ("import sys; sys.modules['packaging'] = None", "pip install '.[celery]'"),
         ("import kombu.transport.redis as r; del r.Channel._put", "changed in _put"),
     ],
 )
