@@ -141,9 +141,11 @@ class Channel(redis.Channel):
             count = 1
         block = "BLOCK", int((timeout or self.brpop_timeout or 1) * 1000)
         command = self.streams.read_command(queues, self._consumer, count, *block)
-        self._in_poll, self._brpop_sent_at = connection, time.monotonic()
+        self._in_poll = connection
         # A health check could reconnect, under the old name and unseen by the poller.
         connection.send_command(*command, check_health=False)
+        # Not earlier: a task may take the GIL first, and kombu drops an overdue read.
+        self._brpop_sent_at = time.monotonic()
 
     def _brpop_read(self, **_: Any) -> bool:
         try:

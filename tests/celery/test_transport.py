@@ -132,6 +132,23 @@ def test_a_full_consumer_does_not_sleep_through_its_timeout(shop):
     assert time.monotonic() - began < WAIT_S
 
 
+def test_a_read_is_not_overdue_because_a_task_held_the_gil_before_it(shop, monkeypatch):
+    connection = quick(shop)
+    poll = consume(connection)
+    send, sent_at = redis.Connection.send_command, []
+
+    def late(self, *words, **options):
+        if words[0] == "XREADGROUP":
+            time.sleep(0.01)
+            sent_at.append(time.monotonic())
+        send(self, *words, **options)
+
+    monkeypatch.setattr(redis.Connection, "send_command", late)
+    poll()
+
+    assert connection.default_channel._brpop_sent_at >= sent_at[-1]
+
+
 def test_queues_take_turns_and_a_cancelled_one_is_left_alone(shop):
     for queue in "aabb":
         shop.send("add", queue, queue=queue)
