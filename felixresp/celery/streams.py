@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kombu.transport.redis import PRIORITY_STEPS, Channel
-from redis import ConnectionPool, Redis, RedisError, ResponseError
+from redis import ConnectionPool, OutOfMemoryError, Redis, RedisError, ResponseError
 
 from felixresp.celery.entries import Claim
 from felixresp.client.job_format import CELERY_FOLLOW_MAX_MS, side_key
@@ -96,9 +96,14 @@ class Streams:
         elif self._call("EXISTS", *(f"{key}{Channel.sep}{n}" for n in PRIORITY_STEPS)):
             raise _list_in_the_way(queue)
         expiry_ms = self.expiry_ms.get(queue)
-        settings = _SETTINGS if expiry_ms else _SETTINGS | self._checked_settings(key)
         stream = "XCFGSET", key, "DUE-FIELD", "run_after", "RETENTION", "QUEUE"
-        self._transaction([*_group(key, settings), stream, self._expire(queue)])
+        try:
+            settings = _SETTINGS | ({} if expiry_ms else self._checked_settings(key))
+            self._transaction([*_group(key, settings), stream, self._expire(queue)])
+        except ResponseError as error:
+            # A worker must start on a full server, if need be without a reply queue.
+            if not (update and (found or expiry_ms) and is_full(error)):
+                raise
 
     def _checked_settings(self, key: str) -> dict[str, object]:
         """Try them on a stream that nobody sees, since a transaction undoes nothing."""
@@ -109,6 +114,8 @@ class Streams:
         try:
             self._transaction([*_group(trial, settings), ("DEL", trial)])
         except ResponseError as error:
+            if is_full(error):
+                raise
             msg = f"the server refuses group_settings in the transport options: {error}"
             raise ValueError(msg) from None
         return settings
@@ -199,6 +206,10 @@ def consumer_name() -> str:
 
 def is_missing(error: ResponseError) -> bool:
     return str(error).startswith(_MISSING)
+
+
+def is_full(error: ResponseError) -> bool:
+    return isinstance(error, OutOfMemoryError) or "MISCONF" in str(error)
 
 
 def _group(key: str, settings: Mapping[str, object]) -> list[Command]:

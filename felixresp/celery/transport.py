@@ -19,7 +19,7 @@ from kombu.transport.base import to_rabbitmq_queue_arguments
 from redis import ResponseError
 
 from felixresp.celery.entries import RESEND_ID, Claim, Message, message_of, words_of
-from felixresp.celery.streams import Streams, consumer_name, is_missing
+from felixresp.celery.streams import Streams, consumer_name, is_full, is_missing
 
 _POLL_COUNT_MAX = 100
 _UNDECLARED_REPLIES_MS = 86_400_000  # Celery's default for result_expires.
@@ -99,9 +99,14 @@ class Channel(redis.Channel):
     def _queue_bind(
         self, exchange: str, routing_key: str, pattern: str, queue: str
     ) -> None:
-        if self.typeof(exchange).type != "fanout":
-            self.streams.set_up(queue)
-        super()._queue_bind(exchange, routing_key, pattern, queue)
+        try:
+            if self.typeof(exchange).type != "fanout":
+                self.streams.set_up(queue)
+            super()._queue_bind(exchange, routing_key, pattern, queue)
+        except ResponseError as error:  # A worker must start on a full server.
+            is_bound = (routing_key, pattern or "", queue) in self.get_table(exchange)
+            if not (is_full(error) and (is_bound or queue in self.auto_delete_queues)):
+                raise
 
     def _put(self, queue: str, message: Message, **_: Any) -> None:
         # kombu's retry of a publish keeps the properties, but not the delivery tag.

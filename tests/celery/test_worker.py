@@ -8,6 +8,7 @@ from urllib.request import urlopen
 
 import pytest
 from celery import chord
+from kombu.exceptions import OperationalError
 
 from tests.celery.running import ALONE, SHORT_GRACE, Shop
 from tests.support.server_process import HOST, free_port
@@ -68,6 +69,23 @@ def test_without_configure_the_worker_warns_and_without_prefetch_it_takes_one(sh
     until(lambda: shop.starts("a") and shop.group()["claimed"] == 0)
     assert shop.group()["lag"] == 1
     assert "call felixresp.celery.configure(app)" in worker.log
+
+
+def test_a_worker_starts_on_a_full_server_and_drains_it(shop):
+    shop.send("note", "waiting")
+    shop.callback(shop.client.config_set, "maxmemory", 0)
+    shop.client.config_set("maxmemory", 1)
+    for queue in ("celery", "new"):
+        with pytest.raises(OperationalError, match="maxmemory"):
+            shop.send("note", "refused", queue=queue)
+
+    shop.worker()
+    shop.until_idle()
+    shop.client.config_set("maxmemory", 0)
+    shop.send("note", "later", queue="new")
+
+    assert shop.app.control.ping(limit=1, timeout=WAIT_S)
+    assert (shop.starts(), shop.group("new")["lag"]) == (["waiting"], 1)
 
 
 class TestOneWorker:
