@@ -76,7 +76,7 @@ def _explaining(base: Any) -> Any:
         def on_timeout(self, soft: bool, timeout: float) -> Any:
             if not soft:
                 self._explain(TimeLimitExceeded(timeout), "")
-            return super().on_timeout(soft, timeout)
+            return self._settling(super().on_timeout, soft, timeout)
 
         def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
             error = exc_info.exception
@@ -84,7 +84,16 @@ def _explaining(base: Any) -> Any:
                 error = error.exc
             if not (isinstance(error, Reject) and error.requeue):
                 self._explain(error, exc_info.traceback)
-            return super().on_failure(exc_info, *args, **kwargs)
+            return self._settling(super().on_failure, exc_info, *args, **kwargs)
+
+        def _settling(self, handler: Any, /, *args: Any, **kwargs: Any) -> Any:
+            """Celery tells the backend first. If that fails, the task would keep its
+            claim and its slot for as long as the worker is connected."""
+            try:
+                return handler(*args, **kwargs)
+            except Exception:
+                self.reject()
+                raise
 
         def _explain(self, error: BaseException, traceback: str) -> None:
             self._timed_out |= isinstance(error, TimeLimitExceeded)

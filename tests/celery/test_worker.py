@@ -71,21 +71,22 @@ def test_without_configure_the_worker_warns_and_without_prefetch_it_takes_one(sh
     assert "call felixresp.celery.configure(app)" in worker.log
 
 
-def test_a_worker_starts_on_a_full_server_and_drains_it(shop):
-    shop.send("note", "waiting")
+def test_a_worker_starts_on_a_full_server_and_drains_it(shop, server):
+    shop.send("retry", "waiting")
     shop.callback(shop.client.config_set, "maxmemory", 0)
     shop.client.config_set("maxmemory", 1)
     for queue in ("celery", "new"):
         with pytest.raises(OperationalError, match="maxmemory"):
             shop.send("note", "refused", queue=queue)
 
-    shop.worker()
+    shop.worker(result_backend=server.url)  # It refuses the failure too.
     shop.until_idle()
     shop.client.config_set("maxmemory", 0)
     shop.send("note", "later", queue="new")
 
     assert shop.app.control.ping(limit=1, timeout=WAIT_S)
     assert (shop.starts(), shop.group("new")["lag"]) == (["waiting"], 1)
+    assert "maxmemory" in shop.dead_letters()[0]["reason"].splitlines()[0]
 
 
 class TestOneWorker:
