@@ -6,7 +6,7 @@ import logging
 from functools import cache
 from typing import Any
 
-from billiard.einfo import ExceptionWithTraceback
+from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import Celery
 from celery.exceptions import Reject, TimeLimitExceeded
 from kombu.utils.imports import symbol_by_name
@@ -73,6 +73,18 @@ def _explaining(base: Any) -> Any:
         explains = True
         _timed_out = False
 
+        def __init_subclass__(cls) -> None:
+            """Celery's subclass has its own on_success. Threads and greenlets pass it
+            a task's BaseException, such as SystemExit, and it then settles nothing."""
+            on_success = cls.on_success
+
+            def on_end(self: Request, outcome: Any, **kwargs: Any) -> Any:
+                if isinstance(outcome, ExceptionInfo):
+                    return self.on_failure(outcome)
+                return on_success(self, outcome, **kwargs)
+
+            cls.on_success = on_end
+
         def on_timeout(self, soft: bool, timeout: float) -> Any:
             if not soft:
                 self._explain(TimeLimitExceeded(timeout), "")
@@ -98,6 +110,11 @@ def _explaining(base: Any) -> Any:
         def _explain(self, error: BaseException, traceback: str) -> None:
             self._timed_out |= isinstance(error, TimeLimitExceeded)
             self.message.failure = reason_of(Failure(error).summary, traceback or "")
+
+        def cancel(self, pool: Any, *args: Any, **kwargs: Any) -> Any:
+            if pool.is_green:  # It would report the killed task as a success.
+                self.acknowledged = True
+            return super().cancel(pool, *args, **kwargs)
 
         def reject(self, requeue: bool = False) -> Any:
             # Celery would run it again, though it has told the backend that it failed.

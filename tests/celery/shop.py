@@ -4,6 +4,7 @@ import ctypes
 import json
 import os
 import signal
+import sys
 import time
 from pathlib import Path
 
@@ -46,6 +47,10 @@ def create(folder, settings):
     def crash(name):
         note(name)
         os.kill(os.getpid(), signal.SIGKILL)
+
+    @task
+    def leave():
+        sys.exit()
 
     def read(name):
         note(name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 from contextlib import suppress
 from urllib.request import urlopen
 
@@ -58,6 +59,22 @@ def test_a_warm_shutdown_finishes_one_task_and_gives_back_the_others(shop):
     left = [(job["fields"][1], job["attempts"]) for job in shop.jobs("WAITING")]
     assert left == [("note", 0)]
     assert shop.group()["in-flight"] == 0
+
+
+def test_gevent_neither_keeps_a_task_that_exits_nor_acks_one_that_it_kills(shop):
+    shop.send("leave")
+    grace = SHORT_GRACE | {"max-attempts": 2}
+    worker = shop.worker(*ALONE, "--pool=gevent", grace=grace)
+    (letter,) = until(shop.dead_letters)
+    assert letter["reason"].startswith("WorkerLostError: SystemExit")
+    shop.send("hold", "running")
+    until(lambda: shop.starts("running"))
+
+    worker.process.send_signal(signal.SIGQUIT)
+    worker.process.wait(WAIT_S)
+
+    until(lambda: not shop.group()["claimed"])
+    assert (shop.group()["backlog"], shop.dead_letters()) == (1, [letter])
 
 
 def test_without_configure_the_worker_warns_and_without_prefetch_it_takes_one(shop):
