@@ -7,15 +7,18 @@ import socket
 import threading
 from collections import deque
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
+from hiredis import pack_command
 from kombu.transport.redis import PRIORITY_STEPS, Channel
-from redis import ConnectionPool, OutOfMemoryError, Redis, RedisError, ResponseError
+from redis import ConnectionPool, OutOfMemoryError, RedisError, ResponseError
 
 from felixresp.celery.entries import Claim
 from felixresp.client.job_format import CELERY_FOLLOW_MAX_MS, side_key
 
-Command = Sequence[str | bytes | int]
+Command = tuple[str | bytes | int, ...]
 
 GROUP = "workers"
 _SETTINGS = {
@@ -37,13 +40,14 @@ _PROGRAM = os.urandom(8).hex()
 
 
 class Streams:
-    """Threads and greenlets take turns: kombu's pool refuses an eleventh connection."""
+    """Threads and greenlets take turns on one connection. redis-py's client and pool
+    would be an eighth of an enqueue's CPU time."""
 
     def __init__(
         self, pool: ConnectionPool, prefix: str, settings: Mapping[str, object]
     ) -> None:
-        self._client: Any = Redis(connection_pool=pool)
-        self._client.response_callbacks.clear()  # They differ between its releases.
+        self._connect = partial(pool.connection_class, **pool.connection_kwargs)
+        self._connection: Any = self._connect()
         self._prefix = prefix
         self._settings = settings
         self._lock = threading.RLock()
@@ -52,13 +56,29 @@ class Streams:
         self.expiry_ms: dict[str, int | None] = {}  # By declared queue.
 
     def _call(self, *words: str | bytes | int) -> Any:
+        return self._exchange(words)[0]
+
+    def _exchange(self, *commands: Command) -> list[Any]:
         with self._lock:
+            connection = self._usable_connection()
             try:
-                return self._client.execute_command(*words)
-            except RedisError as error:
-                if not isinstance(error, ResponseError):  # The connection is lost.
+                connection.send_packed_command([pack_command(c) for c in commands])
+                return [connection.read_response() for _ in commands]
+            except BaseException as error:
+                if len(commands) > 1 or not isinstance(error, ResponseError):
+                    connection.disconnect()  # Replies may be unread.
                     self._consumer = consumer_name()
                 raise
+
+    def _usable_connection(self) -> Any:
+        """A new one after a fork, or if the server has closed it."""
+        old = self._connection
+        with suppress(RedisError):
+            if old.pid == os.getpid() and not (old._sock and old.can_read()):
+                return old
+        old.disconnect()
+        self._connection = self._connect()
+        return self._connection
 
     def _ask(self, queue: str, *words: str | bytes | int) -> Any:
         """Return None if the queue does not exist."""
@@ -72,11 +92,7 @@ class Streams:
             return None
 
     def _transaction(self, commands: list[Command]) -> None:
-        with self._lock, self._client.pipeline() as multi:
-            for command in commands:
-                multi.execute_command(*command)
-            replies = multi.execute(raise_on_error=False)
-        for reply in replies:
+        for reply in self._exchange(("MULTI",), *commands, ("EXEC",))[-1]:
             if isinstance(reply, Exception) and "BUSYGROUP" not in str(reply):
                 raise reply
 
@@ -127,7 +143,9 @@ class Streams:
     def renew(self, queue: str) -> None:
         self._call(*self._expire(queue))
 
-    def add(self, queue: str, resend_id: str, words: Command) -> bool:
+    def add(
+        self, queue: str, resend_id: str, words: Sequence[str | bytes | int]
+    ) -> bool:
         """Return False if the queue does not exist."""
         once = "IDMP", f"{_PROGRAM}-{os.getpid()}", resend_id
         add = "XADD", self._prefix + queue, "NOMKSTREAM", *once, "*", *words
@@ -195,7 +213,7 @@ class Streams:
         return count
 
     def disconnect(self) -> None:
-        self._client.connection_pool.disconnect()
+        self._connection.disconnect()
 
 
 def consumer_name() -> str:

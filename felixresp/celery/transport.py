@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from queue import Empty
 from typing import Any
-from uuid import uuid4
 
 from kombu.transport import redis, virtual
 from kombu.transport.base import to_rabbitmq_queue_arguments
@@ -110,7 +109,8 @@ class Channel(redis.Channel):
 
     def _put(self, queue: str, message: Message, **_: Any) -> None:
         # kombu's retry of a publish keeps the properties, but not the delivery tag.
-        resend_id = message["properties"].setdefault(RESEND_ID, uuid4().hex)
+        properties = message["properties"]
+        resend_id = properties.setdefault(RESEND_ID, properties["delivery_tag"])
         words = words_of(message, self._get_message_priority(message))
         while not self.streams.add(queue, resend_id, words):
             self._create(queue, is_task="task" in message["headers"])

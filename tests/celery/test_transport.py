@@ -327,6 +327,18 @@ def test_more_threads_than_connections_acknowledge(shop):
     assert shop.group()["backlog"] == 0
 
 
+def test_a_producer_connects_anew_after_a_close_or_a_fork(shop, monkeypatch):
+    def senders():
+        shop.send("add", 1, retry=False)
+        return [one["id"] for one in shop.client.client_list() if one["cmd"] == "xadd"]
+
+    shop.client.client_kill_filter(_id=senders()[-1])
+    before = senders()
+    monkeypatch.setattr("os.getpid", lambda: 1)
+
+    assert senders()[-1] not in before
+
+
 def cut_once(shop, server, pattern):
     """The URL of a proxy that loses the first bytes that match, and the proxy."""
 
