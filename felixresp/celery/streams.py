@@ -37,6 +37,7 @@ _NEVER_IDLE_MS = 10**12  # CLAIM is there only for the delivery counts.
 _PAGE = 1000
 _MISSING = "NOGROUP", "no such key", "UNBLOCKED", "The XGROUP subcommand requires"
 _PROGRAM = os.urandom(8).hex()
+_pack: Any = pack_command  # Its stub takes only tuples of one word.
 
 
 class Streams:
@@ -62,7 +63,7 @@ class Streams:
         with self._lock:
             connection = self._usable_connection()
             try:
-                connection.send_packed_command([pack_command(c) for c in commands])
+                connection.send_packed_command([_pack(one) for one in commands])
                 return [connection.read_response() for _ in commands]
             except BaseException as error:
                 if len(commands) > 1 or not isinstance(error, ResponseError):
