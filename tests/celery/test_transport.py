@@ -8,6 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime
+from select import select
 
 import pytest
 import redis
@@ -328,11 +329,15 @@ def test_more_threads_than_connections_acknowledge(shop):
 
 
 def test_a_producer_connects_anew_after_a_close_or_a_fork(shop, monkeypatch):
+    connection = connect(shop)
+
     def senders():
-        shop.send("add", 1, retry=False)
+        connection.Producer().publish("job", "celery", retry=False)
         return [one["id"] for one in shop.client.client_list() if one["cmd"] == "xadd"]
 
     shop.client.client_kill_filter(_id=senders()[-1])
+    closed = connection.default_channel.streams._connection._sock
+    assert select([closed], [], [], WAIT_S)[0]
     before = senders()
     monkeypatch.setattr("os.getpid", lambda: 1)
 
