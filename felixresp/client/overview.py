@@ -97,6 +97,7 @@ class ListQueue:
     added_rate: float = 0.0
     removed_rate: float = 0.0
     blocked: int = 0  # Workers in a blocking pop.
+    unconsumed_since: int = 0  # 0 unless the list needs attention.
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +110,8 @@ class Lists:
     removed_rate: float = 0.0
     blocked: int = 0
     rows: Sequence[ListQueue] = ()
+    unconsumed: int = 0  # The number of lists that need attention.
+    worst: Sequence[ListQueue] = ()  # The longest of them.
 
 
 @dataclass(frozen=True, slots=True)

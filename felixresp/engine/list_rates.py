@@ -16,13 +16,17 @@ _KEY_BYTES_MAX: Final = 512
 class ListRate:
     """The counts of ``minute``, and of the minute before it."""
 
-    __slots__ = ("minute", "popped", "popped_before", "pushed", "pushed_before")
+    __slots__ = (
+        "ever_popped", "minute", "popped", "popped_before", "pushed", "pushed_before",
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self.minute = self.pushed = self.popped = 0
         self.pushed_before = self.popped_before = 0
+        self.ever_popped = False
 
     def add(self, minute: int, pushed: int, popped: int) -> None:
+        self.ever_popped |= popped > 0
         if minute > self.minute:
             is_next = minute == self.minute + 1
             self.pushed_before = self.pushed if is_next else 0

@@ -174,7 +174,8 @@ class _Overview:
         self._matching = self._loads = 0
         self._sums, self._added, self._finished = Sums(), Hours(), Hours()
         self._lists = _TopK[ListRow](options.skip + options.count)
-        self._list_count, self._list_sums = 0, ListRow()
+        self._worst_lists = _TopK[ListRow](options.worst)
+        self._list_count, self._unconsumed, self._list_sums = 0, 0, ListRow()
 
     def run(self) -> Steps:
         options = self._options
@@ -233,18 +234,33 @@ class _Overview:
                 self._list_count += 1
                 self._list_sums = self._list_sums.plus(row)
                 self._lists.add(order(row), key, row)
+                if row.unconsumed_since:
+                    self._unconsumed += 1
+                    self._worst_lists.add(list_order(b"state")(row), key, row)
                 cost += min(row.length, _PACKED_MAX) // _KEYS
             yield cost
             yield from self._lists.compact()
+            yield from self._worst_lists.compact()
 
     def _show_lists(self) -> Steps:
+        reply = [
+            (b"count", self._list_count),
+            *self._list_sums.pairs(),
+            (b"rows", (yield from self._list_rows(self._lists, self._options.skip))),
+            (b"unconsumed", self._unconsumed),
+        ]
+        if self._options.worst:
+            reply.append((b"worst", (yield from self._list_rows(self._worst_lists))))
+        return Map(tuple(reply))
+
+    def _list_rows(self, top: _TopK[ListRow], skip: int = 0) -> Steps:
         rows: list[bytes] = []
-        for _, key, row in (yield from self._lists.ranked())[self._options.skip :]:
-            pairs = (b"key", key), *row.pairs()
+        for _, key, row in (yield from top.ranked())[skip:]:
+            since = b"unconsumed-since", row.unconsumed_since
+            pairs = (b"key", key), *row.pairs(), since
             rows.append(encode(Map(pairs), self._ctx.client.resp))
             yield 1
-        totals = (b"count", self._list_count), *self._list_sums.pairs()
-        return Map((*totals, (b"rows", Entries(len(rows), rows))))
+        return Entries(len(rows), rows)
 
     def _rows(self, top: _TopK[Stream], skip: int = 0) -> Steps:
         rows: list[bytes] = []  # Encoded right away, as there may be many.

@@ -10,11 +10,13 @@ from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
 from felixresp.commands.context import Context
+from felixresp.commands.glob import matcher
 from felixresp.engine.collections.list_value import ListValue
-from felixresp.engine.rates import DIGITS
+from felixresp.engine.rates import DIGITS, MINUTE_MS
 from felixresp.protocol.reply import Reply
 
 _KEYS_PER_UNIT = 50  # Checking this many keys costs one unit of work, like one group.
+_QUEUE_LENGTH_MIN = 10  # A shorter list that was never popped from is taken for data.
 
 
 class ListRow(NamedTuple):
@@ -22,6 +24,7 @@ class ListRow(NamedTuple):
     added_rate: float = 0.0
     removed_rate: float = 0.0
     blocked: int = 0
+    unconsumed_since: int = 0  # In Unix ms; 0 unless the list needs attention.
 
     def plus(self, other: ListRow) -> ListRow:
         return ListRow(
@@ -39,8 +42,8 @@ class ListRow(NamedTuple):
 
 
 def list_order(sort: bytes) -> Callable[[ListRow], tuple[float, ...]]:
-    """Return the sort key for a SORT column. For those that lists lack, the ones in use
-    come first, so that lists that are no queues do not hide them."""
+    """Return the sort key for a SORT column. For those that lists lack, the unconsumed
+    come first and then those in use, so that lists that are no queues hide neither."""
     orders: dict[bytes, Callable[[ListRow], tuple[float, ...]]] = {
         b"key": lambda _: (),
         b"waiting": lambda row: (-row.length, -row.removed_rate),
@@ -51,8 +54,10 @@ def list_order(sort: bytes) -> Callable[[ListRow], tuple[float, ...]]:
 
 
 def _in_use_first(row: ListRow) -> tuple[float, ...]:
-    is_in_use = row.blocked or row.added_rate or row.removed_rate
-    return not is_in_use, -row.length, -row.removed_rate
+    is_in_use = (
+        row.unconsumed_since or row.blocked or row.added_rate or row.removed_rate
+    )
+    return not row.unconsumed_since, not is_in_use, -row.length, -row.removed_rate
 
 
 def keys_in_use(ctx: Context) -> Generator[int, None, dict[bytes, None]]:
@@ -90,4 +95,24 @@ def list_row(ctx: Context, key: bytes) -> ListRow | None:
         added += pushed * weight
         removed += popped * weight
     row = ListRow(length, added, removed, ctx.server.waiters.poppers(db, key))
+    is_queue = length >= _QUEUE_LENGTH_MIN or (rate is not None and rate.ever_popped)
+    if (
+        is_queue
+        and not row.blocked
+        and value is not None
+        and _is_unconsumed(ctx, value)
+    ):
+        return row._replace(unconsumed_since=ctx.on_the_wall(value.waiting_ms))
     return row if any(row) else None
+
+
+def _is_unconsumed(ctx: Context, value: ListValue) -> bool:
+    """Whether its elements have waited for a minute without a pop. A list that expires
+    holds replies or a cache."""
+    if (
+        value.expire_ms is not None
+        or not 0 < value.waiting_ms <= ctx.now_ms - MINUTE_MS
+    ):
+        return False
+    patterns = ctx.settings.ignored_lists.encode("utf-8", "surrogateescape").split()
+    return not any(matcher(pattern)(value.key) for pattern in patterns)

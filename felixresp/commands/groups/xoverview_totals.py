@@ -64,8 +64,10 @@ class StreamRow:
         self.group_count += 1
 
     def add_unread(self, ahead_ms: int, *, holds_tasks: bool) -> None:
-        """Describe a stream without groups: all its entries wait."""
-        self.waiting = self.stream.length
+        """Describe a stream without groups: all its entries wait, unless it is a log of
+        events, as BullMQ keeps beside each queue."""
+        if holds_tasks or not self.stream.key.endswith(b":events"):
+            self.waiting = self.stream.length
         if holds_tasks:
             self.state, self.needs_attention = State.NOGROUP, True
             first = next_known(self.stream, 0) or self.stream.nodes[0].first

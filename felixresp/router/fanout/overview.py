@@ -30,6 +30,7 @@ from felixresp.router.operation import Caller, Operation
 _HIGHEST = (b"now", b"oldest")
 _RANKS = {name: rank for rank, name in STATES.items()}
 _ROWS_PER_TURN = 100
+_UNCONSUMED = b"unconsumed-since"
 
 _Fields = dict[bytes, bytes]
 _Order = Callable[[_Fields], tuple[float, ...]]
@@ -79,16 +80,24 @@ class _Overview:
                 order = _stream_order(b"state")
                 merged[name] = yield from self._page(answers, (name,), order)
             elif name == b"lists":
-                order = _list_order(options.sort)
-                rows = yield from self._page(answers, (name, b"rows"), order)
-                totals = {
-                    field: rows if field == b"rows" else _add(field, each, client.resp)
-                    for field, each in replies.by_name(values).items()
-                }
-                merged[name] = replies.map_of(totals, client.resp)
+                merged[name] = yield from self._lists(answers, values)
             else:
                 merged[name] = _add(name, values, client.resp)
         return replies.map_of(merged, client.resp)
+
+    def _lists(self, answers: dict[int, _Fields], values: Sequence[bytes]) -> Operation:
+        merged: _Fields = {}
+        resp, sorts = (
+            self._client.resp,
+            {b"rows": self._options.sort, b"worst": b"state"},
+        )
+        for name, each in replies.by_name(values).items():
+            if name in sorts:
+                order = _list_order(sorts[name])
+                merged[name] = yield from self._page(answers, (b"lists", name), order)
+            else:
+                merged[name] = _add(name, each, resp)
+        return replies.map_of(merged, resp)
 
     def _from(self, skip: int) -> list[bytes]:
         """The request for a shard's rows from ``skip`` on: the last option counts."""
@@ -105,7 +114,7 @@ class _Overview:
     ) -> Operation:
         """Merge the shards' sorted rows, and fetch more where a shard's run out."""
         skip, end = self._options.skip, self._end
-        if path[0] == b"worst":
+        if path[-1] == b"worst":
             skip, end = 0, self._options.worst
         waiting = {shard: _rows(answer, path) for shard, answer in answers.items()}
         fetched = {shard: len(rows) for shard, rows in waiting.items()}
@@ -134,7 +143,7 @@ class _Overview:
 
     def _has_more(self, path: Sequence[bytes], fetched: int) -> bool:
         is_whole = fetched > 0 and fetched % self._page_size == 0
-        return is_whole and path[0] != b"worst"
+        return is_whole and path[-1] != b"worst"
 
     def _fetch(
         self, shard: int, skip: int, path: Sequence[bytes]
@@ -148,7 +157,7 @@ class _Overview:
 def _rows(answer: _Fields, path: Sequence[bytes]) -> deque[bytes]:
     rows = answer[path[0]]
     for name in path[1:]:
-        rows = replies.fields(rows)[name]
+        rows = replies.fields(rows).get(name, replies.array([]))  # An older shard.
     return deque(replies.items(rows))
 
 
@@ -184,6 +193,7 @@ def _list_order(sort: bytes) -> _Order:
             _number(row[b"added-rate"]),
             _number(row[b"removed-rate"]),
             replies.integer(row[b"blocked"]),
+            replies.integer(row[_UNCONSUMED]) if _UNCONSUMED in row else 0,
         )
     )
 

@@ -226,8 +226,8 @@ def test_no_redelivery_is_promised_for_an_overdue_job(tools):
 
 def test_only_a_task_queue_needs_a_group(tools):
     tools.ask(*["XADD bull:mail:events * event completed jobId 7"] * 3)
-    assert "bull:mail:events - No group 3 " in tools.call("queues")
-    assert "bull:mail:events No group 3 " in tools.page("/").text
+    assert "bull:mail:events - No group 0 " in tools.call("queues")
+    assert "bull:mail:events No group 0 " in tools.page("/").text
     assert tools.metrics()["waiting_entries"] == 0
 
     tools.ask(*["XADD mail * task send"] * 2)
