@@ -10,7 +10,7 @@ from typing import Any
 from felixresp.client.cancelling import RESULT_TTL_S, discard_steps
 from felixresp.client.connection import Request
 from felixresp.client.errors import ReplyError
-from felixresp.client.job_format import job_id_at, job_id_of, store_result
+from felixresp.client.job_format import job_id_at, job_id_of, result_key, store_result
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
 from felixresp.client.step_format import steps_key
@@ -22,7 +22,7 @@ EVERYWHERE = "scheduled", "all"
 # The states in which each change applies.
 APPLIES = {
     "run": ("scheduled", "retrying", "suspended"),
-    "cancel": ("scheduled", "waiting", "retrying", "suspended"),
+    "cancel": ("scheduled", "waiting", "running", "retrying", "suspended"),
 }
 Fields = Sequence[tuple[bytes, bytes]]
 
@@ -92,16 +92,23 @@ def task_job_id(entry_id: bytes, fields: Fields) -> str:
     return job_id_of(as_text(entry_id), first) if first.get("task") else ""
 
 
+def subcommand(change: str, state: str) -> str:
+    """That of XJOB, for a job that was confirmed in this state."""
+    return "revoke" if (change, state) == ("cancel", "running") else change
+
+
 def end_cancelled(key: bytes, job: Job) -> RoundTrips[tuple[str, str] | None]:
     """After XJOB CANCEL, end the wait for a task job's result, delete its steps and
     cancel its children. Return the part that failed, and the error."""
     stream, job_id = as_text(key), task_job_id(job.id, job.fields)
     if not job_id:
         return None
-    stored, has_steps = yield [
-        *store_result(stream, job_id, RESULT_TTL_S, "CANCELLED"),
-        ("EXISTS", steps_key(stream, job_id)),
-    ]
+    store = store_result(stream, job_id, RESULT_TTL_S, "CANCELLED")
+    stored, has_steps = yield [*store, ("EXISTS", steps_key(stream, job_id))]
+    if stored is None:  # A failure from before a redrive is replaced.
+        (old,) = yield [("GET", result := result_key(stream, job_id))]
+        if isinstance(old, str) and "SUCCESSFUL" not in old[:30]:
+            _, stored = yield [("DELEX", result, "IFEQ", old), *store]
     # Most jobs have no steps, and cancelling those needs no permission to look.
     if has_steps == 1 or job.state == "suspended":
         try:

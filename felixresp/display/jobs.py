@@ -33,7 +33,7 @@ CHANGES = {
     "cancel": Wording(
         "Cancel",
         "was cancelled",
-        "Only a scheduled, waiting, retrying or suspended job can be cancelled.",
+        "Only an unfinished job can be cancelled.",
     ),
 }
 
@@ -58,6 +58,13 @@ def progress(job: Job, now: int) -> str:
 
 
 def effect(change: str, job: Job) -> str:
+    if change == "cancel" and job.state == "running":
+        return (
+            "The job is deleted from the stream, for all groups, and is not retried."
+            " Its code is not killed: a task stops at its next step or set_progress,"
+            " and otherwise runs to its end. If it then succeeds, its result says so."
+            " The children that it waits for are cancelled too."
+        )
     if change == "cancel":
         text = "The job is deleted from the stream, for all groups, and does not run."
         children = " The children that it waits for are cancelled too."

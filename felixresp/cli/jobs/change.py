@@ -14,13 +14,13 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import Terminal
 from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError
-from felixresp.client.jobs import APPLIES, end_cancelled
+from felixresp.client.jobs import APPLIES, end_cancelled, subcommand
 from felixresp.display.escaping import printable
 from felixresp.display.jobs import CHANGES, NOT_ENDED, effect
 
 _SUMMARIES = {
     "run": "run a scheduled, retrying or suspended job now",
-    "cancel": "delete a scheduled, waiting, retrying or suspended job",
+    "cancel": "delete an unfinished job; running code is not killed",
 }
 _EPILOG = """
 examples:
@@ -49,7 +49,7 @@ def _run(server: Client, args: Namespace) -> int:
     if not confirmed(f"{wording.verb} this job?", args):
         print("Nothing was changed.")
         return 1
-    reply = server.ask("XJOB", change, *queue.target, job.id)
+    reply = server.ask("XJOB", subcommand(change, job.state), *queue.target, job.id)
     if not reply:
         msg = f"nothing was changed: {printable(job.id)} is no longer {job.state}"
         raise FatalError(msg)

@@ -112,10 +112,10 @@ def run(ctx: Context, args: Args) -> Reply:
     return format_id(id_)
 
 
-def cancel(ctx: Context, args: Args) -> Reply:
+def cancel(ctx: Context, args: Args, *, force: bool = False) -> Reply:
     key, name, id_ = args.bytes(), args.bytes(), args.id()
     stream, group = _queue(ctx, key, name)
-    if not ctx.at_once(partial(intervention.cancel, stream, group, id_)):
+    if not ctx.at_once(partial(intervention.cancel, stream, group, id_, force=force)):
         return 0
     log_action(ctx, f"cancelled job {format_id(id_).decode()} in", key, None)
     return 1
@@ -212,6 +212,10 @@ ROWS: tuple[Row, ...] = (
         get, 5, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(log N)", "Returns a job's state and fields."),
     help_row("XJOB", "stream", "0.3.0", "@stream"),
+    Row("XJOB|REVOKE key group id",
+        partial(cancel, force=True), 5, "write @stream @manage",
+        one_key("RW delete", at=2),
+        "stream", "0.4.0", "O(log N)", "Deletes an unfinished job, even if it runs."),
     Row("XJOB|RUN key group id",
         run, 5, "write @stream @manage", one_key("RW update", at=2),
         "stream", "0.3.0", "O(log N)",

@@ -70,10 +70,16 @@ def end_delay(group: Group, id_: EntryID, now_ms: int) -> None:
         group.ready()
 
 
-def cancel(stream: Stream, group: Group | None, id_: EntryID) -> bool:
-    """Delete a job that has not ended and is not running. Raises NotResident."""
+def cancel(
+    stream: Stream, group: Group | None, id_: EntryID, *, force: bool = False
+) -> bool:
+    """Delete a job that has not ended; a running one only by ``force``. Raises
+    NotResident."""
     if stream.contains(id_):
-        if job_state(group, id_) not in (WAITING, RETRYING, SUSPENDED):
+        state = job_state(group, id_)
+        if state not in (WAITING, RETRYING, SUSPENDED) and not (
+            force and state == RUNNING
+        ):
             return False
     elif scheduled(stream, id_) is None:
         return False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from felixresp.client.errors import ReplyError
-from felixresp.client.jobs import APPLIES, Job, end_cancelled
+from felixresp.client.jobs import APPLIES, Job, end_cancelled, subcommand
 from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import printable
 from felixresp.display.jobs import CHANGES, NOT_ENDED, content, effect, progress
@@ -34,7 +34,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
             ("Effect", effect(do, job)),
         ],
         "action": "job",
-        "hidden": [("do", do), ("id", job.id)],
+        "hidden": [("do", do), ("id", job.id), ("was", job.state)],
         "button": f"{CHANGES[do].verb} the job{now}",
         "is_destructive": do == "cancel",
         "state": job.state,
@@ -48,14 +48,15 @@ async def change_job(visit: Visit) -> Redirect:
     if isinstance(job, Redirect):
         return job
     back = {**queue.values, "state": job.state}
+    was = visit.text("was") or job.state
     try:
-        reply = await visit.ask("XJOB", do, *queue.target, job.id)
+        reply = await visit.ask("XJOB", subcommand(do, was), *queue.target, job.id)
     except ReplyError as error:
         return Redirect("jobs", back, refusal(_UNCHANGED, visit.session.user, error))
     except Unreachable:
         return Redirect("jobs", back, NO_REPLY)
     if not reply:
-        text = f"The job is no longer {job.state}."
+        text = f"The job is no longer {was}."
         return Redirect("jobs", back, Flash(_UNCHANGED, text))
     title = f"The job {CHANGES[do].done}."
     if do == "cancel":

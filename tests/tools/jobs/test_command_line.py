@@ -76,7 +76,7 @@ def test_a_change_asks_first(call, redis, line):
 
 
 def test_run_and_cancel_apply_to_their_states(call, mail):
-    assert "is running. Only" in call("jobs cancel mail own-running --yes", status=1)
+    assert "is running. Only" in call("jobs run mail own-running --yes", status=1)
     assert "is waiting. Only" in call("jobs run mail own-waiting --yes", status=1)
     call(f"jobs run mail {mail['retrying']} --yes")
     call("jobs run mail own-scheduled --yes")

@@ -30,7 +30,7 @@ def test_each_state_has_its_list(reader, mail):
         assert entry.links.get("Cancel this job…") == page.links.get("Cancel…")
         assert ("OSError: down" in page.text) == (state == "retrying")
         assert ("Run now…" in page.links) == (state in ("retrying", "scheduled"))
-        assert ("Cancel…" in page.links) == (state != "running")
+        assert "Cancel…" in page.links
 
 
 def test_a_search_pages_through_all_states(reader, monkeypatch):
@@ -63,7 +63,7 @@ def test_cancelling_stores_a_result_and_spares_a_job_that_has_begun(reader, redi
     )
     redis.execute_command("XPOLL", "mail", "workers", "w2")
 
-    assert "The job is running" in reader.send(waiting).text
+    assert "The job is no longer waiting" in reader.send(waiting).text
     assert "was cancelled" in reader.send(retrying).text
     assert redis.keys("{mail}:*") == ["{mail}:result:own-retrying"]
     assert redis.xlen("mail") == 2
