@@ -7,7 +7,7 @@ from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any
 
-from felixresp.client.job_format import job_id_of, result_key, store_result
+from felixresp.client.job_format import GROUP, job_id_of, result_key, store_result
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -20,7 +20,6 @@ from felixresp.client.step_format import children, join_key, open_joins, steps_k
 
 UNFINISHED = "scheduled", "waiting", "running", "retrying", "suspended"
 RESULT_TTL_S = 3600  # Where the task's own result_ttl is not known.
-_GROUP = "workers"
 _BATCH = 100
 
 Place = tuple[str, str]  # A stream, and an entry's ID or a ticket.
@@ -28,7 +27,7 @@ Place = tuple[str, str]  # A stream, and an entry's ID or a ticket.
 
 def read_jobs(places: list[Place]) -> RoundTrips[list[dict[str, Any]]]:
     """The map of XJOB GET for each. It is empty if the job, or its queue, is gone."""
-    replies = yield [("XJOB", "GET", stream, _GROUP, id_) for stream, id_ in places]
+    replies = yield [("XJOB", "GET", stream, GROUP, id_) for stream, id_ in places]
     raise_first_error(replies, ignored=("NOGROUP",))
     return list(map(fields_of, replies))
 
@@ -73,7 +72,7 @@ def _delete(
         return False, []
     results = yield from ask(*(("GET", result_key(stream, j)) for j in jobs.values()))
     keys = [steps_key(stream, job_id) for job_id in jobs.values()]
-    commands: list[Command] = [("XJOB", "GET", stream, _GROUP, entry_ids[0])]
+    commands: list[Command] = [("XJOB", "GET", stream, GROUP, entry_ids[0])]
     commands += [("HGETALL", key) for key in keys]
     commands += [("DEL", *keys), ("XDELEX", stream, "DELREF", "IDS", len(jobs), *jobs)]
     for job_id, result in zip(jobs.values(), results, strict=True):

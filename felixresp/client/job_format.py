@@ -10,6 +10,7 @@ import os
 import re
 from collections.abc import Mapping
 
+GROUP = "workers"  # Of every queue of tasks.
 HASH_TAG = re.compile(r"[^{]*\{[^}]+\}")
 # Seven days. The odd millisecond marks a stream as a queue of felixresp.celery.
 CELERY_FOLLOW_MAX_MS = 7 * 86_400_000 + 1

@@ -29,6 +29,14 @@ def keep(key: str) -> list[Command]:
     return [("PEXPIRE", key, KEEP_MS, condition) for condition in ("NX", "GT")]
 
 
+def error_record(reason: str) -> str:
+    return f'{{"error":{json.dumps(reason)}}}'
+
+
+def is_error(record: str) -> bool:
+    return record.startswith('{"error"')
+
+
 class Parent(NamedTuple):
     """A child's field ``parent``."""
 

@@ -19,6 +19,7 @@ from typing import (
     overload,
 )
 
+from felixresp.client.partitions import partition_keys
 from felixresp.client.round_trips import Command
 from felixresp.tasks import enqueueing, hooks
 from felixresp.tasks.codec import Codec, signature
@@ -33,7 +34,6 @@ from felixresp.tasks.queues import FIXED_SETTINGS, Queue
 from felixresp.tasks.retries import MAX_ATTEMPTS, Backoff
 from felixresp.tasks.task import Call, Task
 from felixresp.worker.failures import ExceptionTypes
-from felixresp.worker.partitions import partition_keys
 
 if TYPE_CHECKING:
     from felixresp.tasks.task import AsyncTask, PlainTask

@@ -29,7 +29,8 @@ from redis.exceptions import RedisError
 
 from felixresp.client.job_format import store_result
 from felixresp.client.round_trips import Command, fields_of, run_trips
-from felixresp.client.step_format import Parent
+from felixresp.client.step_format import Parent, error_record
+from felixresp.client.waking import Report, send_reports
 from felixresp.tasks import hooks
 from felixresp.tasks.connection import in_thread
 from felixresp.tasks.errors import (
@@ -48,7 +49,6 @@ from felixresp.tasks.queues import GROUP, name_fields
 from felixresp.tasks.retries import Backoff
 from felixresp.tasks.steps import values
 from felixresp.tasks.steps.stored import StoredSteps
-from felixresp.tasks.steps.waking import Report, send_reports
 from felixresp.worker import CLAIM_MS
 from felixresp.worker.consumer import Entry, nack_command
 from felixresp.worker.failures import Failure, warn
@@ -377,7 +377,7 @@ class Run:
         failure = Failure(JobExpired("the job is older than its queue's max_age_ms"))
         result = self._result(JobStatus.FAILED, json.dumps(failure.summary))
         commands = [*result, self._ack()]
-        report = self._report(values.error_record(failure.summary))
+        report = self._report(error_record(failure.summary))
         return Settlement("expired", commands, failure, to_parent=report)
 
     def _ack(self) -> Command:
@@ -402,7 +402,7 @@ class Run:
     def _dead(self, failure: Failure, *options: str | int) -> Settlement:
         result = self._result(JobStatus.FAILED, json.dumps(failure.reason.decode()))
         nack = *self.nack("FATAL", failure), *options
-        report = self._report(values.error_record(failure.reason.decode()))
+        report = self._report(error_record(failure.reason.decode()))
         return Settlement("dead", [*result, nack], failure, to_parent=report)
 
     def _parent(self) -> Parent | None:

@@ -14,13 +14,13 @@ from felixresp.client import cancelling
 from felixresp.client.job_format import job_id_of, result_key, store_result, time_of
 from felixresp.client.round_trips import fields_of, raise_first_error, run_trips
 from felixresp.client.step_format import steps_key
+from felixresp.client.waking import send_signal
 from felixresp.tasks.connection import ConnectionPool, in_thread
 from felixresp.tasks.deploy.streams import all_streams
 from felixresp.tasks.errors import JobCancelled, JobFailed
 from felixresp.tasks.message import current_job
 from felixresp.tasks.steps.checks import NAME_MAX, is_name
 from felixresp.tasks.steps.values import signal_json
-from felixresp.tasks.steps.waking import send_signal
 from felixresp.worker.failures import warn
 
 if TYPE_CHECKING:

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from felixresp.client.job_format import HASH_TAG
+from felixresp.client.partitions import partition_for, partition_keys
 from felixresp.client.round_trips import Command
 from felixresp.tasks.cron import Cron
 from felixresp.tasks.errors import YEAR_S
 from felixresp.tasks.message import Message
-from felixresp.worker.partitions import partition_for, partition_keys
 
 GROUP = "workers"
 DUE_MS_MAX = 10**13 - 1  # The server takes 13 digits: up to the year 2286.

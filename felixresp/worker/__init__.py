@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
+from felixresp.client.partitions import partition_for, partition_keys
 from felixresp.client.round_trips import fields_of
 from felixresp.worker.client import Client, RedisError, ResponseError, Stopped
 from felixresp.worker.consumer import (
@@ -27,7 +28,6 @@ from felixresp.worker.consumer import (
 )
 from felixresp.worker.failures import ExceptionTypes, warn
 from felixresp.worker.handlers import Handlers
-from felixresp.worker.partitions import partition_for, partition_keys
 from felixresp.worker.polling import Poller
 from felixresp.worker.signals import independent_children, on_stop_signal
 

@@ -6,11 +6,11 @@ from collections.abc import Collection
 from functools import cache
 
 from felixresp.client.job_format import side_key
+from felixresp.client.partitions import PARTITIONS_MAX, partition_keys
 from felixresp.client.round_trips import RoundTrips, ask, fields_of
 from felixresp.tasks.connection import ConnectionPool
 from felixresp.tasks.deploy.settings import MARKED, UNMARKED, read_marks
 from felixresp.tasks.queues import Queue
-from felixresp.worker.partitions import PARTITIONS_MAX, partition_keys
 
 
 def find_others(queue: Queue, known: Collection[str] = ()) -> RoundTrips[list[str]]:

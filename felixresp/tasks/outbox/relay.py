@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from redis.exceptions import RedisError, ResponseError
 
+from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command, fields_of, raise_first_error
 from felixresp.tasks import producer
 from felixresp.tasks.connection import Deadline, until
@@ -25,7 +26,6 @@ from felixresp.tasks.message import Message
 from felixresp.tasks.outbox.database import Database
 from felixresp.tasks.outbox.table import Row, from_row
 from felixresp.tasks.queues import Queue, name_fields
-from felixresp.worker.partitions import partition_for
 
 if TYPE_CHECKING:
     from felixresp.tasks.app import App

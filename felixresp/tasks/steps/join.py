@@ -12,12 +12,15 @@ from typing import TYPE_CHECKING, Any
 
 from felixresp.client.cancelling import UNFINISHED, read_jobs
 from felixresp.client.job_format import result_key, time_of
+from felixresp.client.partitions import partition_for
 from felixresp.client.round_trips import Command, ask
 from felixresp.client.step_format import (
     KEEP_MS,
     SENT_BATCH,
     Parent,
     children,
+    error_record,
+    is_error,
     join_key,
 )
 from felixresp.tasks import hooks, producer
@@ -25,10 +28,8 @@ from felixresp.tasks.errors import ChildFailed, JobFailed, Suspended
 from felixresp.tasks.message import Message
 from felixresp.tasks.queues import GROUP
 from felixresp.tasks.steps.memory import Memory
-from felixresp.tasks.steps.values import error_record, is_error
 from felixresp.worker.client import is_full
 from felixresp.worker.failures import warn
-from felixresp.worker.partitions import partition_for
 
 if TYPE_CHECKING:
     from felixresp.tasks.app import App

@@ -39,14 +39,6 @@ def record_of(text: str) -> str:
     return f'{{"return_value":{text}}}'
 
 
-def error_record(reason: str) -> str:
-    return f'{{"error":{json.dumps(reason)}}}'
-
-
-def is_error(record: str) -> bool:
-    return record.startswith('{"error"')
-
-
 def signal_json(name: str, value: object) -> str:
     """The type that reads it is known only to the job."""
     try:

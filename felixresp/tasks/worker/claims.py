@@ -10,8 +10,8 @@ from functools import partial
 from typing import Any
 
 from felixresp.client.round_trips import Command
+from felixresp.client.waking import Report
 from felixresp.tasks.queues import GROUP
-from felixresp.tasks.steps.waking import Report
 from felixresp.tasks.worker.ipc import Assignment
 from felixresp.tasks.worker.options import log
 from felixresp.tasks.worker.reconcile_loop import ReconcileLoop

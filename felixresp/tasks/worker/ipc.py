@@ -7,10 +7,10 @@ import pickle
 from struct import Struct
 from typing import NamedTuple
 
+from felixresp.client import waking
 from felixresp.client.round_trips import Command, fields_of
 from felixresp.tasks.outbox.running import RelayReport
 from felixresp.tasks.queues import Queue
-from felixresp.tasks.steps import waking
 from felixresp.worker.consumer import Entry, receipt_of
 
 LENGTH = Struct("<I")

@@ -11,7 +11,7 @@ from functools import partial
 import redis
 
 from felixresp.client.round_trips import arun_trips
-from felixresp.tasks.steps.waking import Report, send_reports
+from felixresp.client.waking import Report, send_reports
 from felixresp.tasks.worker.options import log
 from felixresp.worker.client import Client, RedisError, is_full, is_transient
 

@@ -11,8 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from felixresp.client.round_trips import Command
+from felixresp.client.waking import Report
 from felixresp.tasks.app import App
-from felixresp.tasks.steps.waking import Report
 from felixresp.tasks.worker.claims import Claims
 from felixresp.tasks.worker.ipc import Assignment, Finished, Ready
 from felixresp.tasks.worker.options import Options, log

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from felixresp.worker.partitions import partition_keys
+from felixresp.client.partitions import partition_keys
 from tests.tasks.deploy.conftest import declare
 
 

@@ -6,11 +6,11 @@ from contextlib import suppress
 import pytest
 from redis.exceptions import ResponseError, TryAgainError
 
+from felixresp.client.partitions import partition_keys
 from felixresp.client.round_trips import run_trips
 from felixresp.tasks.deploy.reconciler import Reconciler
 from felixresp.tasks.queues import Queue
 from felixresp.worker.client import Client
-from felixresp.worker.partitions import partition_keys
 from tests.docs.rules import denied, printed, signed_in
 from tests.support.waiting import WAIT_S
 from tests.tasks.deploy.conftest import DAILY

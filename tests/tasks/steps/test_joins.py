@@ -18,6 +18,7 @@ import pytest
 
 from felixresp.client.round_trips import fields_of, run_trips
 from felixresp.client.step_format import Parent
+from felixresp.client.waking import Report, send_reports
 from felixresp.tasks import (
     App,
     ChildFailed,
@@ -30,7 +31,6 @@ from felixresp.tasks import (
     outbox_sql,
 )
 from felixresp.tasks.steps import join
-from felixresp.tasks.steps.waking import Report, send_reports
 
 DAY = timedelta(days=1)
 

@@ -11,9 +11,9 @@ from threading import Event
 import pytest
 
 from felixresp.client.round_trips import run_trips
+from felixresp.client.waking import send_reports
 from felixresp.tasks import App, connection, current_job
 from felixresp.tasks.execution import Delivery, Run
-from felixresp.tasks.steps.waking import send_reports
 from tests.tasks.steps.conftest import Queues
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from felixresp.client.partitions import partition_keys
 from felixresp.tasks import App
-from felixresp.worker.partitions import partition_keys
 from tests.support.waiting import WAIT_S, until
 from tests.tasks.worker import releases
 

@@ -11,10 +11,10 @@ from redis import exceptions
 
 from felixresp.client.round_trips import fields_of
 from felixresp.client.step_format import Parent
+from felixresp.client.waking import Report
 from felixresp.tasks import connection, current_job
 from felixresp.tasks.execution import Delivery, Run
 from felixresp.tasks.steps import memory
-from felixresp.tasks.steps.waking import Report
 from tests.support.waiting import WAIT_S
 from tests.tasks.worker import sample
 from tests.tasks.worker.test_settlements import MIB, all_settled, holding, strict

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from felixresp.client.job_format import result_key
+from felixresp.client.job_format import GROUP, result_key
 from felixresp.client.round_trips import (
     Command,
     RoundTrips,
@@ -18,9 +18,14 @@ from felixresp.client.round_trips import (
     in_transaction,
     raise_first_error,
 )
-from felixresp.client.step_format import KEEP_MS, Parent, join_key, keep, steps_key
-from felixresp.tasks.queues import GROUP
-from felixresp.tasks.steps.values import is_error
+from felixresp.client.step_format import (
+    KEEP_MS,
+    Parent,
+    is_error,
+    join_key,
+    keep,
+    steps_key,
+)
 
 
 class Report(NamedTuple):
