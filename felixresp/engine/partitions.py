@@ -1,6 +1,8 @@
-"""The name that the streams of a partitioned queue share."""
+"""What makes streams one queue: the name that they share, and its state."""
 
 from __future__ import annotations
+
+_RETRYING_MIN = 10
 
 
 def queue_of(key: bytes) -> bytes:
@@ -9,3 +11,9 @@ def queue_of(key: bytes) -> bytes:
         return key
     name, _, tag = key[:-1].partition(b":{")
     return name if name and tag.isdigit() and b"{" not in name else key
+
+
+def many_fail(retrying: int, dead_letters: int, finished_rate: float) -> bool:
+    """Whether so many of a queue's jobs are retrying that this is its state, rather
+    than active or with new dead letters. A busy queue always has a few."""
+    return retrying >= _RETRYING_MIN and retrying > max(finished_rate, dead_letters)

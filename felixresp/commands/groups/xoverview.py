@@ -7,12 +7,10 @@ requested page are computed again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Container, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from heapq import merge, nsmallest
-from itertools import islice
-from typing import Generic, TypeVar
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
@@ -20,11 +18,23 @@ from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.glob import Match, matcher, only_match
 from felixresp.commands.groups.held_by import held_by
 from felixresp.commands.groups.paging import read_count, read_skip
+from felixresp.commands.groups.top_k import TopK
 from felixresp.commands.groups.xoverview_lists import (
     ListRow,
     keys_in_use,
     list_order,
     list_row,
+)
+from felixresp.commands.groups.xoverview_queues import (
+    ATTENTION,
+    DEAD,
+    ORDERS,
+    STREAMS_MAX,
+    TOO_MANY,
+    Figures,
+    Queues,
+    Ranking,
+    as_line,
 )
 from felixresp.commands.groups.xoverview_totals import Hours, StreamRow, Sums
 from felixresp.commands.incremental import Steps, run_incrementally
@@ -38,6 +48,7 @@ from felixresp.engine.groups.stats.overview import STATES, GroupStatus, State
 from felixresp.engine.groups.stats.task_queues import holds_tasks
 from felixresp.engine.groups.stats.trouble import LOOKS_MAX
 from felixresp.engine.ids import format_id
+from felixresp.engine.partitions import queue_of
 from felixresp.engine.rates import DIGITS, MINUTES
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.encoder import encode
@@ -45,10 +56,12 @@ from felixresp.protocol.reply import Entries, Map, Reply
 
 _NAME = b"xoverview"
 _COUNT, COUNT_MAX = 20, 10_000
-_ATTENTION, _DEAD = b"look", b"dead"
+# Options between a router and its shards, for BYQUEUE: the figures of all streams in
+# place of rows, and then the rows of the keys that follow.
+FIGURES, ROWS_OF = b"FIGURES", b"ROWSOF"
+_ONE_SHARD = b"ERR BYQUEUE needs all shards: send it to the plain port, outside MULTI"
 
 _KEYS = 100  # Keys per scan step, which costs as much as ten groups.
-_SORTED = 1000  # Rows sorted per batch.
 _PACKED_MAX = 1000  # A short list is measured by counting its elements.
 _LOOKS = 50  # Looking at this many consumers or retries costs as much as a group.
 _LOADS_MAX = 20  # Most entries that one call reads from disk.
@@ -56,22 +69,6 @@ _LOADS_MAX = 20  # Most entries that one call reads from disk.
 _LATER_STATES = State.BREAKER, State.NOGROUP, State.OVERDUE, State.FAILING
 
 _Pair = tuple[bytes, Reply]
-_Item = TypeVar("_Item")
-# Keys are unique, so streams are never compared.
-_Ranked = tuple[tuple[float, ...], bytes, _Item]
-
-
-# The sort key of each SORT column, ascending. The stream's key breaks ties.
-_ORDERS: dict[bytes, Callable[[StreamRow], tuple[float, ...]]] = {
-    b"state": lambda row: (row.state, -row.backlog),
-    b"key": lambda _: (),
-    b"waiting": lambda row: (-row.backlog,),
-    b"in-work": lambda row: (-row.in_progress,),
-    b"oldest": lambda row: (row.oldest_ms or float("inf"),),
-    b"added-rate": lambda row: (-row.added_rate,),
-    b"finished-rate": lambda row: (-row.finished_rate,),
-    b"dead-letters": lambda row: (-row.dead_letters,),
-}
 
 
 @dataclass(slots=True)
@@ -85,19 +82,28 @@ class Options:
     worst: int = 0
     hour: bool = False
     lists: bool = False
+    by_queue: bool = False
+    figures: bool = False
+    rows_of: list[bytes] | None = None
 
     def read(self, option: bytes, args: Args) -> None:
         if option == b"HOUR":
             self.hour = True
         elif option == b"LISTS":
             self.lists = True
+        elif option == b"BYQUEUE":
+            self.by_queue = True
+        elif option == FIGURES:
+            self.figures = True
+        elif option == ROWS_OF:
+            self.rows_of = args.rest()
         elif option == b"MATCH":
             pattern = args.bytes()
             self.matches, self.key = matcher(pattern), only_match(pattern)
         elif option == b"STATE":
-            self.state = _one_of((*STATES.values(), _ATTENTION, _DEAD), args)
+            self.state = _one_of((*STATES.values(), ATTENTION, DEAD), args)
         elif option == b"SORT":
-            self.sort = _one_of(_ORDERS, args)
+            self.sort = _one_of(ORDERS, args)
         elif option == b"SKIP":
             self.skip = read_skip(args)
         elif option == b"COUNT":
@@ -107,13 +113,34 @@ class Options:
         else:
             raise CommandError(SYNTAX)
 
-    def accepts(self, row: StreamRow) -> bool:
-        """Whether the row passes the STATE filter."""
-        if self.state == _ATTENTION:
-            return row.needs_attention
-        if self.state == _DEAD:
-            return row.dead_letters > 0
-        return not self.state or self.state == STATES[row.state]
+    def name_of(self, key: bytes) -> bytes | None:
+        """The name under which a stream is listed; None unless it matches."""
+        name, matches = queue_of(key) if self.by_queue else key, self.matches
+        if matches is None or matches(name):
+            return name
+        return key if name != key and matches(key) else None
+
+    def rank(self, queues: Queues) -> Generator[int, None, Ranking]:
+        page = range(self.skip, self.skip + self.count)
+        return queues.rank(self.state, self.sort, page, self.worst)
+
+
+def queue_counts(options: Options, ranking: Ranking) -> dict[bytes, Reply]:
+    """The fields that count queues under BYQUEUE."""
+    states = ranking.states
+    return {
+        b"states": _states(states),
+        b"matching": states[options.state] if options.state else ranking.queues,
+        b"queues": ranking.queues,
+    }
+
+
+def _states(counts: Counter[bytes]) -> Map:
+    later = [STATES[state] for state in _LATER_STATES]
+    first = [name for name in STATES.values() if name not in later]
+    return Map(
+        tuple((name, counts[name]) for name in (*first, ATTENTION, DEAD, *later))
+    )
 
 
 def _one_of(choices: Container[bytes], args: Args) -> bytes:
@@ -129,38 +156,13 @@ def xoverview(ctx: Context, args: Args) -> Answer | Unfinished:
     options = Options()
     while args:
         options.read(args.token(), args)
-    return run_incrementally(_Overview(ctx, options).run())
-
-
-class _TopK(Generic[_Item]):
-    """Incrementally select the first ``count`` items in a sort order (top-k)."""
-
-    def __init__(self, count: int) -> None:
-        self._count = count
-        self._runs: list[list[_Ranked[_Item]]] = []  # Sorted, of ``count`` at most.
-        self._new: list[_Ranked[_Item]] = []
-
-    def add(self, order: tuple[float, ...], key: bytes, item: _Item) -> None:
-        self._new.append((order, key, item))
-
-    def compact(self) -> Iterator[int]:
-        if len(self._new) >= _SORTED:
-            self._sort_new()
-            if sum(map(len, self._runs)) > 2 * (self._count + _SORTED):
-                self._runs = [(yield from self.ranked())]
-
-    def ranked(self) -> Generator[int, None, list[_Ranked[_Item]]]:
-        self._sort_new()
-        found: list[_Ranked[_Item]] = []
-        for item in islice(merge(*self._runs), self._count):
-            found.append(item)
-            if len(found) % _KEYS == 0:
-                yield _KEYS // 10
-        return found
-
-    def _sort_new(self) -> None:
-        self._runs.append(nsmallest(self._count, self._new))
-        self._new = []
+    overview = _Overview(ctx, options)
+    if options.rows_of is not None:
+        return run_incrementally(overview.rows_of(options.rows_of))
+    # An older router passes an option that it does not know to a single shard.
+    if options.by_queue and ctx.client.shard is not None and not options.figures:
+        raise CommandError(_ONE_SHARD)
+    return run_incrementally(overview.run())
 
 
 class _Overview:
@@ -171,16 +173,17 @@ class _Overview:
         self._keyspace, self._db = ctx.keyspace, ctx.client.db
         self._now_ms, self._ahead_ms = ctx.now_ms, ctx.wall_ms - ctx.now_ms
         self._ctx = ctx
-        self._matching = self._loads = 0
+        self._loads, self._states = 0, Counter[bytes]()
+        self._page = TopK[None](options.skip + options.count)
+        self._worst = TopK[None](options.worst)
+        self._queues, self._figures = Queues(), list[bytes]()
         self._sums, self._added, self._finished = Sums(), Hours(), Hours()
-        self._lists = _TopK[ListRow](options.skip + options.count)
-        self._worst_lists = _TopK[ListRow](options.worst)
+        self._lists = TopK[ListRow](options.skip + options.count)
+        self._worst_lists = TopK[ListRow](options.worst)
         self._list_count, self._unconsumed, self._list_sums = 0, 0, ListRow()
 
     def run(self) -> Steps:
         options = self._options
-        page = _TopK[Stream](options.skip + options.count)
-        worst = _TopK[Stream](options.worst)
         # The scan leaves these out, as they may come and go while it runs.
         in_use: dict[bytes, None] = {}
         if options.lists and options.key is not None:
@@ -197,26 +200,35 @@ class _Overview:
                 row = StreamRow(stream, self._now_ms)
                 yield from self._fill(row)
                 self._count(row)
-                if options.accepts(row):
-                    self._matching += 1
-                    page.add(_ORDERS[options.sort](row), stream.key, stream)
-                if options.worst and row.needs_attention:
-                    worst.add(_ORDERS[b"state"](row), stream.key, stream)
             if options.lists:
                 lists = filter(self._is_list, keys)
                 yield from self._add_lists([key for key in lists if key not in in_use])
-            yield from page.compact()
-            yield from worst.compact()
-        reply = [
-            *self._summary(),
-            (b"rows", (yield from self._rows(page, options.skip))),
-        ]
+            yield from self._page.compact()
+            yield from self._worst.compact()
+        return (yield from self._reply())
+
+    def _reply(self) -> Steps:
+        options, reply = self._options, dict(self._summary())
+        page: Sequence[bytes]
+        worst: Sequence[bytes]
+        if options.by_queue:
+            ranking = yield from options.rank(self._queues)
+            reply |= queue_counts(options, ranking)
+            reply[b"retrying"] = self._sums.retrying
+            page, worst = ranking.page, ranking.worst
+        else:
+            ranked = (yield from self._page.ranked())[options.skip :]
+            page = [key for _, key, _ in ranked]
+            worst = [key for _, key, _ in (yield from self._worst.ranked())]
+        reply[b"rows"] = yield from self.rows_of(page)
         if options.worst:
-            reply.append((b"worst", (yield from self._rows(worst))))
-        reply.append((b"scheduled", self._sums.scheduled))
+            reply[b"worst"] = yield from self.rows_of(worst)
+        reply[b"scheduled"] = self._sums.scheduled
         if options.lists:
-            reply.append((b"lists", (yield from self._show_lists())))
-        return Map(tuple(reply))
+            reply[b"lists"] = yield from self._show_lists()
+        if options.figures:
+            reply[b"figures"] = b"\n".join(self._figures)
+        return Map(tuple(reply.items()))
 
     def _is_list(self, key: bytes) -> bool:
         return isinstance(self._keyspace.get(self._db, key), ListValue)
@@ -253,7 +265,7 @@ class _Overview:
             reply.append((b"worst", (yield from self._list_rows(self._worst_lists))))
         return Map(tuple(reply))
 
-    def _list_rows(self, top: _TopK[ListRow], skip: int = 0) -> Steps:
+    def _list_rows(self, top: TopK[ListRow], skip: int = 0) -> Steps:
         rows: list[bytes] = []
         for _, key, row in (yield from top.ranked())[skip:]:
             since = b"unconsumed-since", row.unconsumed_since
@@ -262,10 +274,11 @@ class _Overview:
             yield 1
         return Entries(len(rows), rows)
 
-    def _rows(self, top: _TopK[Stream], skip: int = 0) -> Steps:
+    def rows_of(self, keys: Sequence[bytes]) -> Steps:
         rows: list[bytes] = []  # Encoded right away, as there may be many.
-        for _, _, stream in (yield from top.ranked())[skip:]:
-            if stream.ledger.holds(stream):
+        for key in keys:
+            yield 1
+            for stream in self._visible_streams([key]):
                 row = StreamRow(stream, self._now_ms)
                 yield from self._fill(row, in_full=True)
                 rows.append(encode(Map(tuple(self._show(row))), self._ctx.client.resp))
@@ -273,16 +286,18 @@ class _Overview:
 
     def _next_keys(self, cursor: int) -> tuple[int, Sequence[bytes]]:
         """Return the next cursor (0 at the end) and a batch of candidate keys."""
-        if self._options.key is not None:
-            return 0, [self._options.key]
+        key = self._options.key
+        may_have_partitions = key and self._options.by_queue and b"{" not in key
+        if key is not None and not may_have_partitions:
+            return 0, [key]
         return self._keyspace.scan(self._db, cursor, _KEYS)
 
     def _visible_streams(self, keys: Sequence[bytes]) -> Iterator[Stream]:
         """Yield the streams among ``keys`` that match and that the user may read."""
         user = self._ctx.server.users.effective_user(self._ctx.client)
-        matches = self._options.matches
+        options = self._options
         for key in keys:
-            if matches is None or matches(key):
+            if options.matches is None or options.name_of(key) is not None:
                 value = self._keyspace.get(self._db, key)
                 if isinstance(value, Stream) and user and user.may_see(_NAME, key):
                     yield value
@@ -319,10 +334,30 @@ class _Overview:
         return self._ctx.at_once(partial(holds_tasks, stream))
 
     def _count(self, row: StreamRow) -> None:
+        options, key = self._options, row.stream.key
         self._sums.add(row)
-        if self._options.hour:
+        if options.hour:
             self._added.add(row.stream.ledger.rates.hour(row.stream.number))
             self._finished.add(row.finished_hour)
+        figures = Figures(
+            row.state, row.needs_attention, row.backlog, row.held_up, row.in_progress,
+            row.retrying, row.dead_letters, row.added_rate, row.finished_rate,
+            self._age_ms(row.oldest_ms),
+        )  # fmt: skip
+        if options.figures:
+            if len(self._figures) == STREAMS_MAX:
+                raise CommandError(TOO_MANY)
+            self._figures.append(as_line(key, figures))
+        elif options.by_queue:
+            self._queues.add(options.name_of(key) or key, key, figures)
+        else:
+            filters = b"", *figures.filters()
+            for each in filters:
+                self._states[each] += 1
+            if options.state in filters:
+                self._page.add(ORDERS[options.sort](figures), key, None)
+            if options.worst and row.needs_attention:
+                self._worst.add(ORDERS[b"state"](figures), key, None)
 
     def _age_ms(self, since_ms: int) -> int:
         return max(self._now_ms - since_ms, 0) if since_ms else 0
@@ -331,12 +366,8 @@ class _Overview:
         sums = self._sums
         yield b"now", self._now_ms + self._ahead_ms
         yield b"streams", sums.streams
-        states = {STATES[state]: count for state, count in sums.states.items()}
-        states |= {_ATTENTION: sums.needing_attention, _DEAD: sums.with_dead_letters}
-        for state in _LATER_STATES:
-            states[STATES[state]] = states.pop(STATES[state])
-        yield b"states", Map(tuple(states.items()))
-        yield b"matching", self._matching
+        yield b"states", _states(self._states)
+        yield b"matching", self._states[self._options.state]
         yield b"waiting", sums.waiting
         yield b"in-work", sums.in_progress
         yield b"oldest", self._age_ms(sums.oldest_ms)
@@ -374,6 +405,10 @@ class _Overview:
         yield b"due-field", stream.settings.due_field
         yield b"unique-field", stream.settings.unique_field
         yield b"max-backlog", stream.settings.max_backlog
+        if self._options.by_queue:
+            yield b"queue", self._options.name_of(stream.key)
+        if self._options.by_queue or self._options.sort == b"retrying":
+            yield b"retrying", row.retrying
 
     def _show_group(self, status: GroupStatus) -> Iterator[_Pair]:
         group, ctx = status.group, self._ctx
@@ -412,7 +447,7 @@ class _Overview:
 
 ROWS: tuple[Row, ...] = (
     Row("XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
-        " [COUNT count] [WORST count] [HOUR] [LISTS]",
+        " [COUNT count] [WORST count] [HOUR] [LISTS] [BYQUEUE]",
         xoverview, -1, "readonly @stream @consume", None,
         "stream", "0.2.0", "O(N) where N is the number of keys and groups",
         "Summarizes the streams and their groups, worst state first."),

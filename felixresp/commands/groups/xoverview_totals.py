@@ -25,10 +25,12 @@ class StreamRow:
         "finished_rate",
         "group_count",
         "groups",
+        "held_up",
         "holds",
         "in_progress",
         "needs_attention",
         "oldest_ms",
+        "retrying",
         "state",
         "stream",
         "waiting",
@@ -41,6 +43,7 @@ class StreamRow:
         self.added_rate = rates.per_second(stream.number, added, now_ms)
         self.state, self.needs_attention = State.IDLE, False
         self.waiting = self.in_progress = self.dead_letters = self.group_count = 0
+        self.retrying = self.held_up = 0
         self.oldest_ms, self.finished_rate = 0, 0.0
         self.groups: list[GroupStatus] = []
         self.holds: list[Hold | None] = []
@@ -55,7 +58,10 @@ class StreamRow:
         self.state = min(self.state, group.state)
         self.needs_attention |= group.needs_attention
         self.waiting = max(self.waiting, group.waiting)
+        if group.state < State.DYING or group.state == State.PAUSED:
+            self.held_up = max(self.held_up, group.waiting)
         self.in_progress += group.in_progress
+        self.retrying += group.delayed
         self.dead_letters += group.dead_letters
         if group.oldest_ms:
             self.oldest_ms = min(self.oldest_ms or group.oldest_ms, group.oldest_ms)
@@ -70,6 +76,7 @@ class StreamRow:
             self.waiting = self.stream.length
         if holds_tasks:
             self.state, self.needs_attention = State.NOGROUP, True
+            self.held_up = self.waiting
             first = next_known(self.stream, 0) or self.stream.nodes[0].first
             self.oldest_ms = max((first >> 64) - ahead_ms, 1)
 
@@ -96,17 +103,14 @@ class Sums:
     """Totals over all rows."""
 
     def __init__(self) -> None:
-        self.states = dict.fromkeys(State, 0)
-        self.streams = self.needing_attention = self.with_dead_letters = 0
+        self.streams = self.retrying = 0
         self.waiting = self.in_progress = self.dead_letters = self.oldest_ms = 0
         self.added_rate = self.finished_rate = 0.0
         self.scheduled = 0
 
     def add(self, row: StreamRow) -> None:
         self.streams += 1
-        self.states[row.state] += 1
-        self.needing_attention += row.needs_attention
-        self.with_dead_letters += row.dead_letters > 0
+        self.retrying += row.retrying
         self.waiting += row.backlog
         self.in_progress += row.in_progress
         self.dead_letters += row.dead_letters

@@ -6,14 +6,22 @@ Totals are merged by the kind of their values, so that a new one needs no code h
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from heapq import heappop, heappush
+from io import BytesIO
 from math import inf
 
 from felixresp.commands.args import Args
-from felixresp.commands.error_texts import CommandError
-from felixresp.commands.groups.xoverview import COUNT_MAX, Options
+from felixresp.commands.error_texts import SYNTAX, CommandError
+from felixresp.commands.groups.xoverview import (
+    COUNT_MAX,
+    FIGURES,
+    ROWS_OF,
+    Options,
+    queue_counts,
+)
 from felixresp.commands.groups.xoverview_lists import ListRow, list_order
+from felixresp.commands.groups.xoverview_queues import Queues, Ranking, from_line
 from felixresp.engine.groups.stats.overview import STATES, State
 from felixresp.engine.rates import DIGITS
 from felixresp.protocol.encoder import encode
@@ -48,8 +56,12 @@ def overview(client: Caller, request: list[bytes]) -> Operation:
             options.read(args.token(), args)
     except CommandError:  # The shard has the right error, also for a lack of rights.
         return (yield from ask_one(client, client.home, request))
+    if options.figures or options.rows_of is not None:
+        return replies.error(SYNTAX)
     try:
         return (yield from _Overview(client, request, options).run())
+    except CommandError as error:
+        return replies.error(error.text)
     except _Refused as refused:
         return refused.reply
 
@@ -71,9 +83,12 @@ class _Overview:
             answers[call.shard] = replies.fields(call.reply)
             yield ()
         merged: _Fields = {}
+        of_queues = (yield from self._by_queue(answers)) if options.by_queue else {}
         for name in answers[calls[0].shard]:
             values = [answer[name] for answer in answers.values() if name in answer]
-            if name == b"rows":
+            if name in of_queues:
+                merged[name] = of_queues[name]
+            elif name == b"rows":
                 order = _stream_order(options.sort)
                 merged[name] = yield from self._page(answers, (name,), order)
             elif name == b"worst":
@@ -84,6 +99,41 @@ class _Overview:
             else:
                 merged[name] = _add(name, values, client.resp)
         return replies.map_of(merged, client.resp)
+
+    def _by_queue(self, answers: dict[int, _Fields]) -> Steps[_Fields]:
+        """Rank the queues of all shards, and fetch the rows of those to be shown."""
+        client, options = self._client, self._options
+        homes: dict[bytes, int] = {}
+        ranking = yield from _in_turns(self._rank(answers, homes))
+        requests: dict[int, list[bytes]] = {}
+        for key in dict.fromkeys([*ranking.page, *ranking.worst]):
+            requests.setdefault(homes[key], [*self._request, ROWS_OF]).append(key)
+        calls = yield from ask_each(client, requests)
+        if (refusal := first_error(client, calls)) is not None:
+            raise _Refused(refusal)
+        rows: _Fields = {}
+        for call in calls:
+            for at, row in enumerate(replies.items(call.reply)):
+                rows[replies.text(replies.fields(row)[b"key"])] = row
+                if at % _ROWS_PER_TURN == 0:
+                    yield ()
+        counts = queue_counts(options, ranking)
+        return {name: encode(value, client.resp) for name, value in counts.items()} | {
+            name: replies.array([rows[key] for key in keys if key in rows])
+            for name, keys in ((b"rows", ranking.page), (b"worst", ranking.worst))
+        }
+
+    def _rank(
+        self, answers: dict[int, _Fields], homes: dict[bytes, int]
+    ) -> Generator[int, None, Ranking]:
+        queues = Queues()
+        for shard, answer in answers.items():
+            for line in BytesIO(replies.text(answer.pop(b"figures"))):
+                key, figures = from_line(line)
+                homes[key] = shard
+                queues.add(self._options.name_of(key) or key, key, figures)
+                yield 1
+        return (yield from self._options.rank(queues))
 
     def _lists(self, answers: dict[int, _Fields], values: Sequence[bytes]) -> Operation:
         merged: _Fields = {}
@@ -103,6 +153,7 @@ class _Overview:
         """The request for a shard's rows from ``skip`` on: the last option counts."""
         return [
             *self._request,
+            *([FIGURES] if self._options.by_queue else []),
             b"SKIP",
             b"%d" % skip,
             b"COUNT",
@@ -152,6 +203,18 @@ class _Overview:
         if (refusal := first_error(self._client, calls)) is not None:
             raise _Refused(refusal)
         return _rows(replies.fields(calls[0].reply), path)
+
+
+def _in_turns(steps: Generator[int, None, Ranking]) -> Steps[Ranking]:
+    """Let the router's other clients run between the steps."""
+    try:
+        while True:
+            for _ in range(_ROWS_PER_TURN):
+                next(steps)
+            yield ()
+    except StopIteration as end:
+        ranking: Ranking = end.value
+        return ranking
 
 
 def _rows(answer: _Fields, path: Sequence[bytes]) -> deque[bytes]:

@@ -9,7 +9,7 @@ import pytest
 
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
-from felixresp.commands.groups import xoverview
+from felixresp.commands.groups import top_k, xoverview
 from felixresp.commands.groups.xoverview_totals import Hours
 from felixresp.engine.groups.stats import overview as overview_module
 from felixresp.engine.groups.stats.overview import GroupStatus
@@ -528,7 +528,7 @@ def test_rows_are_chosen_and_ordered(
 def test_the_pages_together_are_the_whole(
     clocked: ClockedDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(xoverview, "_SORTED", 5)  # Much is to be put together.
+    monkeypatch.setattr(top_k, "_SORTED", 5)  # Much is to be put together.
     monkeypatch.setattr(xoverview, "_KEYS", 5)
     driver = clocked.driver
     for number in range(90):

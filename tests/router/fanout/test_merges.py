@@ -78,6 +78,8 @@ def queues(resp):
     caller, chance = Caller(resp), random.Random(1)
     for number in range(40):
         key, count = b"q%d" % number, chance.randrange(1, 5)
+        if number > 20:  # Partitions, of queues that also have a stream of their own.
+            key = b"q%d:{%d}" % (5 + number % 3, number)
         if number % 4 == 0:
             caller.write(key, "RPUSH KEY" + " job" * count)
             continue
@@ -101,7 +103,9 @@ def test_the_overview_is_that_of_one_server_with_all_keys(resp, monkeypatch):
     options = [f"SORT {column} SKIP 5 COUNT 17 LISTS" for column in columns.split()]
     options += ["COUNT 1", "HOUR WORST 5", "STATE look", "MATCH q7", "SKIP 99 LISTS"]
 
-    for each in options:
+    options += ["SORT retrying", "MATCH *{2*", "STATE nogroup SKIP 1"]
+
+    for each in (*options, *(f"{each} BYQUEUE" for each in options)):
         expected = encode(caller.whole.run(f"XOVERVIEW {each}"), resp)
         assert caller.run(f"XOVERVIEW {each}") == expected, each
 

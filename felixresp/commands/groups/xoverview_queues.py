@@ -1,0 +1,134 @@
+"""XOVERVIEW BYQUEUE: count, filter and rank the partitions of a queue as one.
+
+A queue's partitions may lie on several shards. So each shard sends the router the
+figures of its streams, and the router ranks them as a single server does.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Generator, Iterator, Sequence
+from typing import NamedTuple
+
+from felixresp.commands.error_texts import CommandError
+from felixresp.commands.groups.top_k import TopK
+from felixresp.engine.groups.stats.overview import STATES, State
+from felixresp.engine.partitions import many_fail
+
+STREAMS_MAX = 100_000  # The figures of all are in memory until they are ranked.
+TOO_MANY = b"ERR BYQUEUE ranks at most 100000 streams: narrow MATCH, or leave it out"
+ATTENTION, DEAD = b"look", b"dead"
+_RANKS = {name: state for state, name in STATES.items()}
+
+
+class Figures(NamedTuple):
+    """What a stream or a queue is ranked by. A later release may append fields."""
+
+    state: State
+    needs_attention: float
+    waiting: float
+    held_up: float  # Of those waiting: the ones that a group's state keeps waiting.
+    in_work: float
+    retrying: float
+    dead_letters: float
+    added_rate: float
+    finished_rate: float
+    oldest: float  # An age.
+
+    def plus(self, other: Figures) -> Figures:
+        sums = (a + b for a, b in zip(self[1:-1], other[1:-1], strict=True))
+        oldest = max(self.oldest, other.oldest)
+        return Figures._make((min(self.state, other.state), *sums, oldest))
+
+    def of_queue(self) -> Figures:
+        if self.state in (State.DYING, State.RUNS):
+            dead = int(self.dead_letters) if self.state == State.DYING else 0
+            if many_fail(int(self.retrying), dead, self.finished_rate):
+                return self._replace(state=State.FAILING, needs_attention=True)
+        return self
+
+    @property
+    def harm(self) -> float:
+        return self.dead_letters + self.retrying + self.held_up
+
+    def filters(self) -> Iterator[bytes]:
+        """The values of STATE that select it."""
+        yield STATES[self.state]
+        if self.needs_attention:
+            yield ATTENTION
+        if self.dead_letters:
+            yield DEAD
+
+
+# The sort key of each SORT column, ascending. The name breaks ties.
+ORDERS: dict[bytes, Callable[[Figures], tuple[float, ...]]] = {
+    b"state": lambda row: (row.state, -row.waiting),
+    b"key": lambda _: (),
+    b"waiting": lambda row: (-row.waiting,),
+    b"in-work": lambda row: (-row.in_work,),
+    b"retrying": lambda row: (-row.retrying,),
+    b"oldest": lambda row: (-row.oldest,),
+    b"added-rate": lambda row: (-row.added_rate,),
+    b"finished-rate": lambda row: (-row.finished_rate,),
+    b"dead-letters": lambda row: (-row.dead_letters,),
+}
+
+
+def as_line(key: bytes, figures: Figures) -> bytes:
+    numbers = b" ".join([b"%.15g" % number for number in figures[1:]])
+    return b"%b %b %b" % (key.hex().encode(), STATES[figures.state], numbers)
+
+
+def from_line(line: bytes) -> tuple[bytes, Figures]:
+    key, state, *numbers = line.split(b" ")[: 1 + len(Figures._fields)]
+    figures = Figures._make((_RANKS.get(state, State.RUNS), *map(float, numbers)))
+    return bytes.fromhex(key.decode()), figures
+
+
+class Ranking(NamedTuple):
+    queues: int
+    states: Counter[bytes]
+    page: Sequence[bytes]  # The keys of the queues' streams, queue by queue.
+    worst: Sequence[bytes]
+
+
+class Queues:
+    """Adds up the figures of each queue's streams."""
+
+    def __init__(self) -> None:
+        self._figures: dict[bytes, Figures] = {}
+        self._keys: dict[bytes, list[bytes]] = {}
+        self._streams = 0
+
+    def add(self, name: bytes, key: bytes, figures: Figures) -> None:
+        self._streams += 1
+        if self._streams > STREAMS_MAX:
+            raise CommandError(TOO_MANY)
+        known = self._figures.get(name)
+        self._figures[name] = known.plus(figures) if known else figures
+        self._keys.setdefault(name, []).append(key)
+
+    def rank(
+        self, state: bytes, sort: bytes, page: range, worst_count: int
+    ) -> Generator[int, None, Ranking]:
+        """Yields the cost of each step."""
+        listed, worst = TopK[None](page.stop), TopK[None](worst_count)
+        states = Counter[bytes]()
+        for name, summed in self._figures.items():
+            row = summed.of_queue()
+            filters = list(row.filters())
+            for each in filters:
+                states[each] += 1
+            if not state or state in filters:
+                listed.add(ORDERS[sort](row), name, None)
+            if row.needs_attention or row.dead_letters:
+                worst.add((not row.needs_attention, -row.harm, row.state), name, None)
+            yield 1
+            yield from listed.compact()
+            yield from worst.compact()
+        shown = (yield from listed.ranked())[page.start :], (yield from worst.ranked())
+        keys = (
+            [key for _, name, _ in rows for key in sorted(self._keys[name])]
+            for rows in shown
+        )
+        return Ranking(len(self._figures), states, *keys)
