@@ -136,3 +136,11 @@ def name_shards(ids: Sequence[int]) -> bytes:
     """Such as ``shard 1`` or ``shards 1, 3``, for an error's text."""
     noun = b"shard " if len(ids) == 1 else b"shards "
     return noun + b", ".join(b"%d" % id_ for id_ in sorted(ids))
+
+
+def parse_shard(text: bytes) -> tuple[int, int] | None:
+    """A shard's ID and the number of shards, from a text such as ``3/8``."""
+    id_, _, count = text.partition(b"/")
+    if len(text) < 10 and id_.isdigit() and count.isdigit() and int(id_) < int(count):
+        return int(id_), int(count)
+    return None

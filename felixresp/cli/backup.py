@@ -9,7 +9,6 @@ import stat
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -19,7 +18,7 @@ from felixresp.cli.server_argument import add_server_argument, is_server_url, se
 from felixresp.client.connection import Client, checked
 from felixresp.client.endpoint import Endpoint
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.clock import SystemClock
+from felixresp.clock import SystemClock, seconds
 from felixresp.redaction import may_hold_password
 from felixresp.server.config_files.atomic_write import replacing
 from felixresp.storage.base import StoreError
@@ -43,7 +42,13 @@ _PASSWORD = "FELIXRESP_PASSWORD"
 _SYNC_BYTES = 2 * 2**20
 _STDOUT = 1
 _UNFINISHED = ".unfinished"
-_POLL_S = 0.02  # The polling interval while the server writes its checkpoint.
+_POLL_S = 0.02  # The longest polling interval, as while a checkpoint is written.
+_START_S = 30.0  # How long a shard that answers TRYAGAIN is asked.
+_EACH_SHARD = "each shard has a BACKUP"  # A router's refusal.
+_UPGRADE = (
+    "a node runs an earlier release, which cannot back up shards in PostgreSQL:"
+    " upgrade all nodes, or use pg_dump --schema='felixresp*'"
+)
 
 
 def parser() -> argparse.ArgumentParser:
@@ -117,7 +122,10 @@ def _replace_folder(server: Client, ports: list[int], name: str) -> int:
         with suppress(StoreError):
             kept = read_index(folder)
         try:
-            size = sum(map(partial(_back_up_shard, server, ports), ports, files))
+            size = sum(
+                _back_up_shard(server, ports, id_, file)
+                for id_, file in enumerate(files)
+            )
             kept = [*kept, *files]  # The index may name either, if replacing it fails.
             with replacing(
                 folder / INDEX, _UNFINISHED, 0o666, follow_hard_links=False
@@ -143,20 +151,36 @@ def _locked(folder: Path) -> Iterator[None]:
         yield
 
 
-def _back_up_shard(server: Client, ports: list[int], port: int, file: Path) -> int:
+def _back_up_shard(server: Client, ports: list[int], id_: int, file: Path) -> int:
+    """A router passes the request on, and a shard redirects it."""
+    start = f"{id_}/{len(ports)}"
     try:
-        shard = server.at_port(port)
+        return _replace(server, file, start)
+    except ReplyError as error:
+        reply = str(error)
+    if reply.startswith("MOVED "):
+        host, _, port = reply.rsplit(maxsplit=1)[-1].rpartition(":")
+        with closing(_connect(server, int(port), host)) as shard:
+            return _replace(shard, file, start)
+    if not reply.endswith("syntax error"):
+        msg = f"shard {id_} cannot be backed up: {reply}"
+        raise FatalError(msg)
+    with closing(_connect(server, ports[id_])) as shard:  # An earlier release.
+        if (found := _shard_ports(shard)) != ports:
+            msg = f"{shard.name} is not a shard of {server.name}, or the shards changed"
+            raise FatalError(msg if found else _UPGRADE)
+        return _replace(shard, file)
+
+
+def _connect(server: Client, port: int, host: str = "") -> Client:
+    try:
+        return server.at_port(port, host)
     except FatalError as error:
         msg = (
-            f"{error}; each shard is backed up at its own port, which has TLS if the"
-            " node has a tls-port"
+            f"{error}; name the plain port, and upgrade all nodes, or else each shard"
+            " is backed up at its own port, which has TLS if the node has a tls-port"
         )
         raise FatalError(msg) from None
-    with closing(shard):
-        if _shard_ports(shard) != ports:
-            msg = f"{shard.name} is not a shard of {server.name}, or the shards changed"
-            raise FatalError(msg)
-        return _replace(shard, file)
 
 
 def _open_stream(name: str) -> BinaryIO | None:
@@ -184,7 +208,7 @@ def _send(server: Client, stream: BinaryIO) -> int:
     if stream.isatty():
         msg = "a backup is not written to a terminal: name a file, or use a pipe"
         raise FatalError(msg)
-    server.ask("BACKUP", "START")
+    _start(server, "START")
     size = sum(map(stream.write, _chunks(server)))
     stream.flush()
     mode = os.fstat(stream.fileno()).st_mode
@@ -193,9 +217,9 @@ def _send(server: Client, stream: BinaryIO) -> int:
     return size
 
 
-def _replace(server: Client, path: Path) -> int:
+def _replace(server: Client, path: Path, start: str = "START") -> int:
     # Start first, so that a concurrent run is refused before it touches our file.
-    server.ask("BACKUP", "START")
+    _start(server, start)
     stale = Path(os.path.realpath(path) + _UNFINISHED)
     with freed_in_steps(stale):
         stale.unlink(missing_ok=True)
@@ -216,11 +240,37 @@ def _replace(server: Client, path: Path) -> int:
         return file.tell()
 
 
+def _start(server: Client, start: str) -> None:
+    give_up_s = seconds() + _START_S
+    while isinstance(reply := server.ask_all([("BACKUP", start)])[0], ReplyError):
+        if str(reply).startswith(_EACH_SHARD):  # Although BACKUP SHARDS named none.
+            raise FatalError(_UPGRADE)
+        if not str(reply).startswith("TRYAGAIN") or seconds() > give_up_s:
+            raise reply
+        SystemClock().sleep(10 * _POLL_S)
+
+
 def _chunks(server: Client) -> Iterator[bytes]:
-    clock, report = SystemClock(), Report()
-    while (chunk := server.ask("BACKUP", "READ")) != b"":
+    clock, report, pause_s = SystemClock(), Report(), 0.0
+    while (chunk := _read(server)) != b"":
         if chunk is None:
-            clock.sleep(_POLL_S)
+            pause_s = min(2 * pause_s + 0.001, _POLL_S)
+            clock.sleep(pause_s)
         else:
+            pause_s = 0.0
             report.count("bytes", len(chunk))
             yield chunk
+
+
+def _read(server: Client) -> bytes | None:
+    try:
+        chunk: bytes | None = server.ask("BACKUP", "READ")
+    except (FatalError, ReplyError) as error:
+        reason = str(error).removesuffix(": begin again with BACKUP START")
+        if reason.startswith("There is no backup"):  # A router has reconnected.
+            reason = "the server has restarted or failed over"
+        elif reason.startswith(_EACH_SHARD):
+            reason = _UPGRADE
+        msg = f"the backup was not completed: {reason}; run it again"
+        raise FatalError(msg) from None
+    return chunk

@@ -80,11 +80,11 @@ class Client:
         with self._translating_errors():
             return [self._read() for _ in range(count)]
 
-    def at_port(self, port: int) -> Client:
-        """Connect to another port of this server's host, as the same user."""
+    def at_port(self, port: int, host: str = "") -> Client:
+        """Connect to a port of ``host``, or of this server's, as the same user."""
         other = copy(self)
         scheme = "redis" if self.url.scheme == "unix" else self.url.scheme
-        host = "localhost" if self.url.scheme == "unix" else self.url.host
+        host = host or ("localhost" if self.url.scheme == "unix" else self.url.host)
         other.name = f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
         other.url = replace(self.url, scheme=scheme, host=host, port=port, database=0)
         other._connection = None

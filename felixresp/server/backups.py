@@ -1,22 +1,22 @@
 """BACKUP: stream a snapshot to a client, which writes it to a file.
 
 The client requests a checkpoint and then reads it in chunks while the server keeps
-running. Until then the store must keep the snapshot's pages and allocate new ones, so
+running. Until then the store must keep the snapshot's pages or rows, and grows, so
 only one backup runs at a time, and a slow one is aborted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
 from felixresp.commands.error_texts import CommandError, save_failed
 from felixresp.config import MiB
 from felixresp.storage.base import NoAnswer
 from felixresp.storage.checkpoint.backup_file import write_chunks
-from felixresp.storage.local.lmdb_file import CheckpointFile
 from felixresp.storage.local.store import JournalStore
+from felixresp.storage.shared import SharedStore
 from felixresp.system.out_of_memory import describe_error
 
 if TYPE_CHECKING:
@@ -27,26 +27,18 @@ _GROWTH_BYTES = 1024 * MiB
 
 _BACKUP_RUNNING = b"ERR Another client makes a backup: wait until it is done"
 _BACKUP_NOT_BEGUN = b"ERR There is no backup to read: begin with BACKUP START"
-_BACKUP_ELSEWHERE = (
-    b"ERR The data is in PostgreSQL: back it up there, with"
-    b" pg_dump --schema='felixresp*'"
-)
+_PRUNING = b"TRYAGAIN The shard is still dropping the keys that a split has moved"
 
 
 class Backups:
     def __init__(self, dataset: Dataset) -> None:
         self._dataset = dataset
         self._client_id = 0  # The client that is making a backup; 0 for none.
-        self._pieces: Iterator[bytes] | None = None
+        self._pieces: Iterator[bytes | None] | None = None
+        self._keyspace: object = None  # The one whose checkpoint was requested.
         self._resources = ExitStack()
         self._read_ms = self._size_bytes = 0
         self._abort_error = b""  # Why the last backup was aborted.
-
-    @property
-    def _image(self) -> CheckpointFile | None:
-        """The local checkpoint; None for a shared store, which has its own backups."""
-        store = self._dataset.store
-        return store.image if isinstance(store, JournalStore) else None
 
     def begin(self, client_id: int, now_ms: int) -> None:
         """Start a backup. The caller then starts the checkpoint that ``read``
@@ -54,17 +46,21 @@ class Backups:
         abandoned = now_ms - self._read_ms > _IDLE_TIMEOUT_MS
         if self._client_id not in (0, client_id) and not abandoned:
             raise CommandError(_BACKUP_RUNNING)
-        if self._image is None:
-            raise CommandError(_BACKUP_ELSEWHERE)
+        if not self._dataset.pruned:  # A restore would refuse the file.
+            raise CommandError(_PRUNING)
         self.end(self._client_id)
         self._client_id, self._read_ms = client_id, now_ms
+        self._keyspace = self._dataset.keyspace
 
     def read(self, client_id: int, now_ms: int) -> bytes | None:
-        """The next chunk: empty at the end, None while the checkpoint is running."""
+        """The next chunk: empty at the end, None while it is not there yet."""
         if self._client_id != client_id:
             raise CommandError(self._abort_error or _BACKUP_NOT_BEGUN)
         self._read_ms = now_ms
         if self._pieces is None:
+            if self._dataset.keyspace is not self._keyspace:  # That drops the request.
+                self._abort("the server has loaded its data again")
+                raise CommandError(self._abort_error)
             if self._dataset.save_requested:
                 if error := self._dataset.store.write_error():
                     raise CommandError(save_failed(error))
@@ -78,7 +74,7 @@ class Backups:
         except Exception as failure:  # Any failure ends only the backup.
             self._abort(describe_error(failure))
             raise CommandError(self._abort_error) from None
-        if not piece:
+        if piece == b"":
             self.end(client_id)
         return piece
 
@@ -92,18 +88,24 @@ class Backups:
         """Abort a backup that is abandoned or costs too much disk space."""
         if self._pieces is None:
             return
-        image = self._image
-        assert image is not None
         if now_ms - self._read_ms > _IDLE_TIMEOUT_MS:
             self._abort("nobody read it for a minute")
-        elif image.size_bytes > 2 * self._size_bytes + _GROWTH_BYTES:
+        elif self._stored_bytes() > 2 * self._size_bytes + _GROWTH_BYTES:
             self._abort("the database has grown too much meanwhile")
 
-    def _begin_reading(self) -> Iterator[bytes]:
-        image = self._image
-        assert image is not None
-        self._size_bytes = image.size_bytes
-        return write_chunks(self._resources.enter_context(image.reader()))
+    def _begin_reading(self) -> Iterator[bytes | None]:
+        store, keep = self._dataset.store, self._resources.enter_context
+        self._size_bytes = self._stored_bytes()
+        if isinstance(store, SharedStore):
+            return keep(closing(store.backup_chunks()))
+        assert isinstance(store, JournalStore)
+        return write_chunks(keep(store.image.reader()))
+
+    def _stored_bytes(self) -> int:
+        store = self._dataset.store
+        if isinstance(store, JournalStore):  # A snapshot does not keep the journal.
+            return store.image.size_bytes
+        return store.disk_bytes
 
     def _abort(self, reason: str) -> None:
         self.end(self._client_id)

@@ -6,7 +6,7 @@ One server is the primary and owns the data; the others are standbys.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from typing import NamedTuple
 
 from felixresp.engine.keys.keyspace import Keyspace
@@ -96,6 +96,11 @@ class SharedStore(ABC):
     @abstractmethod
     def retire(self) -> Awaitable[None]:
         """Wait until a standby is ready for failover, or none will be soon."""
+
+    @abstractmethod
+    def backup_chunks(self) -> Generator[bytes | None]:
+        """Yield the last checkpoint as a backup file, and None while the next chunk is
+        not there yet. Raises StoreError."""
 
     @abstractmethod
     def load_settings(self) -> Mapping[bytes, SharedSettings]:

@@ -27,8 +27,7 @@ from felixresp.storage.checkpoint.backup_file import BackupFile, write_chunks
 from tests.storage.harness import JournalHarness, small
 from tests.storage.postgresql.harness import PostgresHarness
 from tests.support import fork_server
-from tests.support.needs import needs
-from tests.support.postgresql import ALONE, Postgres, new_database, path_of, store_flags
+from tests.support.postgresql import ALONE
 from tests.support.repository import DOCS, ROOT
 from tests.support.server_process import HOST, ServerProcess
 from tests.support.waiting import WAIT_S, Deadline, until
@@ -121,29 +120,23 @@ def test_a_backup_goes_into_postgresql(
     assert main([*words, allow]) == 1
 
 
-@needs("pg_dump", "psql")
-@pytest.mark.slow
-def test_what_is_in_postgresql_is_backed_up_there(
-    postgres: Postgres, database: str, tmp_path: Path
+def test_a_reload_before_the_checkpoint_ends_the_backup(
+    harness: JournalHarness,
 ) -> None:
-    """The refusal names the command that does it."""
-    allow = store_flags(database)[1]
-    with ServerProcess.start(tmp_path, *store_flags(database)) as server:
-        Redis(HOST, server.port).set("a", 1)
-        done = back_up(server, tmp_path / "backup")
-        assert done.returncode == 1
-        told = re.search(r"with (pg_dump \S+)", done.stderr)
-        assert told, done.stderr
-        program, *options = shlex.split(told[1])
-        dump = path_of(program), *options, database
-        dumped = subprocess.run(dump, capture_output=True, check=True)
-    with new_database(postgres) as other:
-        words = path_of("psql"), "--quiet", "--set=ON_ERROR_STOP=1", other
-        subprocess.run(words, input=dumped.stdout, check=True, capture_output=True)
+    """The last checkpoint lacks what was acknowledged since."""
+    dataset: Any = SimpleNamespace(
+        store=harness.store, keyspace=object(), save_requested=False, pruned=False
+    )
+    made = Backups(cast(Dataset, dataset))
+    with pytest.raises(CommandError, match="TRYAGAIN"):
+        made.begin(7, 1000)
+    dataset.pruned = True
+    made.begin(7, 1000)
 
-        assert main(["move", other, str(tmp_path / "new"), allow]) == 0
-    with ServerProcess.start(tmp_path / "new") as server:
-        assert Redis(HOST, server.port).get("a") == b"1"
+    dataset.keyspace = object()
+
+    with pytest.raises(CommandError, match="loaded its data again"):
+        made.read(7, 1000)
 
 
 @pytest.mark.slow
@@ -212,7 +205,12 @@ def test_a_slow_client_is_cut_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The store cannot use its pages again until then."""
-    dataset: Any = SimpleNamespace(store=harness.store, save_requested=False)
+    dataset: Any = SimpleNamespace(
+        store=harness.store,
+        keyspace=harness.keyspace,
+        save_requested=False,
+        pruned=True,
+    )
     made = Backups(cast(Dataset, dataset))
     monkeypatch.setattr("felixresp.storage.checkpoint.backup_file._CHUNK_BYTES", 1)
 

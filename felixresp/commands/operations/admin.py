@@ -39,6 +39,7 @@ from felixresp.commands.context import (
 )
 from felixresp.commands.error_texts import SYNTAX, CommandError, bad_subcommand
 from felixresp.commands.help import help_row
+from felixresp.commands.operations.backup import backup
 from felixresp.commands.ports import is_local
 from felixresp.commands.row import Row, container, one_key
 from felixresp.protocol.reply import OK, Error, Reply, Simple, Verbatim
@@ -174,23 +175,6 @@ def save(_ctx: Context, _args: Args) -> Answer:
     return Outcome(OK, (After(Save()),))
 
 
-def backup(ctx: Context, args: Args) -> Answer:
-    arg = args.token()
-    if arg == b"READ":
-        return ctx.server.backups.read(ctx.client.id, ctx.now_ms)
-    if arg == b"SHARDS":
-        own = ctx.client.shard
-        if own is None or own.alone or ctx.settings.store:
-            return []
-        return [
-            ctx.settings.redirect_port - own.id + id_ for id_ in sorted(own.map.by_id)
-        ]
-    if arg != b"START":
-        raise CommandError(SYNTAX)
-    ctx.server.backups.begin(ctx.client.id, ctx.now_ms)
-    return Outcome(OK, (Checkpoint(),))
-
-
 def bgsave(ctx: Context, args: Args) -> Answer:
     if args and (args.token() != b"SCHEDULE" or args):
         raise CommandError(SYNTAX)
@@ -296,7 +280,7 @@ def failover(_ctx: Context, args: Args) -> Reply:
 
 
 ROWS: tuple[Row, ...] = (
-    Row("BACKUP <START | READ | SHARDS>",
+    Row("BACKUP <START | READ | SHARDS | shard/count>",
         backup, 2, "admin noscript no_async_loading", None,
         "server", "0.2.0",
         "O(N) where N is the number of changed keys, and O(1) for each piece",

@@ -27,6 +27,7 @@ from felixresp.router.fanout.info import info
 from felixresp.router.fanout.overview import overview
 from felixresp.router.fanout.reading import read_streams
 from felixresp.router.operation import Caller, Operation
+from felixresp.shard_map import parse_shard
 
 _NO_BACKUP = (
     b"ERR each shard has a BACKUP of its own, at its port: use felixresp backup"
@@ -84,9 +85,15 @@ def probe(client: Caller, request: list[bytes]) -> Operation:
 
 
 def _backup(client: Caller, request: list[bytes]) -> Operation:
-    if request[1].upper() in (b"START", b"READ"):
+    """READ goes to the shard that the client has named last."""
+    word, shard = request[1].upper(), client.home
+    if (named := parse_shard(word)) and named[0] in client.shards.ids:
+        shard = client.notes["backup"] = named[0]
+    elif word == b"READ" and isinstance(noted := client.notes.get("backup"), int):
+        shard = noted
+    elif word in (b"START", b"READ"):
         return replies.error(_NO_BACKUP)
-    return (yield from ask_one(client, client.home, request))
+    return (yield from ask_one(client, shard, request))
 
 
 def _each(plan: Plan, names: bytes) -> dict[bytes, Plan]:

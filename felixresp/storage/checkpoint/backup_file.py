@@ -34,25 +34,41 @@ _CHUNK_BYTES = 128 * 1024
 _CHUNK_RECORDS = 250
 
 
-def write_chunks(reader: Reader) -> Iterator[bytes]:
-    """Yield the backup file in chunks."""
-    chunk = bytearray(_HEAD.pack(_MAGIC, VERSION))
-    check = count = chunk_records = 0
-    for name in NAMES:
-        chunk += _TABLE.pack(_IS_TABLE, len(name)) + name.encode()
-        for key, data in reader.rows(name):
+class ChunkWriter:
+    """Makes the chunks of a backup file from the tables, in the order of NAMES."""
+
+    def __init__(self) -> None:
+        self._chunk = bytearray(_HEAD.pack(_MAGIC, VERSION))
+        self._table = ""
+        self._check = self._count = 0
+
+    def add(self, table: str, rows: Rows) -> Iterator[bytes]:
+        """Add a table's next records, and yield the chunks that they fill."""
+        chunk = self._chunk
+        if table != self._table:
+            self._table = table
+            chunk += _TABLE.pack(_IS_TABLE, len(table)) + table.encode()
+        for key, data in rows:
             chunk += _RECORD.pack(_IS_RECORD, len(key), len(data) + records.CHECK_BYTES)
             chunk += key
             chunk += records.seal(key, data)
-            count += 1
-            chunk_records += 1
-            if len(chunk) >= _CHUNK_BYTES or chunk_records == _CHUNK_RECORDS:
-                check = crc32(chunk, check)
+            self._count += 1
+            if len(chunk) >= _CHUNK_BYTES or self._count % _CHUNK_RECORDS == 0:
+                self._check = crc32(chunk, self._check)
                 yield bytes(chunk)
                 chunk.clear()
-                chunk_records = 0
-    check = crc32(chunk, check)
-    yield bytes(chunk) + _END.pack(_IS_END, count, check)
+
+    def end(self) -> bytes:
+        check = crc32(self._chunk, self._check)
+        return bytes(self._chunk) + _END.pack(_IS_END, self._count, check)
+
+
+def write_chunks(reader: Reader) -> Iterator[bytes]:
+    """Yield the backup file in chunks."""
+    writer = ChunkWriter()
+    for name in NAMES:
+        yield from writer.add(name, reader.rows(name))
+    yield writer.end()
 
 
 class _Record(NamedTuple):

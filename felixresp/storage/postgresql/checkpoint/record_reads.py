@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from felixresp.config import MiB
 from felixresp.engine.evictable import Evictable
@@ -24,7 +24,7 @@ GET: Final = """
 select key, value from record
 where partition = 0 and part = $1 and key = any($2::bytea[])
 """
-_FETCH: Final = f"""
+FETCH: Final = f"""
 select key, value from (
     select *, sum(length(value)) over (order by key) - length(value) as before from (
         select key, value from record
@@ -45,6 +45,25 @@ select seq, data, writer from (
         where partition = 0 and seq >= $1 order by seq limit 500) as next) as summed
 where before < {_BYTES} order by seq
 """
+
+
+class Page(NamedTuple):
+    """The arguments of FETCH that follow the table's name."""
+
+    start: bytes
+    end: bytes
+    limit: int
+
+    @staticmethod
+    def first(prefix: bytes) -> Page:
+        return Page(prefix, end_of(prefix), _ROWS)
+
+    def following(self, found: list[Any]) -> Page | None:
+        """The page after this one, which had these rows; None if it was the last."""
+        if len(found) < self.limit and sum(len(row[1]) for row in found) < _BYTES:
+            return None
+        limit = min(2 * len(found), _ROWS)  # Rows beyond _BYTES are read in vain.
+        return Page(found[-1][0] + b"\0", self.end, limit)  # The next possible key.
 
 
 class Records(ABC):
@@ -103,14 +122,11 @@ class Records(ABC):
         return Reader(self._rows, self.place)
 
     def _rows(self, name: str, prefix: bytes) -> Rows:
-        start, end, limit = prefix, end_of(prefix), _ROWS
-        while True:
-            found = self._fetch(_FETCH, name, start, end, limit)
+        page: Page | None = Page.first(prefix)
+        while page is not None:
+            found = self._fetch(FETCH, name, *page)
             yield from found
-            if len(found) < limit and sum(len(row[1]) for row in found) < _BYTES:
-                return
-            limit = min(2 * len(found), _ROWS)  # Rows beyond _BYTES are read in vain.
-            start = found[-1][0] + b"\0"  # The next possible key.
+            page = page.following(found)
 
 
 def end_of(prefix: bytes) -> bytes:

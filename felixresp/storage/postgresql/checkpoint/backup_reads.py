@@ -1,0 +1,80 @@
+"""Read a backup from one snapshot of the checkpoint, while the server serves.
+
+The statements run on the server's event loop, one page of records ahead of the client.
+None is retried: a new connection would have another snapshot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Generator
+from typing import Any, Final
+
+from felixresp.storage.base import NoAnswer
+from felixresp.storage.checkpoint.backup_file import ChunkWriter
+from felixresp.storage.checkpoint.image import NAMES, open_record
+from felixresp.storage.postgresql.checkpoint.record_reads import FETCH, Page
+from felixresp.storage.postgresql.checkpoint.record_table import (
+    LOST_CHECKPOINT,
+    RecordTable,
+)
+from felixresp.storage.postgresql.connection.connecting import PG_ERRORS
+from felixresp.storage.postgresql.connection.link import Link, Links
+
+_SILENCE_S: Final = 15.0
+_SESSION: Final = {
+    # Without statistics the planner would sort the rest of a table for each page.
+    "enable_bitmapscan": "off",
+    "enable_seqscan": "off",
+    "jit": "off",
+    "idle_in_transaction_session_timeout": "10min",  # While a slow client reads a page.
+}
+_BEGIN: Final = "begin isolation level repeatable read read only"
+
+
+class BackupReader:
+    def __init__(self, links: Links, table: RecordTable) -> None:
+        self._link = Link(links, _SILENCE_S, **_SESSION)
+        self._table = table
+        self._left = deque((name, Page.first(b"")) for name in NAMES)
+
+    def chunks(self, loop: asyncio.AbstractEventLoop) -> Generator[bytes | None]:
+        """Yield the file, and None while a page is on its way. Raises StoreError."""
+        writer, place = ChunkWriter(), self._table.place
+        reading = loop.create_task(self._begin())
+        try:
+            while True:
+                while not reading.done():
+                    yield None
+                if not (pages := reading.result()):
+                    break
+                reading = loop.create_task(self._read())
+                for name, rows in pages:
+                    yield from writer.add(
+                        name, ((key, open_record(place, key, row)) for key, row in rows)
+                    )
+            yield writer.end()
+        except PG_ERRORS as error:
+            msg = f"{place} does not answer: {str(error) or repr(error)}"
+            raise NoAnswer(msg) from error
+        finally:
+            reading.cancel()
+            self._link.close()
+
+    async def _begin(self) -> list[tuple[str, list[Any]]]:
+        await self._link.execute(_BEGIN)
+        if await self._table.lost_checkpoint(self._link):
+            raise NoAnswer(LOST_CHECKPOINT)
+        return await self._read()
+
+    async def _read(self) -> list[tuple[str, list[Any]]]:
+        """The next page that has records, after the empty tables before it."""
+        pages: list[tuple[str, list[Any]]] = []
+        while self._left and not (pages and pages[-1][1]):
+            name, page = self._left.popleft()
+            rows = await self._link.fetch(FETCH, name, *page)
+            pages.append((name, rows))
+            if following := page.following(rows):
+                self._left.appendleft((name, following))
+        return pages
