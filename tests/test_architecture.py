@@ -66,6 +66,7 @@ MAY_LOAD = {  # within a part: the rooms that each room builds on
     "commands/keys": ("commands",),
     "commands/streams": ("commands",),
     "commands/groups": ("commands", "commands/streams"),
+    "commands/reports": ("commands", "commands/groups"),
     "commands/clients": ("commands", "commands/users"),
     "commands/scripts": ("commands", "commands/clients", "commands/users"),
     "commands/operations": ("commands",),

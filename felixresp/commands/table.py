@@ -42,6 +42,7 @@ from felixresp.commands.operations import (
     settings,
     slowlog,
 )
+from felixresp.commands.reports import xcron, xfind, xworkers
 from felixresp.commands.scripts import functions, scripts
 from felixresp.commands.streams import (
     configuration,
@@ -96,13 +97,16 @@ _ROWS = (
     *slowlog.ROWS,
     *strings.ROWS,
     *transactions.ROWS,
+    *xcron.ROWS,
     *xdlq.ROWS,
+    *xfind.ROWS,
     *xgroup.ROWS,
     *xgroup_reports.ROWS,
     *xinfo.ROWS,
     *xjob.ROWS,
     *xoverview.ROWS,
     *xpoll.ROWS,
+    *xworkers.ROWS,
     # These handlers read the table itself.
     *introspection.rows(introspection.Introspection(COMMANDS)),
 )

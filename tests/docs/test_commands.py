@@ -108,7 +108,9 @@ def _fields(reply: object) -> Iterator[str]:
 
 @pytest.mark.parametrize("command", OWN)
 def test_a_command_that_redis_lacks_has_its_syntax(command: str) -> None:
-    assert re.search(rf"^{command}( [A-Z]+)? (key|<|\[)", TEXT, re.MULTILINE)
+    assert re.search(
+        rf"^{command}( [A-Z]+)? (key|id|count|<|\[)|^{command}$", TEXT, re.MULTILINE
+    )
 
 
 @pytest.mark.parametrize("line", FIELDS)

@@ -9,12 +9,12 @@ _NAME_BYTES = 200
 
 def log_action(ctx: Context, action: str, key: bytes, group: bytes | None) -> None:
     """``action`` is a verb in the past tense with what leads up to the queue's name."""
-    queue = f"stream {_quoted(key)}"
+    queue = f"stream {quoted(key)}"
     if group is not None:
-        queue = f"group {_quoted(group)} of {queue}"
+        queue = f"group {quoted(group)} of {queue}"
     address = ctx.client.address.decode("latin-1")
-    ctx.server.log_action(f"user {_quoted(ctx.user)} at {address} {action} {queue}")
+    ctx.server.log_action(f"user {quoted(ctx.user)} at {address} {action} {queue}")
 
 
-def _quoted(name: bytes) -> str:
+def quoted(name: bytes) -> str:
     return repr(name[:_NAME_BYTES])[1:]

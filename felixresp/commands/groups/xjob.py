@@ -72,7 +72,7 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
             for job in ctx.at_once(partial(scanner.advance, stream, group, start)):
                 fields = decode_fields(job.entry)
                 shown = [string[:_STRING_BYTES] for string in fields[:_STRINGS]]
-                rows.append(_row(ctx, group, job, shown, is_cut=shown != fields))
+                rows.append(job_row(ctx, group, job, shown, is_cut=shown != fields))
                 reason = job_reason(group, job.id) if group else b""
                 size += sum(map(len, shown)) + len(reason)
                 scanner.work += _ROW_WORK
@@ -90,7 +90,7 @@ def get(ctx: Context, args: Args) -> Reply:
         job = Job(id_, waiting.entry, waiting.due_ms)
     else:
         return None
-    return _row(ctx, group, job, decode_fields(job.entry), is_cut=False)
+    return job_row(ctx, group, job, decode_fields(job.entry), is_cut=False)
 
 
 def run(ctx: Context, args: Args) -> Reply:
@@ -161,7 +161,7 @@ def _scanner(args: Args) -> Scan:
     return kind(int(cursor, 16), state, text, count)
 
 
-def _row(
+def job_row(
     ctx: Context,
     group: Group | None,
     job: Job,

@@ -25,6 +25,7 @@ class CronJob(NamedTuple):
     entry: bytes  # The fields, as a raw entry with the ID 0-0.
     next_ms: int  # NEVER if there is no next time.
     since_ms: int  # The last run or SET.
+    last_ms: int = 0  # The last run, if known. Only a checkpoint's record stores it.
 
 
 # fmt: off
@@ -88,7 +89,7 @@ class CronDeleted:
 
 @dataclass(slots=True)
 class CronAdvanced:
-    """The schedule has a new next time: it ran, or the clock was set far back."""
+    """The schedule ran, or the clock was set far back."""
     target: Stream
     name: bytes
     next_ms: int

@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.changes import CronAdvanced, CronDeleted, CronJob, CronSet
 from felixresp.engine.due import NEVER
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.nodes import decode_fields
 
 if TYPE_CHECKING:
     from felixresp.engine.streams.stream import Stream
@@ -20,11 +22,12 @@ CRON_CHANGES: Final = CronSet, CronDeleted, CronAdvanced
 class Cron:
     """The cron schedules of one stream."""
 
-    __slots__ = ("_changed", "jobs", "stream")
+    __slots__ = ("_changed", "jobs", "last_ids", "stream")
 
     def __init__(self, stream: Stream) -> None:
         self.stream = stream
         self.jobs: dict[bytes, CronJob] = {}
+        self.last_ids: dict[bytes, EntryID] = {}  # Of each last run. Not stored.
         self._changed: set[bytes] = set()  # Dirty since the last snapshot.
 
     def next_ms(self) -> int:
@@ -36,13 +39,17 @@ class Cron:
         self.stream.touch()
         if isinstance(change, CronDeleted):
             del self.jobs[change.name]
+            self.last_ids.pop(change.name, None)
             self.stream.ledger.due_queues.cron_count -= 1
             self._changed.add(change.name)
             return
         if isinstance(change, CronSet):
-            job = change.job
+            old = self.jobs.get(change.job.name)
+            job = change.job._replace(last_ms=old.last_ms if old else 0)
         else:
             job = self.jobs[change.name]
+            if change.since_ms >= job.since_ms:  # Otherwise the clock was set back.
+                job = job._replace(last_ms=change.since_ms)
             job = job._replace(next_ms=change.next_ms, since_ms=change.since_ms)
         self.put(job)
         self._changed.add(job.name)
@@ -102,3 +109,23 @@ def set_job(stream: Stream, job: CronJob) -> int:
         job = job._replace(next_ms=old.next_ms, since_ms=since_ms)
     record(CronSet(stream, job))
     return job.next_ms
+
+
+def run_fields(job: CronJob, time_ms: int) -> list[bytes]:
+    fields = decode_fields(job.entry)
+    return [*fields, job.stamp, b"%d" % time_ms] if job.stamp else fields
+
+
+def append_run(stream: Stream, name: bytes, fields: list[bytes], wall_ms: int) -> None:
+    """Raises NotResident, IDsExhausted."""
+    stream.append_next(wall_ms, fields)
+    cron_of(stream).last_ids[name] = stream.last_id
+
+
+def run_now(stream: Stream, job: CronJob, wall_ms: int) -> None:
+    """XCRON RUN: an extra run. It neither is a duplicate nor makes the next run one.
+
+    Raises NotResident, IDsExhausted.
+    """
+    append_run(stream, job.name, run_fields(job, wall_ms), wall_ms)
+    record(CronAdvanced(stream, job.name, job.next_ms, max(wall_ms, job.since_ms)))

@@ -10,7 +10,7 @@ from felixresp.engine.changes import CronAdvanced, CronJob
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.ids import MAX_ID
-from felixresp.engine.scheduling.cron import SET_BACK_MS, record
+from felixresp.engine.scheduling.cron import SET_BACK_MS, append_run, record, run_fields
 from felixresp.engine.scheduling.cron_lines import BadCronLine
 from felixresp.engine.scheduling.cron_times import next_time
 from felixresp.engine.scheduling.schedule import Schedule
@@ -139,15 +139,13 @@ class _Slice:
                 record(CronAdvanced(stream, job.name, self._next(stream, job), wall_ms))
 
     def _append_run(self, stream: Stream, job: CronJob) -> None:
-        fields = decode_fields(job.entry)
-        if job.stamp:
-            fields += job.stamp, b"%d" % job.next_ms
+        fields = run_fields(job, job.next_ms)
         digest = unique.digest_of(stream.settings, fields)
         self._spent += len(job.entry) // _COST_BYTES
         while stream.last_id != MAX_ID:
             try:
                 if not unique.waiting_duplicate(stream, digest, self._wall_ms):
-                    stream.append_next(self._wall_ms, fields)
+                    append_run(stream, job.name, fields, self._wall_ms)
                     unique.note(stream, digest, stream.last_id, self._wall_ms)
             except NotResident as missing:
                 self._load(missing)

@@ -32,13 +32,17 @@ def ask_all(client: Caller, request: list[bytes]) -> Steps[list[Call]]:
 
 
 def ask_answering(
-    client: Caller, request: list[bytes], needed: Collection[int] = ()
+    client: Caller,
+    request: list[bytes] | Callable[[int], list[bytes]],
+    needed: Collection[int] = (),
 ) -> Steps[list[Call]]:
     """Ask all shards, and return the calls of those that are up or ``needed``. If there
-    are none, wait for all."""
+    are none, wait for all. A function gives each shard its own request."""
     ids = client.shards.ids
     asked = [id_ for id_ in ids if id_ in needed or not client.is_behind(id_)] or ids
-    calls = [client.ask(id_, request) for id_ in asked]
+    calls = [
+        client.ask(id_, request(id_) if callable(request) else request) for id_ in asked
+    ]
     grace = client.tick(calls)  # A shard that was down may be back.
     while not grace.done and (left := [call for call in calls if not call.done]):
         yield (*left, grace)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from felixresp.commands.command import Command
 from felixresp.commands.sharding.spread import covers_all_shards
-from felixresp.router.fanout import keys, replies, reports
+from felixresp.router.fanout import all_streams, keys, replies, reports
 from felixresp.router.fanout.asking import (
     Merge,
     Plan,
@@ -121,6 +121,7 @@ PLANS: dict[bytes, Plan] = {
     **_each(reported(reports.distinct), b"pubsub|channels pubsub|shardchannels"),
     **_each(reported(reports.subscriber_counts), b"pubsub|numsub pubsub|shardnumsub"),
     **_each(reports.texts_by_shard, b"latency|doctor latency|graph memory|doctor"),
+    **_each(all_streams.report, b"xcron|overview xworkers|get xworkers|list"),
     b"acl|log": reports.acl_log,
     b"backup": _backup,
     b"client|kill": _kill_clients,
@@ -143,6 +144,7 @@ PLANS: dict[bytes, Plan] = {
     b"slowlog|get": reports.slowlog,
     b"wait": _wait(replies.lowest),
     b"waitaof": _wait(reports.lowest_of_each),
+    b"xfind": all_streams.find,
     b"xoverview": overview,
 }
 

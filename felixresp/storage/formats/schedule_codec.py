@@ -90,6 +90,8 @@ SCHEDULE_FORMATS: Formats = {
 
 # --- records
 
+_LAST_RUN: Final = Layout("q")  # Follows a cron schedule; 0.3.0 omits and ignores it.
+
 _PAGE: Final = Struct("<B16sQ")  # Version, last ticket, bytes; the due times follow.
 
 
@@ -112,11 +114,12 @@ def job_key(name: bytes) -> bytes:
 
 
 def encode_job(job: CronJob) -> bytes:
-    return bytes((RECORD_VERSION,)) + pack_job(job)
+    return bytes((RECORD_VERSION,)) + pack_job(job) + _LAST_RUN.pack(job.last_ms)
 
 
 def decode_job(data: bytes) -> CronJob:
     try:
-        return read_job(Reader(data, 1, len(data)))
+        job = read_job(reader := Reader(data, 1, len(data)))
+        return job._replace(last_ms=reader.read(_LAST_RUN)[0]) if reader else job
     except BadPayload:
         raise ValueError(len(data)) from None

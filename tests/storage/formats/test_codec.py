@@ -124,7 +124,9 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
         "opens": st.booleans(),
     },
     changes.Unscheduled: {"first": ids, "positions": texts},
-    changes.CronSet: {"job": st.builds(changes.CronJob, *[texts] * 5, times, times)},
+    changes.CronSet: {
+        "job": st.builds(changes.CronJob, *[texts] * 5, times, times, st.just(0))
+    },
     changes.CronDeleted: {"name": texts},
     changes.CronAdvanced: {"name": texts, "next_ms": times, "since_ms": times},
     changes.StreamConfigured: {

@@ -1,0 +1,54 @@
+"""What the reports on all streams of a database share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from heapq import merge
+from operator import attrgetter
+
+from felixresp.commands.context import Context
+from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.streams.stream import Stream
+from felixresp.protocol.reply import Map, Reply
+
+# Work is counted in units of run_incrementally(), of about 10 microseconds.
+UNIT_BYTES = 16 * 1024
+_BATCH = 200
+_STRINGS, _STRING_BYTES = 32, 500
+_NUMBER = attrgetter("number")
+
+
+def streams_where(
+    ctx: Context, is_wanted: Callable[[Stream], object]
+) -> Generator[int, None, Iterator[Stream]]:
+    """The wanted streams by number. A stream may be deleted before its turn."""
+    streams, runs = list(ctx.keyspace.databases[ctx.client.db].streams), []
+    for at in range(0, len(streams), _BATCH):
+        runs.append(sorted(filter(is_wanted, streams[at : at + _BATCH]), key=_NUMBER))
+        yield _BATCH // 10
+    return merge(*runs, key=_NUMBER)
+
+
+def may_see(
+    ctx: Context, command: bytes, key: bytes, group: bytes | None = None
+) -> bool:
+    """A report shows only what its user could read with this command."""
+    user = ctx.server.users.effective_user(ctx.client)
+    return user is not None and user.may_see(command, key, group)
+
+
+def exists(ctx: Context, stream: Stream) -> bool:
+    """False also for a stream that has expired, or that a split has given away."""
+    return ctx.keyspace.get(ctx.client.db, stream.key) is stream
+
+
+def brief_fields(entry: bytes) -> tuple[Sequence[bytes], bool]:
+    """The start of an entry's fields, and whether anything was left out."""
+    fields = decode_fields(entry)
+    shown = [string[:_STRING_BYTES] for string in fields[:_STRINGS]]
+    return shown, shown != fields
+
+
+def report(ctx: Context, *pairs: tuple[bytes, Reply]) -> Reply:
+    """A router counts the shards that are down: see router/fanout/all_streams.py."""
+    return Map(((b"now", ctx.wall_ms), (b"shards-down", 0), *pairs))

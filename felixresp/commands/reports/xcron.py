@@ -1,0 +1,120 @@
+"""XCRON OVERVIEW and RUN: all cron schedules, and an operator's run of one."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from felixresp.commands.args import Args
+from felixresp.commands.context import Answer, Context, Unfinished
+from felixresp.commands.error_texts import EXHAUSTED, SYNTAX, CommandError
+from felixresp.commands.groups.action_log import log_action, quoted
+from felixresp.commands.groups.allowed import allowed
+from felixresp.commands.groups.paging import read_count
+from felixresp.commands.incremental import Steps, run_incrementally
+from felixresp.commands.reports.streams import (
+    UNIT_BYTES,
+    brief_fields,
+    exists,
+    may_see,
+    report,
+    streams_where,
+)
+from felixresp.commands.row import Row, one_key
+from felixresp.engine.changes import CronJob
+from felixresp.engine.due import NEVER
+from felixresp.engine.ids import MAX_ID, EntryID, format_id
+from felixresp.engine.scheduling.cron import run_now
+from felixresp.protocol.reply import Map, Reply
+
+_RUN = ((b"run", b"XCRON RUN <key> name"),)
+_ROW_WORK = 10
+
+
+@dataclass(slots=True)
+class _Options:
+    start: tuple[bytes, bytes] = (b"", b"")  # A key and a name.
+    count: int = 100
+    text: bytes = b""
+
+
+def overview(ctx: Context, args: Args) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    options = _Options()
+    while args:
+        match args.token():
+            case b"FROM":
+                options.start = args.bytes(), args.bytes()
+            case b"COUNT":
+                options.count = read_count(args)
+            case b"TEXT":
+                options.text = args.bytes()
+            case _:
+                raise CommandError(SYNTAX)
+    return run_incrementally(_overview(ctx, options))
+
+
+def _overview(ctx: Context, options: _Options) -> Steps:
+    first: list[tuple[bytes, CronJob, EntryID]] = []  # A job begins with its name.
+    matching = stopped = 0
+    for stream in (yield from streams_where(ctx, lambda stream: stream.cron)):
+        key, cron, text = stream.key, stream.cron, options.text
+        yield 1
+        if not (cron and exists(ctx, stream) and may_see(ctx, b"xcron|list", key)):
+            continue
+        for job in list(cron.jobs.values()):
+            if text in key or text in job.name or text in job.entry:
+                matching += 1
+                stopped += job.next_ms == NEVER
+                if (key, job.name) >= options.start:
+                    first.append((key, job, cron.last_ids.get(job.name, 0)))
+                if len(first) > 2 * options.count:
+                    first = sorted(first)[: options.count]
+            yield 1 + len(job.entry) // UNIT_BYTES
+    rows = []
+    for found in sorted(first)[: options.count]:
+        rows.append(_row(ctx, *found))
+        yield _ROW_WORK + len(found[1].entry) // 1024
+    counts = (b"matching", matching), (b"stopped", stopped)
+    return report(ctx, *counts, (b"schedules", rows))
+
+
+def _row(ctx: Context, key: bytes, job: CronJob, last_id: EntryID) -> Reply:
+    return Map(
+        (
+            (b"key", key),
+            (b"name", job.name),
+            (b"line", job.line),
+            (b"tz", job.zone),
+            (b"next", None if job.next_ms == NEVER else job.next_ms),
+            (b"last", job.last_ms or None),
+            (b"last-id", format_id(last_id) if last_id else None),
+            (b"fields", list(brief_fields(job.entry)[0])),
+            (b"allowed", list(allowed(ctx, key, b"", _RUN))),
+        )
+    )
+
+
+def run(ctx: Context, args: Args) -> Reply:
+    key, name = args.bytes(), args.bytes()
+    stream = ctx.keyspace.stream(ctx.client.db, key)
+    if stream is None or stream.cron is None or name not in stream.cron.jobs:
+        return None
+    if stream.last_id == MAX_ID:
+        raise CommandError(EXHAUSTED)
+    run_now(stream, stream.cron.jobs[name], ctx.wall_ms)
+    log_action(ctx, f"ran cron schedule {quoted(name)} now in", key, None)
+    return format_id(stream.last_id)
+
+
+ROWS: tuple[Row, ...] = (
+    Row("XCRON|OVERVIEW [FROM key name] [COUNT count] [TEXT text]",
+        overview, -2, "readonly @stream", None,
+        "stream", "0.4.0", "O(N) where N is the number of streams and cron schedules",
+        "Lists the cron schedules of all streams, with their last and next runs."),
+    Row("XCRON|RUN key name",
+        run, 4, "write denyoom @stream", one_key("RW update", at=2),
+        "stream", "0.4.0", "O(1)",
+        "Appends a cron schedule's entry now, and logs who did.",
+        tips="nondeterministic_output"),
+)  # fmt: skip

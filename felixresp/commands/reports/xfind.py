@@ -1,0 +1,281 @@
+"""XFIND: search all streams for a job's ID, and for its result.
+
+There is no index of IDs, so the search makes passes over the streams, the cheapest
+first. The first looks up what the ID names: a result, an entry, a ticket. The next read
+ever more entries around the time in a generated ID, and the last reads all.
+docs/reference/job-format.md describes the IDs and keys.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from operator import attrgetter
+from typing import NamedTuple, TypeVar
+
+from felixresp.commands.args import Args
+from felixresp.commands.context import Answer, Context, Unfinished
+from felixresp.commands.error_texts import INVALID_CURSOR, SYNTAX, CommandError
+from felixresp.commands.groups.xjob import job_row
+from felixresp.commands.groups.xjob_scan import Job
+from felixresp.commands.incremental import Steps, run_incrementally
+from felixresp.commands.reports.streams import (
+    UNIT_BYTES,
+    brief_fields,
+    exists,
+    may_see,
+    report,
+    streams_where,
+)
+from felixresp.commands.row import Row
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.intervention import scheduled
+from felixresp.engine.ids import MAX_ID, EntryID, InvalidID, format_id, parse_id
+from felixresp.engine.scheduling.schedule import Page
+from felixresp.engine.streams.cache import evicted_nodes
+from felixresp.engine.streams.nodes import Node, View, decode_fields, encode_entry
+from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import field_value
+from felixresp.engine.strings.string_value import String
+from felixresp.protocol.reply import Map, Reply
+
+_LOOKUP, _EVERYTHING, _END = 0, 3, 4
+_WINDOWS_MS = {1: 200, 2: 10_000}  # Around a generated ID's time, by pass.
+FINISHED = b"%x.0.0" % _END  # A cursor at which nothing is left to search.
+_CURSOR = re.compile(rb"([0-4])\.([0-9a-f]{1,16})\.([0-9a-f]{1,33})")
+_GENERATED = re.compile(rb"[0-9a-f]{32}")
+_ENTRY_ID = re.compile(rb"[0-9]+-[0-9]+")
+_PREFIXED = re.compile(rb"(.+)([0-9]{13}-[0-9]+)", re.DOTALL)
+_HASH_TAG = re.compile(rb"[^{]*\{[^}]+\}")
+_CELERY_RESULT = b"celery-task-meta-"
+_GET_JOB = b"xjob|get"
+_ID_BYTES, _RESULT_BYTES, _ROWS, _GROUPS = 1000, 64 * 1024, 50, 10
+_CALL_WORK, _LOAD_WORK, _ROW_WORK = 40_000, 100, 10
+_NODES, _STEP_BYTES = 64, 256 * 1024  # The most that one step reads.
+_NODE_BYTES = 2048  # The cost of visiting a node, or one entry of it.
+_IN_STREAM = MAX_ID + 1  # Positions below are tickets, and the rest entry IDs.
+_LAST = attrgetter("last")
+_T = TypeVar("_T")
+
+_BAD_ID = b"ERR A job's ID has 1 to 1000 bytes"
+
+
+class _Place(NamedTuple):
+    """Where a search goes on. It reads a stream's schedule before its entries, so that
+    it does not miss a job that comes due meanwhile."""
+
+    pass_: int = _LOOKUP
+    number: int = 0  # Of the stream.
+    position: int = 0
+
+
+def xfind(ctx: Context, args: Args) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    id_, cursor = args.bytes(), args.bytes() if args else b"0"
+    if args:
+        raise CommandError(SYNTAX)
+    if not 0 < len(id_) <= _ID_BYTES:
+        raise CommandError(_BAD_ID)
+    place = _Place()
+    if parts := _CURSOR.fullmatch(cursor):
+        place = _Place(*(int(part, 16) for part in parts.groups()))
+    elif cursor != b"0":
+        raise CommandError(INVALID_CURSOR)
+    return run_incrementally(_Search(ctx, id_, place).run())
+
+
+class _Search:
+    """One call. It ends with its pass, or when it has read or found enough."""
+
+    def __init__(self, ctx: Context, id_: bytes, place: _Place) -> None:
+        self._ctx, self._id, self._place = ctx, id_, place
+        self._field = b"\r\n$2\r\nid\r\n$%d\r\n%b\r\n" % (len(id_), id_)
+        self._time_ms = int(id_[:12], 16) if _GENERATED.fullmatch(id_) else 0
+        self._prefix, self._entry_id = _entry_id_in(id_)
+        self._jobs: list[Reply] = []
+        self._results: dict[bytes, Reply] = {}
+        self._work = 0
+
+    def run(self) -> Steps:
+        pass_, first, _ = self._place
+        if self._place == _Place():
+            self._add_result(b"", _CELERY_RESULT + self._id)
+
+        def is_wanted(stream: Stream) -> bool:
+            may_have_it = pass_ == _LOOKUP or stream.length or stream.schedule
+            return bool(may_have_it) and stream.number >= first
+
+        if pass_ < _END:
+            streams, spent = (yield from streams_where(self._ctx, is_wanted)), 0
+            for _ in self._pass(streams):
+                yield self._work - spent + 1
+                spent = self._work = self._work + 1
+                if spent >= _CALL_WORK or len(self._jobs) + len(self._results) >= _ROWS:
+                    break
+        place = self._place
+        return report(
+            self._ctx,
+            (b"cursor", b"0" if place.pass_ == _END else b"%x.%x.%x" % place),
+            (b"pass", place.pass_),
+            (b"jobs", self._jobs),
+            (b"results", list(self._results.values())),
+        )
+
+    def _pass(self, streams: Iterable[Stream]) -> Iterator[None]:
+        """Wherever this yields, all that is before ``_place`` has been searched."""
+        ctx, (pass_, first, start) = self._ctx, self._place
+        for stream in streams:
+            position: int | None = start if stream.number == first else 0
+            while position is not None:
+                if not (exists(ctx, stream) and may_see(ctx, _GET_JOB, stream.key)):
+                    break
+                if pass_ == _LOOKUP:
+                    self._look_up(stream)
+                    break
+                position = ctx.at_once(partial(self._read, stream, position))
+                if position is not None:
+                    self._place = _Place(pass_, stream.number, position)
+                    yield
+            self._place = _Place(pass_, stream.number + 1)
+            yield
+        goes_on = self._time_ms or pass_ == _EVERYTHING
+        self._place = _Place(pass_ + 1 if goes_on else _EVERYTHING)
+
+    def _look_up(self, stream: Stream) -> None:
+        self._add_result(stream.key, _result_key(stream.key, self._id))
+        if self._entry_id is None:
+            return
+        job = self._loaded(partial(_job_at, stream, self._entry_id))
+        if job and (not self._prefix or _own_id(job) == self._id):
+            self._add_job(stream, job)
+
+    def _read(self, stream: Stream, position: int) -> int | None:
+        """Search some nodes; return the next position, or None at the stream's end."""
+        low, high = 0, MAX_ID
+        if window_ms := _WINDOWS_MS.get(self._place.pass_):
+            low = max(self._time_ms - window_ms, 0) << 64
+            high = self._time_ms + window_ms << 64
+        pages = stream.schedule.pages if stream.schedule else []
+        if position < _IN_STREAM:
+            at = bisect_left(pages, max(position, low), key=lambda page: page.node.last)
+            some = [page for page in pages[at : at + _NODES] if page.node.first <= high]
+            if last := self._search(stream, [page.node for page in some], some):
+                return last.last + 1
+            position = _IN_STREAM
+        at = bisect_left(stream.nodes, max(position - _IN_STREAM, low), key=_LAST)
+        nodes = [node for node in stream.nodes[at : at + _NODES] if node.first <= high]
+        last = self._search(stream, nodes, ())
+        return (
+            _IN_STREAM + last.last + 1
+            if last and last is not stream.nodes[-1]
+            else None
+        )
+
+    def _search(
+        self, stream: Stream, nodes: Sequence[Node], pages: Sequence[Page]
+    ) -> Node | None:
+        """Search the first of these nodes; return the last one that was searched.
+        Raises NotResident, before it has found anything."""
+        if nodes and not nodes[0].resident:
+            self._work += _LOAD_WORK
+            raise NotResident(stream, evicted_nodes(nodes, _NODES**2, _STEP_BYTES))
+        last, size, jobs = None, 0, list[Job]()
+        for at, node in enumerate(nodes):
+            if not node.resident or size >= _STEP_BYTES or jobs:
+                break
+            last, size = node, size + node.listpack_bytes + _NODE_BYTES
+            if self._field in (node.payload or b"".join(node.entries or ())):
+                size += node.count * _NODE_BYTES
+                jobs = self._jobs_in(node, pages[at] if pages else None)
+        self._work += size // UNIT_BYTES
+        for job in jobs[:_ROWS]:
+            self._add_job(stream, job)
+        return last
+
+    def _jobs_in(self, node: Node, page: Page | None) -> list[Job]:
+        view = View(node)
+        live = page.positions() if page else filter(view.is_live, range(node.count))
+        jobs = (
+            Job(view.ids[at], view.entry(at), page.dues[at] if page else 0)
+            for at in live
+        )
+        return [j for j in jobs if self._field in j.entry and _own_id(j) == self._id]
+
+    def _add_job(self, stream: Stream, job: Job) -> None:
+        """Add a row for each group, as each has its own state of an entry."""
+        ctx, key = self._ctx, stream.key
+        names = (name for name in stream.groups if may_see(ctx, _GET_JOB, key, name))
+        fields, is_cut = brief_fields(job.entry)
+        for name in list(islice(names, _GROUPS)) if stream.groups else [None]:
+            group = None if name is None else self._loaded(partial(stream.group, name))
+            row = self._loaded(partial(job_row, ctx, group, job, fields, is_cut=is_cut))
+            self._jobs.append(Map(((b"key", key), (b"group", name), (b"job", row))))
+            self._work += _ROW_WORK + len(job.entry) // UNIT_BYTES
+        self._add_result(key, _result_key(key, _own_id(job)))
+
+    def _add_result(self, stream_key: bytes, key: bytes) -> None:
+        ctx = self._ctx
+        value = ctx.keyspace.get(ctx.client.db, key)
+        if isinstance(value, String) and may_see(ctx, b"get", key):
+            self._work += _ROW_WORK
+            self._results[key] = Map(
+                (
+                    (b"key", stream_key),
+                    (b"result-key", key),
+                    (b"value", value.data[:_RESULT_BYTES]),
+                    (b"size", len(value.data)),
+                )
+            )
+
+    def _loaded(self, read: Callable[[], _T]) -> _T:
+        """Like at_once(), and count the work of a load."""
+        try:
+            return read()
+        except NotResident:
+            self._work += _LOAD_WORK
+            return self._ctx.at_once(read)
+
+
+def _entry_id_in(id_: bytes) -> tuple[bytes, EntryID | None]:
+    """Split an ID into the ``id_prefix`` of a cron run, if any, and an entry's ID."""
+    with suppress(InvalidID):
+        if _ENTRY_ID.fullmatch(id_):
+            return b"", parse_id(id_)
+        if parts := _PREFIXED.fullmatch(id_):
+            return parts[1], parse_id(parts[2])
+    return b"", None
+
+
+def _job_at(stream: Stream, id_: EntryID) -> Job | None:
+    """Raises NotResident."""
+    if entry := stream.entry(id_):
+        return Job(id_, entry)
+    if waiting := scheduled(stream, id_):
+        return Job(id_, waiting.entry, waiting.due_ms)
+    if any(id_ in group.dead_letters.listed for group in stream.groups.values()):
+        return Job(id_, encode_entry(format_id(id_), []))  # Its entry was deleted.
+    return None
+
+
+def _own_id(job: Job) -> bytes:
+    fields = decode_fields(job.entry)
+    prefix = field_value(fields, b"id_prefix")
+    return field_value(fields, b"id") or prefix + format_id(job.id)
+
+
+def _result_key(stream_key: bytes, job_id: bytes) -> bytes:
+    tagged = stream_key if _HASH_TAG.match(stream_key) else b"{%b}" % stream_key
+    return b"%b:result:%b" % (tagged, job_id)
+
+
+ROWS: tuple[Row, ...] = (
+    Row("XFIND id [cursor]",
+        xfind, -2, "readonly @stream @consume", None,
+        "stream", "0.4.0", "O(N) where N is the number of streams and of entries read",
+        "Searches all streams for a job's ID, and for its result."),
+)  # fmt: skip
