@@ -37,6 +37,7 @@ from felixresp.server.net.addresses import (
 )
 from felixresp.server.net.client_info import address_of
 from felixresp.server.net.event_loop import Loop
+from felixresp.server.probe_socket import answer_probes
 from felixresp.server.server import Server
 from felixresp.server.tls.certificates import Certificates
 from felixresp.shard_map import OwnShard
@@ -52,6 +53,7 @@ from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import choose_store
 from felixresp.system.file_limit import raise_file_limit
 from felixresp.system.gc_tuning import GCTuner, gc_paused
+from felixresp.system.liveness import STOPPING, may_block, set_unready, watch_loop
 from felixresp.system.out_of_memory import describe_error
 from felixresp.system.systemd import (
     notify_loading,
@@ -66,6 +68,7 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _CONNECTION_OBJECTS = 2
 # A standby proxies and sends heartbeats while another thread replays frames.
 _STANDBY_SWITCH_S = 0.0002
+_LOADING = "it has not loaded the data yet"
 
 
 class StartError(Exception):
@@ -100,6 +103,10 @@ async def serve(
     except InvalidSetting as error:
         raise StartError(str(error)) from None
     loop.add_signal_handler(signal.SIGHUP, _on_sighup, settings, certificates)
+    watch_loop()
+    set_unready(_LOADING)
+    if shard is None:  # A shard's supervisor answers for it.
+        answer_probes(sock.getsockname() for sock in sockets)
     try:
         store = await _choose_store(settings, sockets, certificates, shard)
     except asyncio.CancelledError:  # A standby was asked to stop.
@@ -109,7 +116,7 @@ async def serve(
         return
     notify_loading()
     clock.align()  # The system clock may have been set while this server stood by.
-    with gc_paused():
+    with may_block(), gc_paused():
         server = _open_server(settings, store, clock, certificates, shard)
         gc.freeze()
     _fit_maxclients(settings)  # maxclients may come from a host with a higher limit.
@@ -120,16 +127,19 @@ async def serve(
     gc_tuner = GCTuner(partial(_garbage, server))
     gc_tuner.start()
     ready = _ready_line(server, (clock.ns() - began_ns) // 1_000_000)
+    set_unready("")
     announce(ready)
     on_ready(server)
     notify_ready(ready)
     await server.stopped.wait()
+    set_unready(STOPPING)
     if isinstance(store, SharedStore):
         await store.retire()
     notify_stopping()
     began_ms = clock.now_ms()
     unlink_unix_socket(settings, sockets)
-    await server.stop()
+    with may_block():
+        await server.stop()
     gc_tuner.stop()
     gc.freeze()  # Or the exit frees each key, which delays a restart by many seconds.
     log_line(f"stopped in {(clock.now_ms() - began_ms) / 1000:.2f} s", "info")
@@ -158,6 +168,7 @@ def _on_sighup(settings: Settings, certificates: Certificates | None) -> None:
 def _on_stop_signal(stop: Callable[[], object], number: signal.Signals) -> None:
     log_line(f"{number.name} asks for a stop", "info")
     note_stop_request()
+    set_unready(STOPPING)
     stop()
 
 
@@ -204,6 +215,7 @@ async def _stand_by(store: SharedStore, port: int, relay: Relay) -> None:
     for number in _STOP_SIGNALS:
         loop.add_signal_handler(number, _on_stop_signal, task.cancel, number)
     gc_tuner, interval_s = GCTuner(lambda: store.garbage), sys.getswitchinterval()
+    set_unready(lambda: "" if store.is_ready_standby() else _LOADING)
     gc_tuner.start()
     sys.setswitchinterval(_STANDBY_SWITCH_S)
     try:

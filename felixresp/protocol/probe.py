@@ -1,11 +1,35 @@
-"""The readiness probe of ``felixresp ping``.
+"""The probes of ``felixresp ping``.
 
-Any server echoes it. A standby, which proxies all other requests, answers it itself.
-A router passes it to all shards.
+The plain one is a request. Any server echoes it. A standby, which proxies all other
+requests, answers it itself. A router passes it to all shards.
+
+That of ``--live`` and ``--ready`` is a datagram to an abstract Unix socket, which is
+named after the server's address. The answer is ``+`` and why the server is not ready,
+if it is not. Before it a node may send ``-`` and what it still waits for.
 """
 
-from typing import Final
+import os
+from hashlib import sha256
+from typing import Any, Final
 
 PROBE_TEXT: Final = b"felixresp-is-ready"
 PROBE: Final = b"PING %b\r\n" % PROBE_TEXT
 STANDING_BY: Final = b"-LOADING this server stands by for another one\r\n"
+DATAGRAM_BYTES_MAX: Final = 1024
+
+
+def probe_address(address: Any) -> bytes:
+    """For the server at a socket's address: a path, or a numeric host and a port."""
+    if isinstance(address, str):  # A path may be too long for the name.
+        name = sha256(os.fsencode(os.path.realpath(address))).hexdigest()
+    else:
+        name = f"{address[0]}:{address[1]}"
+    return f"\0felixresp {name}".encode()
+
+
+def encode_answer(reason: str, *, is_live: bool) -> bytes:
+    return f"{'+' if is_live else '-'}{reason}".encode()[:DATAGRAM_BYTES_MAX]
+
+
+def decode_answer(answer: bytes) -> tuple[bool, str]:
+    return answer.startswith(b"+"), answer[1:].decode(errors="replace")

@@ -13,6 +13,7 @@ from felixresp.server.net.event_loop import Loop
 from felixresp.server.tls.certificates import Certificates
 from felixresp.shards.child import Child
 from felixresp.system.file_limit import raise_file_limit
+from felixresp.system.liveness import set_unready, watch_loop
 from felixresp.system.systemd import notify_ready, ping_watchdog
 
 _FILES_PER_CLIENT = 65  # Its socket, and a link to each of the most shards.
@@ -22,6 +23,7 @@ async def _serve(child: Child) -> None:
     loop, settings = asyncio.get_running_loop(), child.settings
     assert isinstance(loop, Loop)
     ping_watchdog(loop)
+    watch_loop()
     raise_file_limit(settings.maxclients * _FILES_PER_CLIENT)
     certificates = Certificates(settings) if settings.tls_port else None
     router = Router(loop, settings, child.secret, child.map, certificates)
@@ -39,6 +41,7 @@ async def _serve(child: Child) -> None:
         loop.add_signal_handler(number, stopped.set)
     gc.freeze()
     router.listen(child.listeners)
+    set_unready("")
     notify_ready("routing")
     await stopped.wait()
     await router.stop()

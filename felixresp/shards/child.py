@@ -23,10 +23,13 @@ from typing import Any, Final
 from felixresp.config import SETTINGS, Settings
 from felixresp.log import LogHandler, name_process, open_log
 from felixresp.shard_map import Process, Shard, ShardMap
+from felixresp.system.liveness import when_alive
 from felixresp.system.systemd import notify_through
 
 DESCRIPTORS: Final = "FELIXRESP_SUPERVISOR"  # A variable: the file and the socket.
 ASK_FOR_MAP: Final = "MAP=1"
+ASK_FOR_LIFE: Final = b"?"  # The supervisor sends it in place of a map.
+ALIVE: Final = "ALIVE"  # The answer. Its value is why the child is not ready.
 SAVED: Final = "SAVED"  # Its value names the settings that CONFIG REWRITE has saved.
 DATA_UNUSABLE: Final = 3  # The exit status of a shard whose fault is its own.
 MESSAGE_BYTES_MAX: Final = 128 * 1024
@@ -131,6 +134,9 @@ class Child:
     def _listen(self) -> None:
         with suppress(OSError):
             while message := self._channel.recv(MESSAGE_BYTES_MAX):
+                if message == ASK_FOR_LIFE:
+                    when_alive(lambda unready: self.tell(f"{ALIVE}={unready}"))
+                    continue
                 self.map = decode_map(message)
                 self._changed.set()
                 with suppress(RuntimeError):  # The loop is closed: the process exits.

@@ -19,6 +19,8 @@ import felixresp
 from felixresp.clock import seconds
 from felixresp.log import RESTARTED, log_line
 from felixresp.shards.child import (
+    ALIVE,
+    ASK_FOR_LIFE,
     ASK_FOR_MAP,
     DESCRIPTORS,
     MESSAGE_BYTES_MAX,
@@ -26,9 +28,12 @@ from felixresp.shards.child import (
     write_launch,
 )
 from felixresp.storage.survey import Report
+from felixresp.system.liveness import STARTING
 from felixresp.system.memory_file import file_in_memory
 
 _SYSTEMD: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID")
+
+Role = tuple[str, int]  # "shard" or "router", and its number.
 
 
 class Supervised:
@@ -48,7 +53,9 @@ class Supervised:
         trouble with the store that would fail a first start. Raises OSError."""
         self.name = name
         self.started_s = seconds()
-        self.ready = False
+        self.ready = False  # It accepts clients, if only to proxy them.
+        self.unready = STARTING  # As it last answered; empty once it has its data.
+        self.answers = 0
         self.owns = False  # It serves a shard, and is not just a standby.
         self.report: Report | None = None  # The newest one, until it is taken.
         self.asked_to_stop = False
@@ -107,6 +114,17 @@ class Supervised:
                 self._channel.send(message)
                 self._sent = message
 
+    @property
+    def can_answer(self) -> bool:
+        """Not while Python starts, nor after its end."""
+        return self._has_reported and self._channel.fileno() >= 0
+
+    def ask(self) -> None:
+        """Have it count up ``answers``, and update ``unready``."""
+        if self.can_answer:
+            with suppress(OSError):
+                self._channel.send(ASK_FOR_LIFE)
+
     def kill_if_hung(self) -> None:
         """Do for the child what systemd's watchdog does for a single server."""
         if seconds() - self._alive_s > self._watchdog_s:
@@ -125,7 +143,8 @@ class Supervised:
             if not message:
                 self._close()
                 self._wake()
-            self._alive_s, self._has_reported = seconds(), True
+            if not message.startswith(ALIVE.encode()):  # Its thread may send that.
+                self._alive_s, self._has_reported = seconds(), True
             for line in message.decode().split("\n"):
                 self._note(line)
 
@@ -133,7 +152,10 @@ class Supervised:
         name, _, value = line.partition("=")
         if line == ASK_FOR_MAP:  # Also after a restart in place.
             self._sent, self.owns, self._watchdog_s = b"", False, inf
+            self.unready, self.answers = STARTING, self.answers + 1
             self._wake()
+        elif name == ALIVE:
+            self.unready, self.answers = value, self.answers + 1
         elif name == "READY":
             self.ready = True
             self._wake()

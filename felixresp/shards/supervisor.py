@@ -12,8 +12,8 @@ import os
 import signal
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from socket import socket
-from typing import Final
+from socket import SOCK_STREAM, getaddrinfo, socket
+from typing import Any, Final
 
 from felixresp import __version__, build_info
 from felixresp.app import StartError, listening_addresses
@@ -26,13 +26,16 @@ from felixresp.server.config_files.settings_rewrite import take_saved
 from felixresp.server.net.addresses import bind_addresses, unlink_unix_socket
 from felixresp.server.net.event_loop import backlog
 from felixresp.server.net.hosts import hosts
+from felixresp.server.probe_socket import Reply, answer_probes
 from felixresp.shards import placement
 from felixresp.shards.child import DATA_UNUSABLE, encode_launch, encode_map
+from felixresp.shards.readiness import Readiness
 from felixresp.shards.start_checks import check_ports
-from felixresp.shards.supervised import Supervised
+from felixresp.shards.supervised import Role, Supervised
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import open_map
 from felixresp.storage.survey import Machine, StoredMap, Survey
+from felixresp.system.liveness import STOPPING, set_unready, watch_loop
 from felixresp.system.support import IS_LINUX, NO_SHARDS
 from felixresp.system.systemd import notify_ready, notify_stopping, ping_watchdog
 
@@ -47,8 +50,6 @@ _MODULES: Final = {
     "shard": "felixresp.shards.shard_process",
     "router": "felixresp.router",
 }
-
-_Role = tuple[str, int]  # "shard" or "router", and its number.
 
 
 def run(settings: Settings, announce: Callable[[str], object]) -> None:
@@ -70,6 +71,16 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
         settings.routers = max(len(os.sched_getaffinity(0)) // 2, 1)
     stored = open_map(settings)
     sockets = await bind_addresses(settings) if settings.routers else []
+    supervisor: Supervisor | None = None
+
+    def answer(reply: Reply, wait: Reply, unready: str) -> None:
+        if supervisor is None:
+            reply(unready)
+        else:
+            supervisor.readiness.answer(reply, wait, unready)
+
+    watch_loop()
+    answer_probes(_probed_addresses(settings, sockets), answer)
     try:
         for sock in sockets:
             sock.listen(backlog(settings))
@@ -85,10 +96,21 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
                 f"--shards {settings.shards} is only for an empty store: this one keeps"
                 f" its number of shards, {count}, until felixresp shards grow"
             )
-        await Supervisor(settings, stored, sockets, here, survey).run(announce)
+        supervisor = Supervisor(settings, stored, sockets, here, survey)
+        set_unready("")  # From here on its children decide.
+        await supervisor.run(announce)
     finally:
         unlink_unix_socket(settings, sockets)
         stored.close()
+
+
+def _probed_addresses(settings: Settings, sockets: Sequence[socket]) -> list[Any]:
+    """The routers' addresses, and the redirect-port for a node without routers."""
+    addresses, port = [sock.getsockname() for sock in sockets], settings.redirect_port
+    for host in hosts(settings.bind) or ["0.0.0.0", "::"]:
+        with suppress(OSError):  # Then the shards say what is wrong.
+            addresses += [row[4] for row in getaddrinfo(host, port, type=SOCK_STREAM)]
+    return addresses
 
 
 def _own_host(settings: Settings) -> str:
@@ -118,9 +140,10 @@ class Supervisor:
         self._survey = survey
         self._wanted = placement.wanted_here(survey, here)
         self._surveyed_s = self._settled_s = seconds()
-        self._children: dict[_Role, Supervised] = {}
-        self._delays: dict[_Role, tuple[float, float]] = {}  # The length, and the end.
+        self._children: dict[Role, Supervised] = {}
+        self._delays: dict[Role, tuple[float, float]] = {}  # The length, and the end.
         self._unusable: set[int] = set()  # Shards that have failed for their data.
+        self.readiness = Readiness(self._children, self._needed)
         self._woken = asyncio.Event()
         self._ready = self._stopping = False
         self._failure = ""
@@ -152,6 +175,7 @@ class Supervisor:
         if not self._stopping:
             self._stopping = True
             log_line(reason, "info")
+            set_unready(STOPPING)
             notify_stopping()
             self._woken.set()
 
@@ -198,6 +222,8 @@ class Supervisor:
                 self._note_end(role, child, status)
             else:
                 child.kill_if_hung()
+                if role[0] == "shard" and child.ready:
+                    self._unusable.discard(role[1])
             if child.saved is not None:
                 self._take_saved(child.saved)
                 child.saved = None
@@ -209,6 +235,7 @@ class Supervisor:
             if self._settled_s <= seconds() <= self._surveyed_s + _GAP_S:
                 self._place()
             self._start_missing()
+            self.readiness.update()
         message = encode_map(placement.map_of(self._survey, self._here))
         for child in self._children.values():
             child.send_map(message)
@@ -230,7 +257,7 @@ class Supervisor:
                 "error",
             )
 
-    def _ends_the_node(self, role: _Role, child: Supervised, status: int) -> bool:
+    def _ends_the_node(self, role: Role, child: Supervised, status: int) -> bool:
         """A fault in one shard's data is no reason, unless no shard is left."""
         is_starting = not (self._ready or child.ready)
         if status != DATA_UNUSABLE:
@@ -238,7 +265,7 @@ class Supervisor:
         self._unusable.add(role[1])
         return is_starting and len(self._unusable) >= len(self._survey.shards)
 
-    def _note_end(self, role: _Role, child: Supervised, status: int) -> None:
+    def _note_end(self, role: Role, child: Supervised, status: int) -> None:
         if child.asks_for_shutdown:
             self._stop(f"{child.name} got SHUTDOWN")
         elif self._ends_the_node(role, child, status):
@@ -247,6 +274,7 @@ class Supervisor:
             self._failure = self._failure or failure
             self._stop("the other processes are stopped")
         elif not child.asked_to_stop:
+            self.readiness.note_crash(role)
             delay_s = 0.0
             if seconds() - child.started_s < _STEADY_S:
                 delay_s = min(2 * self._delays.get(role, (0, 0))[0] + 0.1, _DELAY_MAX_S)
@@ -298,6 +326,15 @@ class Supervisor:
 
     def _launch(self, kind: str) -> bytes:
         return encode_launch(self._settings, self._stored.secret, self._listeners(kind))
+
+    def _needed(self) -> list[Role]:
+        """For readiness. A shard that a split is making does not count, nor one whose
+        data is damaged or unreachable: it is so for every node."""
+        ids = self._wanted.intersection(self._survey.running)
+        if len(self._unusable) < len(self._survey.shards):
+            ids -= self._unusable
+        roles = [("router", number) for number in range(self._settings.routers)]
+        return [("shard", id_) for id_ in sorted(ids)] + roles
 
     def _all_are_ready(self) -> bool:
         """A shard that a split is making does not count, nor one that has failed while

@@ -75,6 +75,10 @@ class SharedStore(ABC):
         """A standby's total of released objects; see ``GCTuner``."""
 
     @abstractmethod
+    def is_ready_standby(self) -> bool:
+        """Whether it has loaded the data, or cannot because the store is down."""
+
+    @abstractmethod
     def keep_alive(self) -> None:
         """Keep the heartbeats going although the event loop is blocked."""
 

@@ -11,6 +11,8 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
+from felixresp.system.liveness import may_block, note_alive
+
 _HOUR_US = 3_600_000_000  # Watchdog timeout while loading or saving blocks the pings.
 
 
@@ -38,6 +40,7 @@ def notify_stopping() -> None:
 
 def notify_alive() -> None:
     """Ping the watchdog, if there is one, while the loop is blocked."""
+    note_alive()
     if _period_us():
         _notify("WATCHDOG=1")
 
@@ -48,7 +51,8 @@ def watchdog_relaxed() -> Iterator[None]:
     if _period_us():
         _notify(*_watchdog(_HOUR_US))
     try:
-        yield
+        with may_block():
+            yield
     finally:
         if _period_us():
             _notify(*_watchdog(_period_us()), "WATCHDOG=1")

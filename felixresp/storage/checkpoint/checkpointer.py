@@ -15,6 +15,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import Statistics, StoreError
 from felixresp.storage.checkpoint.checkpoint import Checkpoint, Image
 from felixresp.storage.formats.records import State
+from felixresp.system.liveness import may_block
 
 # A checkpoint can be deferred to this multiple of checkpoint-bytes.
 LATER_MAX: Final = 4
@@ -289,7 +290,8 @@ class Checkpointer:
     def finish(self) -> None:
         """Wait for the running checkpoint."""
         if self._checkpoint is not None:
-            self._checkpoint.finish()
+            with may_block():
+                self._checkpoint.finish()
             self._end()
 
     def cancel(self) -> None:

@@ -7,6 +7,8 @@ from collections.abc import Coroutine
 from threading import Thread
 from typing import Any, TypeVar
 
+from felixresp.system.liveness import may_block
+
 _T = TypeVar("_T")
 
 
@@ -22,7 +24,8 @@ class IOThread:
         """Run the coroutine and block for its result. On a timeout it is cancelled."""
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
-            return future.result(timeout_s)
+            with may_block():
+                return future.result(timeout_s)
         except TimeoutError:
             future.cancel()
             raise

@@ -37,6 +37,7 @@ _CONNECT_S: Final = 2.0  # At least; it grows with the deadline.
 _RETRY_S: Final = 0.1
 _BYTES_PER_S: Final = 8 * MiB  # PostgreSQL is silent while it stores a large value.
 _STUCK_S: Final = 10.0
+_DOWN_S: Final = 3.0
 _TCP_BYTE_COUNTS: Final = slice(120, 136)  # tcp_info: bytes_acked, bytes_received.
 # Exists from PostgreSQL 17 on, so it cannot be sent with the connection.
 _NO_TRANSACTION_TIMEOUT: Final = "set transaction_timeout = 0"
@@ -71,6 +72,12 @@ class Links:
         self.generation = 0
         self._may_terminate = True
         self._failing: set[Link] = set()
+        self._failed_s = 0.0
+
+    @property
+    def is_down(self) -> bool:
+        """Whether PostgreSQL has failed for longer than a reconnect takes."""
+        return bool(self._failing) and boot_seconds() - self._failed_s > _DOWN_S
 
     def next_name(self) -> str:
         if not self.node:
@@ -102,6 +109,7 @@ class Links:
     def note_failure(self, link: Link, error: Exception) -> None:
         """An outage is logged once, however many connections notice it."""
         if not self._failing:
+            self._failed_s = boot_seconds()
             _LOG.warning("PostgreSQL does not answer (%r): changes wait", error)
         self._failing.add(link)
 

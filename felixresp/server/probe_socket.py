@@ -1,0 +1,63 @@
+"""The sockets at which a server or a node answers ``ping --live`` and ``--ready``.
+
+A thread reads them, so neither loading nor a pause, TLS or maxclients is in the way.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from threading import Thread
+from typing import Any
+
+from felixresp.log import log_line
+from felixresp.protocol.probe import DATAGRAM_BYTES_MAX, encode_answer, probe_address
+from felixresp.system.liveness import when_alive
+from felixresp.system.support import IS_LINUX
+
+Reply = Callable[[str], object]  # Takes why the server is not ready; empty if it is.
+
+
+def answer_probes(
+    addresses: Iterable[Any],
+    answer: Callable[[Reply, Reply, str], object] | None = None,
+) -> None:
+    """Until the process ends. ``addresses`` are those that clients connect to.
+
+    A node passes ``answer``. It gets one function for its reply, one to say what the
+    reply still waits for, and why the process itself is not ready.
+    """
+    if not IS_LINUX:
+        return
+    sockets, poller = {}, select.poll()
+    for address in {probe_address(address) for address in addresses}:
+        sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        try:
+            sock.bind(address)
+        except OSError as error:
+            sock.close()
+            log_line(f"ping --live and --ready will not work: {error.strerror}")
+            continue
+        sock.setblocking(False)
+        sockets[sock.fileno()] = sock
+        poller.register(sock, select.POLLIN)
+
+    def listen() -> None:
+        while True:
+            for number, _ in poller.poll():
+                with suppress(OSError):
+                    _, asker = sockets[number].recvfrom(DATAGRAM_BYTES_MAX)
+                    if asker:
+                        send = partial(_send, sockets[number], asker)
+                        reply, wait = partial(send, True), partial(send, False)
+                        when_alive(partial(answer, reply, wait) if answer else reply)
+
+    Thread(target=listen, name="probes", daemon=True).start()
+
+
+def _send(sock: socket.socket, asker: bytes, is_live: bool, reason: str) -> None:
+    with suppress(OSError):  # The asker has given up.
+        sock.sendto(encode_answer(reason, is_live=is_live), asker)

@@ -1,0 +1,72 @@
+"""A node's answer to ``felixresp ping --live`` and ``--ready``.
+
+Once a node has been ready, the standbys that it starts for another node's sake do not
+count: one node's failure would take all the others out of service while they load.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final
+
+from felixresp.server.probe_socket import Reply
+from felixresp.shards.supervised import Role, Supervised
+
+_POLL_S: Final = 0.02
+_PROBES_MAX: Final = 16  # The oldest gives way to a new one.
+
+
+class Readiness:
+    """``needed`` returns the processes that belong on this node."""
+
+    def __init__(
+        self, children: Mapping[Role, Supervised], needed: Callable[[], Sequence[Role]]
+    ) -> None:
+        self._children = children
+        self._needed = needed
+        self._counted: set[Role] | None = None  # All, until the node has been ready.
+        self._probes: list[asyncio.Task[None]] = []
+
+    def note_crash(self, role: Role) -> None:
+        if self._counted is not None:
+            self._counted.add(role)
+
+    def update(self) -> None:
+        """Ask the children that the node waits for."""
+        if not (awaited := self._awaited()):
+            self._counted = set()
+        for role in awaited:
+            if role in self._children:
+                self._children[role].ask()
+
+    def _awaited(self) -> list[Role]:
+        return [
+            role
+            for role in self._needed()
+            if (self._counted is None or role in self._counted)
+            and (role not in self._children or self._children[role].unready)
+        ]
+
+    def answer(self, reply: Reply, wait: Reply, unready: str) -> None:
+        """Reply when all children have shown that they are alive."""
+        self._probes = [probe for probe in self._probes if not probe.done()]
+        if len(self._probes) >= _PROBES_MAX:
+            self._probes[0].cancel()
+        self._probes.append(asyncio.create_task(self._answer(reply, wait, unready)))
+
+    async def _answer(self, reply: Reply, wait: Reply, unready: str) -> None:
+        silent: Collection[Supervised] = list(self._children.values())
+        answers = {child: child.answers for child in silent}
+        said = ""
+        for child in silent:
+            child.ask()
+        while silent := [c for c in silent if c.can_answer and c.answers == answers[c]]:
+            if said != (names := ", ".join(child.name for child in silent)):
+                wait(said := names)
+            await asyncio.sleep(_POLL_S)
+        reply(unready or "; ".join(map(self._reason, self._awaited())))
+
+    def _reason(self, role: Role) -> str:
+        child = self._children.get(role)
+        return f"{role[0]} {role[1]}: {child.unready if child else 'it is not running'}"
