@@ -2,7 +2,8 @@
 XEXPLAIN, XSCHEDULE and XCRON.
 
 Parse a reply with ``read_map(Description, reply)``. Times are Unix milliseconds and
-durations are milliseconds. A field that the server omits is 0 or empty.
+durations are milliseconds. A field that the server omits is 0 or empty. The field
+``stream`` is the key that a row came from: an ID is unique only within its partition.
 """
 
 from __future__ import annotations
@@ -90,6 +91,7 @@ class Worker:
     until: int = 0
     last_poll: int = 0
     connected: int = 0
+    stream: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +102,7 @@ class Claim:
     attempts: int = 0
     since: int = 0
     until: int = 0
+    stream: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +128,7 @@ class Reason:
     pattern: bytes = b""
     pattern_id: str = ""
     varies: int = 0
+    stream: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +147,7 @@ class Letter:
     redriven: int = 0
     fields: Sequence[tuple[bytes, bytes]] | None = None
     cut: int = 0
+    stream: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,6 +203,7 @@ class Scheduled:
     id: bytes = b""
     due: int = 0
     fields: Sequence[tuple[bytes, bytes]] = ()
+    stream: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)

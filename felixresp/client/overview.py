@@ -89,6 +89,26 @@ class Stream:
     unique_field: bytes = b""
     max_backlog: int = 0
 
+    @property
+    def streams(self) -> Sequence[Stream]:
+        """Itself. A queue with partitions has those: see queues.Queue."""
+        return (self,)
+
+    @property
+    def retrying(self) -> int:
+        return sum(group.delayed for group in self.groups)
+
+    def group(self, name: bytes) -> Group | None:
+        return next((group for group in self.groups if group.name == name), None)
+
+    def members(self, name: bytes) -> Mapping[bytes, Group]:
+        """The group of this name in each of the streams, by the stream's key."""
+        return {
+            stream.key: group
+            for stream in self.streams
+            if (group := stream.group(name))
+        }
+
 
 @dataclass(frozen=True, slots=True)
 class ListQueue:
@@ -132,6 +152,14 @@ class Overview:
     worst: Sequence[Stream] = ()  # The streams that need attention.
     scheduled: int = 0
     lists: Lists = Lists()
+    # Only with BYQUEUE. ``states`` and ``matching`` then count queues.
+    queues: int = 0
+    retrying: int | None = None
+
+    @property
+    def count(self) -> int:
+        """The number of queues; of streams if the server knows no partitions."""
+        return self.queues or self.streams
 
     @property
     def to_look_at(self) -> int:

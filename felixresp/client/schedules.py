@@ -1,16 +1,15 @@
-"""The first of a stream's scheduled jobs and cron schedules: requests and replies."""
+"""The first of a queue's scheduled jobs and cron schedules."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
-from felixresp.client.connection import Request
 from felixresp.client.details import Cron, Scheduled
-from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Stream
+from felixresp.client.queues import ask_each_if_possible, id_order, read_rows
 from felixresp.client.reply_maps import read_map
+from felixresp.client.round_trips import RoundTrips
 
 _ROWS = 10
 _SCHEDULE, _CRON = "xschedule|list", "xcron|list"
@@ -23,25 +22,20 @@ class Schedules:
     refused: Sequence[str] = ()  # The permissions that the user lacks.
 
 
-def schedule_requests(stream: Stream) -> Mapping[str, Request]:
-    """Return the commands to send, by permission. There are none for a stream of a
-    server that is too old to have them."""
-    requests: dict[str, Request] = {}
-    if stream.scheduled:
-        requests[_SCHEDULE] = "XSCHEDULE", "LIST", stream.key, "COUNT", _ROWS
-    if stream.cron_schedules:
-        requests[_CRON] = "XCRON", "LIST", stream.key
-    return requests
-
-
-def read_schedules(replies: Mapping[str, Any]) -> Schedules:
-    """``replies`` has the keys of the requests; a refused one has a ReplyError."""
-    rows = {
-        name: one for name, one in replies.items() if not isinstance(one, ReplyError)
-    }
-    cron = [read_map(Cron, row) for row in rows.get(_CRON, ())]
+def read_schedules(queue: Stream) -> RoundTrips[Schedules]:
+    """Asks nothing of a server that is too old to have any."""
+    with_jobs = [stream.key for stream in queue.streams if stream.scheduled]
+    with_cron = [stream.key for stream in queue.streams if stream.cron_schedules]
+    jobs = yield from ask_each_if_possible(
+        with_jobs, lambda key: ("XSCHEDULE", "LIST", key, "COUNT", _ROWS)
+    )
+    lines = yield from ask_each_if_possible(
+        with_cron, lambda key: ("XCRON", "LIST", key)
+    )
+    cron = [read_map(Cron, row) for rows in lines.values() for row in rows]
+    asked = (_SCHEDULE, with_jobs, jobs), (_CRON, with_cron, lines)
     return Schedules(
-        [read_map(Scheduled, row) for row in rows.get(_SCHEDULE, ())],
+        sorted(read_rows(Scheduled, jobs), key=lambda job: id_order(job.id))[:_ROWS],
         sorted(cron, key=lambda one: one.next)[:_ROWS],
-        [name for name in replies if name not in rows],
+        [name for name, keys, replies in asked if len(replies) < len(keys)],
     )

@@ -3,11 +3,12 @@ the dashboard."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from felixresp.client.overview import Group, Overview, Stream
+from felixresp.client.queues import affected, as_group
 from felixresp.display.escaping import printable
 from felixresp.display.formatting import age, counted, number, rate, timestamp
 from felixresp.display.scheduling import limit_notes
@@ -27,6 +28,7 @@ class NextStep(Enum):
     """The suggested action. The value is its button's label."""
 
     LETTERS = "Dead letters"
+    RETRIES = "Retrying jobs"
     WHY = "Details"
     WORKERS = "Workers"
     RESUME = "Resume…"
@@ -79,6 +81,9 @@ BADGES: Mapping[str, Badge] = {
     "runs": Badge(Severity.OK, "Active"),
     "idle": Badge(Severity.IDLE, "Idle"),
 }
+_OLD_LETTERS = Badge(Severity.IDLE, "Dead letters", NextStep.LETTERS)
+# These describe the jobs of all partitions; other states may hold in only some.
+_OF_ALL_PARTITIONS = "dying", "failing", "runs", "idle"
 _TIME_UNITS = ((1, "second"), (60, "minute"), (3600, "hour"))
 
 
@@ -90,7 +95,24 @@ def badge(state: str) -> Badge:
 def stream_badge(stream: Stream) -> Badge:
     if stream.state == "idle" and not stream.groups:
         return Badge(Severity.IDLE, "No group")
+    if stream.state == "paused" and stream.groups:
+        return group_badge(stream, stream.groups[0])
     return badge(stream.state)
+
+
+def group_badge(stream: Stream, group: Group) -> Badge:
+    found = badge(group.state)
+    if group.state == "paused" and _share(stream, group):
+        return replace(found, label="Partly paused")
+    if group.state == "failing" and group.delayed:
+        return replace(found, step=NextStep.RETRIES)
+    return found
+
+
+def _share(stream: Stream, group: Group) -> str:
+    """In how many partitions the group has its state; empty if in all."""
+    some, all_ = len(affected(stream, group)), len(stream.members(group.name))
+    return f"{number(some)} of {number(all_)} partitions" if 0 < some < all_ else ""
 
 
 def worst_group(stream: Stream) -> Group:
@@ -100,26 +122,48 @@ def worst_group(stream: Stream) -> Group:
     return Group(state=stream.state, waiting=stream.waiting, oldest=stream.oldest)
 
 
-def needs_attention(group: Group) -> bool:
+def needs_attention(group: Group, stream: Stream | None = None) -> bool:
     """Whether the group needs attention, by the same rule as XOVERVIEW."""
     if group.state == "paused":
-        return group.waiting > 0
+        paused = affected(stream, group).values() if stream else [group]
+        return any(one.waiting > 0 for one in paused)
     return badge(group.state).severity not in (Severity.OK, Severity.IDLE)
 
 
 def finding(stream: Stream, group: Group, now: int, reason: str = "") -> Finding:
     """Diagnose a group. For ``reason`` see ``sentence``."""
     text = sentence(stream, group, now, reason)
-    return Finding(stream, group, badge(group.state), text)
+    return Finding(stream, group, group_badge(stream, group), text)
 
 
 def findings(overview: Overview) -> Sequence[Finding]:
-    """Diagnose the streams in the overview's WORST list, worst first."""
-    return [
-        finding(stream, worst_group(stream), overview.now)
-        for stream in overview.worst
-        if stream.state == "nogroup" or any(map(needs_attention, stream.groups[:1]))
-    ]
+    """Diagnose the queues in the overview's WORST list, in its order."""
+    found = [_queue_finding(stream, overview.now) for stream in overview.worst]
+    return [one for one in found if one]
+
+
+def _queue_finding(stream: Stream, now: int) -> Finding | None:
+    if stream.state == "nogroup":
+        group = Group(state=stream.state, waiting=stream.waiting, oldest=stream.oldest)
+        return finding(stream, group, now)
+    if groups := [one for one in stream.groups if needs_attention(one, stream)]:
+        alike = [one for one in groups if one.state == groups[0].state]
+        return finding(stream, max(alike, key=_failed_jobs), now)
+    if groups := [one for one in stream.groups if one.dead_letters]:
+        group = max(groups, key=_failed_jobs)
+        text = f"{counted(group.dead_letters, 'dead letter')}, none from the last hour."
+        return Finding(stream, group, _OLD_LETTERS, text)
+    return None
+
+
+def _failed_jobs(group: Group) -> int:
+    return group.dead_letters + group.delayed
+
+
+def failures(dead_letters: int, retrying: int) -> str:
+    """Count the jobs that are dead or retrying; empty if there are none."""
+    counts = (dead_letters, "dead letter"), (retrying, "retrying job")
+    return " and ".join(counted(count, noun) for count, noun in counts if count)
 
 
 def headline(overview: Overview) -> str:
@@ -129,7 +173,11 @@ def headline(overview: Overview) -> str:
     if not overview.streams:
         return "No queues yet"
     queues = counted_streams(overview)
-    if overview.streams == 1:
+    retrying = overview.retrying or sum(row.retrying for row in overview.rows)
+    failed = failures(overview.dead_letters, retrying)
+    if failed and not overview.to_look_at:
+        return f"{queues}, with {failed}"
+    if overview.count == 1:
         return f"{queues} {'needs attention' if overview.to_look_at else 'is healthy'}"
     if not overview.to_look_at:
         return f"All {queues} are healthy"
@@ -139,7 +187,7 @@ def headline(overview: Overview) -> str:
 
 def counted_streams(overview: Overview) -> str:
     """Count the queues that have a state: beside lists, they are called streams."""
-    return counted(overview.streams, "stream" if overview.lists.count else "queue")
+    return counted(overview.count, "stream" if overview.lists.count else "queue")
 
 
 def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
@@ -147,13 +195,34 @@ def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
     failure behind that state, already escaped, if known."""
     describe = _SENTENCES.get(group.state)
     text = describe(stream, group, now) if describe else _counts(group)
-    if group.state == "dying" and reason:
+    share = "" if group.state in _OF_ALL_PARTITIONS else _share(stream, group)
+    if describe and share:
+        some = affected(stream, group)
+        added = sum(one.added_rate for one in stream.streams if one.key in some)
+        part = replace(stream, added_rate=added), as_group(list(some.values()))
+        text = f"In {share}: {describe(*part, now)}"
+    if reason and (group.state == "dying" or not group.failing_id):
         text += f" Top reason: “{reason}”."
     if group.failing_id:
         text = f"{text} {_failing(group, now)}".lstrip()
         if reason and group.state != "dying":
             text += f" Its last reason: “{reason}”."
-    return " ".join((text, *limit_notes(group)))
+    return " ".join((text, *_untold(stream, group), *limit_notes(group))).strip()
+
+
+def _untold(stream: Stream, group: Group) -> Iterator[str]:
+    """Yield the trouble that the sentence of the group's state leaves out."""
+    state = group.state
+    retrying = 0 if state in ("cap", "failing", "runs", "idle") else group.delayed
+    told = {"full": group.dead_letters, "dying": group.dead_hour}.get(state, 0)
+    if failed := failures(
+        0 if told == group.dead_letters else group.dead_letters, retrying
+    ):
+        yield f"The group has {failed}."
+    members = stream.members(group.name).values()
+    paused = sum(one.waiting for one in members if one.state == "paused")
+    if paused and state != "paused":
+        yield f"{counted(paused, 'job is', 'jobs are')} waiting in paused partitions."
 
 
 def _full(_stream: Stream, group: Group, _now: int) -> str:

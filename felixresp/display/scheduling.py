@@ -64,12 +64,17 @@ def stream_notes(stream: Stream, now: int) -> Iterator[str]:
     if parts := [counted(count, noun) for count, noun in counts if count]:
         when = f"; next due at {due(stream.next_due, now)}" if stream.next_due else ""
         yield f"{' and '.join(parts)}{when}."
+    if full := list(filter(_is_full, stream.streams)):
+        limit, count = number(full[0].max_backlog), counted(len(full), "partition")
+        where = f" in {count}" if len(stream.streams) > 1 else ""
+        yield f"The backlog is at its limit of {limit}{where}, so XADD is refused."
+
+
+def _is_full(stream: Stream) -> bool:
     backlogs = [
         one.waiting + one.in_work + one.delayed + one.suspended for one in stream.groups
     ]
-    if 0 < stream.max_backlog <= max(backlogs, default=stream.length):
-        limit = number(stream.max_backlog)
-        yield f"The backlog is at its limit of {limit}, so XADD is refused."
+    return 0 < stream.max_backlog <= max(backlogs, default=stream.length)
 
 
 def held_by(stream: Stream) -> str:

@@ -92,6 +92,8 @@ async def _pipelined(commands: Sequence[Command], client: Any) -> Any:
 def _in_round_trip(reply: Any) -> Any:
     if isinstance(reply, list):
         return list(map(_in_round_trip, reply))
+    if isinstance(reply, NoPermissionError):
+        return NotAllowed(str(reply))
     return ReplyError(str(reply)) if isinstance(reply, Exception) else as_text(reply)
 
 

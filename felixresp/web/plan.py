@@ -6,8 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.client.connection import Arg
+from felixresp.engine.partitions import queue_of
 from felixresp.web.dead_letters.letter_filter import LetterFilter
 from felixresp.web.links import Value
+from felixresp.web.target import Target
 from felixresp.web.visit import Visit
 
 
@@ -35,17 +37,18 @@ ACTIONS: Mapping[str, Action] = {
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A change to the jobs in ``ids``, or else to the ``count`` that match a filter."""
+    """A change to the jobs in ``ids``, or else to the ``count`` that match a filter.
+    An ID is that of the stream ``key``, unless it names a partition: ``ID@KEY``."""
 
     do: str
     key: bytes
-    group: bytes
+    target: Target
     ids: Sequence[bytes]
     filters: LetterFilter
     count: int = 0
 
     @classmethod
-    def read(cls, visit: Visit, now: int) -> Plan:
+    async def read(cls, visit: Visit, now: int) -> Plan:
         """Read the plan from a request. Raises ValueError if it is malformed."""
         do = visit.text("do")
         if do not in ACTIONS:
@@ -53,14 +56,17 @@ class Plan:
         ids = visit.names("id") if visit.text("which") != "match" else ()
         if ACTIONS[do].route == "entry" and not ids:
             raise ValueError(do)
-        return cls(
-            do,
-            visit.name("key"),
-            visit.name("group"),
-            ids,
-            LetterFilter.read(visit, now),
-            visit.number("count"),
-        )
+        key = visit.name("key")
+        if ids:
+            target = Target(list(_by_stream(key, ids)), visit.name("group"))
+        else:
+            target = await Target.find(visit)
+        filters = LetterFilter.read(visit, now)
+        return cls(do, key, target, ids, filters, visit.number("count"))
+
+    @property
+    def group(self) -> bytes:
+        return self.target.group
 
     @property
     def action(self) -> Action:
@@ -80,25 +86,26 @@ class Plan:
         to repeat, and relies on LIMIT alone."""
         return self.is_for_letters and not self.ids and not self.filters.text
 
-    def command(self, user: str, limit: int) -> Sequence[Arg]:
-        """Build the command. With a filter, it changes at most ``limit`` jobs."""
-        target = self.key, self.group
+    def command(self, key: bytes, user: str, limit: int) -> Sequence[Arg]:
+        """Build the command for one of the target's streams. With a filter, it changes
+        at most ``limit`` jobs."""
+        target = key, self.group
         if self.do == "give-up":
             reason = f"given up by {user or 'default'}"
             return "XNACK", *target, "FATAL", "IDS", 1, self.ids[0], "REASON", reason
         if not self.is_for_letters:
             return "XGROUP", self.do.upper(), *target
-        which: Sequence[Arg] = self.ids
+        which: Sequence[Arg] = _by_stream(self.key, self.ids).get(key, ())
         if not self.ids:
             if limit < 1:  # LIMIT 0 would mean all.
                 raise ValueError(limit)
             which = "ALL", *self.filters.arguments(), "LIMIT", limit
         return "XDLQ", self.do.upper(), *target, *which
 
-    def dry_run(self) -> Sequence[Arg]:
-        """Build the command that only counts the matches."""
-        which = "ALL", *self.filters.arguments(), "DRYRUN"
-        return "XDLQ", self.do.upper(), self.key, self.group, *which
+    async def count_matches(self, visit: Visit) -> int:
+        start = "XDLQ", self.do.upper()
+        which = self.group, "ALL", *self.filters.arguments(), "DRYRUN"
+        return sum([await visit.ask(*start, key, *which) for key in self.target.keys])
 
     def values(self) -> Mapping[str, Value | None]:
         """Return the query values that show the confirmation again."""
@@ -112,3 +119,14 @@ class Plan:
         elif self.ids:
             values |= self.filters.values()
         return values
+
+
+def _by_stream(name: bytes, ids: Sequence[bytes]) -> Mapping[bytes, Sequence[bytes]]:
+    """Raises ValueError for a stream that the confirmation would not name."""
+    found: dict[bytes, list[bytes]] = {}
+    for each in ids:
+        id_, _, key = each.partition(b"@")
+        if key and queue_of(key) != name:
+            raise ValueError(key)
+        found.setdefault(key or name, []).append(id_)
+    return found

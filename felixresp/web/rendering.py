@@ -64,6 +64,7 @@ class Rendering:
             "link": lambda route, **values: link(root, route, values),
             "attempt_end": explanations.attempt_end,
             "badge": diagnosis.badge,
+            "group_badge": diagnosis.group_badge,
             "limit_notes": scheduling.limit_notes,
             "stream_badge": diagnosis.stream_badge,
             "shares": shares,

@@ -88,7 +88,11 @@ def test_each_state_says_what_is_wrong(state: str) -> None:
         last_poll=NOW - 22 * MINUTE,
     )
 
-    assert sentence(Stream(added_rate=41.8), group, NOW) == SENTENCES[state]
+    text = sentence(Stream(added_rate=41.8), group, NOW)
+
+    assert text.partition(" The group has ")[0] == SENTENCES[state]
+    assert text.count("100,000 dead letters") == 1
+    assert text.count("10 retrying") + text.count("10 jobs are retrying") == 1
 
 
 def test_a_reason_is_told_with_new_dead_letters() -> None:

@@ -4,6 +4,7 @@ the previewed dead letters."""
 from __future__ import annotations
 
 import os
+import sys
 from argparse import Namespace
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -18,13 +19,14 @@ from felixresp.cli.admin.dead_search import (
     server_time,
 )
 from felixresp.cli.admin.dead_tables import letter_lines, reason_lines
+from felixresp.cli.admin.entry import only_partition
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.connection import Client, Request
 from felixresp.client.details import Letter, Reason
-from felixresp.client.errors import FatalError
-from felixresp.client.reply_maps import read_map
+from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.queues import read_rows
 from felixresp.display.formatting import counted, number
 
 _EPILOG = """
@@ -89,7 +91,7 @@ def add_parsers(commands: Subparsers) -> None:
     for change in _CHANGES:
         command = commands.add_parser(change.name, help=change.summary)
         describe(command, change.description, _EPILOG.format(change.name))
-        command.add_argument("key", help="name of the queue (the stream's key)")
+        command.add_argument("key", help="name of the queue")
         command.add_argument("group", help="name of the consumer group")
         command.add_argument(
             "id", nargs="*", help=f"entry IDs of the dead letters to {change.name}"
@@ -129,13 +131,13 @@ def _run(server: Client, args: Namespace) -> int:
     else:
         plan = _plan_by_filter(selection, change, by_pattern=not args.json)
     if not args.json and (args.dry_run or not args.yes):
-        for line in _preview(terminal, plan, server_time(server)):
+        for line in _preview(terminal, selection, plan):
             print(line)
     applies = plan.count and not args.dry_run
     if applies and not confirmed(f"\n{change.question} {number(plan.count)}?", args):
         print(f"Nothing was {change.done}.")
         return 1
-    done = sum(server.ask(*request) for request in plan.requests) if applies else 0
+    done = _apply(server, change, plan) if applies else 0
     if args.json:
         print(json_line({"found": plan.count, "done": done, "reasons": plan.reasons}))
     elif not args.dry_run:
@@ -143,11 +145,26 @@ def _run(server: Client, args: Namespace) -> int:
     return 0
 
 
+def _apply(server: Client, change: _Change, plan: _Plan) -> int:
+    done = 0
+    for request in plan.requests:
+        try:
+            done += server.ask(*request)
+        except (FatalError, ReplyError):
+            if done:
+                share = f"{number(done)} of {number(plan.count)}"
+                print(f"{share} were {change.done}.", file=sys.stderr)
+            raise
+    return done
+
+
 def _by_ids(selection: Search, ids: Sequence[str]) -> Sequence[Letter]:
     """Return the dead letters with these IDs, skipping other IDs."""
     letters = []
     for id_ in dict.fromkeys(map(os.fsencode, ids)):
-        letters += [read_map(Letter, row) for row in selection.ask("LIST", id_, id_)]
+        if found := read_rows(Letter, selection.ask("LIST", id_, id_)):
+            key = only_partition(id_, [one.stream for one in found], selection.key)
+            letters += [one for one in found if one.stream == key]
     return letters
 
 
@@ -155,40 +172,47 @@ def _plan_by_ids(
     selection: Search, change: _Change, letters: Iterable[Letter]
 ) -> _Plan:
     """Plan a change by ID, so that a text search scans the entries only once."""
-    ids, first = [], list[Letter]()
+    chosen: dict[bytes, list[bytes]] = {}
+    first = list[Letter]()
     for letter in letters:
         if letter.present or not change.needs_entry:
-            ids.append(letter.id)
+            chosen.setdefault(letter.stream, []).append(letter.id)
         if len(first) < _SHOWN_MAX:
             first.append(letter)
     requests: list[Request] = [
-        ("XDLQ", change.name, selection.key, selection.group, *ids[at : at + _BATCH])
+        ("XDLQ", change.name, key, selection.group, *ids[at : at + _BATCH])
+        for key, ids in chosen.items()
         for at in range(0, len(ids), _BATCH)
     ]
-    return _Plan(len(ids), (), first, requests)
+    return _Plan(sum(map(len, chosen.values())), (), first, requests)
 
 
 def _plan_by_filter(selection: Search, change: _Change, *, by_pattern: bool) -> _Plan:
     """Plan a change by filter. Its time bound excludes jobs that fail after the
     preview, however long the confirmation takes."""
-    latest = next(selection.letters(_LATEST), ())
+    latest = list(chain.from_iterable(selection.letters(_LATEST)))
     if not latest:
         return _Plan(0, (), (), ())
     fixed = selection.until(latest[0].dead_at + 1)
-    count = fixed.ask(change.name, "ALL", "DRYRUN")
-    request = fixed.request(change.name, "ALL", "LIMIT", count)
-    reasons = fixed.patterns() if by_pattern else fixed.reasons()
-    return _Plan(count, reasons, latest, [request])
+    counts = fixed.ask(change.name, "ALL", "DRYRUN")
+    requests = [
+        fixed.request(key, change.name, "ALL", "LIMIT", count)
+        for key, count in counts.items()
+        if count  # LIMIT 0 would mean all.
+    ]
+    reasons = fixed.reasons(by_pattern=by_pattern)
+    return _Plan(sum(counts.values()), reasons, latest, requests)
 
 
-def _preview(terminal: Terminal, plan: _Plan, now: int) -> Iterator[str]:
+def _preview(terminal: Terminal, selection: Search, plan: _Plan) -> Iterator[str]:
+    now = server_time(selection.server)
     yield terminal.paint(counted(plan.count, "dead letter"), BOLD)
     if plan.reasons:
         yield ""
         yield from reason_lines(terminal, plan.reasons, now)
     if plan.latest:
         yield ""
-        yield from letter_lines(terminal, plan.latest, now)
+        yield from letter_lines(terminal, selection.key, plan.latest, now)
     deleted = sum(one.count for one in plan.reasons) - plan.count
     if deleted > 0:
         yield f"{number(deleted)} more can only be discarded: deleted from the stream."

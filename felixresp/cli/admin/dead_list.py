@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from argparse import Namespace
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import chain
 
 from felixresp.cli.admin.dead_search import (
@@ -21,8 +22,10 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
 from felixresp.client.connection import Client
 from felixresp.client.details import REASONS_MAX, Letter, Reason
-from felixresp.client.errors import FatalError
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import Overview, read_overview
+from felixresp.client.queues import ask_queues, find_queue
+from felixresp.client.queues.groups import as_description, describe_each
 from felixresp.client.reply_maps import named
 from felixresp.display.escaping import printable, shell_quoted
 from felixresp.display.formatting import counted, number
@@ -75,8 +78,11 @@ def _list(server: Client, args: Namespace) -> int:
 def _lines(server: Client, args: Namespace) -> Iterable[str]:
     terminal = Terminal()
     if args.key is None:
-        arguments = "XOVERVIEW", "STATE", "dead", "SORT", "dead-letters"
-        overview = read_overview(server.ask(*arguments, "COUNT", _GROUPS_MAX))
+        options = "STATE", "dead", "SORT", "dead-letters", "COUNT", _GROUPS_MAX
+        if args.json:  # Its released lines are those of streams.
+            overview = read_overview(server.ask("XOVERVIEW", *options))
+        else:
+            overview = server.run(ask_queues(*options))
         return _groups(terminal, overview, as_json=args.json)
     if args.group is None:
         args.group = _only_group(server, os.fsencode(args.key))
@@ -88,7 +94,13 @@ def _lines(server: Client, args: Namespace) -> Iterable[str]:
 
 def _only_group(server: Client, key: bytes) -> str:
     """Return the queue's only group. Raises FatalError if it has none or several."""
-    names = [named(group)["name"] for group in server.ask("XINFO", "GROUPS", key)]
+    queue = None
+    with suppress(ReplyError):  # The user may not run XOVERVIEW.
+        queue, _ = server.run(find_queue(key))
+    if queue:
+        names = [group.name for group in queue.groups]
+    else:
+        names = [named(group)["name"] for group in server.ask("XINFO", "GROUPS", key)]
     if len(names) != 1:
         groups = ", ".join(map(printable, names)) or "none"
         msg = f"which group? {printable(key)} has {groups}"
@@ -108,6 +120,9 @@ def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterato
         yield from (json_line({"key": key, "group": group}) for key, group in found)
         return
     yield terminal.paint(counted(overview.dead_letters, "dead letter"), BOLD)
+    if overview.retrying:
+        jobs = counted(overview.retrying, "job is", "jobs are")
+        yield f"{jobs} retrying: felixresp queues --sort retrying"
     if not found:
         return
     yield ""
@@ -138,22 +153,34 @@ def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]
     if "TEXT" in selection.filters:
         yield terminal.paint(f"Dead letters of {target} with this text", BOLD)
     else:
-        reasons = selection.patterns()
+        reasons = selection.reasons()
         yield terminal.paint(f"{_total(selection, reasons)} of {target}", BOLD)
         if not reasons:
+            yield from _retrying(selection)
             return
         yield ""
         yield from reason_lines(terminal, reasons, now)
     for letters in _batches(terminal, selection, count):
         yield ""
-        yield from letter_lines(terminal, letters, now)
+        yield from letter_lines(terminal, selection.key, letters, now)
     if reasons and reasons[0].pattern_id and not selection.filters:
         names = f"{shell_quoted(selection.key)} {shell_quoted(selection.group)}"
         first = reasons[0]
         yield ""
-        yield f"Show one in full: felixresp dead show {names} {printable(first.id)}"
+        job = " ".join(map(shell_quoted, (first.stream, selection.group, first.id)))
+        yield f"Show one in full: felixresp dead show {job}"
         redrive = f"felixresp dead redrive {names} --pattern {first.pattern_id}"
         yield f"Retry a pattern: {redrive}"
+
+
+def _retrying(selection: Search) -> Iterator[str]:
+    """Having no dead letters does not mean that nothing fails."""
+    with suppress(ReplyError):
+        each = selection.server.run(describe_each(selection.keys, selection.group))
+        if count := as_description(each).delayed:
+            names = " ".join(map(shell_quoted, (selection.key, selection.group)))
+            jobs = counted(count, "job is", "jobs are")
+            yield f"{jobs} retrying: felixresp jobs list {names} --state retrying"
 
 
 def _total(selection: Search, reasons: Sequence[Reason]) -> str:
@@ -162,7 +189,7 @@ def _total(selection: Search, reasons: Sequence[Reason]) -> str:
         return total
     if selection.filters:
         return f"At least {total}"
-    return counted(selection.ask("LEN"), "dead letter")
+    return counted(sum(selection.ask("LEN").values()), "dead letter")
 
 
 def _batches(

@@ -10,18 +10,19 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
-from felixresp.client.connection import Arg, Client, Request
-from felixresp.client.details import REASONS_MAX, Letter, Reason
-from felixresp.client.errors import ReplyError
+from felixresp.cli.admin.overview_request import group_keys
+from felixresp.client.connection import Arg, Client
+from felixresp.client.details import Letter, Reason
 from felixresp.client.overview import NOW, read_overview
-from felixresp.client.reasons import read_reasons
-from felixresp.client.reply_maps import read_map
+from felixresp.client.queues import ask_each
+from felixresp.client.queues.letters import LetterScan
+from felixresp.client.reasons import count_letters
+from felixresp.client.round_trips import Command
 
 _UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _AGE = re.compile(r"(\d{1,9})([smhd])")
 ALL = 2**62  # A count that is never reached.
 _PAGE = 1000
-_END = b"0"  # Also the first cursor.
 
 
 def add_filters(parser: ArgumentParser) -> None:
@@ -80,52 +81,52 @@ def _parse_time(text: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """A selection of one group's dead letters. ``filters`` are XDLQ options."""
+    """A selection of one group's dead letters, in the streams ``keys`` of the queue
+    ``key``. ``filters`` are XDLQ options."""
 
     server: Client
     key: bytes
+    keys: Sequence[bytes]
     group: bytes
     filters: Mapping[str, Arg]
+
+    @property
+    def options(self) -> Sequence[Arg]:
+        return [word for option in self.filters.items() for word in option]
 
     def until(self, ms: int) -> Search:
         """Narrow the selection to jobs dead-lettered before ``ms``."""
         return replace(self, filters={**self.filters, "UNTIL": ms})
 
-    def request(self, subcommand: str, *arguments: Arg) -> Request:
+    def request(self, key: bytes, subcommand: str, *arguments: Arg) -> Command:
         """Build an XDLQ request, with the filters last."""
-        options = (word for option in self.filters.items() for word in option)
-        return "XDLQ", subcommand, self.key, self.group, *arguments, *options
+        return "XDLQ", subcommand, key, self.group, *arguments, *self.options
 
-    def ask(self, subcommand: str, *arguments: Arg) -> Any:
-        return self.server.ask(*self.request(subcommand, *arguments))
+    def ask(self, subcommand: str, *arguments: Arg) -> Mapping[bytes, Any]:
+        """Return the reply of each stream."""
+        return self.server.run(
+            ask_each(self.keys, lambda key: self.request(key, subcommand, *arguments))
+        )
 
-    def reasons(self) -> Sequence[Reason]:
+    def reasons(self, *, by_pattern: bool = True) -> Sequence[Reason]:
         """Return the failure reasons, most frequent first."""
-        return read_reasons(self.ask("REASONS", "COUNT", REASONS_MAX))
-
-    def patterns(self) -> Sequence[Reason]:
-        """Like reasons(), but by pattern, unless the server is too old for that."""
-        try:
-            return read_reasons(self.ask("REASONS", "BYPATTERN", "COUNT", REASONS_MAX))
-        except ReplyError:
-            return self.reasons()
+        return self.server.run(
+            count_letters(self.keys, self.group, *self.options, by_pattern=by_pattern)
+        )
 
     def letters(
         self, count: int, on_progress: Callable[[int], object] = lambda _: None
     ) -> Iterator[Sequence[Letter]]:
         """Yield up to ``count`` dead letters in pages, newest first. ``on_progress``
         gets the number scanned, as a text search can be slow."""
-        cursor, left = _END, count
-        while left > 0:
-            page = min(left, _PAGE)
-            cursor, scanned, rows = self.ask("SCAN", cursor, "COUNT", page)
-            if cursor != _END:
-                on_progress(scanned)
-            if rows:
-                yield [read_map(Letter, row) for row in rows[:left]]
-                left -= len(rows)
-            if cursor == _END:
-                return
+        scan, left = LetterScan(self.keys, self.group, self.options), count
+        while left > 0 and not scan.is_done:
+            found = scan.take(self.server.ask(*scan.request(min(left, _PAGE))))
+            if not scan.is_done:
+                on_progress(scan.scanned)
+            if found:
+                yield found[:left]
+                left -= len(found)
 
 
 def search(server: Client, args: Namespace) -> Search:
@@ -144,7 +145,8 @@ def search(server: Client, args: Namespace) -> Search:
     for option, ms in (("SINCE", args.since), ("UNTIL", args.until)):
         if ms is not None:
             filters[option] = ms if ms >= 0 else server_time(server) + ms
-    return Search(server, os.fsencode(args.key), os.fsencode(args.group), filters)
+    key, group = os.fsencode(args.key), os.fsencode(args.group)
+    return Search(server, key, group_keys(server, key, group), group, filters)
 
 
 def server_time(server: Client) -> int:

@@ -54,10 +54,13 @@ def reason_lines(
 
 
 def letter_lines(
-    terminal: Terminal, letters: Sequence[Letter], now: int
+    terminal: Terminal, queue: bytes, letters: Sequence[Letter], now: int
 ) -> Iterator[str]:
+    """The first column, with each job's partition, is left out if there are none."""
+    first = 0 if any(one.stream != queue for one in letters) else 1
     calls = [task_call(one.fields or ()) for one in letters]
     columns = (
+        Column("Partition", is_name=True),
         Column("Entry"),
         Column("Failed"),
         Column("Attempts", drop_order=2),
@@ -67,6 +70,7 @@ def letter_lines(
     )
     rows = [
         (
+            printable(one.stream),
             printable(one.id),
             f"{age(now - one.dead_at, 1)} ago",
             number(one.attempts),
@@ -76,7 +80,7 @@ def letter_lines(
         )
         for one, call in zip(letters, calls, strict=True)
     ]
-    yield from terminal.table(columns, rows)
+    yield from terminal.table(columns[first:], [row[first:] for row in rows])
 
 
 def _fields(letter: Letter) -> str:

@@ -10,13 +10,15 @@ from dataclasses import dataclass, field
 
 from felixresp.cli.admin.entry_steps import step_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
+from felixresp.cli.admin.overview_request import group_keys
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, Terminal
 from felixresp.client.connection import Client, checked
 from felixresp.client.details import Description, EntryStory, Letter, Scheduled
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.overview import exactly, read_overview
+from felixresp.client.overview import Stream, exactly, read_overview
+from felixresp.client.queues import ask_each, read_rows
 from felixresp.client.reply_maps import read_map
 from felixresp.client.steps import Steps, read_steps
 from felixresp.display.escaping import printable, shell_quoted, value_lines
@@ -32,6 +34,7 @@ examples:
   felixresp dead show mail senders 1797906491730-0 --json
 """
 _INDENT = "  "
+_KEPT = "scheduled", "dead"  # States that a job can have without an entry.
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,14 +54,15 @@ def add_parser(commands: Subparsers) -> None:
         "show", help="show one job with its attempts and fields"
     )
     describe(command, _DESCRIPTION, _EPILOG)
-    command.add_argument("key", help="name of the queue (the stream's key)")
+    command.add_argument("key", help="name of the queue")
     command.add_argument("group", help="name of the consumer group")
     command.add_argument("id", help="entry ID of the job")
-    command.set_defaults(act=show_entry)
+    command.set_defaults(act=show_entry, only_dead=True)
 
 
 def show_entry(server: Client, args: Namespace) -> int:
     key, group, id_ = map(os.fsencode, (args.key, args.group, args.id))
+    key = _stream_of(server, key, group, id_, dead="only_dead" in args)
     entry = _ask(server, key, group, id_)
     _print(entry, f"{printable(key)} {printable(group)}", as_json=args.json)
     if entry.story.state == "dead" and not args.json:
@@ -67,10 +71,43 @@ def show_entry(server: Client, args: Namespace) -> int:
     return 0
 
 
-def show_ticket(server: Client, args: Namespace, now: int) -> int:
+def _stream_of(
+    server: Client, name: bytes, group: bytes, id_: bytes, *, dead: bool
+) -> bytes:
+    """The partition that has the job. If several have its ID, it is the one where the
+    job is dead, if ``dead`` is set, or else unfinished."""
+    keys = group_keys(server, name, group)
+    if len(keys) == 1:
+        return keys[0]
+    replies = server.run(ask_each(keys, lambda key: ("XEXPLAIN", key, group, id_)))
+    stories = {key: read_map(EntryStory, reply) for key, reply in replies.items()}
+    found = [key for key in keys if stories[key].present or stories[key].state in _KEPT]
+    found = [key for key in found if stories[key].state != "finished"] or found
+    found = [key for key in found if dead and stories[key].state == "dead"] or found
+    if not found:
+        msg = f"no partition of {printable(name)} has a job {printable(id_)}"
+        raise FatalError(msg)
+    return only_partition(id_, found, name)
+
+
+def only_partition(id_: bytes, keys: Sequence[bytes], name: bytes) -> bytes:
+    """Raises FatalError if several partitions have the ID. The queue's own stream has
+    no other name to go by, so it comes first."""
+    if name in keys:
+        return name
+    if len(keys) > 1:
+        names = ", ".join(map(shell_quoted, keys))
+        msg = f"several partitions have a job {printable(id_)}: name one of {names}"
+        raise FatalError(msg)
+    return keys[0]
+
+
+def show_ticket(server: Client, queue: Stream, args: Namespace, now: int) -> int:
     """Show a scheduled job of a stream without groups, which XEXPLAIN cannot."""
     key, id_ = os.fsencode(args.key), os.fsencode(args.id)
-    job = _scheduled(server, key, id_)
+    jobs = {one.key: _scheduled(server, one.key, id_) for one in queue.streams}
+    keys = [each for each, job in jobs.items() if job]
+    job = jobs[only_partition(id_, keys, key)] if keys else None
     if job is None:
         msg = f"{printable(key)} has no group, and no scheduled job {printable(id_)}"
         raise FatalError(msg)
@@ -112,7 +149,7 @@ def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
     description = read_map(Description, described)
     return Entry(
         story,
-        read_map(Letter, letters[0]) if letters else None,
+        next(iter(read_rows(Letter, {key: letters})), None),
         fields,
         int(description.settings.get("max-attempts", 0)),
         overview.now,

@@ -7,13 +7,14 @@ import re
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 
 from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
-from felixresp.cli.admin.overview_request import ask_if_possible, ask_overview
+from felixresp.cli.admin.overview_request import ask_overview
 from felixresp.cli.admin.queue_tables import group_lines, list_table
 from felixresp.cli.admin.stream_details import (
-    ask_schedules,
+    partition_lines,
     setting_lines,
     stream_lines,
 )
@@ -22,13 +23,19 @@ from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import Terminal
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.connection import Client, checked
+from felixresp.client.connection import Client
 from felixresp.client.details import Description, Position, Reason, Worker
 from felixresp.client.errors import FatalError
 from felixresp.client.overview import Group, Lists, Stream, exactly
-from felixresp.client.reasons import RETRIES_MAX, read_reasons
-from felixresp.client.reply_maps import read_map
-from felixresp.client.schedules import Schedules
+from felixresp.client.queues import Queue, affected, find_queue, keys_with
+from felixresp.client.queues.groups import (
+    as_description,
+    describe_each,
+    list_workers,
+    oldest_position,
+)
+from felixresp.client.reasons import RETRIES_MAX, count_retries
+from felixresp.client.schedules import Schedules, read_schedules
 from felixresp.display.diagnosis import finding, worst_group
 from felixresp.display.escaping import printable, shell_quoted, wrapped
 from felixresp.display.explanations import (
@@ -51,8 +58,8 @@ none, the group can be left out.
 """
 _ID = re.compile(r"[0-9]+-[0-9]+")
 _WORKERS_MAX = _REASONS_MAX = 10
-# Advice for each state: a text, and a command with {0} for the key and the group,
-# and {job} for the job behind the state.
+# Advice for each state: a text, and a command with {0} for the queue and the group,
+# {1} for a partition in that state and the group, and {job} for the job behind it.
 _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
     "full": (
         ("See why jobs failed", "felixresp dead list {0}"),
@@ -60,23 +67,24 @@ _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
     ),
     "breaker": (
         ("Fix what makes the jobs fail; the next probe then closes the breaker", ""),
-        ("Or turn the breaker off", "redis-cli XGROUP CONFIG SET {0} breaker none"),
+        ("Or turn the breaker off", "redis-cli XGROUP CONFIG SET {1} breaker none"),
     ),
     "unread": (("Start workers, or check why they do not poll", ""),),
     "overdue": (
-        ("See the job", "felixresp explain {0} {job}"),
+        ("See the job", "felixresp explain {job}"),
         ("If it hangs, stop its worker", ""),
-        ("If jobs may take this long", "redis-cli XGROUP CONFIG SET {0} overdue-ms MS"),
+        ("If jobs may take this long", "redis-cli XGROUP CONFIG SET {1} overdue-ms MS"),
     ),
     "failing": (
-        ("See why the job fails", "felixresp explain {0} {job}"),
+        ("See why the job fails", "felixresp explain {job}"),
+        ("See the retrying jobs", "felixresp jobs list {0} --state retrying"),
         ("Fix the cause; each job is retried when its backoff ends", ""),
     ),
     "behind": (("Start more workers, or check why jobs are slow", ""),),
     "cap": (
         (
             "Raise the limit",
-            "redis-cli XGROUP CONFIG SET {0} max-in-flight NUMBER",
+            "redis-cli XGROUP CONFIG SET {1} max-in-flight NUMBER",
         ),
     ),
     "dying": (("See why jobs failed", "felixresp dead list {0} --since 1h"),),
@@ -88,19 +96,23 @@ _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
 class Explained:
     """A group with its workers."""
 
-    stream: Stream
+    stream: Queue
     group: Group
     description: Description
     position: Position
     workers: Sequence[Worker]
     timetable: Schedules
     retries: Sequence[Reason]  # The jobs that await a retry, by why they failed.
+    position_in: bytes  # The key of the stream with the oldest unfinished job.
+    paused: Sequence[bytes]  # The keys of the streams in which it is paused.
 
 
 def parser() -> ArgumentParser:
     command = Parser(prog="felixresp explain")
     describe(command, _DESCRIPTION, _EPILOG)
-    command.add_argument("key", help="name of the queue (its key)")
+    command.add_argument(
+        "key", help="name of the queue, or key of one of its partitions"
+    )
     command.add_argument(
         "group", nargs="?", help="name of the consumer group (default: every group)"
     )
@@ -116,21 +128,21 @@ def _run(server: Client, args: Namespace) -> int:
     if args.id is not None:
         return show_entry(server, args)
     key = os.fsencode(args.key)
-    overview = ask_overview(server, "MATCH", exactly(key))
-    if overview.lists.rows:
-        return _show_list(args, overview.lists)
-    if not overview.rows:
+    stream, now = server.run(find_queue(key))
+    if stream is None:
+        lists = ask_overview(server, "MATCH", exactly(key)).lists
+        if lists.rows:
+            return _show_list(args, lists)
         msg = f"there is no queue {printable(key)}"
         raise FatalError(msg)
-    stream = overview.rows[0]
     names = [os.fsdecode(group.name) for group in stream.groups]
     if len(names) <= 1 and args.group not in names and _ID.fullmatch(args.group or ""):
         args.id = args.group
         if not names:
-            return show_ticket(server, args, overview.now)
+            return show_ticket(server, stream, args, now)
         args.group = names[0]
         return show_entry(server, args)
-    for line in _lines(server, args, stream, overview.now):
+    for line in _lines(server, args, stream, now):
         print(line)
     return 0
 
@@ -144,8 +156,8 @@ def _show_list(args: Namespace, lists: Lists) -> int:
     return 0
 
 
-def _lines(server: Client, args: Namespace, stream: Stream, now: int) -> Iterable[str]:
-    terminal, timetable = Terminal(), ask_schedules(server, stream)
+def _lines(server: Client, args: Namespace, stream: Queue, now: int) -> Iterable[str]:
+    terminal, timetable = Terminal(), server.run(read_schedules(stream))
     if args.group is not None:
         name = os.fsencode(args.group)
     elif args.json:
@@ -160,35 +172,26 @@ def _lines(server: Client, args: Namespace, stream: Stream, now: int) -> Iterabl
     return _group(terminal, explained, now)
 
 
-def _ask(
-    server: Client, stream: Stream, name: bytes, timetable: Schedules
-) -> Explained:
-    replies = server.ask_all(
-        [
-            ("XGROUP", "DESCRIBE", stream.key, name),
-            ("XEXPLAIN", stream.key, name),
-            ("XGROUP", "WORKERS", stream.key, name, "COUNT", _WORKERS_MAX),
-        ]
-    )
-    checked(replies)
-    described = read_map(Description, replies[0])
-    retries = "XGROUP", "RETRIES", stream.key, name, "COUNT", _REASONS_MAX
+def _ask(server: Client, stream: Queue, name: bytes, timetable: Schedules) -> Explained:
+    keys = keys_with(stream, name)
+    each = server.run(describe_each(keys, name))
+    described = as_description(each)
+    key, position = server.run(oldest_position(keys, name))
     return Explained(
         stream,
-        next(
-            (one for one in stream.groups if one.name == name),
-            described.as_row(name),
-        ),
+        stream.group(name) or described.as_row(name),
         described,
-        read_map(Position, replies[1]),
-        [read_map(Worker, row) for row in replies[2]],
+        position,
+        server.run(list_workers(keys, name, 0, _WORKERS_MAX)),
         timetable,
-        read_reasons(ask_if_possible(server, [retries])),
+        server.run(count_retries(keys, name))[:_REASONS_MAX],
+        key,
+        [key for key, one in each.items() if one.paused],
     )
 
 
 def _groups(
-    terminal: Terminal, stream: Stream, timetable: Schedules, now: int
+    terminal: Terminal, stream: Queue, timetable: Schedules, now: int
 ) -> Iterator[str]:
     if stream.state == "nogroup":
         yield from _state(terminal, stream, worst_group(stream), now)
@@ -199,6 +202,7 @@ def _groups(
         yield from _state(terminal, stream, group, now)
     if more := stream.group_count - len(stream.groups):
         yield f"and {counted(more, 'more group')}"
+    yield from partition_lines(terminal, stream)
     yield from stream_lines(terminal, stream, timetable, now)
     yield from setting_lines(terminal, stream_settings(stream))
     if stream.groups:
@@ -222,13 +226,14 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
     yield f"Retrying  {number(described.delayed)}"
     if described.suspended:
         yield f"Suspended {number(described.suspended)}"
-    but = (
-        f", except {number(described.redriven)} redriven" if described.redriven else ""
-    )
-    yield f"Finished  {finished_part(explained.position, now)}{but}"
+    yield from _outcomes(explained, now)
     if entry := explained.position.waits_for:
         attempts_max = int(described.settings.get("max-attempts", 0))
-        text = oldest_unfinished(entry, attempts_max, now, described.blocked_by)
+        text = oldest_unfinished(
+            entry, attempts_max, now, explained.position.blocked_by
+        )
+        if explained.stream.partitions:
+            text += f" It is in {printable(explained.position_in)}."
         yield ""
         yield from wrapped(text, terminal.columns)
     if explained.retries:
@@ -238,10 +243,24 @@ def _group(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
         yield ""
         yield from _workers(terminal, explained.workers, now)
     stream = explained.stream
+    yield from partition_lines(terminal, stream)
     yield from stream_lines(terminal, stream, explained.timetable, now)
     settings = *stream_settings(stream), *group_limits(described.settings)
     yield from setting_lines(terminal, settings)
     yield from _advice(explained)
+
+
+def _outcomes(explained: Explained, now: int) -> Iterator[str]:
+    described, partitions = explained.description, explained.stream.partitions
+    if described.dead_letters:
+        yield f"Dead      {number(described.dead_letters)}"
+    if partitions and explained.paused:
+        yield f"Paused    {len(explained.paused)} of {len(partitions)} partitions"
+    if not partitions:  # A position means nothing in the other partitions.
+        counts = (described.redriven, "redriven"), (described.dead_letters, "dead")
+        but = " and ".join(f"{number(count)} {what}" for count, what in counts if count)
+        part = finished_part(explained.position, now)
+        yield f"Finished  {part}{but and f', except {but}'}"
 
 
 def _advice(explained: Explained) -> Iterator[str]:
@@ -254,10 +273,22 @@ def _advice(explained: Explained) -> Iterator[str]:
         yield ""
     if group.state == "breaker" and entry and entry.last_reason:
         yield f"Job {printable(entry.id)} failed{quoted(entry.last_reason)}."
-    job = group.longest_run_id if group.state == "overdue" else group.failing_id
+    name, stream = shell_quoted(group.name), explained.stream
+    key = next(iter(affected(stream, group)), stream.key)
+    job = _job_behind(stream, group)
     for text, command in advice:
-        filled = command.format(target, job=printable(job) or "ID")
-        yield f"{text}: {filled}" if command else f"{text}."
+        if job or "{job}" not in command:
+            filled = command.format(target, f"{shell_quoted(key)} {name}", job=job)
+            yield f"{text}: {filled}" if command else f"{text}."
+
+
+def _job_behind(stream: Stream, group: Group) -> str:
+    """The arguments that name the job behind the group's state, if there is one."""
+    id_of = attrgetter("longest_run_id" if group.state == "overdue" else "failing_id")
+    for key, member in stream.members(group.name).items():
+        if id_of(group) and id_of(member) == id_of(group):
+            return " ".join(map(shell_quoted, (key, group.name, id_of(group))))
+    return ""
 
 
 def _retries(terminal: Terminal, explained: Explained, now: int) -> Iterator[str]:
@@ -277,8 +308,10 @@ def _retries(terminal: Terminal, explained: Explained, now: int) -> Iterator[str
         for one in explained.retries
     ]
     yield from terminal.table(columns, rows)
-    if explained.description.delayed + explained.description.owed > RETRIES_MAX:
-        yield f"Only {number(RETRIES_MAX)} jobs were counted."
+    members = explained.stream.members(explained.group.name).values()
+    if any(one.delayed + one.owed > RETRIES_MAX for one in members):
+        each = " of each partition" if len(members) > 1 else ""
+        yield f"Only {number(RETRIES_MAX)} jobs{each} were counted."
 
 
 def _workers(terminal: Terminal, workers: Sequence[Worker], now: int) -> Iterator[str]:

@@ -1,23 +1,28 @@
-"""Ask for an overview and for reasons, also of a server that lacks some options."""
+"""Ask for an overview or a queue, also of a server that lacks some options."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import suppress
-from typing import Any
+import sys
+from collections.abc import Sequence
 
-from felixresp.client.connection import Arg, Client, Request
+from felixresp.client.connection import Arg, Client
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Overview, lacks_lists, read_overview
+from felixresp.client.queues import find_queue, keys_with
+from felixresp.display.escaping import printable
 
 
-def ask_if_possible(server: Client, requests: Iterable[Request]) -> Any:
-    """Return the first reply that is no error, or an empty list. For details that the
-    user may not read, or that an older server lacks."""
-    for request in requests:
-        with suppress(ReplyError):
-            return server.ask(*request)
-    return []
+def group_keys(server: Client, name: bytes, group: bytes) -> Sequence[bytes]:
+    """The streams of the queue that have the group. If XOVERVIEW is refused, to this
+    user or for a shard that is down, the stream with the queue's name can still be
+    used."""
+    try:
+        queue = None if b"{" in name else server.run(find_queue(name))[0]
+    except ReplyError as error:
+        reason = printable(str(error).encode())
+        print(f"felixresp: partitions are left out: {reason}", file=sys.stderr)
+        queue = None
+    return keys_with(queue, group) if queue else [name]
 
 
 def ask_overview(server: Client, *options: Arg) -> Overview:

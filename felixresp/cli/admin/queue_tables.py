@@ -10,9 +10,11 @@ from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
 from felixresp.client.overview import Group, ListQueue, Lists, Overview, Stream
 from felixresp.display.diagnosis import (
     Finding,
+    NextStep,
     Severity,
     badge,
     counted_streams,
+    group_badge,
     headline,
     stream_badge,
 )
@@ -94,8 +96,12 @@ def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator
 def _next_commands(first: Finding, more: int) -> Iterator[str]:
     if more > 0:
         yield f"and {number(more)} more: felixresp queues --state attention --all"
-    names = [first.stream.key, *(group.name for group in first.stream.groups[:1])]
-    yield f"Details: felixresp explain {' '.join(map(shell_quoted, names))}"
+    names = " ".join(
+        map(shell_quoted, filter(None, (first.stream.key, first.group.name)))
+    )
+    yield f"Details: felixresp explain {names}"
+    if first.badge.step is NextStep.RETRIES:
+        yield f"Retrying jobs: felixresp jobs list {names} --state retrying"
 
 
 def _notes(
@@ -136,7 +142,7 @@ def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
         Column("State", is_name=True, drop_order=7),
         Column("Waiting", paint=figure),
         Column("Running", drop_order=4, paint=figure),
-        Column("Retrying", drop_order=5, paint=figure),
+        Column("Retrying", drop_order=8, paint=figure),
         Column("Dead", paint=figure),
         Column("Oldest", drop_order=1, paint=figure),
         Column("In/s", drop_order=3, paint=figure),
@@ -149,7 +155,7 @@ def _table(terminal: Terminal, overview: Overview) -> Iterator[str]:
         counts = [number(group.suspended) for group in stream.groups]
         for row, count in zip_longest(_rows(stream), counts, fillvalue=""):
             rows.append([*row, number(stream.scheduled), count])
-    if overview.streams > 1:
+    if overview.count > 1:
         rows.append([*_totals(overview), number(overview.scheduled), ""])
     # These columns appear only where such jobs exist.
     for name, is_shown in (
@@ -168,7 +174,7 @@ def _rows(stream: Stream) -> Iterator[Sequence[str]]:
     """Yield a row for each group in the reply."""
     name, added = printable(stream.key), rate(stream.added_rate)
     for group in stream.groups:
-        state = badge(group.state)
+        state = group_badge(stream, group)
         yield (
             state.sign,
             name,
@@ -206,7 +212,7 @@ def _totals(overview: Overview) -> Sequence[str]:
         "",
         number(overview.waiting),
         number(overview.in_work),
-        "",
+        "" if overview.retrying is None else number(overview.retrying),
         number(overview.dead_letters),
         age(overview.oldest, 1) if overview.oldest else _NOTHING,
         rate(overview.added_rate),

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import os
 from argparse import SUPPRESS, ArgumentParser, Namespace
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from felixresp.cli.admin import invocation, queue_tables
-from felixresp.cli.admin.overview_request import ask_if_possible, ask_overview
+from felixresp.cli.admin.overview_request import ask_overview
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
 from felixresp.client.connection import Arg, Client
-from felixresp.client.errors import FatalError
-from felixresp.client.overview import ListQueue, Overview, Stream, read_overview
-from felixresp.client.reasons import cause_requests, read_cause
+from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.overview import ListQueue, Overview, Stream
+from felixresp.client.queues import ask_queues
+from felixresp.client.reasons import find_cause
 from felixresp.display.diagnosis import BADGES, Finding, finding, findings
 from felixresp.display.escaping import printable, truncate
 from felixresp.display.explanations import pattern_line
@@ -43,6 +46,7 @@ _SORTS = {
     "name": "key",
     "waiting": "waiting",
     "running": "in-work",
+    "retrying": "retrying",
     "oldest": "oldest",
     "in": "added-rate",
     "acked": "finished-rate",
@@ -59,6 +63,7 @@ _FINDINGS_MAX = 7
 _EVERY_MIN_S, _EVERY_MAX_S = 0.1, 86_400
 _LINES_PER_FINDING = 8
 _REASON_COLUMNS = 60
+_Ask = Callable[..., Overview]
 
 
 def parser() -> ArgumentParser:
@@ -157,13 +162,11 @@ class _View:
 
     def lines(self) -> Sequence[str]:
         args = self._args
-        overview = self._ask()
-        if args.state:  # Lists have no state.
-            overview = replace(overview, lists=replace(overview.lists, rows=()))
+        overview = self._select(lambda *words: self._server.run(ask_queues(*words)))
         self._last_ms = overview.now
         self.status = _EXIT_NEEDS_ATTENTION if overview.to_look_at else 0
         if args.json:
-            return [json_line(overview)]
+            return [self._json(overview)]
         if args.match and not overview.streams and not overview.lists.count:
             return [f"No queue matches {printable(os.fsencode(args.match))}"]
         found = [self._with_reason(one, overview.now) for one in findings(overview)]
@@ -177,37 +180,45 @@ class _View:
             return _FINDINGS_MAX
         return min(_FINDINGS_MAX, max(1, self.terminal.lines // _LINES_PER_FINDING))
 
-    def _ask(self) -> Overview:
+    def _json(self, queues: Overview) -> str:
+        """The released keys are about streams, so queues have a key of their own."""
+        streams = self._select(partial(ask_overview, self._server))
+        streams = replace(streams, queues=queues.count, retrying=queues.retrying)
+        names = "states", "matching", "rows", "worst"
+        return json_line(streams, by_queue={n: getattr(queues, n) for n in names})
+
+    def _select(self, ask: _Ask) -> Overview:
+        overview = self._ask(ask)
+        if self._args.state:  # Lists have no state.
+            return replace(overview, lists=replace(overview.lists, rows=()))
+        return overview
+
+    def _ask(self, ask: _Ask) -> Overview:
         args = self._args
         arguments: list[Arg] = ["SORT", _SORTS[args.sort]]
         arguments += ["WORST", self._findings_max]
         if args.match:
             arguments += ["MATCH", os.fsencode(args.match)]
         if args.state == _NO_GROUP:
-            idle = self._all_pages([*arguments, "STATE", "idle"])
-            tasks = ask_if_possible(
-                self._server,
-                [("XOVERVIEW", *arguments, "STATE", "nogroup", "COUNT", _PAGE)],
-            )
-            rows = [
-                *read_overview(tasks).rows,
-                *(row for row in idle.rows if not row.groups),
-            ]
+            idle = self._all_pages(ask, [*arguments, "STATE", "idle"])
+            rows = [row for row in idle.rows if not row.groups]
+            with suppress(ReplyError):  # An older server lacks this state.
+                rows[:0] = ask(*arguments, "STATE", "nogroup", "COUNT", _PAGE).rows
             listed = rows if args.all else rows[: max(args.count, 0)]
             return replace(idle, rows=listed, matching=len(rows))
         if args.state:
             arguments += ["STATE", _STATES[args.state]]
         if args.all:
-            return self._all_pages(arguments)
-        return ask_overview(self._server, *arguments, "COUNT", args.count)
+            return self._all_pages(ask, arguments)
+        return ask(*arguments, "COUNT", args.count)
 
-    def _all_pages(self, arguments: Sequence[Arg]) -> Overview:
+    def _all_pages(self, ask: _Ask, arguments: Sequence[Arg]) -> Overview:
         # Keyed by stream, as a row may move to another page between requests.
         rows: dict[bytes, Stream] = {}
         lists: dict[bytes, ListQueue] = {}
         for skip in range(0, _SKIP_MAX + 1, _PAGE):
             page = "SKIP", skip, "COUNT", _PAGE
-            overview = ask_overview(self._server, *arguments, *page)
+            overview = ask(*arguments, *page)
             lists |= {row.key: row for row in overview.lists.rows}
             rows |= {row.key: row for row in overview.rows}
             if max(len(overview.rows), len(overview.lists.rows)) < _PAGE:
@@ -217,9 +228,9 @@ class _View:
 
     def _with_reason(self, found: Finding, now: int) -> Finding:
         """Add the failure reason to a finding, if the user may read it."""
-        requests = cause_requests(found.stream.key, found.group, now)
-        reply = ask_if_possible(self._server, requests)
-        text = pattern_line(read_cause(found.group, reply))
+        text = pattern_line(
+            self._server.run(find_cause(found.stream, found.group, now))
+        )
         if self.terminal.is_tty:
             text = truncate(text, _REASON_COLUMNS)
-        return finding(found.stream, found.group, now, text)
+        return finding(found.stream, found.group, now, text) if text else found

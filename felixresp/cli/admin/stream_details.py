@@ -7,9 +7,10 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import GREY, Terminal
-from felixresp.client.connection import Client
 from felixresp.client.overview import Stream
-from felixresp.client.schedules import Schedules, read_schedules, schedule_requests
+from felixresp.client.queues import Queue
+from felixresp.client.schedules import Schedules
+from felixresp.display.diagnosis import stream_badge
 from felixresp.display.escaping import printable, wrapped
 from felixresp.display.formatting import due, number
 from felixresp.display.jobs import content
@@ -17,6 +18,11 @@ from felixresp.display.scheduling import PREVIEW_COLUMNS, held_by, stream_notes
 
 _FIELDS = Column("Job", is_name=True, drop_order=2)
 _SCHEDULED = Column("Ticket"), Column("Due", is_name=True), _FIELDS
+_PARTITIONS = (
+    Column("Partition", is_name=True),
+    Column("State", is_name=True),
+    *map(Column, ("Waiting", "Running", "Retrying", "Dead")),
+)
 _CRON = (
     Column("Cron schedule", is_name=True),
     Column("Line", is_name=True),
@@ -24,12 +30,6 @@ _CRON = (
     Column("Next", is_name=True),
     _FIELDS,
 )
-
-
-def ask_schedules(server: Client, stream: Stream) -> Schedules:
-    requests = schedule_requests(stream)
-    replies = server.ask_all(requests.values())
-    return read_schedules(dict(zip(requests, replies, strict=True)))
 
 
 def setting_lines(
@@ -64,6 +64,18 @@ def stream_lines(
     yield from _table(terminal, _CRON, crons, stream.cron_schedules)
     if schedules.refused:
         yield f"To list the schedule, you need +{' +'.join(schedules.refused)}."
+
+
+def partition_lines(terminal: Terminal, queue: Queue) -> Iterator[str]:
+    rows = [
+        (
+            printable(one.key),
+            stream_badge(one).label,
+            *map(number, (one.waiting, one.in_work, one.retrying, one.dead_letters)),
+        )
+        for one in queue.partitions
+    ]
+    yield from _table(terminal, _PARTITIONS, rows, len(rows))
 
 
 def _table(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -9,11 +11,15 @@ from typing import NamedTuple
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.failures import Parser
-from felixresp.cli.jobs.lookup import add_queue, find_queue
+from felixresp.cli.jobs.lookup import add_queue
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.server_argument import parse_with_server
-from felixresp.client.connection import Client
-from felixresp.client.errors import FatalError
+from felixresp.client.connection import Client, checked
+from felixresp.client.errors import FatalError, ReplyError
+from felixresp.client.overview import Stream
+from felixresp.client.queues import find_queue, keys_with
+from felixresp.display.escaping import printable
+from felixresp.display.formatting import counted
 
 
 class _Command(NamedTuple):
@@ -39,15 +45,39 @@ RESUME = _Command("resume", "Deliver the jobs of a paused group again.")
 
 
 def _set_paused(server: Client, args: Namespace) -> int:
-    queue = find_queue(server, args)
-    if not queue.stream.group_count:
-        msg = f"{queue.name} has no group to {args.verb}"
+    key = os.fsencode(args.key)
+    queue, _ = server.run(find_queue(key))
+    if queue is None:
+        msg = f"there is no stream {printable(key)}"
         raise FatalError(msg)
-    if not confirmed(f"{args.verb.capitalize()} {queue.name}?", args):
+    group = _group(queue, args)
+    keys, name = keys_with(queue, group), f"{printable(key)} {printable(group)}"
+    where = f" in {counted(len(keys), 'partition')}" if len(keys) > 1 else ""
+    if not confirmed(f"{args.verb.capitalize()} {name}{where}?", args):
         print("Nothing was changed.")
         return 1
-    server.ask("XGROUP", args.verb, *queue.target)
-    state = {"key": queue.stream.key, "group": queue.group}
-    line = json_line(state, paused=args.verb == "pause")
-    print(line if args.json else f"{queue.name} is {args.verb}d.")
+    replies = server.ask_all([("XGROUP", args.verb, each, group) for each in keys])
+    done = sum(not isinstance(reply, ReplyError) for reply in replies)
+    if 0 < done < len(keys):
+        share = f"only {done} of {len(keys)} partitions"
+        print(f"{name} is {args.verb}d in {share}.", file=sys.stderr)
+    checked(replies)
+    state = {
+        "key": key,
+        "group": group,
+        "paused": args.verb == "pause",
+        "streams": keys,
+    }
+    print(json_line(state) if args.json else f"{name} is {args.verb}d{where}.")
     return 0
+
+
+def _group(queue: Stream, args: Namespace) -> bytes:
+    if not queue.groups:
+        msg = f"{printable(queue.key)} has no group to {args.verb}"
+        raise FatalError(msg)
+    if args.group is None and len(queue.groups) > 1:
+        names = ", ".join(printable(group.name) for group in queue.groups)
+        msg = f"name one of the groups: {names}"
+        raise FatalError(msg)
+    return queue.groups[0].name if args.group is None else os.fsencode(args.group)

@@ -6,11 +6,12 @@ from asyncio import Lock
 from dataclasses import replace
 
 from felixresp.client.details import Letter
-from felixresp.client.reply_maps import read_map
+from felixresp.client.queues.letters import LetterScan, cursor_after
 from felixresp.clock import seconds
 from felixresp.display.escaping import whole_characters
 from felixresp.engine.groups.dlq.reasons import summary_of
 from felixresp.web.dead_letters.letter_filter import LetterFilter
+from felixresp.web.target import Target
 from felixresp.web.visit import Visit
 
 ROWS = 20
@@ -23,21 +24,15 @@ class Search:
     the matches."""
 
     def __init__(
-        self,
-        target: tuple[bytes, bytes],
-        filters: LetterFilter,
-        start: str,
-        *,
-        all_: bool,
+        self, target: Target, filters: LetterFilter, start: bytes, *, all_: bool
     ) -> None:
         self.filters = filters
         self.letters: list[Letter] = []
-        self.next = ""  # The next page's cursor; "0" if there is none.
-        self.scanned = 0
-        self.matched = 0
+        self.next = b""  # The next page's cursor, if there is one.
         self.is_done = False
-        self._target = target
-        self._cursor = start
+        self.scan = LetterScan(
+            target.keys, target.group, filters.arguments(), start, _brief
+        )
         self._all = all_
         self._lock = Lock()
 
@@ -52,15 +47,13 @@ class Search:
 
     async def _step(self, visit: Visit) -> None:
         count = ROWS - len(self.letters) or ROWS * 50
-        request = *self._target, self._cursor, *self.filters.arguments(), "COUNT", count
-        cursor, scanned, rows = await visit.ask("XDLQ", "SCAN", *request)
-        self._cursor, self.scanned = cursor.decode(), int(scanned)
-        self.matched += len(rows)
-        if len(self.letters) < ROWS:
-            self.letters += [_brief(read_map(Letter, row)) for row in rows]
-            self.next = self._cursor
+        reply = await visit.ask(*self.scan.request(count))
+        found = [*self.letters, *self.scan.take(reply)]
+        self.letters = found[:ROWS]
+        if len(found) > ROWS or (len(found) == ROWS and not self.scan.is_done):
+            self.next = cursor_after(self.letters[-1])
         is_full = len(self.letters) == ROWS and not self._all
-        self.is_done = self._cursor == "0" or is_full
+        self.is_done = self.scan.is_done or is_full
 
 
 def _brief(letter: Letter) -> Letter:

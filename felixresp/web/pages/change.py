@@ -19,26 +19,35 @@ NO_REPLY = Flash(
 
 
 async def change(visit: Visit) -> Redirect:
-    plan = Plan.read(visit, await visit.now())
+    plan = await Plan.read(visit, await visit.now())
     limit = min(visit.number("limit") or plan.count, plan.count)
-    arguments = plan.command(visit.session.user, limit)
-    back = plan.action.route, plan.route_values()
+    back, user = (plan.action.route, plan.route_values()), visit.session.user
+    done = streams_done = 0
+    if plan.is_for_letters and not plan.ids and limit < 1:
+        raise ValueError(limit)
     try:
-        if plan.may_grow:
-            count = int(await visit.ask(*plan.dry_run()))
-            if count > plan.count:
-                return Redirect("ask", plan.values(), _count_grew(plan, count))
-        reply = await visit.session.server.ask(*arguments, timeout_s=_TIMEOUT_S)
+        if plan.may_grow and (count := await plan.count_matches(visit)) > plan.count:
+            return Redirect("ask", plan.values(), _count_grew(plan, count))
+        for key in plan.target.keys:
+            command = plan.command(key, user, limit - done)
+            reply = await visit.session.server.ask(*command, timeout_s=_TIMEOUT_S)
+            done += reply if isinstance(reply, int) else 0
+            streams_done += 1
+            if not plan.ids and 0 < limit <= done:
+                break
     except ReplyError as error:
         title = f"Nothing was {plan.action.done}."
-        return Redirect(*back, refusal(title, visit.session.user, error))
+        if streams_done:
+            share = f"{number(streams_done)} of {number(len(plan.target.keys))}"
+            title = f"{plan.action.done.capitalize()} in only {share} partitions."
+        return Redirect(*back, refusal(title, user, error))
     except Unreachable:
         return Redirect(*back, NO_REPLY)
-    if plan.do == "give-up" and reply:  # The server takes it for a worker's XNACK.
-        user, job = visit.session.user or "default", printable(plan.ids[0])
+    if plan.do == "give-up" and done:  # The server takes it for a worker's XNACK.
+        user, job = user or "default", printable(plan.ids[0])
         group = f"group {repr(plan.group)[1:]} of stream {repr(plan.key)[1:]}"
         log_line(f"user {user!r} dead-lettered job {job} in {group}", "info")
-    return Redirect(*back, _result(plan, reply, limit))
+    return Redirect(*back, _result(plan, done, limit))
 
 
 def _count_grew(plan: Plan, count: int) -> Flash:
@@ -48,17 +57,17 @@ def _count_grew(plan: Plan, count: int) -> Flash:
     return Flash(f"Nothing was {plan.action.done} yet.", text)
 
 
-def _result(plan: Plan, reply: object, limit: int) -> Flash:
-    if not isinstance(reply, int):
+def _result(plan: Plan, done: int, limit: int) -> Flash:
+    if plan.action.route == "queue":
         return Flash(f"Group {plan.action.done}.")
     requested = len(plan.ids) or limit
-    gone = requested - reply
+    gone = requested - done
     text = (
         f"{number(gone)} of the {number(requested)} had already been removed"
         if gone
         else ""
     )
-    return Flash(f"{number(reply)} {plan.action.done}.", f"{text}." if text else "")
+    return Flash(f"{number(done)} {plan.action.done}.", f"{text}." if text else "")
 
 
 def refusal(title: str, user: str, error: ReplyError) -> Flash:

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from felixresp.client.connection import Arg
 from felixresp.client.details import Description
-from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import printable, shell_quoted
 from felixresp.display.formatting import counted
 from felixresp.web.plan import Plan
@@ -19,13 +18,12 @@ _Rows = Sequence[tuple[str, str]]
 
 async def question(visit: Visit) -> Page | Redirect | Message:
     now = await visit.now()
-    plan = Plan.read(visit, now)
+    plan = await Plan.read(visit, now)
     if visit.text("which") == "chosen" and not plan.ids:
         values = {**plan.route_values(), **plan.filters.values()}
         text = "Select some dead letters, or all that match."
         return Redirect("dead", values, Flash("Nothing was selected.", text))
-    target = plan.key, plan.group
-    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
+    keys, group = plan.target.keys, await plan.target.describe(visit)
     if plan.action.permission not in group.allowed:
         permission = "@consume" if plan.do == "give-up" else "@manage"
         user = visit.session.user or "default"
@@ -34,19 +32,20 @@ async def question(visit: Visit) -> Page | Redirect | Message:
         )
     if plan.may_grow:
         filters = plan.filters.fixed(now)
-        count = int(await visit.ask(*replace(plan, filters=filters).dry_run()))
+        count = await replace(plan, filters=filters).count_matches(visit)
         plan = replace(plan, filters=filters, count=count)
     if not plan.amount and plan.is_for_letters:
         text = "They were already retried or discarded, or their entries were deleted."
         return Redirect(
             "dead", plan.route_values(), Flash("No dead letters match.", text)
         )
-    arguments = plan.command(visit.session.user, plan.count)
+    arguments = plan.command(keys[0], visit.session.user, plan.count)
+    partitions = f", in {counted(len(keys), 'partition')}" if len(keys) > 1 else ""
     context = {
         "plan": plan,
         "title": _title(plan),
         "rows": [
-            ("Group", f"{printable(plan.group)} on {printable(plan.key)}"),
+            ("Group", f"{printable(plan.group)} on {printable(plan.key)}{partitions}"),
             *_rows(plan, group, now),
         ],
         "trial": TRIAL if plan.do == "redrive" and plan.count > TRIAL else 0,
@@ -80,7 +79,9 @@ def _rows(plan: Plan, group: Description, now: int) -> _Rows:
 
 
 def _letter_rows(plan: Plan, group: Description, now: int) -> _Rows:
-    which = ", ".join(map(printable, plan.ids)) or plan.filters.describe(now)
+    which = ", ".join(
+        printable(id_.replace(b"@", b" in ", 1)) for id_ in plan.ids
+    ) or plan.filters.describe(now)
     effect = (
         _redrive_effect(plan, group) if plan.do == "redrive" else _discard_effect(plan)
     )
@@ -97,7 +98,7 @@ def _redrive_effect(plan: Plan, group: Description) -> str:
     if plan.amount == 1:
         text = f"The job is redelivered before new ones of its priority{fresh}."
         text = text.replace(" each", "")
-    if "dead-letters" in group.blocked_by:
+    if "dead-letters" in group.blocked_by and list(plan.target.keys) == [plan.key]:
         left = counted(group.dead_letters - plan.amount, "dead letter")
         text += (
             f" Delivery to {printable(plan.group)} resumes at once, with {left} left."

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from felixresp.client.details import REASONS_MAX, Description, Letter, Reason
-from felixresp.client.errors import ReplyError
-from felixresp.client.reasons import pattern_requests, read_reasons
-from felixresp.client.reply_maps import read_map
+from felixresp.client.details import REASONS_MAX, Letter, Reason
+from felixresp.client.queues import ask_each, read_rows
+from felixresp.client.queues.letters import START
+from felixresp.client.reasons import count_letters
 from felixresp.clock import seconds
 from felixresp.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
 from felixresp.web.dead_letters.search import ROWS, Search
+from felixresp.web.target import Target
 from felixresp.web.visit import Page, Visit
 
 _REASONS_SHOWN = 20
@@ -47,9 +48,9 @@ class _PageState:
 
 async def letters(visit: Visit) -> Page:
     began_s = seconds()
-    target = visit.name("key"), visit.name("group")
+    target = await Target.find(visit)
     now = await visit.now()
-    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
+    group = await target.describe(visit)
     filters = LetterFilter.read(visit, now)
     found = await _find(visit, target, filters.fixed(now), group.dead_letters)
     reasons, search = found.reasons, found.search
@@ -57,13 +58,14 @@ async def letters(visit: Visit) -> Page:
         await search.advance(visit, began_s)
     matching = reasons.matching(filters)
     if filters.text and search.is_done and not visit.text("from"):
-        matching = search.matched
+        matching = search.scan.matched
     is_scanning = not search.is_done and not visit.text("stop")
     return Page(
         "letters.html",
         {
-            "key": target[0],
-            "name": target[1],
+            "key": visit.name("key"),
+            "name": target.group,
+            "target": target,
             "group": group,
             "letters_max": int(group.settings.get("max-dead-letters", 0)),
             "filters": filters,
@@ -74,7 +76,7 @@ async def letters(visit: Visit) -> Page:
             "search": search,
             "matching": matching,
             "is_scanning": is_scanning,
-            "from": visit.text("from"),
+            "from": visit.name("from") or None,
             "skip": visit.skip,
             "rows": ROWS,
         },
@@ -85,42 +87,40 @@ async def letters(visit: Visit) -> Page:
 
 
 async def _find(
-    visit: Visit, target: tuple[bytes, bytes], filters: LetterFilter, total: int
+    visit: Visit, target: Target, filters: LetterFilter, total: int
 ) -> _PageState:
     """Resume this page's search, or start one. ``total`` is the unfiltered count."""
-    start = visit.text("from")
-    name = f"letters {target} {filters.values()} {start}"
+    start = visit.name("from")
+    name = f"letters {target.keys} {target.group!r} {filters.values()} {start!r}"
     found = visit.session.cache.use(name)
     if isinstance(found, _PageState) and not found.search.is_done:
         return found
     all_ = bool(filters.text) and not start
-    search = Search(target, filters, start or "0", all_=all_)
+    search = Search(target, filters, start or START, all_=all_)
     found = _PageState(await _reasons(visit, target, filters, total), search)
     visit.session.cache.keep(name, found)
     return found
 
 
 async def _reasons(
-    visit: Visit, target: tuple[bytes, bytes], filters: LetterFilter, total: int
+    visit: Visit, target: Target, filters: LetterFilter, total: int
 ) -> Reasons:
     """Count by pattern, ignoring the pattern and text filters. The result is cached, as
     counting a million dead letters is slow."""
-    _, _, latest = await visit.ask("XDLQ", "SCAN", *target, 0, "COUNT", 1)
+    run, keys, group = visit.session.server.run, target.keys, target.group
+    scans = await run(
+        ask_each(keys, lambda key: ("XDLQ", "SCAN", key, group, 0, "COUNT", 1))
+    )
+    latest = read_rows(Letter, {key: rows for key, (_, _, rows) in scans.items()})
     # The total alone would miss equal numbers of additions and removals.
-    newest_ms = [read_map(Letter, row).dead_at for row in latest]
+    newest_ms = [letter.dead_at for letter in latest]
     others = replace(filters, pattern=None, text="")
-    name = f"reasons {target} {others.values()} {total} {newest_ms}"
+    name = f"reasons {keys} {group!r} {others.values()} {total} {newest_ms}"
     cached = visit.session.cache.use(name)
     if isinstance(cached, Reasons) and not filters.age:
         return cached
-    request, older = pattern_requests(
-        *target, *others.arguments(), "COUNT", REASONS_MAX
-    )
-    try:
-        rows = await visit.ask(*request)
-    except ReplyError:
-        rows = await visit.ask(*older)
-    reasons = Reasons(read_reasons(rows), len(rows) < REASONS_MAX)
+    rows = await run(count_letters(keys, group, *others.arguments()))
+    reasons = Reasons(rows, len(rows) < REASONS_MAX)
     if not filters.age:
         visit.session.cache.keep(name, reasons)
     return reasons

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 
 from felixresp.client.connection import Arg
-from felixresp.client.details import Description
 from felixresp.client.errors import ReplyError
-from felixresp.client.overview import Overview, exactly, read_overview
-from felixresp.client.reasons import cause_requests, read_cause
-from felixresp.client.reply_maps import read_map
+from felixresp.client.overview import Overview, exactly
+from felixresp.client.queues import affected, ask_queues
+from felixresp.client.queues.groups import as_description, describe_each
+from felixresp.client.reasons import find_cause
 from felixresp.display.diagnosis import Finding, NextStep, findings, headline, sentence
 from felixresp.display.explanations import pattern_line
 from felixresp.web.visit import SKIP_MAX, Page, Visit
@@ -28,6 +29,7 @@ _SORTS = (
     "key",
     "state",
     "in-work",
+    "retrying",
     "oldest",
     "added-rate",
     "finished-rate",
@@ -48,7 +50,7 @@ async def overview(visit: Visit) -> Page:
     arguments += ["MATCH", containing(search)] if search else []
     arguments += ["STATE", state_filter] if state_filter else []
     arguments += [] if search or state_filter or skip else ["WORST", _FINDINGS]
-    found = read_overview(await visit.session.server.ask_overview(*arguments))
+    found = await visit.session.server.run(ask_queues(*arguments))
     # One pager turns the pages of both tables.
     total = max(found.matching, 0 if state_filter else found.lists.count)
     return Page(
@@ -95,13 +97,10 @@ async def _allowed(visit: Visit, one: Finding) -> Finding:
     """Replace the Resume button if this user may not resume."""
     if one.badge.step is not NextStep.RESUME:
         return one
-    target = one.stream.key, one.group.name
-    try:
-        group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
-    except ReplyError:
-        group = Description()
-    if "pause" in group.allowed:
-        return one
+    trips = describe_each(list(affected(one.stream, one.group)), one.group.name)
+    with suppress(ReplyError):
+        if "pause" in as_description(await visit.session.server.run(trips)).allowed:
+            return one
     return replace(one, badge=replace(one.badge, step=NextStep.WHY))
 
 
@@ -109,5 +108,7 @@ async def _sentence(visit: Visit, one: Finding, now: int) -> str:
     group = one.group
     if group.state == "dying" and group.dead_letters > _LETTERS_MAX:
         return one.sentence
-    reply = await visit.ask_if_possible(cause_requests(one.stream.key, group, now))
-    return sentence(one.stream, group, now, pattern_line(read_cause(group, reply)))
+    cause = pattern_line(
+        await visit.session.server.run(find_cause(one.stream, group, now))
+    )
+    return sentence(one.stream, group, now, cause) if cause else one.sentence

@@ -4,17 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from felixresp.client.details import Claim, Description, Hour, Position, Worker
-from felixresp.client.errors import ReplyError
-from felixresp.client.overview import Stream, exactly, read_overview
-from felixresp.client.reasons import RETRIES_MAX, read_reasons
-from felixresp.client.reply_maps import named, read_map
-from felixresp.client.schedules import Schedules, read_schedules, schedule_requests
-from felixresp.display.diagnosis import badge, needs_attention, sentence, worst_group
+from felixresp.client.details import Description
+from felixresp.client.overview import Stream
+from felixresp.client.queues import find_queue, keys_with
+from felixresp.client.queues.groups import (
+    as_description,
+    describe_each,
+    list_claims,
+    list_workers,
+    oldest_position,
+    read_hour,
+)
+from felixresp.client.reasons import RETRIES_MAX, count_retries
+from felixresp.client.reply_maps import named
+from felixresp.client.schedules import read_schedules
+from felixresp.display.diagnosis import (
+    group_badge,
+    needs_attention,
+    sentence,
+    worst_group,
+)
 from felixresp.display.escaping import printable
 from felixresp.display.explanations import entry_state
 from felixresp.display.formatting import age, counted, number, timestamp
 from felixresp.display.scheduling import group_limits, held_by, stream_settings
+from felixresp.engine.partitions import queue_of
 from felixresp.web.pages.overview import REFRESH_S
 from felixresp.web.visit import Message, Page, Visit
 
@@ -25,75 +39,63 @@ _REASONS = 10
 
 async def queue(visit: Visit) -> Page | Message:
     key = visit.name("key")
-    arguments = "MATCH", exactly(key), "COUNT", 1, "HOUR"
-    found = read_overview(await visit.ask("XOVERVIEW", *arguments))
-    if not found.rows:
+    stream, now = await visit.session.server.run(find_queue(key))
+    if stream is None:
         text = "It was removed or renamed, or you lack the permission to view it."
         return Message(404, f"No queue {printable(key)}", text)
-    stream = found.rows[0]
     first = stream.groups[0].name if stream.groups else None
     name = visit.name("group") or first
     context = {
         "stream": stream,
-        "lead": _lead(stream, found.now),
+        "whole": queue_of(key),
+        "lead": _lead(stream, now),
         "group": None,
         "others": [group for group in stream.groups if group.name != name],
         "more": await _unlisted_groups(visit, stream, name),
-        "timetable": await _timetable(visit, stream),
+        "timetable": await visit.session.server.run(read_schedules(stream)),
         "held_by": held_by(stream),
         "stream_settings": stream_settings(stream),
     }
     if name is not None:
-        context |= await _group(visit, (key, name), found.now)
-    return Page("queue.html", context, found.now, refresh_s=REFRESH_S)
+        context |= await _group(visit, stream, name, now)
+    return Page("queue.html", context, now, refresh_s=REFRESH_S)
 
 
 async def _group(
-    visit: Visit, target: tuple[bytes, bytes], now: int
+    visit: Visit, stream: Stream, name: bytes, now: int
 ) -> Mapping[str, object]:
+    run, keys = visit.session.server.run, keys_with(stream, name)
     skip, worker = visit.skip, visit.name("worker")
-    group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
-    rows = "SKIP", skip, "COUNT", ROWS + 1
-    workers = await visit.ask("XGROUP", "WORKERS", *target, *rows)
-    claims = []
-    if worker:
-        limit = worker, "COUNT", _CLAIMS
-        claims = await visit.ask("XGROUP", "CLAIMS", *target, *limit)
+    described = await run(describe_each(keys, name))
+    group = as_description(described)
+    workers = await run(list_workers(keys, name, skip, ROWS + 1))
     attempts_max = int(group.settings.get("max-attempts", 0))
-    position = read_map(Position, await visit.ask("XEXPLAIN", *target))
-    entry = position.waits_for
-    retries = "XGROUP", "RETRIES", *target, "COUNT", _REASONS
+    oldest_key, position = await run(oldest_position(keys, name))
+    entry, blocked_by = position.waits_for, described[oldest_key].blocked_by
+    counted_all = all(d.delayed + d.owed <= RETRIES_MAX for d in described.values())
     return {
         "group": group,
-        "name": target[1],
-        "row": group.as_row(target[1]),
-        "is_begun": group.cursor != b"0-0",
+        "described": described,
+        "name": name,
+        "row": stream.group(name) or group.as_row(name),
+        # A position means nothing in the other partitions.
+        "is_begun": len(keys) == 1 and group.cursor != b"0-0",
         "has_delivered": group.head != b"0-0",
         "attempts_max": attempts_max,
-        "hour": read_map(Hour, await visit.ask("XGROUP", "HOUR", *target)),
+        "hour": await run(read_hour(keys, name)),
         "position": position,
-        "why": entry
-        and entry_state(entry, None, attempts_max, now, group.blocked_by)[1],
-        "workers": [read_map(Worker, row) for row in workers[:ROWS]],
-        "retries": read_reasons(await visit.ask_if_possible([retries])),
-        "retries_max": RETRIES_MAX,
+        "oldest_key": oldest_key,
+        "why": entry and entry_state(entry, None, attempts_max, now, blocked_by)[1],
+        "workers": workers[:ROWS],
+        "retries": (await run(count_retries(keys, name)))[:_REASONS],
+        "retries_max": 0 if counted_all else RETRIES_MAX,
         "has_more_workers": len(workers) > ROWS,
         "skip": skip,
         "rows": ROWS,
         "worker": worker,
-        "claims": [read_map(Claim, row) for row in claims],
+        "claims": await run(list_claims(keys, name, worker, _CLAIMS)) if worker else (),
         "settings": settings(group),
     }
-
-
-async def _timetable(visit: Visit, stream: Stream) -> Schedules:
-    replies = {}
-    for name, request in schedule_requests(stream).items():
-        try:
-            replies[name] = await visit.ask(*request)
-        except ReplyError as error:
-            replies[name] = error
-    return read_schedules(replies)
 
 
 async def _unlisted_groups(
@@ -102,7 +104,8 @@ async def _unlisted_groups(
     """Return the groups that XOVERVIEW left out: it lists only the worst."""
     if stream.group_count <= len(stream.groups):
         return []
-    rows = await visit.ask("XINFO", "GROUPS", stream.key)
+    key = max(stream.streams, key=lambda one: one.group_count).key
+    rows = await visit.ask("XINFO", "GROUPS", key)
     listed = {chosen, *(group.name for group in stream.groups)}
     return [name for row in rows if (name := named(row)["name"]) not in listed]
 
@@ -114,16 +117,20 @@ def _lead(stream: Stream, now: int) -> str:
     if not stream.groups:
         return "No consumer group reads this queue."
     worst, others = stream.groups[0], stream.group_count - 1
-    if not needs_attention(worst):
-        return f"{sentence(stream, worst, now)} {_healthy(stream.group_count)}"
+    has_failures = stream.dead_letters or stream.retrying
+    if not needs_attention(worst, stream):
+        healthy = "" if has_failures else _healthy(stream.group_count)
+        return f"{sentence(stream, worst, now)} {healthy}".strip()
     since = f" since {timestamp(worst.since, now)}" if worst.since else ""
-    state = f"{badge(worst.state).label}{since}"
+    state = f"{group_badge(stream, worst).label}{since}"
     text = f"{printable(worst.name)}: {state}. {sentence(stream, worst, now)}"
-    also_unhealthy = sum(needs_attention(group) for group in stream.groups[1:])
+    also_unhealthy = sum(needs_attention(group, stream) for group in stream.groups[1:])
     if also_unhealthy:
         groups = counted(also_unhealthy, "more group needs", "more groups need")
         return f"{text} {groups} attention."
-    return f"{text} {_healthy(others, 'other ')}" if others else text
+    if not others or any(one.dead_letters or one.delayed for one in stream.groups[1:]):
+        return text
+    return f"{text} {_healthy(others, 'other ')}"
 
 
 def _healthy(count: int, other: str = "") -> str:

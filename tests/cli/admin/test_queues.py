@@ -76,7 +76,7 @@ def test_what_needs_a_look_comes_first(client: Redis, call: Calls) -> None:
         ],
         ["log", "-", "No", "group", "1", "-", "-", "-", "-", "RATE", "-", "-"],
         ["push", "phones", "Idle", "0", "0", "0", "0", "-", "0", "0", "0"],
-        ["all", "3", "queues", "3", "0", "0", "0", "s", "RATE", "0"],
+        ["all", "3", "queues", "3", "0", "0", "0", "0", "s", "RATE", "0"],
     ]
     client.execute_command("XGROUP", "RESUME", "mail", "senders")
     assert call("queues").returncode == 0

@@ -1,0 +1,84 @@
+"""The dead letters of a queue's streams as one list, newest first."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from felixresp.client.connection import Arg, Request
+from felixresp.client.details import Letter
+from felixresp.client.queues import id_order, read_rows
+
+START = b"0"  # Also the cursor at the end of a stream's scan.
+_ROWS_MIN = 4  # Of each partition in one reply.
+
+
+class LetterScan:
+    """Merges an XDLQ SCAN of each stream: send request(), and pass its reply to take(),
+    until it is done. ``start`` is START, or from cursor_after()."""
+
+    def __init__(
+        self,
+        keys: Sequence[bytes],
+        group: bytes,
+        filters: Sequence[Arg],
+        start: bytes = START,
+        shorten: Callable[[Letter], Letter] = lambda letter: letter,
+    ) -> None:
+        self.matched = 0
+        self._group, self._filters, self._shorten = group, filters, shorten
+        self._cursors = {key: _cursor_in(key, start) for key in keys}
+        self._fetched = {key: deque[Letter]() for key in keys}
+        self._scanned = dict.fromkeys(keys, 0)
+
+    @property
+    def is_done(self) -> bool:
+        return not self._cursors
+
+    @property
+    def scanned(self) -> int:
+        return sum(self._scanned.values())
+
+    def request(self, count: int) -> Request:
+        """``count`` is the number of dead letters that are wanted from all streams."""
+        key = self._next_key()
+        rows = "COUNT", max(count // len(self._fetched), min(count, _ROWS_MIN))
+        start = "XDLQ", "SCAN", key, self._group, self._cursors[key]
+        return *start, *self._filters, *rows
+
+    def take(self, reply: Any) -> Sequence[Letter]:
+        """Return the dead letters that are newer than any still to be fetched."""
+        key, found = self._next_key(), list[Letter]()
+        self._cursors[key], self._scanned[key], rows = reply
+        if self._cursors[key] == START:
+            del self._cursors[key]
+        self._fetched[key] += map(self._shorten, read_rows(Letter, {key: rows}))
+        self.matched += len(rows)
+        while all(self._fetched[key] for key in self._cursors):
+            heads = [rows[0] for rows in self._fetched.values() if rows]
+            if not heads:
+                break
+            found.append(self._fetched[max(heads, key=_order).stream].popleft())
+        return found
+
+    def _next_key(self) -> bytes:
+        return next(key for key in self._cursors if not self._fetched[key])
+
+
+def _order(letter: Letter) -> tuple[int, tuple[int, int], bytes]:
+    return letter.dead_at, id_order(letter.id), letter.stream
+
+
+def cursor_after(letter: Letter) -> bytes:
+    """A cursor in the server's format, and the stream that it is from."""
+    return b"0-%d-%b@%b" % (letter.dead_at, letter.id, letter.stream)
+
+
+def _cursor_in(key: bytes, start: bytes) -> bytes:
+    """Partitions can have the same ID, dead at the same time: their keys break ties."""
+    cursor, _, last_key = start.partition(b"@")
+    if key >= last_key:
+        return cursor
+    before, _, sequence = cursor.rpartition(b"-")
+    return b"%b-%d" % (before, min(int(sequence) + 1, 2**64 - 1))
