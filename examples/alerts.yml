@@ -28,6 +28,15 @@ groups:
         annotations:
           summary: "Queues on {{ $labels.instance }} with waiting jobs and no workers ({{ $labels.state }}): {{ $value }}"
           description: "felixresp queues lists them. Check that their workers are running and polling the right group."
+      - alert: ListNotConsumed
+        expr: felixresp_lists_unconsumed > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Lists on {{ $labels.instance }} with waiting jobs that no worker takes: {{ $value }}"
+          description: >-
+            felixresp queues lists them. Check that the framework's workers are running and read these queues.
+            Add a list that is no queue to the setting ignored-lists.
       - alert: JobOverdue
         expr: felixresp_streams{state="overdue"} > 0
         for: 5m

@@ -12,6 +12,7 @@ tests:
       - {series: 'felixresp_streams{instance="a", state="breaker"}', values: "0 0 1x120"}
       - {series: 'felixresp_streams{instance="a", state="unread"}', values: "0 0 2x120"}
       - {series: 'felixresp_streams{instance="a", state="nogroup"}', values: "0 0 1x120"}
+      - {series: 'felixresp_lists_unconsumed{instance="a"}', values: "0 0 1x120"}
       - {series: 'felixresp_streams{instance="a", state="overdue"}', values: "0 0 1x120"}
       - {series: 'felixresp_streams{instance="a", state="failing"}', values: "0 0 1x120"}
       - {series: 'felixresp_group_failing_since_timestamp_seconds{instance="b"}', values: "0 0 1800000000x120"}
@@ -38,6 +39,7 @@ tests:
           - {labels: '{alertname="QueueStandsStill"}', value: 1}
           - {labels: '{alertname="BreakerOpen"}', value: 1}
           - {labels: '{alertname="NobodyWorks"}', value: 2}
+          - {labels: '{alertname="ListNotConsumed"}', value: 1}
           - {labels: '{alertname="JobOverdue"}', value: 1}
           - {labels: '{alertname="JobsKeepFailing"}', value: 2}
           - {labels: '{alertname="WorkPilesUp"}', value: 1}

@@ -109,6 +109,12 @@ _LIST_GAUGES: Sequence[_Spec] = (
     ("removed_per_second", "removed_rate", 1, "Elements taken, over the last minute."),
     ("blocked_workers", "blocked", 1, "Clients in a blocking pop, once for each key."),
 )
+_UNCONSUMED: _Spec = (
+    "unconsumed_since_timestamp_seconds",
+    "unconsumed_since",
+    1e-3,
+    "Since when nothing was taken from a list that needs attention; else 0.",
+)
 
 
 def overview_options(match: str = "") -> Sequence[Sequence[str]]:
@@ -249,7 +255,8 @@ def _of_lists(overviews: Sequence[Overview]) -> Iterator[Metric]:
     rows = {(_label(row.key),): row for each in overviews for row in each.lists.rows}
     yield _gauge("lists", "Lists, including empty ones in use.", totals.count)
     yield from _gauges("lists", _LIST_GAUGES, [], {(): totals})
-    yield from _gauges("list", _LIST_GAUGES, ["list"], rows)
+    yield _gauge("lists_unconsumed", "Lists needing attention.", totals.unconsumed)
+    yield from _gauges("list", (*_LIST_GAUGES, _UNCONSUMED), ["list"], rows)
 
 
 def _of_streams(streams: Mapping[str, Stream]) -> Iterator[Metric]:
