@@ -95,15 +95,14 @@ def list_row(ctx: Context, key: bytes) -> ListRow | None:
         added += pushed * weight
         removed += popped * weight
     row = ListRow(length, added, removed, ctx.server.waiters.poppers(db, key))
-    is_queue = length >= _QUEUE_LENGTH_MIN or (rate is not None and rate.ever_popped)
-    if (
-        is_queue
-        and not row.blocked
-        and value is not None
-        and _is_unconsumed(ctx, value)
-    ):
+    if value is None or row.blocked:
+        return row if any(row) else None
+    is_queue = (
+        length >= _QUEUE_LENGTH_MIN or value.popped or (rate and rate.ever_popped)
+    )
+    if is_queue and _is_unconsumed(ctx, value):
         return row._replace(unconsumed_since=ctx.on_the_wall(value.waiting_ms))
-    return row if any(row) else None
+    return row
 
 
 def _is_unconsumed(ctx: Context, value: ListValue) -> bool:

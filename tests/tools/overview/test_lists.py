@@ -91,6 +91,49 @@ def test_lists_are_chosen_and_ordered(clocked, options, keys):
     assert "".join(lists(clocked.driver, options)) == keys
 
 
+def unconsumed(driver):
+    found = as_dict(as_dict(driver.show("XOVERVIEW LISTS WORST 9 COUNT 1"))["lists"])
+    assert found["unconsumed"] == len(found["worst"])
+    return {row["key"]: row["unconsumed-since"] for row in map(as_dict, found["worst"])}
+
+
+def test_a_list_needs_attention_a_minute_after_its_first_push_or_last_pop(clocked):
+    driver = clocked.driver
+    clocked.advance(7000)
+    driver.script(f"LPUSH q {SIX} {SIX}")
+    clocked.advance(MINUTE_MS - 1)
+    driver.script("LPUSH q more")
+    assert unconsumed(driver) == {}
+    clocked.advance(1)
+    since = unconsumed(driver)["q"]
+
+    driver.script("RPOP q")
+    assert unconsumed(driver) == {}
+    clocked.advance(MINUTE_MS)
+    assert unconsumed(driver) == {"q": since + MINUTE_MS}
+
+
+@pytest.mark.parametrize(
+    ("script", "keys"),
+    [
+        (f"LPUSH q {SIX}", []),
+        (f"LPUSH q {SIX}\n RPOP q", ["q"]),
+        ("LPUSH q a\n RPOP q\n LPUSH q a", ["q"]),
+        (f"LPUSH q {SIX} {SIX}\n LPUSH r {SIX} {SIX} a", ["r", "q"]),
+        (f"LPUSH q {SIX} {SIX}\n EXPIRE q 1000", []),
+        (f"LPUSH q {SIX} {SIX}\n LTRIM q 0 99", []),
+        (f"LPUSH q {SIX} {SIX}" + "\n LMOVE q active RIGHT LEFT" * 11, ["q"]),
+        (f"LPUSH bull:mail:7:logs {SIX} {SIX}", []),
+        (f"CONFIG SET ignored-lists q*\n LPUSH q {SIX} {SIX}", []),
+    ],
+)
+def test_only_a_queue_needs_attention(clocked, script, keys):
+    clocked.driver.script(script)
+    clocked.advance(5 * MINUTE_MS)
+
+    assert list(unconsumed(clocked.driver)) == keys
+
+
 def test_a_reply_without_the_option_does_not_change(clocked):
     before = clocked.driver.show("XOVERVIEW")
     clocked.driver.script("LPUSH q a")
