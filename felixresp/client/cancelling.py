@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any
@@ -47,6 +47,18 @@ def discard_steps(
     stored, _ = yield from in_transaction(("HGETALL", key), ("DEL", key))
     fields = {**(known or {}), **fields_of(stored)}
     yield from _delete_all((yield from _end_joins(stream, job_id, fields)))
+
+
+def discard_all_steps(stream: str, job_ids: Sequence[str]) -> RoundTrips[None]:
+    """Like discard_steps(), with few round trips."""
+    for at in range(0, len(job_ids), _BATCH):
+        keys = {one: steps_key(stream, one) for one in job_ids[at : at + _BATCH]}
+        reads = (("HGETALL", key) for key in keys.values())
+        replies = yield from in_transaction(*reads, ("DEL", *keys.values()))
+        below = []
+        for job_id, stored in zip(keys, replies, strict=False):
+            below += yield from _end_joins(stream, job_id, fields_of(stored))
+        yield from _delete_all(below)
 
 
 def _delete_all(places: list[Place]) -> RoundTrips[None]:

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import json
+import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from felixresp.client.cancelling import RESULT_TTL_S, discard_steps
-from felixresp.client.connection import Request
+from felixresp.client.cancelling import RESULT_TTL_S, discard_all_steps
+from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
-from felixresp.client.job_format import job_id_at, job_id_of, result_key, store_result
-from felixresp.client.reply_maps import read_map
-from felixresp.client.round_trips import RoundTrips
+from felixresp.client.job_format import job_id_at, job_id_of, store_result
+from felixresp.client.overview import Stream
+from felixresp.client.partitions import PARTITIONS_MAX, partition_for, partition_keys
+from felixresp.client.round_trips import Command, RoundTrips
 from felixresp.client.step_format import steps_key
-from felixresp.client.text_replies import as_text
+from felixresp.client.text_replies import as_bytes, as_text
 
 STATES = "running", "retrying", "suspended", "waiting", "scheduled"
 # In this order, a job that comes due during a search is not missed.
@@ -25,8 +27,27 @@ APPLIES = {
     "cancel": ("scheduled", "waiting", "running", "retrying", "suspended"),
 }
 Fields = Sequence[tuple[bytes, bytes]]
+# What follows a change, such as storing results: for how many jobs it failed, and why.
+Failures = dict[str, tuple[int, str]]
 
-_COUNT_MAX = 1000
+COUNT_MAX = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """An empty task or pattern stands for the jobs that have none."""
+
+    text: bytes = b""
+    task: bytes | None = None
+    pattern: bytes | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self.options())
+
+    def options(self) -> Sequence[Arg]:
+        given = {"TEXT": self.text or None, "TASK": self.task, "PATTERN": self.pattern}
+        pairs = ((name, value) for name, value in given.items() if value is not None)
+        return [word for pair in pairs for word in pair]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,48 +63,10 @@ class Job:
     reason: bytes = b""
     fields: Fields = ()
     cut: int = 0
+    key: bytes = b""  # Of its stream. The client adds it.
 
     def field(self, name: bytes) -> bytes:
         return next((value for each, value in self.fields if each == name), b"")
-
-
-class JobScan:
-    """Up to ``count`` jobs of these states, one state after the other. Send
-    ``request()`` and pass its reply to ``take()``, until ``is_done``."""
-
-    def __init__(
-        self,
-        target: tuple[bytes, bytes],
-        states: Sequence[str],
-        text: bytes,
-        count: int,
-        cursor: str = "",
-    ) -> None:
-        """``target`` is the key and the group. Raises ValueError for a bad cursor."""
-        self.jobs: list[Job] = []
-        self._target, self._text, self._count = target, text, count
-        state, _, self._cursor = (cursor or f"{states[0]}-0").partition("-")
-        self._states = states[states.index(state) :]
-
-    @property
-    def cursor(self) -> str:
-        """Where another scan can continue; empty at the end."""
-        return f"{self._states[0]}-{self._cursor}" if self._states else ""
-
-    @property
-    def is_done(self) -> bool:
-        return not self._states or len(self.jobs) >= self._count
-
-    def request(self) -> Request:
-        count = min(self._count - len(self.jobs), _COUNT_MAX)
-        options = "COUNT", count, "TEXT", self._text
-        return "XJOB", "SCAN", *self._target, self._states[0], self._cursor, *options
-
-    def take(self, reply: Any) -> None:
-        self._cursor = reply[0].decode()
-        self.jobs += [read_map(Job, row) for row in reply[1]]
-        if self._cursor == "0":
-            self._states = self._states[1:]
 
 
 def task_job_id(entry_id: bytes, fields: Fields) -> str:
@@ -103,19 +86,66 @@ def end_cancelled(key: bytes, job: Job) -> RoundTrips[tuple[str, str] | None]:
     stream, job_id = as_text(key), task_job_id(job.id, job.fields)
     if not job_id:
         return None
-    store = store_result(stream, job_id, RESULT_TTL_S, "CANCELLED")
-    stored, has_steps = yield [*store, ("EXISTS", steps_key(stream, job_id))]
-    if stored is None:  # A failure from before a redrive is replaced.
-        (old,) = yield [("GET", result := result_key(stream, job_id))]
+    has_steps = job.state == "suspended"
+    failures = yield from end_all_cancelled(stream, [job_id], has_steps=has_steps)
+    return next(((part, error) for part, (_, error) in failures.items()), None)
+
+
+def end_all_cancelled(
+    stream: str, job_ids: Sequence[str], *, has_steps: bool = False
+) -> RoundTrips[Failures]:
+    if not job_ids:
+        return {}
+    stores = [store_result(stream, j, RESULT_TTL_S, "CANCELLED")[0] for j in job_ids]
+    *stored, with_steps = yield [
+        *stores,
+        ("EXISTS", *(steps_key(stream, job_id) for job_id in job_ids)),
+    ]
+    # A failure from before a redrive is replaced.
+    taken = [set_ for set_, reply in zip(stores, stored, strict=True) if reply is None]
+    results = yield [("GET", set_[1]) for set_ in taken]
+    again: list[Command] = []
+    for set_, old in zip(taken, results, strict=True):
         if isinstance(old, str) and "SUCCESSFUL" not in old[:30]:
-            _, stored = yield [("DELEX", result, "IFEQ", old), *store]
+            again += ("DELEX", set_[1], "IFEQ", old), set_
+    failures = failures_of("result", stored + (yield again)[1::2])
     # Most jobs have no steps, and cancelling those needs no permission to look.
-    if has_steps == 1 or job.state == "suspended":
+    if has_steps or (isinstance(with_steps, int) and with_steps):
         try:
-            yield from discard_steps(stream, job_id)
+            yield from discard_all_steps(stream, job_ids)
         except ReplyError as error:
-            return "steps", str(error)
-    return ("result", str(stored)) if isinstance(stored, ReplyError) else None
+            return {"steps": (1 if has_steps else with_steps, str(error)), **failures}
+    return failures
+
+
+def failures_of(part: str, replies: Sequence[Any]) -> Failures:
+    errors = [reply for reply in replies if isinstance(reply, ReplyError)]
+    return {part: (len(errors), str(errors[0]))} if errors else {}
+
+
+def stream_for(name: bytes, keys: Sequence[bytes], fields: Fields) -> bytes:
+    """The stream of a queue that takes a new job, as a task's producer chooses it.
+    Raises ValueError."""
+    partitions = [key for key in keys if key != name]
+    first = dict(reversed(fields))
+    if not partitions or not (together := first.get(b"key") or first.get(b"unique")):
+        return random.choice(partitions or keys)
+    count = min(len(partitions), PARTITIONS_MAX)
+    if set(as_text(list(keys))) != set(partition_keys(as_text(name), count)):
+        msg = "the number of partitions is unclear: name the partition for this key"
+        raise ValueError(msg)
+    key: bytes = as_bytes(partition_for(as_text(name), count, as_text(together)))
+    return key
+
+
+def with_group(streams: Sequence[Stream], name: bytes) -> Sequence[Stream]:
+    """Leave out the streams that are known to have only other groups."""
+    return [
+        stream
+        for stream in streams
+        if len(stream.groups) < stream.group_count
+        or name in ([group.name for group in stream.groups] or [name])
+    ] or streams
 
 
 def new_fields(

@@ -119,6 +119,8 @@ def _dead_letter_text(story: EntryStory, letter: Letter | None, now: int) -> str
     if letter and letter.cause == "consumer":
         worker = printable(letter.last_consumer)
         text = f"{worker} failed the job permanently{when}{reason}."
+        if not worker or any(one.ended != "fatal" for one in story.history[-1:]):
+            text = f"It was made a dead letter by hand{when}{reason}."
     else:
         text = f"Attempt {story.attempts}, the last one, ended{when}{reason}."
     return f"{text} It is not delivered again unless it is redriven."

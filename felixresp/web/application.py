@@ -16,6 +16,7 @@ from felixresp.web.access.public_url import PublicURL
 from felixresp.web.access.sessions import Sessions
 from felixresp.web.backend import Backend, SignedOut, Unreachable
 from felixresp.web.metrics_endpoint import MetricsEndpoint
+from felixresp.web.pages import bulk
 from felixresp.web.pages.change import change
 from felixresp.web.pages.confirm import question
 from felixresp.web.pages.enqueue import enqueue, enqueue_form
@@ -56,11 +57,14 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "ask": question,
     "jobs": jobs,
     "job": job_question,
+    "bulk": bulk.show,
     "enqueue": enqueue_form,
 }
 _CHANGES: Mapping[str, _PageBuilder] = {
     "do": change,
     "job": change_job,
+    "select": bulk.select,
+    "bulk": bulk.answer,
     "enqueue": enqueue,
 }
 

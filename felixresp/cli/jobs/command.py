@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from felixresp.cli.admin.invocation import run_nested
 from felixresp.cli.failures import Parser
-from felixresp.cli.jobs import change, enqueue, listing
+from felixresp.cli.jobs import change, enqueue, listing, summary
 
 
 def parser() -> ArgumentParser:
@@ -17,11 +17,12 @@ def parser() -> ArgumentParser:
 def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
     command = Parser(
         prog="felixresp jobs",
-        description="List and search the jobs of a queue; run one now, cancel one, or"
-        " enqueue one.",
+        description="List and search the jobs of a queue; run them now, cancel them,"
+        " make them dead letters, or enqueue one.",
     )
     commands = command.add_subparsers(required=True, metavar="COMMAND")
     listing.add_parsers(commands)
+    summary.add_parser(commands)
     change.add_parsers(commands)
     enqueue.add_parser(commands)
     return command, commands.choices

@@ -8,11 +8,11 @@ from itertools import chain
 
 from felixresp.cli.admin.confirmation import add_yes, confirmed
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.jobs.lookup import find_stream
+from felixresp.cli.jobs.lookup import find_streams
 from felixresp.cli.output.json_text import json_line
 from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError
-from felixresp.client.jobs import new_fields
+from felixresp.client.jobs import new_fields, stream_for
 from felixresp.display.escaping import printable
 from felixresp.display.jobs import content
 
@@ -30,7 +30,7 @@ examples:
 def add_parser(commands: Subparsers) -> None:
     command = commands.add_parser("enqueue", help="enqueue a job")
     describe(command, _DESCRIPTION, _EPILOG)
-    command.add_argument("key", help="name of the queue (the stream's key)")
+    command.add_argument("key", help="name of the queue, or one partition's key")
     command.add_argument("task", nargs="?", default="", help="name of the task")
     command.add_argument(
         "--args", default="", metavar="JSON", help="the task's arguments, as an array"
@@ -50,21 +50,24 @@ def add_parser(commands: Subparsers) -> None:
 
 
 def _run(server: Client, args: Namespace) -> int:
-    stream, now = find_stream(server, os.fsencode(args.key))
+    streams, now = find_streams(server, name := os.fsencode(args.key))
     task, positional, named, *pairs = map(
         os.fsencode, (args.task, args.args, args.kwargs, *args.field)
     )
     try:
         fields = new_fields(task, positional, named, pairs, now)
+        key = stream_for(name, [stream.key for stream in streams], fields)
     except ValueError as error:
         raise FatalError(str(error)) from None
-    if not confirmed(f"Enqueue {content(fields)} in {printable(stream.key)}?", args):
+    if not confirmed(f"Enqueue {content(fields)} in {printable(key)}?", args):
         print("Nothing was enqueued.")
         return 1
-    id_ = server.ask("XJOB", "ADD", stream.key, *chain.from_iterable(fields))
+    id_ = server.ask("XJOB", "ADD", key, *chain.from_iterable(fields))
     if id_ is None:
-        msg = f"nothing was enqueued: {printable(stream.key)} no longer exists"
+        msg = f"nothing was enqueued: {printable(key)} no longer exists"
         raise FatalError(msg)
     own = {"job_id": dict(fields).get(b"id")} if task else {}
-    print(json_line({"id": id_}, **own) if args.json else f"Enqueued {printable(id_)}.")
+    where = "" if key == name else f" in {printable(key)}"
+    line = json_line({"id": id_}, **own, key=key)
+    print(line if args.json else f"Enqueued {printable(id_)}{where}.")
     return 0

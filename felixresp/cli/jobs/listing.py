@@ -8,16 +8,25 @@ from collections.abc import Iterator, Sequence
 
 from felixresp.cli.admin.entry import show_entry
 from felixresp.cli.admin.invocation import Subparsers, describe
-from felixresp.cli.jobs.lookup import add_job, add_queue, find_job, find_queue
+from felixresp.cli.jobs.lookup import (
+    add_filters,
+    add_job,
+    add_queue,
+    find_job,
+    find_queue,
+    read_filter,
+)
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, Terminal
+from felixresp.client.bulk.listing import QueueScan
 from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.jobs import EVERYWHERE, STATES, Job, JobScan
+from felixresp.client.jobs import EVERYWHERE, STATES, Job
 from felixresp.client.steps import read_steps
 from felixresp.display.escaping import printable, reason_line, value_lines
 from felixresp.display.jobs import content, progress
+from felixresp.engine.partitions import queue_of
 
 _LIST = (
     "List the first running, retrying, suspended, waiting and scheduled jobs of a"
@@ -28,6 +37,7 @@ _LIST_EPILOG = """
 examples:
   felixresp jobs list mail
   felixresp jobs list mail --state scheduled --count 100
+  felixresp jobs list mail --state retrying --task shop.send
   felixresp jobs list mail --text ann@example.com
 
 With --json, each job is one line, with the start of long values.
@@ -45,18 +55,13 @@ def add_parsers(commands: Subparsers) -> None:
     describe(command, _LIST, _LIST_EPILOG)
     add_queue(command)
     command.add_argument("--state", choices=STATES, help="only jobs in this state")
-    command.add_argument(
-        "--text",
-        default="",
-        help="only jobs with this text in a field, such as a task's name, an argument"
-        " or the job's own ID; with --state retrying or suspended also in the reason",
-    )
+    add_filters(command)
     command.add_argument(
         "--count",
         type=int,
         default=20,
         metavar="N",
-        help="number of jobs to list, of each state without --text (default: 20)",
+        help="number of jobs to list, of each state without a filter (default: 20)",
     )
     command.set_defaults(act=_list)
     command = commands.add_parser("show", help="show one job")
@@ -69,13 +74,14 @@ def _list(server: Client, args: Namespace) -> int:
     if not 0 < args.count <= _COUNT_MAX:
         msg = f"--count must be between 1 and {_COUNT_MAX}"
         raise FatalError(msg)
-    queue, text = find_queue(server, args), os.fsencode(args.text)
+    queue, filter_ = find_queue(server, args), read_filter(args)
     parts: Sequence[Sequence[str]] = [(state,) for state in STATES]
-    if args.state or text:
-        parts = [(args.state,) if args.state else EVERYWHERE]
+    state = args.state or ("" if filter_.pattern is None else "retrying")
+    if state or filter_:
+        parts = [(state,) if state else EVERYWHERE]
     jobs, has_more = list[Job](), False
     for states in parts:
-        scan = JobScan(queue.target, states, text, args.count + 1)
+        scan = QueueScan(queue.keys, queue.group, states, filter_, args.count + 1)
         try:
             while not scan.is_done:
                 scan.take(server.ask(*scan.request()))
@@ -107,6 +113,10 @@ def job_table(terminal: Terminal, jobs: Sequence[Job], now: int) -> Iterator[str
         [printable(job.id), job.state, progress(job, now), content(job.fields)]
         for job in jobs
     ]
+    if any(job.key != queue_of(job.key) for job in jobs):
+        columns.insert(0, Column("Partition", is_name=True))
+        for row, job in zip(rows, jobs, strict=True):
+            row.insert(0, printable(job.key))
     if any(job.reason for job in jobs):
         has_waits = any(job.state == "suspended" for job in jobs)
         columns.append(Column("Reason" if has_waits else "Last failure", is_name=True))
@@ -119,10 +129,10 @@ def _show(server: Client, args: Namespace) -> int:
     queue = find_queue(server, args)
     job = find_job(server, queue, os.fsencode(args.id))
     if args.json:
-        steps = server.run(read_steps(queue.stream.key, job.id, job.fields))
+        steps = server.run(read_steps(job.key, job.id, job.fields))
         print(json_line(job, steps=steps))
-    elif queue.stream.group_count:
-        args.group, args.id = queue.group, job.id
+    elif queue.streams[queue.keys.index(job.key)].group_count:
+        args.key, args.group, args.id = job.key, queue.group, job.id
         return show_entry(server, args)
     else:  # Without a group there is no history.
         state = Terminal().paint(job.state.capitalize(), BOLD)

@@ -1,5 +1,5 @@
-"""Count failures by the pattern of their reasons, for XDLQ REASONS and XGROUP
-RETRIES."""
+"""Count failures by the pattern of their reasons, for XDLQ REASONS, XGROUP
+RETRIES and XJOB SCAN."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from operator import attrgetter
 
 from felixresp.engine.groups.dlq.reasons import masked, pattern_id, summary_of
 from felixresp.engine.ids import EntryID, format_id
-from felixresp.protocol.reply import Map, Reply
+from felixresp.protocol.reply import Map
 
 _PATTERNS_MAX = 10_000
 REASONS_PER_STEP = 25  # Distinct reasons: the pattern of a traceback takes 0.1 ms.
@@ -37,6 +37,9 @@ class Patterns:
         self._sampled = {masked(summary_of(reason)) for reason in sample}
         self._buckets: dict[bytes, _Bucket] = {}
 
+    def __len__(self) -> int:
+        return len(self._buckets)
+
     def add(self, failures: Iterable[Failure]) -> None:
         summaries: dict[bytes, bytes] = {}
         for id_, reason, cause, ms in failures:
@@ -58,7 +61,7 @@ class Patterns:
                 bucket.id, bucket.summary, bucket.last_ms = id_, summary, ms
             bucket.first_ms = min(bucket.first_ms, ms)
 
-    def rows(self, limit: int) -> Sequence[Reply]:
+    def rows(self, limit: int) -> Sequence[Map]:
         """The reply rows, most frequent first; ties are ordered newest first."""
         order = attrgetter("count", "last_ms")
         return [

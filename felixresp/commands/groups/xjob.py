@@ -1,9 +1,10 @@
-"""XJOB: an operator's view of a queue's jobs, and logged changes to single ones."""
+"""XJOB: an operator's view of a queue's jobs, and logged changes to them."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+import sys
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from felixresp.commands.args import Args
@@ -18,7 +19,16 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.paging import read_count
-from felixresp.commands.groups.xjob_scan import ALL, Job, Scan, ScanByDue, ScanByTicket
+from felixresp.commands.groups.xjob_batch import Batch, read_ids
+from felixresp.commands.groups.xjob_scan import (
+    ALL,
+    Filter,
+    Job,
+    Scan,
+    ScanByDue,
+    ScanByTicket,
+)
+from felixresp.commands.groups.xjob_summary import Summary
 from felixresp.commands.help import help_row
 from felixresp.commands.incremental import step_by_step
 from felixresp.commands.row import Row, container, one_key
@@ -45,6 +55,8 @@ _ADD = b"xjob|add"
 _STATES = WAITING, SCHEDULED, RUNNING, RETRYING, SUSPENDED, ALL
 _CURSOR = re.compile(rb"[0-9a-f]{1,64}")
 _COUNT = 20
+_JUSTID, _SUMMARY = b"JUSTID", b"SUMMARY"
+_ONE_JOB = 3  # Arguments: key, group and ID.
 _TURN_WORK = 256 * 1024  # About a millisecond.
 _CALL_WORK = 200 * _TURN_WORK  # After this a call replies, however few jobs it found.
 _ROW_WORK = 4096
@@ -56,27 +68,33 @@ def scan(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
     key, name = args.bytes(), args.bytes()
-    scanner, rows, size = _scanner(args), list[Reply](), 0
+    (scanner, form), rows, size, summary = _scanner(args), list[Reply](), 0, Summary()
 
     def step(ctx: Context) -> Reply | None:
         nonlocal size
         stream, group = _queue(ctx, key, name)
         turn_end = scanner.work + _TURN_WORK
         while (start := scanner.position) is not None:
-            if not scanner.wanted or size >= _REPLY_BYTES:
+            if not scanner.wanted or size >= _REPLY_BYTES or summary.is_full:
                 break
             if scanner.work >= _CALL_WORK and not isinstance(scanner, ScanByDue):
                 break
             if scanner.work >= turn_end:
                 return None
-            for job in ctx.at_once(partial(scanner.advance, stream, group, start)):
-                fields = decode_fields(job.entry)
-                shown = [string[:_STRING_BYTES] for string in fields[:_STRINGS]]
-                rows.append(job_row(ctx, group, job, shown, is_cut=shown != fields))
-                reason = job_reason(group, job.id) if group else b""
-                size += sum(map(len, shown)) + len(reason)
-                scanner.work += _ROW_WORK
-        return [b"%x" % (scanner.position or 0), rows]
+            jobs = ctx.at_once(partial(scanner.advance, stream, group, start))
+            if form == _SUMMARY:
+                scanner.work += summary.add(ctx, group, jobs)
+            elif form == _JUSTID:
+                rows.extend(format_id(job.id) for job in jobs)
+            else:
+                for job in jobs:
+                    fields = decode_fields(job.entry)
+                    shown = [string[:_STRING_BYTES] for string in fields[:_STRINGS]]
+                    rows.append(job_row(ctx, group, job, shown, is_cut=shown != fields))
+                    reason = job_reason(group, job.id) if group else b""
+                    size += sum(map(len, shown)) + len(reason)
+                    scanner.work += _ROW_WORK
+        return [b"%x" % (scanner.position or 0), rows + summary.rows()]
 
     return step_by_step(step, ctx)
 
@@ -94,17 +112,20 @@ def get(ctx: Context, args: Args) -> Reply:
 
 
 def run(ctx: Context, args: Args) -> Reply:
+    if args.remaining() > _ONE_JOB:
+        return _change_many(Batch.run, ctx, args)
     key, name, id_ = args.bytes(), args.bytes(), args.id()
     stream, group = _queue(ctx, key, name)
     action = f"ran job {format_id(id_).decode()} now in"
     if group is not None and id_ in group.suspended:
-        intervention.end_delay(group, id_, ctx.now_ms)
+        intervention.end_delays(group, (id_,), ctx.now_ms)
         return format_id(id_)  # Not logged: this is how workers wake a job.
     if group is not None and id_ in group.delayed:
-        intervention.end_delay(group, id_, ctx.now_ms)
+        intervention.end_delays(group, (id_,), ctx.now_ms)
     elif stream.last_id == MAX_ID:
         raise CommandError(EXHAUSTED)
-    elif ctx.at_once(partial(intervention.append_now, stream, id_, ctx.wall_ms)):
+    elif waiting := ctx.at_once(partial(scheduled, stream, id_)):
+        ctx.at_once(partial(intervention.append_now, stream, [waiting], ctx.wall_ms))
         id_ = stream.last_id
     else:
         return None
@@ -113,12 +134,25 @@ def run(ctx: Context, args: Args) -> Reply:
 
 
 def cancel(ctx: Context, args: Args, *, force: bool = False) -> Reply:
+    if args.remaining() > _ONE_JOB:
+        return _change_many(Batch.cancel, ctx, args)
     key, name, id_ = args.bytes(), args.bytes(), args.id()
     stream, group = _queue(ctx, key, name)
     if not ctx.at_once(partial(intervention.cancel, stream, group, id_, force=force)):
         return 0
     log_action(ctx, f"cancelled job {format_id(id_).decode()} in", key, None)
     return 1
+
+
+def _change_many(change: Callable[[Batch], Reply], ctx: Context, args: Args) -> Reply:
+    key, name, ids = args.bytes(), args.bytes(), read_ids(args)
+    stream, group = _queue(ctx, key, name)
+    return change(ctx.at_once(partial(Batch, ctx, stream, group, ids)))
+
+
+def _use_of_cancel(request: Sequence[bytes]) -> str:
+    """With IDS the reply has fields of the jobs."""
+    return "RW access delete" if len(request) > 2 + _ONE_JOB else "RW delete"
 
 
 def add(ctx: Context, args: Args) -> Reply:
@@ -143,8 +177,10 @@ def _queue(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group | None]
     return stream, group
 
 
-def _scanner(args: Args) -> Scan:
-    state, cursor, text, count = args.bytes().lower(), args.bytes(), b"", _COUNT
+def _scanner(args: Args) -> tuple[Scan, bytes]:
+    """Also return the form of the reply: JUSTID, SUMMARY, or empty."""
+    state, cursor, count, form = args.bytes().lower(), args.bytes(), 0, b""
+    filter_ = Filter()
     if state not in _STATES:
         raise CommandError(SYNTAX)
     if not _CURSOR.fullmatch(cursor):
@@ -154,11 +190,20 @@ def _scanner(args: Args) -> Scan:
         if option == b"COUNT":
             count = read_count(args)
         elif option == b"TEXT":
-            text = args.bytes()
+            filter_ = filter_._replace(text=args.bytes())
+        elif option == b"TASK":
+            filter_ = filter_._replace(task=args.bytes())
+        elif option == b"PATTERN":
+            filter_ = filter_._replace(pattern=args.bytes())
+        elif option in (_JUSTID, _SUMMARY) and not form:
+            form = option
         else:
             raise CommandError(SYNTAX)
-    kind = Scan if state != SCHEDULED else ScanByTicket if text else ScanByDue
-    return kind(int(cursor, 16), state, text, count)
+    kind = Scan
+    if state == SCHEDULED:
+        kind = ScanByTicket if form or filter_ != Filter() else ScanByDue
+    count = count or (sys.maxsize if form == _SUMMARY else _COUNT)
+    return kind(int(cursor, 16), state, filter_, count), form
 
 
 def job_row(
@@ -204,10 +249,16 @@ ROWS: tuple[Row, ...] = (
         "stream", "0.3.0", "O(1)",
         "Enqueues a job in an existing stream, and logs who did.",
         tips="nondeterministic_output"),
-    Row("XJOB|CANCEL key group id",
-        cancel, 5, "write @stream @manage", one_key("RW delete", at=2),
-        "stream", "0.3.0", "O(log N)",
+    Row("XJOB|CANCEL key group <id | IDS numids id [id ...]>",
+        cancel, -5, "write @stream @manage",
+        one_key("RW access delete", at=2, use_in=_use_of_cancel),
+        "stream", "0.3.0", "O(log N) for each job",
         "Deletes a scheduled, waiting, retrying or suspended job."),
+    Row("XJOB|DEADLETTER key group IDS numids id [id ...]",
+        partial(_change_many, Batch.dead_letter), -7, "write @stream @manage",
+        one_key("RW access update", at=2),
+        "stream", "0.4.0", "O(log N) for each job",
+        "Moves scheduled or retrying jobs to the dead-letter queue."),
     Row("XJOB|GET key group id",
         get, 5, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(log N)", "Returns a job's state and fields."),
@@ -216,13 +267,14 @@ ROWS: tuple[Row, ...] = (
         partial(cancel, force=True), 5, "write @stream @manage",
         one_key("RW delete", at=2),
         "stream", "0.4.0", "O(log N)", "Deletes an unfinished job, even if it runs."),
-    Row("XJOB|RUN key group id",
-        run, 5, "write @stream @manage", one_key("RW update", at=2),
-        "stream", "0.3.0", "O(log N)",
+    Row("XJOB|RUN key group <id | IDS numids id [id ...]>",
+        run, -5, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.3.0", "O(log N) for each job",
         "Makes a scheduled, retrying or suspended job due now.",
         tips="nondeterministic_output"),
     Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | SUSPENDED"
-        " | ALL> cursor [COUNT count] [TEXT text]",
+        " | ALL> cursor [COUNT count] [TEXT text] [TASK name] [PATTERN pattern]"
+        " [JUSTID | SUMMARY]",
         scan, -6, "readonly @stream @consume", one_key("RO access", at=2),
         "stream", "0.3.0", "O(N) where N is the number of jobs read",
         "Returns a page of the jobs in one state, and the next cursor."),

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.dlq.reasons import pattern_id, pattern_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.intervention import (
     RETRYING,
@@ -22,6 +23,7 @@ from felixresp.engine.groups.intervention import (
     job_reason,
     job_state,
 )
+from felixresp.engine.groups.lanes.fields import value_of
 from felixresp.engine.ids import MAX_ID, EntryID
 from felixresp.engine.scheduling.schedule import Page
 from felixresp.engine.streams.nodes import Node, View, decode_fields
@@ -30,6 +32,8 @@ from felixresp.engine.streams.stream import Stream
 ALL = b"all"
 # Work is counted in bytes read; these are the costs of everything else.
 _NODE_COST, _ENTRY_COST, _ID_COST = 4096, 256, 16
+PATTERN_COST = 8192
+_TASK_BYTES = 1000
 _PENDING_STEP = 1000
 _SORTED_MAX = 10_000  # Sorting more IDs would stall other clients.
 _POSITION_BITS, _DUE_SHIFT = 8, 136
@@ -41,15 +45,29 @@ class Job(NamedTuple):
     due_ms: int = 0  # Only of a scheduled entry.
 
 
-class Scan:
-    """The entries of the stream that have a state and contain a text, by ID."""
+class Filter(NamedTuple):
+    text: bytes = b""
+    task: bytes | None = None
+    pattern: bytes | None = None  # The pattern of the reason, or its ID.
 
-    def __init__(self, position: int, state: bytes, text: bytes, count: int) -> None:
+
+def task_of(entry: bytes) -> bytes:
+    return value_of(entry, b"task")[:_TASK_BYTES]
+
+
+class Scan:
+    """The entries of the stream that have a state and pass a filter, by ID."""
+
+    def __init__(
+        self, position: int, state: bytes, filter_: Filter, count: int
+    ) -> None:
         self.position: int | None = position
         self.work = 0
         self.wanted = count  # Jobs still to be found.
         self._state = state
-        self._text = text
+        self._text, task, self._pattern = filter_
+        self._task = task and task[:_TASK_BYTES]
+        self._has_pattern: dict[bytes, bool] = {}  # By reason.
         self._sorted: list[EntryID] | None = None
 
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:
@@ -67,7 +85,7 @@ class Scan:
                 id_ = view.ids[position]
                 if view.is_live(position) and self._has_state(group, id_):
                     reason = job_reason(group, id_) if group and has_reasons else b""
-                    if self._has_text(entry := view.entry(position), reason):
+                    if self._matches(entry := view.entry(position), reason):
                         jobs.append(Job(id_, entry))
         return self._leave(node, jobs)
 
@@ -117,8 +135,18 @@ class Scan:
         self.work += _NODE_COST + node.listpack_bytes
         return node.payload is None or self._text in node.payload
 
-    def _has_text(self, entry: bytes, reason: bytes = b"") -> bool:
+    def _matches(self, entry: bytes, reason: bytes = b"") -> bool:
         self.work += _ENTRY_COST + len(reason)
+        if self._task is not None and not (
+            self._task in entry and self._task == task_of(entry)
+        ):
+            return False
+        if self._pattern is not None and reason not in self._has_pattern:
+            self.work += PATTERN_COST
+            pattern = pattern_of(reason)
+            self._has_pattern[reason] = self._pattern in (pattern, pattern_id(pattern))
+        if not self._has_pattern.get(reason, True):
+            return False
         if self._text in reason:
             return True
         # The raw entry also has its ID and lengths.
@@ -136,7 +164,7 @@ class Scan:
 
 
 class ScanByTicket(Scan):
-    """The scheduled entries that contain a text, by ticket."""
+    """The scheduled entries that pass a filter, by ticket."""
 
     def advance(self, stream: Stream, group: Group | None, start: int) -> Sequence[Job]:  # noqa: ARG002
         pages = _pages(stream)
@@ -150,7 +178,7 @@ class ScanByTicket(Scan):
             jobs = [
                 Job(view.ids[position], view.entry(position), page.dues[position])
                 for position in page.positions()
-                if view.ids[position] >= start and self._has_text(view.entry(position))
+                if view.ids[position] >= start and self._matches(view.entry(position))
             ]
         return self._leave(page.node, jobs)
 
@@ -162,8 +190,10 @@ class ScanByDue(Scan):
     A rank is the due time, the first ticket of the page, and the position in it.
     """
 
-    def __init__(self, position: int, state: bytes, text: bytes, count: int) -> None:
-        super().__init__(position, state, text, count)
+    def __init__(
+        self, position: int, state: bytes, filter_: Filter, count: int
+    ) -> None:
+        super().__init__(position, state, filter_, count)
         self._next_page: EntryID | None = 0  # None once the pass is over.
         self._ranks: list[int] = []
 

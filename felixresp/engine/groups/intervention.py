@@ -1,11 +1,15 @@
-"""What an operator sees of one job and does to it: its state, run it now, cancel it.
+"""What an operator sees of a job and does to it: run it now, cancel it, give it up.
 
 ``group`` is None for a stream without groups, all of whose entries wait.
 """
 
 from __future__ import annotations
 
-from felixresp.engine.changes import HandedBack
+from collections.abc import Sequence
+
+from felixresp.engine.changes import HandedBack, Passed
+from felixresp.engine.groups.claims import force as make_pending
+from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.references import DELREF, delete
 from felixresp.engine.ids import EntryID
@@ -40,34 +44,56 @@ def job_reason(group: Group, id_: EntryID) -> bytes:
 
 def scheduled(stream: Stream, ticket: EntryID) -> Waiting | None:
     """The scheduled entry with this ticket. Raises NotResident."""
-    if stream.schedule is None or stream.schedule.due_ms(ticket) is None:
-        return None
-    return next(stream.schedule.between(ticket, ticket, 1))
+    found = stream.schedule.among((ticket,)) if stream.schedule else []
+    return found[0] if found else None
 
 
-def append_now(stream: Stream, ticket: EntryID, wall_ms: int) -> bool:
-    """Append a scheduled entry ahead of its time, if there is one. Its due field
-    becomes 0, so that no worker takes it for an entry that came early.
+def append_now(
+    stream: Stream, entries: Sequence[Waiting], wall_ms: int
+) -> dict[EntryID, EntryID]:
+    """Append scheduled entries ahead of their time, and return each ticket's ID. Their
+    due field becomes 0, so that no worker takes them for entries that came early.
 
     Raises NotResident, IDsExhausted.
     """
-    waiting = scheduled(stream, ticket)
-    if waiting is None or stream.schedule is None:
-        return False
-    fields, due_field = decode_fields(waiting.entry), stream.settings.due_field
-    if due_field and due_field in fields[::2]:
-        fields[2 * fields[::2].index(due_field) + 1] = b"0"
-    stream.append_next(wall_ms, fields)
-    stream.schedule.cancel((ticket,), b"")
-    unique.follow(stream, fields, ticket, stream.last_id)
-    return True
+    due_field, ids = stream.settings.due_field, {}
+    for waiting in entries:
+        fields = decode_fields(waiting.entry)
+        if due_field and due_field in fields[::2]:
+            fields[2 * fields[::2].index(due_field) + 1] = b"0"
+        stream.append_next(wall_ms, fields)
+        unique.follow(stream, fields, waiting.ticket, stream.last_id)
+        ids[waiting.ticket] = stream.last_id
+    if stream.schedule is not None:
+        stream.schedule.cancel(ids, b"")
+    return ids
 
 
-def end_delay(group: Group, id_: EntryID, now_ms: int) -> None:
-    """End an entry's backoff or suspension. It keeps its attempts and history."""
-    group.record(HandedBack(group, {id_: 0}, {}, now_ms, b"", b""))
+def end_delays(group: Group, ids: Sequence[EntryID], now_ms: int) -> None:
+    """End backoffs or suspensions. The entries keep their attempts and history."""
+    group.record(HandedBack(group, dict.fromkeys(ids, 0), {}, now_ms, b"", b""))
     if group.starved:
         group.ready()
+
+
+def dead_letter(
+    group: Group, ids: Sequence[EntryID], now_ms: int, reason: bytes | None = None
+) -> None:
+    """Give up on pending entries. Without ``reason`` each keeps its last one."""
+    letters = letters_for(group, ids, now_ms, cause=b"consumer", reason=reason)
+    record_losses(group, (), letters, b"fatal")
+
+
+def dead_letter_new(
+    group: Group, ids: Sequence[EntryID], reason: bytes, now_ms: int
+) -> None:
+    """Give up on the entries that were just appended."""
+    make_pending(group, ids)
+    dead_letter(group, ids, now_ms, reason)
+    # Finished entries above the head slow down polls, so pass them if possible.
+    if group.passed + len(ids) == group.stream.length:
+        read = None if group.entries_read is None else group.entries_read + len(ids)
+        group.record(Passed(group, ids[-1], read, group.stream.length))
 
 
 def cancel(

@@ -178,6 +178,16 @@ class Schedule:
                     found.setdefault(page, {})[ticket] = at
         return found
 
+    def among(self, ids: Iterable[EntryID]) -> list[Waiting]:
+        """Return the entries of the tickets that wait. Raises NotResident."""
+        found: list[Waiting] = []
+        for page, tickets in self._locate(ids).items():
+            view = View(page.node)
+            found += [
+                Waiting(t, page.dues[at], view.entry(at)) for t, at in tickets.items()
+            ]
+        return found
+
     def between(self, start: EntryID, end: EntryID, count: int) -> Iterator[Waiting]:
         """Yield entries by ticket, reading ahead for ``count``. Raises NotResident."""
         for index in range(max(self._index(start), 0), len(self.pages)):

@@ -10,13 +10,24 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable
+from typing import Protocol
 
 from felixresp.web.access.lru import LRUCache
 from felixresp.web.backend import Backend
 
 AGE_S = 12 * 3600
 SESSIONS_MAX = 100
+ACTIONS_MAX = 4
 _CACHE_SIZE = 50
+
+
+class Background(Protocol):
+    """Work that goes on between a user's requests."""
+
+    @property
+    def is_running(self) -> bool: ...
+
+    async def stop(self) -> None: ...
 
 
 class Session:
@@ -28,6 +39,11 @@ class Session:
         # CSRF token, required by every form that changes something.
         self.token = secrets.token_urlsafe()
         self.cache: LRUCache[object] = LRUCache(_CACHE_SIZE)
+        self.actions: LRUCache[Background] = LRUCache(ACTIONS_MAX)
+
+    async def close(self) -> None:
+        await asyncio.gather(*(action.stop() for action in self.actions.values()))
+        await self.server.close()
 
 
 class Sessions:
@@ -54,15 +70,15 @@ class Sessions:
         evicted = self._signed_in.keep(secret, Session(server, user))
         asyncio.get_running_loop().call_later(AGE_S, self._end_later, secret)
         if evicted:
-            await evicted.server.close()
+            await evicted.close()
         return secret
 
     async def end(self, secret: str) -> None:
         if session := self._signed_in.pop(secret, None):
-            await session.server.close()
+            await session.close()
 
     async def close(self) -> None:
-        await self.visitor.server.close()
+        await self.visitor.close()
         for secret in list(self._signed_in):
             await self.end(secret)
 

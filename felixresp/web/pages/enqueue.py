@@ -7,7 +7,7 @@ from itertools import chain
 from secrets import token_urlsafe
 
 from felixresp.client.errors import ReplyError
-from felixresp.client.jobs import new_fields
+from felixresp.client.jobs import new_fields, stream_for
 from felixresp.display.escaping import printable
 from felixresp.display.jobs import content
 from felixresp.web.backend import Unreachable
@@ -41,18 +41,21 @@ async def enqueue(visit: Visit) -> Page | Redirect:
         return _form(queue, typed, "the job is too large: use felixresp jobs enqueue")
     try:
         fields = new_fields(task, args, kwargs, pairs, queue.now)
+        key = stream_for(queue.key, queue.keys, fields)
     except ValueError as error:
         return _form(queue, typed, str(error))
     words = (("word", word) for word in chain.from_iterable(fields))
     context = {
         "queue": queue,
+        "whole": queue.key,
         "title": "Enqueue this job?",
         "rows": [
             ("Job", content(fields)),
+            *([("Partition", printable(key))] if key != queue.key else []),
             *((printable(name), printable(value)) for name, value in fields),
         ],
         "action": "enqueue",
-        "hidden": [("once", token_urlsafe(12)), *words],
+        "hidden": [("once", token_urlsafe(12)), ("stream", key), *words],
         "button": "Enqueue the job",
         "is_destructive": False,
         "state": None,
@@ -67,11 +70,14 @@ def _form(queue: Queue, typed: Mapping[str, str], mistake: str = "") -> Page:
 
 async def _add(visit: Visit, queue: Queue) -> Redirect:
     session, once = visit.session, f"enqueue {visit.text('once')}"
+    key = visit.name("stream") or queue.key
+    if key not in queue.keys:
+        raise ValueError(key)
     if once in session.cache:  # A double click, or the browser's back button.
         return Redirect("jobs", queue.values, Flash("This job was already sent."))
     session.cache.keep(once, None)
     try:
-        id_ = await visit.ask("XJOB", "ADD", queue.stream.key, *visit.names("word"))
+        id_ = await visit.ask("XJOB", "ADD", key, *visit.names("word"))
     except ReplyError as error:
         session.cache.pop(once, None)
         note = refusal(_NOTHING, session.user, error)

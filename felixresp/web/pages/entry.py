@@ -14,7 +14,9 @@ from felixresp.display.escaping import whole_characters
 from felixresp.display.explanations import entry_state, long_reasons
 from felixresp.display.steps import unreadable
 from felixresp.display.task_calls import task_call
-from felixresp.web.visit import Page, Visit
+from felixresp.engine.partitions import queue_of
+from felixresp.web.pages.jobs import find_job, find_queue
+from felixresp.web.visit import Message, Page, Redirect, Visit
 from felixresp.web.widgets.field_values import Value, read_value
 
 _FIELDS_MAX, _NAME_BYTES = 200, 1024
@@ -32,10 +34,15 @@ class Row:
     width: float
 
 
-async def entry(visit: Visit) -> Page:
+async def entry(visit: Visit) -> Page | Redirect | Message:
     target, id_ = (visit.name("key"), visit.name("group")), visit.name("id")
     now = await visit.now()
-    story = read_map(EntryStory, await visit.ask("XEXPLAIN", *target, id_))
+    try:
+        story = read_map(EntryStory, await visit.ask("XEXPLAIN", *target, id_))
+    except ReplyError as error:
+        if not str(error).startswith("NOGROUP"):
+            raise
+        return await _in_a_partition(visit, error)
     group = read_map(Description, await visit.ask("XGROUP", "DESCRIBE", *target))
     letter = await _letter(visit, target, id_) if story.state == "dead" else None
     attempts_max = int(group.settings.get("max-attempts", 0))
@@ -45,6 +52,7 @@ async def entry(visit: Visit) -> Page:
     )
     context = {
         "key": target[0],
+        "queue": queue_of(target[0]),
         "name": target[1],
         "id": id_,
         "story": story,
@@ -57,6 +65,19 @@ async def entry(visit: Visit) -> Page:
         **await _fields(visit, target[0], story),
     }
     return Page("entry.html", context, now)
+
+
+async def _in_a_partition(visit: Visit, error: ReplyError) -> Redirect | Message:
+    """The link may have a queue's name, or no group."""
+    queue = await find_queue(visit)
+    job = await find_job(visit, queue) if queue.name is not None else None
+    if job is None:
+        if len(queue.keys) == 1:
+            raise error
+        return Message(404, "No such job", "It is finished, or was cancelled.")
+    if isinstance(job, Message):
+        return job
+    return Redirect("entry", {"key": job.key, "group": queue.name, "id": job.id})
 
 
 async def _has_tickets(visit: Visit, key: bytes) -> bool:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from felixresp.client.errors import ReplyError
 from felixresp.client.jobs import APPLIES, Job, end_cancelled, subcommand
-from felixresp.client.reply_maps import read_map
 from felixresp.display.escaping import printable
 from felixresp.display.jobs import CHANGES, NOT_ENDED, content, effect, progress
+from felixresp.engine.partitions import queue_of
 from felixresp.web.backend import Unreachable
 from felixresp.web.pages.change import NO_REPLY, refusal
-from felixresp.web.pages.jobs import Queue, find_queue
+from felixresp.web.pages.jobs import Queue, find_job, find_queue
 from felixresp.web.visit import Flash, Message, Page, Redirect, Visit
 
 _UNCHANGED = "Nothing was changed."
@@ -18,7 +20,7 @@ _UNCHANGED = "Nothing was changed."
 async def job_question(visit: Visit) -> Page | Redirect | Message:
     queue, do = await find_queue(visit), visit.text("do")
     job = await _changeable(visit, queue)
-    if isinstance(job, Redirect):
+    if not isinstance(job, Job):
         return job
     if do not in queue.allowed:
         text = f"User {visit.session.user or 'default'} needs the permission @manage."
@@ -26,6 +28,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
     now = " now" if do == "run" else ""
     context = {
         "queue": queue,
+        "whole": queue_of(queue.key),
         "title": f"{CHANGES[do].verb} this job{now}?",
         "rows": [
             ("Job", content(job.fields)),
@@ -42,15 +45,17 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
     return Page("job_question.html", context, queue.now)
 
 
-async def change_job(visit: Visit) -> Redirect:
+async def change_job(visit: Visit) -> Redirect | Message:
     queue, do = await find_queue(visit), visit.text("do")
     job = await _changeable(visit, queue)
-    if isinstance(job, Redirect):
+    if not isinstance(job, Job):
         return job
-    back = {**queue.values, "state": job.state}
+    back = {**_whole(queue), "state": job.state}
     was = visit.text("was") or job.state
     try:
-        reply = await visit.ask("XJOB", subcommand(do, was), *queue.target, job.id)
+        reply = await visit.ask(
+            "XJOB", subcommand(do, was), job.key, queue.group, job.id
+        )
     except ReplyError as error:
         return Redirect("jobs", back, refusal(_UNCHANGED, visit.session.user, error))
     except Unreachable:
@@ -61,9 +66,7 @@ async def change_job(visit: Visit) -> Redirect:
     title = f"The job {CHANGES[do].done}."
     if do == "cancel":
         try:
-            failed = await visit.session.server.run(
-                end_cancelled(queue.stream.key, job)
-            )
+            failed = await visit.session.server.run(end_cancelled(job.key, job))
         except Unreachable as error:
             failed = "steps" if job.state == "suspended" else "result", str(error)
         if failed:
@@ -72,16 +75,20 @@ async def change_job(visit: Visit) -> Redirect:
     return Redirect("jobs", back, Flash(title, content(job.fields)))
 
 
-async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect:
+async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect | Message:
     """Fetch the job, if the change applies to it. Raises ValueError."""
     do = visit.text("do")
     if do not in CHANGES:
         raise ValueError(do)
-    row = await visit.ask("XJOB", "GET", *queue.target, visit.name("id"))
-    job = read_map(Job, row) if row else None
-    if job is not None and job.state in APPLIES[do]:
+    job = await find_job(visit, queue)
+    if isinstance(job, Message) or (job is not None and job.state in APPLIES[do]):
         return job
     text = "The job has come due, is finished or was cancelled."
     if job is not None:
         text = f"The job is {job.state}. {CHANGES[do].refusal}"
-    return Redirect("jobs", queue.values, Flash(_UNCHANGED, text))
+    return Redirect("jobs", _whole(queue), Flash(_UNCHANGED, text))
+
+
+def _whole(queue: Queue) -> Mapping[str, bytes | None]:
+    """A job's link names its partition, but the way back leads to the whole queue."""
+    return {**queue.values, "key": queue_of(queue.key)}

@@ -186,7 +186,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
         "finished-rate": "0",
         "blocked-since": 0,
         "allowed": ["read", "ack", "pause", "redrive", "discard", "config", "nack"],
-        "allowed-on-jobs": ["run", "cancel", "enqueue"],
+        "allowed-on-jobs": ["run", "cancel", "enqueue", "dead-letter"],
         "keys": 0,
         "keys-ready": 0,
         "unseen": 0,

@@ -81,7 +81,7 @@ class SettleRules(RestartRules):
         groups = self.model.groups
         held = [(n, i) for n in GROUPS for i in groups[n].having(DELAYED, SUSPENDED)]
         name, id_ = data.draw(st.sampled_from(held))
-        self.run(lambda: intervention.end_delay(self.group(name), id_, self.now))
+        self.run(lambda: intervention.end_delays(self.group(name), [id_], self.now))
 
         groups[name].pending[id_].let_go()
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from felixresp.client import steps
-from felixresp.client.jobs import JobScan
+from felixresp.client.bulk.listing import QueueScan
 from tests.tools.jobs.joins import JOB_ID, KEY, OUTCOMES, STEP, WAITS, suspended_parent
 
 GUIDE = Path(__file__).parents[3] / "docs" / "operate" / "dashboard.md"
@@ -61,12 +61,12 @@ def test_a_redriven_job_that_waits_is_not_called_finished(call, reader, redis, f
 
 @pytest.mark.usefixtures("mail")
 def test_a_server_that_lacks_the_state_has_no_such_jobs(call, monkeypatch):
-    request = JobScan.request
+    request = QueueScan.request
 
     def unknown_state(scan):
         return ["other" if word == "suspended" else word for word in request(scan)]
 
-    monkeypatch.setattr(JobScan, "request", unknown_state)
+    monkeypatch.setattr(QueueScan, "request", unknown_state)
 
     assert len(call("jobs list mail --json").splitlines()) == 4
 

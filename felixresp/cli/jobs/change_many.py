@@ -1,0 +1,130 @@
+"""Select jobs by a filter, ask once, change them, and give the account."""
+
+from __future__ import annotations
+
+import signal
+from argparse import ArgumentParser, Namespace
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from felixresp.cli.admin.confirmation import confirmed
+from felixresp.cli.jobs.lookup import Queue, add_filters, read_filter
+from felixresp.cli.jobs.summary import complete
+from felixresp.cli.output.json_text import json_line
+from felixresp.cli.output.terminal import Terminal
+from felixresp.client.bulk.action import STATES, Action
+from felixresp.client.bulk.survey import SELECTION_MAX, Selection
+from felixresp.client.connection import Client
+from felixresp.client.errors import FatalError
+from felixresp.client.jobs import Filter, Job
+from felixresp.display import bulk
+from felixresp.display.escaping import printable
+from felixresp.display.formatting import number
+from felixresp.display.jobs import content
+
+
+def add_selection(parser: ArgumentParser) -> None:
+    parser.add_argument(
+        "--state",
+        choices=STATES,
+        default=STATES[0],
+        help="the state of the jobs to select (default: retrying)",
+    )
+    add_filters(parser)
+    parser.add_argument(
+        "--all", action="store_true", help="select every job in that state"
+    )
+    parser.add_argument("--limit", type=int, metavar="N", help="select at most N jobs")
+    parser.add_argument(
+        "--dry-run", action="store_true", help="show the selection and change nothing"
+    )
+
+
+def change_matching(server: Client, queue: Queue, args: Namespace) -> int:
+    selection = Selection(queue.keys, queue.group, args.state, read_filter(args))
+    if args.limit is not None:
+        if not 0 < args.limit <= SELECTION_MAX:
+            msg = f"--limit must be between 1 and {SELECTION_MAX}"
+            raise FatalError(msg)
+        selection.limit = args.limit
+    complete(server, selection)
+    rows = [("Queue", queue.name), *bulk.filter_rows(selection.filter)]
+    return _change(server, selection, rows, args)
+
+
+def dead_letter(server: Client, queue: Queue, job: Job, args: Namespace) -> int:
+    if job.state not in STATES:
+        msg = (
+            f"{printable(job.id)} is {job.state}. Only a retrying or scheduled job can"
+            " be made a dead letter."
+        )
+        raise FatalError(msg)
+    selection = Selection((), queue.group, job.state, Filter())
+    selection.add(job.key, [job.id])
+    return _change(server, selection, [("Job", content(job.fields))], args)
+
+
+def _change(
+    server: Client, selection: Selection, rows: list[tuple[str, str]], args: Namespace
+) -> int:
+    action = Action(args.change, selection)
+    question = bulk.command(args.change, selection.count, selection.state)
+    if selection.count and not args.json and (args.dry_run or not args.yes):
+        rows.append(("Effect", bulk.effect(args.change, selection.state)))
+        rows.append(("Not affected", bulk.scope(selection)))
+        print(*(f"{name:<14}{text}" for name, text in rows), "", sep="\n")
+    if selection.count and not args.dry_run:
+        if not confirmed(f"{question}?", args):
+            print("Nothing was changed.")
+            return 1
+        _perform(server, action)
+    if args.json:
+        print(_json(action))
+    elif not selection.count:
+        print(f"No {selection.state} jobs match.")
+    elif args.dry_run:
+        print(f"{question}: nothing was changed in this dry run.")
+    else:
+        print(bulk.outcome(action), *bulk.remarks(action), sep="\n")
+    return 0 if args.dry_run or action.is_whole else 1
+
+
+def _perform(server: Client, action: Action) -> None:
+    terminal, total = Terminal(), number(action.selection.count)
+    with _stopping(action):
+        for step in action.steps():
+            try:
+                server.run(step)
+            except FatalError as error:
+                action.lose(str(error))
+            terminal.show_progress(f"{number(action.done + action.gone)} of {total}")
+    terminal.show_progress("")
+
+
+@contextmanager
+def _stopping(action: Action) -> Iterator[None]:
+    """Ctrl-C lets the batch finish, so that each changed job gets its result. A second
+    one does not wait."""
+
+    def stop(*_: object) -> None:
+        action.is_stopped = True
+        signal.signal(signal.SIGINT, before)
+
+    before = signal.signal(signal.SIGINT, stop)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, before)
+
+
+def _json(action: Action) -> str:
+    errors = [{"key": key, "error": error} for key, error in action.errors.items()]
+    failures = [
+        {"part": part, "count": count, "error": error}
+        for part, (count, error) in action.failures.items()
+    ]
+    counts = {
+        name: getattr(action, name) for name in ("done", "gone", "unknown", "left")
+    }
+    found = {"found": action.selection.count}
+    return json_line(found, **counts, errors=errors, failures=failures)

@@ -1,0 +1,83 @@
+"""``felixresp jobs summary``: the retrying or scheduled jobs, by task and reason."""
+
+from __future__ import annotations
+
+from argparse import Namespace
+
+from felixresp.cli.admin.invocation import Subparsers, describe
+from felixresp.cli.jobs.lookup import add_filters, add_queue, find_queue, read_filter
+from felixresp.cli.output.json_text import json_line
+from felixresp.cli.output.table import Column
+from felixresp.cli.output.terminal import Terminal
+from felixresp.client.bulk.action import STATES
+from felixresp.client.bulk.survey import Summary, Survey
+from felixresp.client.connection import Client
+from felixresp.display.escaping import printable
+from felixresp.display.explanations import pattern_line
+from felixresp.display.formatting import counted, number, timestamp
+
+_DESCRIPTION = (
+    "Count the retrying jobs of a queue by task and by the pattern of their reasons, or"
+    " the scheduled jobs by task."
+)
+_EPILOG = """
+examples:
+  felixresp jobs summary mail
+  felixresp jobs summary mail --state scheduled
+
+With --json, each group is one line.
+"""
+_SHOWN = 50
+
+
+def add_parser(commands: Subparsers) -> None:
+    command = commands.add_parser("summary", help="count jobs by task and reason")
+    describe(command, _DESCRIPTION, _EPILOG)
+    add_queue(command)
+    command.add_argument(
+        "--state", choices=STATES, default=STATES[0], help="default: retrying"
+    )
+    add_filters(command)
+    command.set_defaults(act=_run)
+
+
+def complete(server: Client, survey: Survey) -> None:
+    terminal = Terminal()
+    while not survey.is_done:
+        survey.take(server.ask(*survey.request()))
+        terminal.show_progress(f"{number(survey.count)} counted")
+    terminal.show_progress("")
+
+
+def _run(server: Client, args: Namespace) -> int:
+    queue = find_queue(server, args)
+    summary = Summary(queue.keys, queue.group, args.state, read_filter(args))
+    complete(server, summary)
+    if args.json:
+        for group in summary.groups:
+            print(json_line(group))
+        return 0
+    print(f"{counted(summary.count, f'{args.state} job')} in {queue.name}")
+    if not (groups := summary.groups[:_SHOWN]):
+        return 0
+    columns = [
+        Column("Jobs"),
+        Column("Task", is_name=True),
+        Column("Since (UTC)" if args.state == "retrying" else "First due (UTC)"),
+    ]
+    if args.state == "retrying":
+        columns += Column("Pattern", is_name=True), Column("Reason", is_name=True)
+    rows = [
+        [
+            number(one.count),
+            printable(one.task) or "-",
+            timestamp(one.first, queue.now) if one.first else "-",
+            one.pattern_id,
+            pattern_line(one) or "No reason given",
+        ][: len(columns)]
+        for one in groups
+    ]
+    print("", *Terminal().table(columns, rows), sep="\n")
+    if others := summary.count - sum(one.count for one in groups):
+        print(f"{number(others)} more are in other groups: filter with --text.")
+    return 0

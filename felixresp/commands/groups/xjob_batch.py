@@ -1,0 +1,175 @@
+"""XJOB RUN, CANCEL and DEADLETTER with IDS: one change of many jobs, and one log line.
+
+A call is never continued in a later turn, so its reply tells exactly what it did. It
+takes only as many of the IDs as it can in a few milliseconds.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from functools import partial
+
+from felixresp.commands.args import Args
+from felixresp.commands.context import Context
+from felixresp.commands.error_texts import EXHAUSTED, SYNTAX, CommandError
+from felixresp.commands.groups.action_log import log_action
+from felixresp.engine.groups import intervention
+from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.references import DELREF, delete
+from felixresp.engine.ids import MAX_ID, EntryID, format_id
+from felixresp.engine.streams.cache import need
+from felixresp.engine.streams.nodes import decode_fields
+from felixresp.engine.streams.stream import Stream
+from felixresp.protocol.reply import Reply
+
+_IDS_MAX = 1000
+_BYTES_MAX = 1024 * 1024  # Of the nodes and reasons that a call reads.
+_NODE_BYTES_MIN = 4096
+_TASK_FIELDS = b"task", b"id", b"id_prefix", b"parent"
+
+_NUMIDS = b"ERR numids must be the number of IDs, between 1 and 1000"
+_NO_DLQ = b"ERR only a group in mode lease has a dead-letter queue"
+_SHARED = (
+    b"ERR the stream's other groups would get a scheduled job now; cancel it instead"
+)
+_FULL = (
+    b"ERR the dead-letter queue has no more room: discard dead letters, or raise the"
+    b" group's max-dead-letters"
+)
+
+
+class Batch:
+    """The first of the IDs, and the jobs among them that are scheduled or wait for
+    another attempt. Creating it raises NotResident."""
+
+    def __init__(
+        self, ctx: Context, stream: Stream, group: Group | None, ids: Sequence[EntryID]
+    ) -> None:
+        self._ctx, self._stream, self._group = ctx, stream, group
+        self._ids = ids = _affordable(stream, group, ids)
+        stream.resident_groups()
+        need(stream, ids)
+        self._scheduled = stream.schedule.among(ids) if stream.schedule else []
+        self._failed = {
+            id_: entry
+            for id_ in ids
+            if group and (id_ in group.delayed or id_ in group.owed)
+            if (entry := stream.entry(id_))
+        }
+
+    def run(self) -> Reply:
+        ctx, group = self._ctx, self._group
+        done = self._append()
+        if group and (ids := [id_ for id_ in self._failed if id_ in group.delayed]):
+            intervention.end_delays(group, ids, ctx.now_ms)
+            done |= {id_: id_ for id_ in ids}
+        return self._reply(
+            "ran {} now in", {i: format_id(new) for i, new in done.items()}
+        )
+
+    def cancel(self) -> Reply:
+        rows = {id_: _row(id_, b"", entry) for id_, entry in self._entries().items()}
+        if rows:
+            self._ctx.at_once(partial(delete, self._stream, list(rows), DELREF))
+        return self._reply("cancelled {} in", rows)
+
+    def dead_letter(self) -> Reply:
+        ctx, group = self._ctx, self._group
+        if group is None or not group.mode.leases:
+            raise CommandError(_NO_DLQ)
+        if self._scheduled and len(self._stream.groups) > 1:
+            raise CommandError(_SHARED)
+        listed = group.dead_letters.listed
+        # The last place stays free: a full dead-letter queue stops all deliveries.
+        self._keep(group.settings.group_max_dead_letters - len(listed) - 1)
+        ids = self._append()
+        if ids:
+            new, reason = list(ids.values()), b"given up by " + ctx.user
+            ctx.at_once(
+                partial(intervention.dead_letter_new, group, new, reason, ctx.now_ms)
+            )
+        intervention.dead_letter(group, list(self._failed), ctx.now_ms)
+        rows = {}
+        for id_, entry in self._entries().items():
+            letter = listed[ids.get(id_, id_)]
+            rows[id_] = _row(letter.id, letter.reason, entry)
+        return self._reply("dead-lettered {} in", rows)
+
+    def _entries(self) -> dict[EntryID, bytes]:
+        return self._failed | {one.ticket: one.entry for one in self._scheduled}
+
+    def _keep(self, count: int) -> None:
+        """End the batch before its job number ``count + 1``."""
+        jobs = self._entries()
+        if len(jobs) <= max(count, 0):
+            return
+        if count <= 0:
+            raise CommandError(_FULL)
+        beyond = [id_ for id_ in dict.fromkeys(self._ids) if id_ in jobs][count]
+        self._ids = self._ids[: self._ids.index(beyond)]
+        kept = set(self._ids)
+        self._failed = {
+            id_: entry for id_, entry in self._failed.items() if id_ in kept
+        }
+        self._scheduled = [one for one in self._scheduled if one.ticket in kept]
+
+    def _append(self) -> dict[EntryID, EntryID]:
+        """Append the scheduled jobs, and return the new ID for each ticket."""
+        if not self._scheduled:
+            return {}
+        if self._stream.last_id > MAX_ID - len(self._scheduled):
+            raise CommandError(EXHAUSTED)
+        # Only the first append can miss a node.
+        append = partial(intervention.append_now, self._stream, self._scheduled)
+        return self._ctx.at_once(partial(append, self._ctx.wall_ms))
+
+    def _reply(self, action: str, rows: dict[EntryID, Reply]) -> Reply:
+        if rows:
+            jobs = f"{len(rows)} jobs"
+            if len(rows) == 1:
+                jobs = f"job {format_id(next(iter(rows))).decode()}"
+            log_action(self._ctx, action.format(jobs), self._stream.key, None)
+        return [rows.pop(id_, None) for id_ in self._ids]
+
+
+def read_ids(args: Args) -> list[EntryID]:
+    if args.token() != b"IDS":
+        raise CommandError(SYNTAX)
+    count = args.int(error=_NUMIDS)
+    if count != args.remaining() or not 0 < count <= _IDS_MAX:
+        raise CommandError(_NUMIDS)
+    return [args.id() for _ in range(count)]
+
+
+def _affordable(
+    stream: Stream, group: Group | None, ids: Sequence[EntryID]
+) -> Sequence[EntryID]:
+    """The first IDs, at least one. An ID may be in a node of either kind."""
+    pages = stream.schedule.pages if stream.schedule else ()
+    seen, size, low, high = set(), 0, 1, 0
+    for count, id_ in enumerate(ids):
+        if size >= _BYTES_MAX:
+            return ids[:count]
+        size += len(group.reason(id_)) if group else 0
+        if low <= id_ <= high:
+            continue
+        at = bisect_left(stream.nodes, id_, key=lambda node: node.last)
+        nodes = stream.nodes[at : at + 1]
+        at = bisect_left(pages, id_, key=lambda page: page.node.last)
+        nodes += [page.node for page in pages[at : at + 1]]
+        low, high = id_, MAX_ID
+        for node in nodes:
+            high = min(high, node.last if node.first <= id_ else node.first - 1)
+            if node.first <= id_ and node not in seen:
+                seen.add(node)
+                size += max(node.listpack_bytes, _NODE_BYTES_MIN)
+    return ids
+
+
+def _row(id_: EntryID, reason: bytes, entry: bytes) -> Reply:
+    """With what a client needs to store a task's result, and to tell its parent."""
+    fields = decode_fields(entry)
+    names = fields[::2]
+    found = (2 * names.index(name) for name in _TASK_FIELDS if name in names)
+    return [format_id(id_), reason, [w for at in found for w in fields[at : at + 2]]]
