@@ -121,7 +121,7 @@ class Search:
         gets the number scanned, as a text search can be slow."""
         scan, left = LetterScan(self.keys, self.group, self.options), count
         while left > 0 and not scan.is_done:
-            found = scan.take(self.server.ask(*scan.request(min(left, _PAGE))))
+            found = self.server.run(scan.step(min(left, _PAGE)))
             if not scan.is_done:
                 on_progress(scan.scanned)
             if found:

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
 
-from felixresp.client.connection import Arg, Request
+from felixresp.client.connection import Arg
 from felixresp.client.details import Letter
-from felixresp.client.queues import id_order, read_rows
+from felixresp.client.queues import ask_each, id_order, read_rows
+from felixresp.client.round_trips import RoundTrips
 
 START = b"0"  # Also the cursor at the end of a stream's scan.
+_AT_ONCE = 16  # Partitions per round trip.
 _ROWS_MIN = 4  # Of each partition in one reply.
 
 
 class LetterScan:
-    """Merges an XDLQ SCAN of each stream: send request(), and pass its reply to take(),
-    until it is done. ``start`` is START, or from cursor_after()."""
+    """Merges an XDLQ SCAN of each stream. ``start`` is START or a cursor_after()."""
 
     def __init__(
         self,
@@ -40,30 +40,37 @@ class LetterScan:
     def scanned(self) -> int:
         return sum(self._scanned.values())
 
-    def request(self, count: int) -> Request:
-        """``count`` is the number of dead letters that are wanted from all streams."""
-        key = self._next_key()
-        rows = "COUNT", max(count // len(self._fetched), min(count, _ROWS_MIN))
-        start = "XDLQ", "SCAN", key, self._group, self._cursors[key]
-        return *start, *self._filters, *rows
+    def step(self, count: int) -> RoundTrips[Sequence[Letter]]:
+        """Scan on, and return the dead letters that are newer than any still to be
+        fetched. ``count`` is the number that is wanted from all streams."""
+        keys = [key for key in self._cursors if not self._fetched[key]][:_AT_ONCE]
+        rows = max(count // len(self._fetched), min(count, _ROWS_MIN))
+        options = *self._filters, "COUNT", rows
+        replies = yield from ask_each(
+            keys,
+            lambda key: (
+                "XDLQ",
+                "SCAN",
+                key,
+                self._group,
+                self._cursors[key],
+                *options,
+            ),
+        )
+        for key, (cursor, scanned, page) in replies.items():
+            self._cursors[key], self._scanned[key] = cursor, scanned
+            if cursor == START:
+                del self._cursors[key]
+            self._fetched[key] += map(self._shorten, read_rows(Letter, {key: page}))
+            self.matched += len(page)
+        return list(self._merged())
 
-    def take(self, reply: Any) -> Sequence[Letter]:
-        """Return the dead letters that are newer than any still to be fetched."""
-        key, found = self._next_key(), list[Letter]()
-        self._cursors[key], self._scanned[key], rows = reply
-        if self._cursors[key] == START:
-            del self._cursors[key]
-        self._fetched[key] += map(self._shorten, read_rows(Letter, {key: rows}))
-        self.matched += len(rows)
+    def _merged(self) -> Iterator[Letter]:
         while all(self._fetched[key] for key in self._cursors):
             heads = [rows[0] for rows in self._fetched.values() if rows]
             if not heads:
-                break
-            found.append(self._fetched[max(heads, key=_order).stream].popleft())
-        return found
-
-    def _next_key(self) -> bytes:
-        return next(key for key in self._cursors if not self._fetched[key])
+                return
+            yield self._fetched[max(heads, key=_order).stream].popleft()
 
 
 def _order(letter: Letter) -> tuple[int, tuple[int, int], bytes]:

@@ -47,8 +47,7 @@ class Search:
 
     async def _step(self, visit: Visit) -> None:
         count = ROWS - len(self.letters) or ROWS * 50
-        reply = await visit.ask(*self.scan.request(count))
-        found = [*self.letters, *self.scan.take(reply)]
+        found = [*self.letters, *await visit.session.server.run(self.scan.step(count))]
         self.letters = found[:ROWS]
         if len(found) > ROWS or (len(found) == ROWS and not self.scan.is_done):
             self.next = cursor_after(self.letters[-1])

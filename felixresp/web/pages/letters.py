@@ -47,8 +47,8 @@ class _PageState:
 
 
 async def letters(visit: Visit) -> Page:
-    began_s = seconds()
     target = await Target.find(visit)
+    began_s = seconds()
     now = await visit.now()
     group = await target.describe(visit)
     filters = LetterFilter.read(visit, now)

@@ -9,7 +9,7 @@ import pytest
 
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
-from felixresp.commands.groups import top_k, xoverview
+from felixresp.commands.groups import top_k, xoverview, xoverview_queues
 from felixresp.commands.groups.xoverview_totals import Hours
 from felixresp.engine.groups.stats import overview as overview_module
 from felixresp.engine.groups.stats.overview import GroupStatus
@@ -697,3 +697,46 @@ def test_streams_may_come_and_go_meanwhile(driver: Driver) -> None:
     first, second, *_ = map(as_dict, as_dict(plain(answer))["rows"])
     assert (first["key"], first["group-count"]) == ("k001", 0)
     assert second["key"] == "k003"
+
+
+def by_queue(driver: Driver, options: str = "") -> list[str]:
+    """The queues of WORST."""
+    reply = as_dict(driver.show(f"XOVERVIEW BYQUEUE WORST 9 {options}"))
+    return list(dict.fromkeys(as_dict(row)["queue"] for row in reply["worst"]))
+
+
+def test_harm_counts_waiting_jobs_only_where_a_state_holds_them_up(
+    clocked: ClockedDriver,
+) -> None:
+    driver = clocked.driver
+
+    def fill(key: str, dead: int, waiting: int) -> None:
+        driver.script(f"XGROUP CREATE {key} g 0 MKSTREAM")
+        for number in range(1, dead + 1):
+            driver.script(f"XADD {key} {number}-0 f v")
+            driver.script(f"XPOLL {key} g w")
+            driver.script(f"XNACK {key} g FATAL IDS 1 {number}-0")
+        add(driver, waiting, key)
+
+    fill("old", 9, 0)
+    clocked.advance(70 * MINUTE_MS)
+    fill("busy", 1, 50)
+    fill("paused", 0, 3)
+    driver.script("XGROUP PAUSE paused g")
+    fill("mail:{1}", 2, 0)
+    fill("mail:{2}", 2, 0)
+
+    assert by_queue(driver) == ["mail", "paused", "busy", "old"]
+    assert by_queue(driver, "MATCH mail:{2}") == ["mail:{2}"]
+
+
+def test_too_many_streams_are_not_ranked_by_queue(
+    clocked: ClockedDriver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    driver = clocked.driver
+    monkeypatch.setattr(xoverview_queues, "STREAMS_MAX", 150)  # In a later step.
+    for number in range(151):
+        add(driver, 1, f"s{number}")
+
+    assert "narrow MATCH" in str(driver.show("XOVERVIEW BYQUEUE"))
+    assert by_queue(driver, "MATCH s1*") == []

@@ -9,6 +9,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from redis import Redis
 
+from felixresp.cli.jobs.pausing import PAUSE, RESUME
 from tests.support.server_process import HOST, ServerProcess
 from tests.web.reader import Reader
 
@@ -26,7 +27,8 @@ class Tools:
     def call(self, line, status=0):
         """What the command line prints, with single spaces."""
         tool, *words = shlex.split(line)
-        run = import_module(f"felixresp.cli.admin.{tool}").run
+        pausing = {"pause": PAUSE, "resume": RESUME}
+        run = (pausing.get(tool) or import_module(f"felixresp.cli.admin.{tool}")).run
         assert run([*words, "--url", self.url]) == status
         return " ".join("".join(self._capsys.readouterr()).split())
 

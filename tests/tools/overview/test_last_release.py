@@ -36,3 +36,17 @@ def test_every_view_works(tools):
     found = tools.metrics()
     assert found["group_waiting_entries g s"] == 1
     assert "group_deliverable_entries g s" not in found
+
+
+@pytest.mark.slow
+def test_a_queue_has_one_name_but_a_row_for_each_partition(tools):
+    for key in ("mail:{0}", "mail:{1}"):
+        tools.ask(f"XGROUP CREATE {key} g 0 MKSTREAM", f"XADD {key} 1-0 f v")
+        tools.ask(f"XPOLL {key} g w", f"XNACK {key} g FATAL IDS 1 1-0 REASON gone")
+
+    for text in (tools.call("queues", 3), tools.page("/").text):
+        assert "2 of 2 queues need attention" in text
+    assert "2 dead letters in the last hour" in tools.page("/queue?key=mail").text
+    assert "gone 2" in tools.page("/dead?key=mail").text
+    assert tools.call("pause mail --yes") == "mail g is paused in 2 partitions."
+    assert tools.call("dead redrive mail g --all --yes") == "2 redriven."
