@@ -37,6 +37,7 @@ nav:
       - operate/operations.md
       - operate/command-line.md
       - operate/dashboard.md
+      - operate/finding.md
       - operate/monitoring.md
       - operate/backup.md
       - operate/security.md
@@ -50,6 +51,7 @@ nav:
           - reference/commands/scheduling.md
           - reference/commands/dead-letters.md
           - reference/commands/jobs.md
+          - reference/commands/all-queues.md
           - reference/commands/inspection.md
           - reference/commands/administration.md
           - reference/commands/collections.md

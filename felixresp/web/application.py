@@ -27,6 +27,9 @@ from felixresp.web.pages.letters import letters
 from felixresp.web.pages.overview import overview
 from felixresp.web.pages.queue import queue
 from felixresp.web.rendering import HERE
+from felixresp.web.reports.cron import cron, run_now, run_question
+from felixresp.web.reports.search import search
+from felixresp.web.reports.workers import workers
 from felixresp.web.responses import Responses
 from felixresp.web.visit import Message, Page, Redirect, Visit, read_values
 
@@ -51,6 +54,10 @@ _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 _PAGES: Mapping[str, _PageBuilder] = {
     "": overview,
+    "search": search,
+    "workers": workers,
+    "cron": cron,
+    "cron-run": run_question,
     "queue": queue,
     "dead": letters,
     "entry": entry,
@@ -61,6 +68,7 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "enqueue": enqueue_form,
 }
 _CHANGES: Mapping[str, _PageBuilder] = {
+    "cron-run": run_now,
     "do": change,
     "job": change_job,
     "select": bulk.select,

@@ -34,7 +34,7 @@ def find(client: Caller, request: list[bytes]) -> Operation:
     parts = [] if cursor in ([], [b"0"]) else cursor[0].split(b",")
     given = dict(part.partition(b":")[::2] for part in parts)
     if len(cursor) > 1 or not all(given.values()):  # The shard has the right error.
-        return (yield from ask_one(client, client.home, [*request, b"0"]))
+        return (yield from ask_one(client, client.home, [name, id_, b"", *cursor[1:]]))
     cursors = {shard: given.get(b"%d" % shard, b"0") for shard in client.shards.ids}
     calls = yield from ask_answering(client, lambda shard: [name, id_, cursors[shard]])
     if (refusal := first_error(client, calls)) is not None:

@@ -1,0 +1,151 @@
+"""``felixresp cron``: list the cron schedules of all queues, or run one now."""
+
+from __future__ import annotations
+
+import os
+import sys
+from argparse import ArgumentParser, Namespace
+from collections.abc import Iterator, Mapping, Sequence
+
+from felixresp.cli.admin.confirmation import add_yes, confirmed
+from felixresp.cli.admin.invocation import describe, run_nested
+from felixresp.cli.failures import Parser
+from felixresp.cli.output.json_text import json_line
+from felixresp.cli.output.table import Column
+from felixresp.cli.output.terminal import Terminal
+from felixresp.client.connection import Client
+from felixresp.client.errors import FatalError
+from felixresp.client.reports.cron import CronRow, cron_request, read_cron_page
+from felixresp.display import reports
+from felixresp.display.escaping import printable, shell_quoted
+from felixresp.display.jobs import content
+from felixresp.engine.partitions import queue_of
+
+_LIST = "List the cron schedules of all queues, with their last and next runs."
+_LIST_EPILOG = """
+examples:
+  felixresp cron
+  felixresp cron list --text report --json
+
+With --json, each schedule is one line.
+"""
+_RUN = "Enqueue a cron schedule's job now. The schedule's next run stays as it is."
+_RUN_EPILOG = """
+examples:
+  felixresp cron run reports shop.daily_report
+  felixresp cron run mail digest --yes
+"""
+_PAGE, _NAMES = 500, 10
+_COLUMNS = (
+    Column("Queue", is_name=True),
+    Column("Schedule", is_name=True),
+    Column("Line", is_name=True, drop_order=1),
+    Column("Last run (UTC)", is_name=True),
+    Column("Next run (UTC)", is_name=True),
+    Column("Job", is_name=True, drop_order=2),
+)
+
+
+def parser() -> ArgumentParser:
+    return _parsers()[0]
+
+
+def _parsers() -> tuple[ArgumentParser, Mapping[str, ArgumentParser]]:
+    top = Parser(
+        prog="felixresp cron", description="List cron schedules, or run one now."
+    )
+    commands = top.add_subparsers(required=True, metavar="COMMAND")
+    command = commands.add_parser("list", help="list all schedules (the default)")
+    describe(command, _LIST, _LIST_EPILOG)
+    text = "only schedules with this in their queue, name or fields"
+    command.add_argument("--text", default="", help=text)
+    command.set_defaults(act=_list)
+    command = commands.add_parser("run", help="enqueue a schedule's job now")
+    describe(command, _RUN, _RUN_EPILOG)
+    command.add_argument("key", help="name of the queue")
+    command.add_argument("name", help="name of the schedule, or of its task")
+    add_yes(command)
+    command.set_defaults(act=_run)
+    return top, commands.choices
+
+
+def run(argv: Sequence[str]) -> int:
+    first = argv[0] if argv else "--"
+    is_bare = (first.startswith("--") and first != "--help") or "://" in first
+    return run_nested(*_parsers(), ["list", *argv] if is_bare else argv)
+
+
+def _schedules(server: Client, text: bytes) -> tuple[list[CronRow], int]:
+    """All that match, and the server's time."""
+    rows, start, down = list[CronRow](), (b"", b""), 0
+    while True:
+        page = read_cron_page(server.ask(*cron_request(start, _PAGE, text)), _PAGE)
+        rows += page.schedules
+        down = max(down, page.shards_down)
+        if page.following is None:
+            break
+        start = page.following.key, page.following.name
+    if down:
+        print(reports.shards_down(down), file=sys.stderr)
+    return rows, page.now
+
+
+def _list(server: Client, args: Namespace) -> int:
+    rows, now = _schedules(server, os.fsencode(args.text))
+    if args.json:
+        for row in rows:
+            print(json_line(row))
+    elif rows:
+        print(*_table(rows, now), sep="\n")
+    else:
+        print(f"No cron schedules{' match' if args.text else ''}.")
+    return 0
+
+
+def _table(rows: Sequence[CronRow], now: int) -> Iterator[str]:
+    cells = [
+        [
+            reports.queue_name(row.key),
+            reports.schedule_name(row),
+            printable(b"%b %b" % (row.line, row.tz)),
+            reports.last_run(row, now),
+            reports.next_run(row, now),
+            content(row.fields),
+        ]
+        for row in rows
+    ]
+    return Terminal().table(_COLUMNS, cells)
+
+
+def _run(server: Client, args: Namespace) -> int:
+    key, name = os.fsencode(args.key), os.fsencode(args.name)
+    rows, now = _schedules(server, name)
+    row = _only([one for one in rows if key in (one.key, queue_of(one.key))], key, name)
+    if not (args.yes or args.json):
+        print(*_table([row], now), reports.run_effect(row, now), sep="\n")
+    if not confirmed("Run this schedule now?", args):
+        print("Nothing was changed.")
+        return 1
+    entry_id = server.ask("XCRON", "RUN", row.key, row.name)
+    if entry_id is None:
+        msg = "nothing was changed: the schedule has been deleted"
+        raise FatalError(msg)
+    job_id = row.job_id(entry_id)
+    found = {"key": row.key, "id": entry_id, "job_id": job_id}
+    print(json_line(found) if args.json else f"Enqueued job {printable(job_id)}.")
+    return 0
+
+
+def _only(rows: Sequence[CronRow], key: bytes, name: bytes) -> CronRow:
+    found = [row for row in rows if row.name == name] or [
+        row for row in rows if (b"task", name) in row.fields
+    ]
+    if len(found) == 1:
+        return found[0]
+    msg = f"{printable(key)} has no cron schedule {printable(name)}: see felixresp cron"
+    if found:
+        names = (
+            f"{shell_quoted(r.key)} {shell_quoted(r.name)}" for r in found[:_NAMES]
+        )
+        msg = f"name one of the schedules: {', '.join(names)}"
+    raise FatalError(msg)

@@ -1,0 +1,82 @@
+"""XCRON OVERVIEW tells each schedule's last run, and XCRON RUN adds one."""
+
+import pytest
+
+from felixresp.storage.formats.schedule_codec import decode_job, encode_job
+from tests.support.replies import as_dict
+
+HOUR_MS = 3_600_000
+NOON_MS = 500_004 * HOUR_MS
+HOURLY = "XCRON SET s c @hourly STAMP at FIELDS u same"
+
+
+@pytest.fixture(autouse=True)
+def hourly(driver):
+    driver.wall_ms = NOON_MS
+    driver.script(f"{HOURLY}\nXCFGSET s UNIQUE-FIELD u\nXGROUP CREATE s g 0")
+
+
+def overview(driver, options=""):
+    found = as_dict(driver.show(f"XCRON OVERVIEW {options}"))
+    return found["matching"], list(map(as_dict, found["schedules"]))
+
+
+def times(driver):
+    return tuple(map(overview(driver)[1][0].get, ("last", "last-id", "next")))
+
+
+def test_only_a_run_is_the_last_run(driver):
+    assert times(driver) == (None, None, NOON_MS + HOUR_MS)
+    driver.pass_time(HOUR_MS)
+    ran = NOON_MS + HOUR_MS, f"{NOON_MS + HOUR_MS}-0"
+
+    driver.pass_time(1000)
+    driver.script(HOURLY)
+    assert times(driver) == (*ran, NOON_MS + 2 * HOUR_MS)
+    driver.wall_ms -= 9 * HOUR_MS
+    driver.pass_time(1)
+    assert times(driver) == (*ran, NOON_MS - 7 * HOUR_MS)
+    driver.script(f"XCRON DEL s c\n{HOURLY}")
+    assert times(driver)[:2] == (None, None)
+
+
+def test_run_is_no_duplicate_makes_none_and_keeps_the_next_time(driver):
+    driver.pass_time(1000)
+    first = driver.show("XCRON RUN s c")
+    assert times(driver) == (NOON_MS + 1000, first, NOON_MS + HOUR_MS)
+    driver.pass_time(HOUR_MS - 1000)
+    driver.pass_time(1000)
+    driver.script("XCRON RUN s c")
+
+    assert [fields for _, fields in driver.show("XRANGE s - +")] == [
+        ["u", "same", "at", str(NOON_MS + ms)] for ms in (1000, HOUR_MS, HOUR_MS + 1000)
+    ]
+    assert driver.show("XCRON RUN s no") is driver.show("XCRON RUN no c") is None
+    assert driver.server.actions == 2 * [
+        "user 'default' at 127.0.0.1:50001 ran cron schedule 'c' now in stream 's'"
+    ]
+
+
+def test_the_overview_is_paged_searched_and_limited_to_the_user(driver):
+    for key in "zab":
+        for name in "yx":
+            driver.script(f"XCRON SET {key} {name} @daily FIELDS task job-{key}")
+
+    def names(options):
+        matching, rows = overview(driver, options)
+        return matching, " ".join(row["key"] + row["name"] for row in rows)
+
+    assert names("COUNT 1") == (7, "ax")
+    assert names("FROM a y COUNT 4") == (7, "ay bx by sc")
+    assert names("TEXT job-z") == (2, "zx zy")
+    driver.script("ACL SETUSER u on nopass +@read ~b\nAUTH u pw")
+    assert names("") == (2, "bx by")
+    assert overview(driver)[1][0]["allowed"] == []
+
+
+def test_a_record_keeps_the_last_run_and_may_lack_it(driver):
+    driver.script("XCRON RUN s c")
+    job = driver.keyspace.stream(0, b"s").cron.jobs[b"c"]
+
+    assert decode_job(encode_job(job)).last_ms == NOON_MS
+    assert decode_job(encode_job(job)[:-8]) == job._replace(last_ms=0)

@@ -1,0 +1,72 @@
+"""The list of cron schedules, and "run now"."""
+
+import json
+
+import pytest
+
+from felixresp.cli.reports import cron as command
+from felixresp.web.reports import cron
+
+
+@pytest.fixture(autouse=True)
+def schedules(redis):
+    for key, name, task in (
+        ("mail:{3}", "task:shop.digest @yearly UTC", "shop.digest"),
+        ("reports", "<b>a", "shop.report"),
+        ("reports", "b", "shop.report"),
+    ):
+        fields = "task", task, "id_prefix", "p-"
+        redis.execute_command("XCRON", "SET", key, name, "@yearly", "FIELDS", *fields)
+
+
+def test_all_schedules_are_listed_in_pages(reader, call, monkeypatch):
+    monkeypatch.setattr(cron, "ROWS", 2)
+    monkeypatch.setattr(command, "_PAGE", 2)
+    page = reader.get("/cron")
+
+    assert page.heading == "3 cron schedules"
+    assert "shop.digest mail @yearly UTC Last run None known" in page.text
+    assert "<b>a shop.report()" in page.text
+    assert "Actions b shop.report()" in reader.get(page.links["Next page"]).text
+    assert reader.get("/cron?q=digest").heading == "1 cron schedule matches"
+    assert len(call("cron").splitlines()) == 4
+
+
+def test_run_now_asks_first_and_links_to_the_job(reader, redis):
+    question = reader.get(reader.get("/cron").links["Run now…"])
+    assert redis.xlen("mail:{3}") == 0
+
+    done = reader.send(question.forms["cron-run"])
+
+    ((id_, _),) = redis.xrange("mail:{3}")
+    assert f"The job was enqueued. p-{id_}" in done.text
+    (last_run,) = {to for to in done.links.values() if to.startswith("/search")}
+    assert reader.get(last_run).heading == "Found 1 job"
+    redis.delete("mail:{3}")
+    assert "has been deleted" in reader.send(question.forms["cron-run"]).text
+
+
+def test_the_command_takes_a_queue_and_a_task(call, redis):
+    assert "Nothing was changed" in call(
+        "cron run mail shop.digest", typed="n\n", status=1
+    )
+    assert "name one of" in call("cron run reports shop.report --yes", status=1)
+    assert "has no cron schedule" in call("cron run mail b --yes", status=1)
+
+    done = json.loads(call("cron run mail shop.digest --yes --json"))
+
+    assert [id_ for id_, _ in redis.xrange("mail:{3}")] == [done["id"]]
+    assert json.loads(call("cron --text digest --json"))["last_id"] == done["id"]
+    assert "shop.digest()" in call(f"find {done['job_id']}")
+
+
+def test_a_reader_cannot_run_one(reader, redis):
+    link = reader.get("/cron").links["Run now…"]
+    form = reader.get(link).forms["cron-run"]
+    redis.execute_command("ACL SETUSER look reset on >pw ~* +@read")
+    token = dict(reader.sign_in("look", "pw").forms["sign-out"].fields)["token"]
+
+    assert "Run now…" not in reader.get("/cron").links
+    assert reader.get(link).status == 403
+    assert "lacks the permission" in reader.send(form, ("token", token)).text
+    assert redis.xlen("mail:{3}") == 0
