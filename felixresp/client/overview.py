@@ -133,6 +133,12 @@ class Lists:
     unconsumed: int = 0  # The number of lists that need attention.
     worst: Sequence[ListQueue] = ()  # The longest of them.
 
+    def in_state(self, state: str) -> Sequence[ListQueue]:
+        """The rows that pass a STATE filter, which the server applies to streams."""
+        if state == "look":
+            return [row for row in self.rows if row.unconsumed_since]
+        return () if state else self.rows
+
 
 @dataclass(frozen=True, slots=True)
 class Overview:
@@ -165,6 +171,11 @@ class Overview:
     def to_look_at(self) -> int:
         """The number of streams that need attention."""
         return self.states.get("look", 0)
+
+    @property
+    def needing_attention(self) -> int:
+        """The same, with the lists."""
+        return self.to_look_at + self.lists.unconsumed
 
 
 def exactly(name: bytes) -> bytes:

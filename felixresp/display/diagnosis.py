@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from felixresp.client.overview import Group, Overview, Stream
+from felixresp.client.overview import Group, ListQueue, Overview, Stream
 from felixresp.client.queues import affected, as_group
 from felixresp.display.escaping import printable
 from felixresp.display.formatting import age, counted, number, rate, timestamp
@@ -32,6 +32,7 @@ class NextStep(Enum):
     WHY = "Details"
     WORKERS = "Workers"
     RESUME = "Resume…"
+    LIST = "Elements"
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +82,8 @@ BADGES: Mapping[str, Badge] = {
     "runs": Badge(Severity.OK, "Active"),
     "idle": Badge(Severity.IDLE, "Idle"),
 }
+_UNCONSUMED = Badge(Severity.BAD, "Not consumed", NextStep.LIST)
+_LISTS_MAX = 3  # Beside findings of streams.
 _OLD_LETTERS = Badge(Severity.IDLE, "Dead letters", NextStep.LETTERS)
 # These describe the jobs of all partitions; other states may hold in only some.
 _OF_ALL_PARTITIONS = "dying", "failing", "runs", "idle"
@@ -137,9 +140,24 @@ def finding(stream: Stream, group: Group, now: int, reason: str = "") -> Finding
 
 
 def findings(overview: Overview) -> Sequence[Finding]:
-    """Diagnose the queues in the overview's WORST list, in its order."""
-    found = [_queue_finding(stream, overview.now) for stream in overview.worst]
-    return [one for one in found if one]
+    """Diagnose the queues in the overview's WORST list, in its order. Lists come after
+    the streams that deliver nothing."""
+    now = overview.now
+    found = list(filter(None, (_queue_finding(one, now) for one in overview.worst)))
+    lists = overview.lists.worst[: _LISTS_MAX if found else None]
+    at = sum(one.badge.severity is Severity.BAD for one in found)
+    found[at:at] = [list_finding(row, now) for row in lists]
+    return found
+
+
+def list_finding(row: ListQueue, now: int) -> Finding:
+    """Diagnose a list that needs attention. Its ``stream`` has only the key."""
+    group, since = Group(waiting=row.length), timestamp(row.unconsumed_since, now)
+    text = (
+        f"Nothing has been taken from this list since {since}. {_waiting(group)}."
+        " Its workers are missing, or all busy."
+    )
+    return Finding(Stream(row.key), group, _UNCONSUMED, text)
 
 
 def _queue_finding(stream: Stream, now: int) -> Finding | None:
@@ -168,21 +186,22 @@ def failures(dead_letters: int, retrying: int) -> str:
 
 def headline(overview: Overview) -> str:
     """Summarize how many queues need attention."""
-    if not overview.streams and (lists := overview.lists).count:
+    lists, look = overview.lists, overview.needing_attention
+    count, queues = overview.count, counted_streams(overview)
+    if lists.unconsumed:
+        count += lists.count
+        queues = counted(count, "queue")
+    if look:
+        some = queues if count == 1 else f"{number(look)} of {queues}"
+        return f"{some} {'needs' if look == 1 else 'need'} attention"
+    if not overview.streams and lists.count:
         return f"{counted(lists.count, 'list')}, with {counted(lists.length, 'job')}"
     if not overview.streams:
         return "No queues yet"
-    queues = counted_streams(overview)
     retrying = overview.retrying or sum(row.retrying for row in overview.rows)
-    failed = failures(overview.dead_letters, retrying)
-    if failed and not overview.to_look_at:
+    if failed := failures(overview.dead_letters, retrying):
         return f"{queues}, with {failed}"
-    if overview.count == 1:
-        return f"{queues} {'needs attention' if overview.to_look_at else 'is healthy'}"
-    if not overview.to_look_at:
-        return f"All {queues} are healthy"
-    verb = "needs" if overview.to_look_at == 1 else "need"
-    return f"{number(overview.to_look_at)} of {queues} {verb} attention"
+    return f"{queues} is healthy" if count == 1 else f"All {queues} are healthy"
 
 
 def counted_streams(overview: Overview) -> str:

@@ -24,6 +24,7 @@ from felixresp.web.pages.entry import entry
 from felixresp.web.pages.job_change import change_job, job_question
 from felixresp.web.pages.jobs import jobs
 from felixresp.web.pages.letters import letters
+from felixresp.web.pages.list_queue import list_queue
 from felixresp.web.pages.overview import overview
 from felixresp.web.pages.queue import queue
 from felixresp.web.rendering import HERE
@@ -59,6 +60,7 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "cron": cron,
     "cron-run": run_question,
     "queue": queue,
+    "list": list_queue,
     "dead": letters,
     "entry": entry,
     "ask": question,

@@ -19,6 +19,7 @@ from felixresp.display import (
     scheduling,
     steps,
 )
+from felixresp.display.lists import element_line
 from felixresp.display.task_calls import task_call
 from felixresp.web.links import in_url, link, name_in_url
 from felixresp.web.widgets.charts import chart, shares
@@ -65,6 +66,8 @@ class Rendering:
             "attempt_end": explanations.attempt_end,
             "badge": diagnosis.badge,
             "group_badge": diagnosis.group_badge,
+            "element_line": element_line,
+            "list_finding": diagnosis.list_finding,
             "limit_notes": scheduling.limit_notes,
             "stream_badge": diagnosis.stream_badge,
             "shares": shares,

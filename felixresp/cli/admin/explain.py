@@ -11,8 +11,9 @@ from operator import attrgetter
 
 from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
+from felixresp.cli.admin.list_details import show_list
 from felixresp.cli.admin.overview_request import ask_overview
-from felixresp.cli.admin.queue_tables import group_lines, list_table
+from felixresp.cli.admin.queue_tables import group_lines
 from felixresp.cli.admin.stream_details import (
     partition_lines,
     setting_lines,
@@ -26,7 +27,7 @@ from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.connection import Client
 from felixresp.client.details import Description, Position, Reason, Worker
 from felixresp.client.errors import FatalError
-from felixresp.client.overview import Group, Lists, Stream, exactly
+from felixresp.client.overview import Group, Stream, exactly
 from felixresp.client.queues import Queue, affected, find_queue, keys_with
 from felixresp.client.queues.groups import (
     as_description,
@@ -132,7 +133,7 @@ def _run(server: Client, args: Namespace) -> int:
     if stream is None:
         lists = ask_overview(server, "MATCH", exactly(key)).lists
         if lists.rows:
-            return _show_list(args, lists)
+            return show_list(server, args, lists, now)
         msg = f"there is no queue {printable(key)}"
         raise FatalError(msg)
     names = [os.fsdecode(group.name) for group in stream.groups]
@@ -144,15 +145,6 @@ def _run(server: Client, args: Namespace) -> int:
         return show_entry(server, args)
     for line in _lines(server, args, stream, now):
         print(line)
-    return 0
-
-
-def _show_list(args: Namespace, lists: Lists) -> int:
-    if args.group is not None:
-        msg = f"{printable(lists.rows[0].key)} is a list, which has no groups or IDs"
-        raise FatalError(msg)
-    lines = [json_line(lists.rows[0])] if args.json else list_table(Terminal(), lists)
-    print(*lines, sep="\n")
     return 0
 
 

@@ -36,7 +36,7 @@ def lines(
         yield ""
         for one in found:
             yield from group_lines(terminal, one)
-        yield from _next_commands(found[0], overview.to_look_at - len(found))
+        yield from _next_commands(found[0], overview.needing_attention - len(found))
     if overview.rows:
         yield ""
         yield from _table(terminal, overview)

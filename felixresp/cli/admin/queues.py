@@ -164,7 +164,7 @@ class _View:
         args = self._args
         overview = self._select(lambda *words: self._server.run(ask_queues(*words)))
         self._last_ms = overview.now
-        self.status = _EXIT_NEEDS_ATTENTION if overview.to_look_at else 0
+        self.status = _EXIT_NEEDS_ATTENTION if overview.needing_attention else 0
         if args.json:
             return [self._json(overview)]
         if args.match and not overview.streams and not overview.lists.count:
@@ -189,9 +189,8 @@ class _View:
 
     def _select(self, ask: _Ask) -> Overview:
         overview = self._ask(ask)
-        if self._args.state:  # Lists have no state.
-            return replace(overview, lists=replace(overview.lists, rows=()))
-        return overview
+        rows = overview.lists.in_state(_STATES.get(self._args.state, ""))
+        return replace(overview, lists=replace(overview.lists, rows=rows))
 
     def _ask(self, ask: _Ask) -> Overview:
         args = self._args

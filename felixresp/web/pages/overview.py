@@ -44,7 +44,8 @@ _LETTERS_MAX = 10_000
 async def overview(visit: Visit) -> Page:
     search = visit.text("q").strip()
     state_filter = visit.text("state") if visit.text("state") in _STATE_FILTERS else ""
-    sort = visit.text("sort") if visit.text("sort") in _SORTS else _SORTS[0]
+    default = "state" if state_filter == "look" else _SORTS[0]
+    sort = visit.text("sort") if visit.text("sort") in _SORTS else default
     skip = visit.skip
     arguments: list[Arg] = ["SORT", sort, "SKIP", skip, "COUNT", ROWS, "HOUR"]
     arguments += ["MATCH", containing(search)] if search else []
@@ -52,15 +53,17 @@ async def overview(visit: Visit) -> Page:
     arguments += [] if search or state_filter or skip else ["WORST", _FINDINGS]
     found = await visit.session.server.run(ask_queues(*arguments))
     # One pager turns the pages of both tables.
-    total = max(found.matching, 0 if state_filter else found.lists.count)
+    lists = {"": found.lists.count, "look": found.lists.unconsumed}.get(state_filter, 0)
+    total = max(found.matching, lists)
     return Page(
         "overview.html",
         {
             "found": found,
-            "alarm": any(found.states.get(state) for state in _ALARM_STATES),
+            "alarm": found.lists.unconsumed
+            or any(map(found.states.get, _ALARM_STATES)),
             "headline": _headline(found, search),
             "findings": await _findings(visit, found),
-            "lists": () if state_filter else found.lists.rows,  # Lists have no state.
+            "lists": found.lists.in_state(state_filter),
             "search": search,
             "state_filter": state_filter,
             "sort": sort,

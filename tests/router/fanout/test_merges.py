@@ -115,6 +115,20 @@ def test_the_overview_is_that_of_one_server_with_all_keys(resp, monkeypatch):
         assert rounded(caller.run(f"XOVERVIEW {each}")) == rounded(expected), each
 
 
+def test_the_unconsumed_lists_of_all_shards_are_ranked():
+    caller = Caller()
+    for number in range(9):
+        caller.write(b"q%d" % number, "RPUSH KEY" + " job" * (7 + number))
+    for driver in (*caller.drivers, caller.whole):
+        driver.wall_ms += 60_000
+        driver.now_ms += 60_000
+
+    request = "XOVERVIEW LISTS COUNT 7 WORST 4"
+    expected = encode(caller.whole.run(request), 2)
+    assert b"unconsumed\r\n:6\r\n" in expected
+    assert rounded(caller.run(request)) == rounded(expected)
+
+
 def test_an_overview_without_a_shard_fails():
     caller = Caller()
     caller.down = {2}

@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from contextlib import ExitStack
 
 import pytest
 from redis import Connection
 
+from felixresp.clock import SystemClock
 from felixresp.commands.context import Unfinished
 from felixresp.commands.dispatch import dispatch
+from felixresp.config import Settings
 from felixresp.engine.rates import MINUTE_MS
 from tests.commands.clock import ClockedDriver
 from tests.commands.decode import plain
+from tests.server.running import RunningServer
+from tests.support.memory_store import MemoryStore
 from tests.support.replies import as_dict
 from tests.support.server_process import HOST
 from tests.support.waiting import until
+from tests.tools.overview.conftest import Tools
+from tests.web.reader import Reader
 
 SIX = "a b c d e f"
 
@@ -208,3 +215,46 @@ def test_the_page_turns_through_lists(tools):
 
     assert "q20" in second.text
     assert "q19" not in second.text
+
+
+CELERY_JOB = {
+    "body": "W10=",
+    "headers": {"task": "shop.mail", "argsrepr": "('<i>',)", "kwargsrepr": "{}"},
+}
+
+
+def test_the_tools_report_a_list_that_nobody_takes_from(capsys):
+    ahead_ns = 0
+    clock = SystemClock(
+        lambda: time.monotonic_ns() + ahead_ns, lambda: time.time_ns() + ahead_ns
+    )
+    with (
+        RunningServer(MemoryStore(Settings()), clock) as running,
+        Reader(f"redis://{HOST}:{running.port}") as reader,
+        (tools := Tools(running.port, reader, capsys)).redis,
+    ):
+        tools.redis.lpush("celery", *[json.dumps(CELERY_JOB)] * 348, b"\xff", "[[")
+        tools.ask("LPUSH data a", "XADD bull:mail:events * event added")
+        assert "attention" not in tools.call("queues")
+        ahead_ns = 61 * 10**9
+
+        overview = tools.page("/")
+        page, explained = (
+            tools.page(overview.links["Elements"]),
+            tools.call("explain celery"),
+        )
+        for text in (overview.text, tools.call("queues", 3), page.text, explained):
+            assert re.search("Not consumed.* since .* 350 jobs are waiting", text)
+        assert "1 of 3 queues needs attention" in overview.text
+        for text in (page.text, explained):
+            assert re.search(r"1 \[\[ .*350 shop.mail \('<i>',\) {}", text)
+        assert "i" not in page.tags
+        assert "data" not in tools.call("queues --state attention", 3)
+        assert len(json.loads(tools.call("explain celery --json"))["elements"]) == 20
+        assert tools.metrics()["lists_unconsumed"] == 1
+
+        tools.restrict("~* +xoverview +ping +select +client|setinfo")
+        assert "shop.mail" not in tools.page("/list?key=celery").text
+        assert "shop.mail" not in tools.call("explain celery")
+        tools.ask("RPOP celery")
+        assert "attention" not in tools.call("queues")
