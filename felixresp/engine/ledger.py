@@ -17,6 +17,7 @@ from felixresp.engine.due_queues import DueQueues
 from felixresp.engine.maintenance import CollectionMaintenance
 from felixresp.engine.outages import Outages
 from felixresp.engine.rates import Rates
+from felixresp.engine.task_stats import TaskStats
 from felixresp.engine.unconfirmed_pops import UnconfirmedPops
 from felixresp.engine.value_set import ValueSet
 
@@ -36,7 +37,7 @@ class Ledger:
     """State that all values and groups of one keyspace share.
 
     ``holds`` tells whether a value is still in the keyspace. ``random64`` returns 64
-    random bits, for receipts and jitter.
+    random bits, for receipts and jitter. ``now`` is only for statistics.
     """
 
     def __init__(
@@ -46,6 +47,7 @@ class Ledger:
         cache: NodeCache,
         connections: Connections,
         holds: Callable[[Value], bool],
+        now: Callable[[], int],
     ) -> None:
         self.settings = settings
         self.random64 = random64
@@ -91,6 +93,7 @@ class Ledger:
         # not changed since.
         self.epoch = 0
         self.rates = Rates()
+        self.tasks = TaskStats(now)
         self.unsaved = ValueSet()  # Dirty since the last snapshot.
         # Set when memory has changes that are to be undone: no checkpoint may start.
         self.abandoned = False
@@ -154,6 +157,7 @@ class Ledger:
     def start_counting(self, now_ms: int) -> None:
         """Reset the rates, so that earlier activity is not counted."""
         self.rates = Rates(now_ms)
+        self.tasks.since_ms = now_ms
         self.epoch += 1
 
     def begin_minute(self, now_ms: int) -> dict[Value, int]:

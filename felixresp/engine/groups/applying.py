@@ -61,6 +61,7 @@ def apply_group_destroyed(group: Group, _change: GroupDestroyed) -> None:
     group.stream.drop_group(group)
     group.ledger.connections.forget_group(group)
     group.ledger.rates.forget(group.number)
+    group.ledger.tasks.forget(group)
     group.ledger.garbage += group.count_objects()
 
 
@@ -138,6 +139,8 @@ def apply_lapsed(group: Group, change: Lapsed) -> None:
     group.touch(change.ids)
     if change.how:
         group.end_attempts(change.ids, change.now_ms, change.how)
+    for id_ in change.ids:
+        group.pending[id_].due_ms = change.now_ms
     group.owe(change.ids)
     group.dirty.pending.update(change.ids)
 
@@ -155,7 +158,7 @@ def apply_handed_back(group: Group, change: HandedBack) -> None:
                 before_ms = group.delayed_until(id_) or until_ms
                 _shift_history(group, id_, until_ms - before_ms)
             group.delay(id_, until_ms)
-    group.hold(change.untils)
+    group.hold(change.untils, change.now_ms)
     group.owe([id_ for id_, until_ms in change.untils.items() if not until_ms])
     if group.limits is not None:
         group.limits.follow(change.untils)

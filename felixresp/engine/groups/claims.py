@@ -21,6 +21,7 @@ from felixresp.engine.groups.applying import apply_claimed, apply_extended
 from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stats.task_runs import note_lost
 from felixresp.engine.ids import EntryID
 
 
@@ -80,6 +81,8 @@ def still_claimed_from(
 
 def hand_over(group: Group, change: Claimed, client_id: int) -> HandOut:
     """Record a Claimed change and schedule the claim's expiry."""
+    if group.activity.tasks is not None:
+        note_lost(group, list(change.tallies), change.how, change.began_ms)
     handout = apply_claimed(group, change)
     group.ledger.changes.append(change)
     handout.client_id = client_id

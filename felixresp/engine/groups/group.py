@@ -807,11 +807,12 @@ class Group:
         self.hold(ids)
         self.owe(ids)
 
-    def hold(self, ids: Iterable[EntryID]) -> None:
+    def hold(self, ids: Iterable[EntryID], due_ms: int = 0) -> None:
         """Make entries pending and unowned. Their tallies must be in ``tallies``."""
         held = list(ids)
         if held:
             handout = HandOut(self, None, held, 0, 0)
+            handout.due_ms = due_ms
             self.pending.update(zip(held, repeat(handout)))
             self.dirty.pending.update(held)
 

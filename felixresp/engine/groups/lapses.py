@@ -25,6 +25,7 @@ from felixresp.engine.groups.consumers.handouts import HandOut, is_armed
 from felixresp.engine.groups.consumers.liveness import end_departed, renewable_until
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stats.task_runs import note_lost
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import gone_among
 
@@ -176,6 +177,8 @@ def _end(group: Group, ended: _Ended, now_ms: int, how: bytes) -> None:
     record_losses(group, ended.gone, letters, how)
     if not ended.owed:
         return
+    if group.activity.tasks is not None:
+        note_lost(group, ended.owed, how, now_ms)
     policy = group.settings.group_lapse_backoff
     if ended.as_failure and policy != "none":
         untils = {
@@ -194,6 +197,7 @@ def _end_delays(group: Group, now_ms: int) -> None:
         until_ms, id_ = heappop(delays)
         if group.delayed_until(id_) == until_ms:
             due.append(id_)
+            group.pending[id_].due_ms = until_ms
     if due:
         group.record(Due(group, tuple(due)))
 

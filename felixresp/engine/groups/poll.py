@@ -43,6 +43,7 @@ from felixresp.engine.groups.plans import (
     ranges_full,
     redelivery_candidates,
 )
+from felixresp.engine.groups.stats.task_runs import note_delivery
 from felixresp.engine.ids import EntryID
 
 UNBOUNDED_BYTES: Final = 2**62 - 1
@@ -74,7 +75,7 @@ class Polled:
 EMPTY: Final = Polled((), ())
 
 
-def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
+def poll(  # noqa: PLR0912, PLR0913, PLR0915 - the options of XREADGROUP > and XPOLL
     group: Group,
     member: Member,
     now_ms: int,
@@ -112,6 +113,7 @@ def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
     if limit > 0 and not no_ack:
         limit = _under_cap(group, limit)
     new = NOTHING_NEW
+    reads_names = with_receipts or not group.activity.unchecked_reads
     plan: LimitedPlan | None = None
     if group.limits is not None or group.passed_over.count:
         plan = LimitedPlan(group, limit, bytes_left)
@@ -126,7 +128,7 @@ def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
             bytes_left -= sum(map(len, again.entries))
         has_new = group.stream.length > group.passed
         if limit > 0 and bytes_left > 0 and has_new and not ranges_full(group):
-            new = plan_new(group, limit, bytes_left, joined=joined)
+            new = plan_new(group, limit, bytes_left, joined=joined and not reads_names)
     polled = EMPTY
     if held is not again or new.scanned or new.ids:
         polled = Polled(new.ids, new.entries)
@@ -140,6 +142,11 @@ def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
             deadline_ms = deadline_after(group, now_ms, visibility_ms)
             delivery = _Delivery(group, member, now_ms, client_id, deadline_ms, nonce)
             delivery.chosen = visibility_ms is not None
+            if not reads_names:
+                group.activity.unchecked_reads -= 1
+            elif polled.ids and not no_ack:
+                names = note_delivery(group, polled.ids, polled.entries, now_ms)
+                delivery.names = names
             delivery.deliver(held.ids, again.ids, new)
     if plan is not None:
         _end_limited(group, plan, polled, is_wanted=limit > 0, no_ack=no_ack)
@@ -298,7 +305,8 @@ class _Delivery:
     """The parameters of one delivery: its member, deadline and receipt nonce."""
 
     __slots__ = (
-        "chosen", "client_id", "deadline_ms", "group", "member", "nonce", "now_ms"
+        "chosen", "client_id", "deadline_ms", "group", "member", "names", "nonce",
+        "now_ms",
     )  # fmt: skip
 
     def __init__(
@@ -317,6 +325,7 @@ class _Delivery:
         self.deadline_ms = deadline_ms
         self.nonce = nonce
         self.chosen = False
+        self.names: dict[EntryID, bytes] | None = None
 
     def deliver(
         self, reserved: Sequence[EntryID], again: Sequence[EntryID], new: New
@@ -339,7 +348,7 @@ class _Delivery:
         change = Claimed(group, self.member, tallies, *times, self.nonce, how)
         handout = hand_over(group, change, self.client_id)
         count_retries(group, ids)
-        handout.chosen = self.chosen
+        handout.chosen, handout.names = self.chosen, self.names
         group.ledger.handed.append(handout)
 
     def _deliver_new(self, new: New) -> None:
@@ -357,6 +366,7 @@ class _Delivery:
         )
         handout = apply_delivered(group, change)
         handout.client_id, handout.chosen = self.client_id, self.chosen
+        handout.names = self.names
         ledger = group.ledger
         ledger.changes.append(change)
         ledger.handed.append(handout)

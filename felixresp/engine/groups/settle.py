@@ -22,6 +22,7 @@ from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.passed_over import Bits
 from felixresp.engine.groups.lapses import backoff_until, expire, is_over
+from felixresp.engine.groups.stats.task_runs import note_done, note_runs
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import may_be_gone
@@ -75,6 +76,8 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
     limits = group.limits
     if limits is not None and (limits.unexpired(done) or late):
         limits.close_breaker()
+    if group.activity.tasks is not None:
+        note_done(group, done + late)
     if done:
         change = Finished(group, done)
         apply_finished(group, change)
@@ -161,6 +164,8 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
         and not all(map(group.was_suspended, ended))
     ):
         limits.close_breaker()
+    if group.activity.tasks is not None and (options.mode != SILENT or options.suspend):
+        note_runs(group, wanted, None if options.suspend else options.reason, now_ms)
     if forced:
         force(group, forced)
     nacked = {*wanted, *forced}

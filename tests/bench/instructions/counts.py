@@ -26,7 +26,7 @@ from tests.support.wire import Wire
 
 BASELINE = Path(__file__).with_name("recorded.toml")
 MORE_MAX = 1.1  # times the recorded count
-SUBJECTS = ("streams", "lanes", "types")
+SUBJECTS = ("streams", "lanes", "tasks", "types")
 _TOTAL = re.compile(r"^totals: (\d+)$", re.MULTILINE)
 
 

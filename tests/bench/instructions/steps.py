@@ -61,6 +61,12 @@ class Steps:
                 self._send([packed("XGROUP", "CONFIG", "SET", name, "g", *setting)])
             self._repeat(partial(self._job, name, 3 if name == "priorities" else _KEYS))
 
+    def tasks(self) -> None:
+        """A job of the same size without a task's name, and with one of three."""
+        for key, field in (("unnamed", "kind"), ("named", "task")):
+            self._send([packed("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")])
+            self._repeat(partial(self._task, key, field))
+
     def types(self) -> None:
         self._send([packed(*LOAD_SCRIPT)])
         self._send([packed("HSET", "job", *JOB)])
@@ -93,6 +99,19 @@ class Steps:
             ]
             self._send(adds, "" if number else f"XADD, {key}")
         self._work(key, f", {key}")
+
+    def _task(self, key: str, field: str) -> None:
+        adds = [
+            packed("XADD", key, "*", field, f"shop.task{n % 3}", "args", _VALUE)
+            for n in range(CLIENTS)
+        ]
+        for _ in range(COUNT + 1):
+            self._send(adds)
+        self._work(key, f", {key}")
+        polls = [packed("XPOLL", key, "g", f"w{n}", "COUNT", 1) for n in range(CLIENTS)]
+        read = self._send(polls, f"XPOLL of 1, {key}")
+        acks = [packed("XACK", key, "g", _ID.findall(reply)[0]) for reply in read]
+        self._send(acks, f"XACK of 1, {key}")
 
     def _work(self, key: str, suffix: str) -> None:
         reads = [_read(key, n) for n in range(CLIENTS)]

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.changes import Died, Discarded, Finished, Redriven, Tally
 from felixresp.engine.groups.dlq.dead_letter_index import DeadLetterIndex
 from felixresp.engine.groups.dlq.dead_letter_rate import NO_RATE, DeadLetterRate
+from felixresp.engine.groups.stats.task_runs import note_dead, note_lost
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
 from felixresp.engine.streams.gaps import gone_among, note_skips
@@ -194,6 +195,9 @@ def record_losses(
         counts["entries_dead"] += died
         counts["entries_dead_by_consumer"] += by_consumer
         counts["entries_dead_by_attempts"] += died - by_consumer
+        if group.activity.tasks is not None:
+            note_lost(group, ids_of(letters), how, letters[0].dead_ms)
+            note_dead(group, ids_of(letters), letters[0].dead_ms)
         group.record(Died(group, tuple(letters), how))
         warn_if_filling(group)
     if group.starved and (gone or letters):

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from felixresp.engine.task_stats import Task
 
 _LOG_INTERVAL_MS: Final = 60_000
 
@@ -13,7 +16,7 @@ class Activity:
     __slots__ = (
         "_finished_at_sample", "_lapses_logged_ms", "at_limit_since_ms", "expired",
         "finished", "lapsed_connected", "last_poll_ms", "polls_capped", "positioned_ms",
-        "skipped",
+        "skipped", "tasks", "unchecked_reads",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -26,6 +29,9 @@ class Activity:
         # When the group was created, restored or moved: its backlog waits since then.
         self.positioned_ms = 0
         self.at_limit_since_ms = 0  # At max-in-flight or max-acked-ahead-ranges.
+        self.tasks: dict[bytes, Task] | None = None  # None until a job has a name.
+        # Until then few XREADGROUPs look for one. So many more do not.
+        self.unchecked_reads = 0
         self._finished_at_sample = 0
         self._lapses_logged_ms = 0
 

@@ -1,0 +1,143 @@
+"""Count deliveries and their ends by task name, into engine/task_stats.py.
+
+A name is read when its entry is delivered, and kept with the claim: nothing here reads
+from disk. Except for note_delivery(), callers check that the group has had tasks, and
+call while the entries are still pending.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.dlq.reasons import masked, summary_of
+from felixresp.engine.groups.lanes.fields import value_of
+from felixresp.engine.ids import EntryID
+from felixresp.engine.rates import MINUTE_MS
+from felixresp.engine.task_stats import DONE, FAILED, RUN, WAIT, Hour, Task, bucket_of
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+NAME_BYTES: Final = 200
+CUT: Final = "…".encode()  # Follows the start of a longer name.
+_UNCHECKED_READS: Final = 255
+_LOST: Final = {
+    b"lapse": b"The claim expired",
+    b"disconnect": b"The worker disconnected",
+    b"reclaim": b"The worker restarted",
+    b"takeover": b"Another worker took the job over",
+}
+
+
+def note_delivery(
+    group: Group, ids: Sequence[EntryID], entries: Sequence[bytes], now_ms: int
+) -> dict[EntryID, bytes] | None:
+    """Count the waits of entries that are about to be delivered; return their names."""
+    activity, stats = group.activity, group.ledger.tasks
+    names: dict[EntryID, bytes] = {}
+    for at in range(len(ids)):
+        name = _name_in(entries[at])
+        if not name:
+            continue
+        if activity.tasks is None:
+            activity.tasks, activity.unchecked_reads = {}, 0
+        id_, task = ids[at], stats.task(group, name)
+        names[id_] = task.name
+        hour = stats.hour(task, now_ms)
+        before = group.pending.get(id_)
+        if before is None:  # A scheduled entry gets its ID when it comes due.
+            stats.note_job(task)
+            waited_ms = now_ms + group.ledger.wall_ahead_ms - (id_ >> 64)
+            hour.counts[WAIT + bucket_of(waited_ms)] += 1
+        elif before.due_ms and id_ in group.owed:
+            hour.counts[WAIT + bucket_of(now_ms - before.due_ms)] += 1
+    if activity.tasks is None:
+        activity.unchecked_reads = _UNCHECKED_READS
+        return None
+    stats.trim()
+    return names
+
+
+def note_done(group: Group, ids: list[EntryID]) -> None:
+    stats, limits = group.ledger.tasks, group.limits
+    now_ms = stats.now()
+    for id_ in ids if limits is None else limits.unexpired(ids):
+        task = _task_of(group, id_)
+        if task is not None:
+            hour = stats.hour(task, now_ms)
+            hour.counts[DONE + now_ms // MINUTE_MS % 60] += 1
+            task.done_ms = now_ms
+            _time_run(group, id_, hour, now_ms)
+    stats.trim()
+
+
+def note_runs(
+    group: Group, ids: Sequence[EntryID], reason: bytes | None, now_ms: int
+) -> None:
+    """A worker ends its claims: as failures, or without a reason as suspensions."""
+    stats = group.ledger.tasks
+    summary = summary_of(reason) if reason else b""
+    for id_ in ids:
+        task = _task_of(group, id_) if group.is_claimed(id_) else None
+        if task is not None:
+            _time_run(group, id_, stats.hour(task, now_ms), now_ms)
+            if reason is not None:
+                _fail(group, task, summary, now_ms)
+    stats.trim()
+
+
+def note_lost(group: Group, ids: Sequence[EntryID], how: bytes, now_ms: int) -> None:
+    """Claims end without a word from their worker. How long they ran is not known."""
+    for id_ in ids if how in _LOST else ():
+        task = _task_of(group, id_) if group.is_claimed(id_) else None
+        if task is not None:
+            _fail(group, task, _LOST[how], now_ms)
+    group.ledger.tasks.trim()
+
+
+def note_dead(group: Group, ids: Sequence[EntryID], now_ms: int) -> None:
+    stats = group.ledger.tasks
+    for id_ in ids:
+        task = _task_of(group, id_)
+        if task is not None:
+            stats.hour(task, now_ms).dead += 1
+    stats.trim()
+
+
+def _fail(group: Group, task: Task, summary: bytes, now_ms: int) -> None:
+    stats = group.ledger.tasks
+    hour = stats.hour(task, now_ms)
+    is_first = hour.reasons is None
+    hour.counts[FAILED + now_ms // MINUTE_MS % 60] += 1
+    hour.add_reason(masked(summary), 1)
+    task.failed_ms, task.reason = now_ms, summary
+    if is_first:
+        stats.resize(task)
+
+
+def _time_run(group: Group, id_: EntryID, hour: Hour, now_ms: int) -> None:
+    handout = group.pending.get(id_)
+    if handout is not None and handout.member is not None:
+        run_ms = max(now_ms - handout.began_ms, 0)
+        hour.counts[RUN + bucket_of(run_ms)] += 1
+        hour.run_ms += run_ms
+
+
+def _task_of(group: Group, id_: EntryID) -> Task | None:
+    """None for an entry without a name."""
+    handout, stats = group.pending.get(id_), group.ledger.tasks
+    if handout is not None and handout.names is not None:
+        name = handout.names.get(id_, b"")
+    else:  # It is not running, or no poll of this server has delivered it.
+        try:
+            name = _name_in(group.stream.entry(id_) or b"")
+        except NotResident:
+            return stats.task(group, None)
+    return stats.task(group, name) if name else None
+
+
+def _name_in(entry: bytes) -> bytes:
+    name = value_of(entry, b"task")
+    return name if len(name) <= NAME_BYTES else name[:NAME_BYTES] + CUT
