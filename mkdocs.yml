@@ -38,6 +38,7 @@ nav:
       - operate/command-line.md
       - operate/dashboard.md
       - operate/finding.md
+      - operate/task-statistics.md
       - operate/monitoring.md
       - operate/backup.md
       - operate/security.md

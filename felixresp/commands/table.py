@@ -42,7 +42,7 @@ from felixresp.commands.operations import (
     settings,
     slowlog,
 )
-from felixresp.commands.reports import xcron, xfind, xworkers
+from felixresp.commands.reports import xcron, xfind, xtasks, xworkers
 from felixresp.commands.scripts import functions, scripts
 from felixresp.commands.streams import (
     configuration,
@@ -106,6 +106,7 @@ _ROWS = (
     *xjob.ROWS,
     *xoverview.ROWS,
     *xpoll.ROWS,
+    *xtasks.ROWS,
     *xworkers.ROWS,
     # These handlers read the table itself.
     *introspection.rows(introspection.Introspection(COMMANDS)),

@@ -26,6 +26,7 @@ RUN: Final = 120
 WAIT: Final = RUN + BUCKETS
 _ZEROS: Final = bytes(4 * (WAIT + BUCKETS))
 
+NAME_BYTES: Final = 200
 BYTES_MAX: Final = 64 * 1024 * 1024
 # Upper bounds, with the longest names and reasons.
 _TASK_BYTES: Final = 1600

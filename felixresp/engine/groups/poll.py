@@ -75,7 +75,7 @@ class Polled:
 EMPTY: Final = Polled((), ())
 
 
-def poll(  # noqa: PLR0912, PLR0913, PLR0915 - the options of XREADGROUP > and XPOLL
+def poll(  # noqa: PLR0912, PLR0913 - the options of XREADGROUP > and XPOLL
     group: Group,
     member: Member,
     now_ms: int,
@@ -104,7 +104,7 @@ def poll(  # noqa: PLR0912, PLR0913, PLR0915 - the options of XREADGROUP > and X
     if limit <= 0:
         return EMPTY
     held = again = NO_REDELIVERY
-    bytes_left = bytes_max
+    new, bytes_left = NOTHING_NEW, bytes_max
     if group.reserved:
         reserved = reserved_for(group, member, client_id)
         held = plan_redelivery(group, reserved, limit, bytes_left)
@@ -112,8 +112,6 @@ def poll(  # noqa: PLR0912, PLR0913, PLR0915 - the options of XREADGROUP > and X
         bytes_left -= sum(map(len, held.entries))
     if limit > 0 and not no_ack:
         limit = _under_cap(group, limit)
-    new = NOTHING_NEW
-    reads_names = with_receipts or not group.activity.unchecked_reads
     plan: LimitedPlan | None = None
     if group.limits is not None or group.passed_over.count:
         plan = LimitedPlan(group, limit, bytes_left)
@@ -128,7 +126,7 @@ def poll(  # noqa: PLR0912, PLR0913, PLR0915 - the options of XREADGROUP > and X
             bytes_left -= sum(map(len, again.entries))
         has_new = group.stream.length > group.passed
         if limit > 0 and bytes_left > 0 and has_new and not ranges_full(group):
-            new = plan_new(group, limit, bytes_left, joined=joined and not reads_names)
+            new = plan_new(group, limit, bytes_left, joined=joined)
     polled = EMPTY
     if held is not again or new.scanned or new.ids:
         polled = Polled(new.ids, new.entries)
@@ -142,11 +140,7 @@ def poll(  # noqa: PLR0912, PLR0913, PLR0915 - the options of XREADGROUP > and X
             deadline_ms = deadline_after(group, now_ms, visibility_ms)
             delivery = _Delivery(group, member, now_ms, client_id, deadline_ms, nonce)
             delivery.chosen = visibility_ms is not None
-            if not reads_names:
-                group.activity.unchecked_reads -= 1
-            elif polled.ids and not no_ack:
-                names = note_delivery(group, polled.ids, polled.entries, now_ms)
-                delivery.names = names
+            delivery.read_names(EMPTY if no_ack else polled)
             delivery.deliver(held.ids, again.ids, new)
     if plan is not None:
         _end_limited(group, plan, polled, is_wanted=limit > 0, no_ack=no_ack)
@@ -326,6 +320,13 @@ class _Delivery:
         self.nonce = nonce
         self.chosen = False
         self.names: dict[EntryID, bytes] | None = None
+
+    def read_names(self, polled: Polled) -> None:
+        group = self.group
+        if group.activity.unchecked_reads and not self.nonce:
+            group.activity.unchecked_reads -= 1
+        elif polled.ids:
+            self.names = note_delivery(group, polled.ids, polled.entries, self.now_ms)
 
     def deliver(
         self, reserved: Sequence[EntryID], again: Sequence[EntryID], new: New

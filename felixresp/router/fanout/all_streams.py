@@ -1,4 +1,4 @@
-"""XFIND, XWORKERS and XCRON OVERVIEW over the shards that are up.
+"""XFIND, XTASKS, XWORKERS and XCRON OVERVIEW over the shards that are up.
 
 Rows are joined and counts are added. The reply says how many shards are missing.
 """
@@ -14,7 +14,7 @@ from felixresp.router.fanout.asking import Merge, ask_answering, ask_one, first_
 from felixresp.router.operation import Call, Caller, Operation
 
 _MERGES: dict[bytes, Merge] = {
-    b"now": replies.highest,
+    b"now": replies.highest, b"since": replies.highest,
     b"pass": replies.lowest,
     b"cursor": min,
 }

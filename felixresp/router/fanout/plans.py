@@ -121,7 +121,7 @@ PLANS: dict[bytes, Plan] = {
     **_each(reported(reports.distinct), b"pubsub|channels pubsub|shardchannels"),
     **_each(reported(reports.subscriber_counts), b"pubsub|numsub pubsub|shardnumsub"),
     **_each(reports.texts_by_shard, b"latency|doctor latency|graph memory|doctor"),
-    **_each(all_streams.report, b"xcron|overview xworkers|get xworkers|list"),
+    **_each(all_streams.report, b"xcron|overview xtasks xworkers|get xworkers|list"),
     b"acl|log": reports.acl_log,
     b"backup": _backup,
     b"client|kill": _kill_clients,

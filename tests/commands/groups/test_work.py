@@ -201,7 +201,10 @@ def test_describe_says_since_when_a_limit_is_reached(clocked: ClockedDriver) -> 
 @pytest.mark.parametrize(
     ("rules", "expected"),
     [
-        ("~* +@all", "read ack pause redrive discard config nack run cancel enqueue dead-letter"),
+        (
+            "~* +@all",
+            "read ack pause redrive discard config nack run cancel enqueue dead-letter",
+        ),
         ("~* +@consume", "read ack nack"),
         ("~* +@consume -xnack +xdlq|redrive", "read ack redrive"),
         ("%R~* +@consume +@manage", "read"),

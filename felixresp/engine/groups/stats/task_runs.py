@@ -15,13 +15,21 @@ from felixresp.engine.groups.dlq.reasons import masked, summary_of
 from felixresp.engine.groups.lanes.fields import value_of
 from felixresp.engine.ids import EntryID
 from felixresp.engine.rates import MINUTE_MS
-from felixresp.engine.task_stats import DONE, FAILED, RUN, WAIT, Hour, Task, bucket_of
+from felixresp.engine.task_stats import (
+    DONE,
+    FAILED,
+    NAME_BYTES,
+    RUN,
+    WAIT,
+    Hour,
+    Task,
+    bucket_of,
+)
 
 if TYPE_CHECKING:
     from felixresp.engine.groups.group import Group
 
-NAME_BYTES: Final = 200
-CUT: Final = "…".encode()  # Follows the start of a longer name.
+_CUT: Final = "…".encode()  # Follows the start of a longer name.
 _UNCHECKED_READS: Final = 255
 _LOST: Final = {
     b"lapse": b"The claim expired",
@@ -140,4 +148,4 @@ def _task_of(group: Group, id_: EntryID) -> Task | None:
 
 def _name_in(entry: bytes) -> bytes:
     name = value_of(entry, b"task")
-    return name if len(name) <= NAME_BYTES else name[:NAME_BYTES] + CUT
+    return name if len(name) <= NAME_BYTES else name[:NAME_BYTES] + _CUT

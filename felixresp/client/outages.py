@@ -1,0 +1,100 @@
+"""Find when a task began to fail, from its failed and done jobs in each minute."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from math import log
+from typing import NamedTuple
+
+from felixresp.engine.rates import MINUTE_MS
+
+_SHARES = 0.5, 0.2, 0.05  # Of failures; a period is sought above each.
+_RISE_MIN = 3  # Times the share of failures outside the period.
+_EVIDENCE_MIN = 10  # A log-likelihood ratio that chance hardly reaches in a day.
+_CHANCE = 0.01
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """A period in which a task failed far more often than otherwise."""
+
+    since: int  # The start of its first minute, in Unix ms.
+    until: int  # The end of its last minute.
+    failed: int
+    done: int
+    is_over: bool
+
+
+class _Minute(NamedTuple):
+    number: int
+    failed: int
+    done: int
+
+
+def find_outage(
+    failed: Mapping[int, int], done: Mapping[int, int], *, has_recovered: bool
+) -> Outage | None:
+    """The outage that goes on, or else the clearest. ``has_recovered`` says that the
+    latest job was done, and that the last failure is some time ago."""
+    numbers = sorted({*failed, *done}) if failed else []
+    minutes = [_Minute(at, failed.get(at, 0), done.get(at, 0)) for at in numbers]
+    first = None
+    start = 0
+    while period := _clearest(minutes, start):
+        failures, successes = _totals(minutes[period])
+        _, later = _totals(minutes[period.stop :])
+        is_over = (successes / (failures + successes)) ** later < _CHANCE
+        outage = Outage(
+            minutes[period.start].number * MINUTE_MS,
+            (minutes[period.stop - 1].number + 1) * MINUTE_MS,
+            failures,
+            successes,
+            is_over or has_recovered,
+        )
+        if not outage.is_over:
+            return outage
+        first = first or outage
+        del minutes[period]
+        start = period.start
+    return first
+
+
+def _clearest(minutes: Sequence[_Minute], start: int) -> slice | None:
+    """The period from ``start`` on that differs most from all other minutes."""
+    all_failed, all_done = _totals(minutes)
+    best, most = None, -1.0
+    for share in _SHARES:
+        period = _heaviest(minutes, start, share)
+        failed, done = _totals(minutes[period])
+        rest = all_failed - failed, all_done - done
+        evidence = _fit(failed, done) + _fit(*rest) - _fit(all_failed, all_done)
+        has_risen = failed * sum(rest) >= _RISE_MIN * rest[0] * (failed + done)
+        # Where most attempts fail, there need be no good times to compare with.
+        is_clear = all_failed > all_done or (has_risen and evidence >= _EVIDENCE_MIN)
+        if failed and is_clear and evidence > most:
+            best, most = period, evidence
+    return best
+
+
+def _heaviest(minutes: Sequence[_Minute], start: int, share: float) -> slice:
+    """The period with the most failures beyond this share, by Kadane's algorithm."""
+    best, most, excess = slice(0, 0), 0.0, 0.0
+    for at, (_, failed, done) in enumerate(minutes[start:], start):
+        if excess <= 0:
+            start, excess = at, 0.0
+        excess += failed - share * (failed + done)
+        if excess > most:
+            best, most = slice(start, at + 1), excess
+    return best
+
+
+def _totals(minutes: Sequence[_Minute]) -> tuple[int, int]:
+    return sum(one.failed for one in minutes), sum(one.done for one in minutes)
+
+
+def _fit(failed: int, done: int) -> float:
+    """The log-likelihood of these outcomes, if all had the same chance to fail."""
+    return sum(
+        count * log(count / (failed + done)) for count in (failed, done) if count
+    )

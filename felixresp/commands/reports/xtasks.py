@@ -1,0 +1,153 @@
+"""XTASKS: the last day of each queue's tasks, with the partitions added up.
+
+Rows hold counts and no percentiles, so that a client can add those of several shards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from felixresp.commands.args import Args
+from felixresp.commands.context import Answer, Context, Unfinished
+from felixresp.commands.error_texts import SYNTAX, CommandError
+from felixresp.commands.incremental import Steps, run_incrementally
+from felixresp.commands.reports.streams import exists, may_see, report
+from felixresp.commands.row import Row
+from felixresp.engine.partitions import queue_of
+from felixresp.engine.rates import MINUTE_MS
+from felixresp.engine.task_stats import (
+    BUCKETS,
+    DONE,
+    FAILED,
+    HOUR_MS,
+    HOURS,
+    RUN,
+    WAIT,
+    Hour,
+    Task,
+    bucket_start,
+)
+from felixresp.protocol.encoder import encode
+from felixresp.protocol.reply import Entries, Map, Reply
+
+_NAME = b"xtasks"
+_QUARTER = 15
+_HOUR_WORK = 4
+_STARTS = [bucket_start(bucket) for bucket in range(BUCKETS)]
+
+_Names = tuple[bytes | None, bytes | None, bytes]  # Queue, group and task.
+
+
+def xtasks(ctx: Context, args: Args) -> Answer | Unfinished:
+    if ctx.unfinished is not None:
+        return ctx.unfinished.resume(ctx)
+    queue, name, only_failed = None, None, False
+    while args:
+        option = args.token()
+        if option == b"QUEUE" and args:
+            queue = args.bytes()
+        elif option == b"TASK" and args:
+            name = args.bytes()
+        elif option == b"FAILED":
+            only_failed = True
+        else:
+            raise CommandError(SYNTAX)
+    return run_incrementally(_run(ctx, queue, name, only_failed=only_failed))
+
+
+def _run(
+    ctx: Context, queue: bytes | None, name: bytes | None, *, only_failed: bool
+) -> Steps:
+    stats, first = ctx.keyspace.ledger.tasks, ctx.now_ms // HOUR_MS - HOURS
+    found: dict[_Names, list[Task]] = {}
+    for at, task in enumerate(stats.tasks()):
+        group = task.group
+        assert group is not None
+        key = group.stream.key
+        if (
+            name in (None, task.name)
+            and queue in (None, key, queue_of(key))
+            and exists(ctx, group.stream)
+            and may_see(ctx, _NAME, key, group.name)
+        ):
+            names: _Names = queue or queue_of(key), group.name, task.name
+            found.setdefault(names, []).append(task)
+        yield at % 2
+    overflow = stats.overflow.get(ctx.client.db)
+    if overflow is not None and queue is None and name is None and _sees_all(ctx):
+        found[None, None, b""] = [overflow]
+    rows: list[bytes] = []
+    for names, tasks in found.items():
+        yield 1
+        if only_failed and max(task.failed_ms for task in tasks) < first * HOUR_MS:
+            continue
+        total = Task(None, b"")
+        for task in tasks:
+            total.absorb(task)
+            yield _HOUR_WORK * len(task.hours)
+        total.hours = [hour for hour in total.hours if hour.number >= first]
+        if total.hours:
+            pairs = _show(ctx, names, total, by_minute=name is not None)
+            rows.append(encode(Map(tuple(pairs)), ctx.client.resp))
+            yield _HOUR_WORK * len(total.hours)
+    since_ms = ctx.on_the_wall(max(stats.since_ms, first * HOUR_MS))
+    return report(ctx, (b"since", since_ms), (b"rows", Entries(len(rows), rows)))
+
+
+def _sees_all(ctx: Context) -> bool:
+    """Whether the user may see the overflow, which mixes all queues and groups."""
+    user = ctx.server.users.effective_user(ctx.client)
+    return bool(user and user.may_read_any_key(_NAME) and user.may_see(_NAME, b"", b""))
+
+
+def _show(
+    ctx: Context, names: _Names, task: Task, *, by_minute: bool
+) -> Iterator[tuple[bytes, Reply]]:
+    ahead = round((ctx.wall_ms - ctx.now_ms) / MINUTE_MS)
+    hours = {60 * hour.number + ahead: hour for hour in task.hours}
+    has_failed = any(hour.reasons for hour in task.hours)
+    yield from zip((b"queue", b"group", b"task"), names, strict=True)
+    yield b"done", _series(hours, DONE, 1 if has_failed or by_minute else _QUARTER)
+    yield b"failed", _series(hours, FAILED, 1) if has_failed else b""
+    yield b"dead", sum(hour.dead for hour in task.hours)
+    yield b"run", _histogram(task.hours, RUN)
+    yield b"wait", _histogram(task.hours, WAIT)
+    yield b"runs", _text((at, sum(h.counts[RUN:WAIT])) for at, h in hours.items())
+    yield b"run-ms", _text((at, hour.run_ms) for at, hour in hours.items())
+    yield b"last-done", task.done_ms and ctx.on_the_wall(task.done_ms)
+    yield b"last-failed", ctx.on_the_wall(task.failed_ms) if has_failed else 0
+    yield b"last-reason", task.reason if has_failed else b""
+    reasons: list[Reply] = [
+        [at, pattern, count]
+        for at, hour in hours.items()
+        for pattern, count in (hour.reasons or {}).items()
+    ]
+    yield b"reasons", reasons
+
+
+def _series(hours: dict[int, Hour], part: int, step: int) -> bytes:
+    counts: list[tuple[int, int]] = []
+    for start, hour in hours.items():
+        minutes: Sequence[int] = hour.counts[part : part + 60]
+        if step > 1:
+            minutes = [sum(minutes[at : at + step]) for at in range(0, 60, step)]
+        counts += zip(range(start, start + 60, step), minutes, strict=True)
+    return _text(counts)
+
+
+def _histogram(hours: Sequence[Hour], part: int) -> bytes:
+    columns = zip(*(hour.counts[part : part + BUCKETS] for hour in hours), strict=True)
+    return _text(zip(_STARTS, map(sum, columns), strict=True))
+
+
+def _text(counts: Iterable[tuple[int, int]]) -> bytes:
+    """One string, which costs a router and a client far less than an array."""
+    return b" ".join([b"%d:%d" % pair for pair in counts if pair[1]])
+
+
+ROWS: tuple[Row, ...] = (
+    Row("XTASKS [QUEUE name] [TASK name] [FAILED]",
+        xtasks, -1, "readonly @stream @consume", None,
+        "stream", "0.4.0", "O(N) where N is the number of tasks of all groups",
+        "Returns the last day's counts, run times and waits of each task."),
+)  # fmt: skip
