@@ -31,6 +31,7 @@ class Subcommand(NamedTuple):
 SUBCOMMANDS = {
     "worker": Subcommand("worker", "run the tasks of a Python application"),
     "queues": Subcommand("admin.queues", "list queues and show which need attention"),
+    "tasks": Subcommand("admin.tasks", "show which tasks fail or are slow"),
     "explain": Subcommand("admin.explain", "explain what blocks a queue, group or job"),
     "jobs": Subcommand("jobs.command", "list, show, run, cancel or enqueue jobs"),
     "pause": Subcommand("jobs.pausing:PAUSE", "stop delivering a queue's jobs"),

@@ -27,6 +27,7 @@ from felixresp.web.pages.letters import letters
 from felixresp.web.pages.list_queue import list_queue
 from felixresp.web.pages.overview import overview
 from felixresp.web.pages.queue import queue
+from felixresp.web.pages.tasks import tasks
 from felixresp.web.rendering import HERE
 from felixresp.web.reports.cron import cron, run_now, run_question
 from felixresp.web.reports.search import search
@@ -60,6 +61,7 @@ _PAGES: Mapping[str, _PageBuilder] = {
     "cron": cron,
     "cron-run": run_question,
     "queue": queue,
+    "tasks": tasks,
     "list": list_queue,
     "dead": letters,
     "entry": entry,

@@ -18,11 +18,12 @@ from felixresp.display import (
     jobs,
     scheduling,
     steps,
+    task_stats,
 )
 from felixresp.display.lists import element_line
 from felixresp.display.task_calls import task_call
 from felixresp.web.links import in_url, link, name_in_url
-from felixresp.web.widgets.charts import chart, shares
+from felixresp.web.widgets.charts import chart, outcomes, run_times, shares
 from felixresp.web.widgets.field_values import read_value
 
 HERE = Path(__file__).parent
@@ -71,6 +72,9 @@ class Rendering:
             "limit_notes": scheduling.limit_notes,
             "stream_badge": diagnosis.stream_badge,
             "shares": shares,
+            "outcomes": outcomes,
+            "run_times": run_times,
+            "tasks": task_stats,
             "stream_notes": scheduling.stream_notes,
             "sentence": diagnosis.sentence,
             "child_of": steps.child_of,

@@ -14,7 +14,8 @@ from felixresp.router.fanout.asking import Merge, ask_answering, ask_one, first_
 from felixresp.router.operation import Call, Caller, Operation
 
 _MERGES: dict[bytes, Merge] = {
-    b"now": replies.highest, b"since": replies.highest,
+    b"now": replies.highest,
+    b"since": replies.highest,
     b"pass": replies.lowest,
     b"cursor": min,
 }

@@ -11,8 +11,11 @@ from felixresp.client.overview import Overview, exactly
 from felixresp.client.queues import affected, ask_queues
 from felixresp.client.queues.groups import as_description, describe_each
 from felixresp.client.reasons import find_cause
+from felixresp.client.task_stats import Tasks
 from felixresp.display.diagnosis import Finding, NextStep, findings, headline, sentence
 from felixresp.display.explanations import pattern_line
+from felixresp.display.task_stats import tasks_headline
+from felixresp.web.pages.tasks import NO_TASKS, failed_tasks
 from felixresp.web.visit import SKIP_MAX, Page, Visit
 
 ROWS = 20
@@ -52,6 +55,7 @@ async def overview(visit: Visit) -> Page:
     arguments += ["STATE", state_filter] if state_filter else []
     arguments += [] if search or state_filter or skip else ["WORST", _FINDINGS]
     found = await visit.session.server.run(ask_queues(*arguments))
+    tasks = NO_TASKS if search or state_filter or skip else await failed_tasks(visit)
     # One pager turns the pages of both tables.
     lists = {"": found.lists.count, "look": found.lists.unconsumed}.get(state_filter, 0)
     total = max(found.matching, lists)
@@ -61,7 +65,8 @@ async def overview(visit: Visit) -> Page:
             "found": found,
             "alarm": found.lists.unconsumed
             or any(map(found.states.get, _ALARM_STATES)),
-            "headline": _headline(found, search),
+            "headline": _headline(found, tasks, search),
+            "failing": tasks.failing,
             "findings": await _findings(visit, found),
             "lists": found.lists.in_state(state_filter),
             "search": search,
@@ -77,7 +82,9 @@ async def overview(visit: Visit) -> Page:
     )
 
 
-def _headline(found: Overview, search: str) -> str:
+def _headline(found: Overview, tasks: Tasks, search: str) -> str:
+    if tasks.failing and not found.needing_attention:
+        return tasks_headline(tasks)
     if search and not found.streams and not found.lists.count:
         return f"No queue has “{search}” in its name"
     return headline(found)

@@ -30,6 +30,7 @@ from felixresp.display.formatting import age, counted, number, timestamp
 from felixresp.display.scheduling import group_limits, held_by, stream_settings
 from felixresp.engine.partitions import queue_of
 from felixresp.web.pages.overview import REFRESH_S
+from felixresp.web.pages.tasks import failed_tasks
 from felixresp.web.visit import Message, Page, Visit
 
 ROWS = 20
@@ -49,6 +50,7 @@ async def queue(visit: Visit) -> Page | Message:
         "stream": stream,
         "whole": queue_of(key),
         "lead": _lead(stream, now),
+        "outages": (await failed_tasks(visit, key)).outages,
         "group": None,
         "others": [group for group in stream.groups if group.name != name],
         "more": await _unlisted_groups(visit, stream, name),

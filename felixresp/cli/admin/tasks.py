@@ -1,0 +1,129 @@
+"""``felixresp tasks``: show which tasks fail or are slow, and since when."""
+
+from __future__ import annotations
+
+import os
+from argparse import ArgumentParser, Namespace
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from felixresp.cli.admin import invocation
+from felixresp.cli.failures import Parser
+from felixresp.cli.output.json_text import json_line
+from felixresp.cli.output.table import Column
+from felixresp.cli.output.terminal import BOLD, RED, Terminal
+from felixresp.cli.server_argument import parse_with_server
+from felixresp.client.connection import Client
+from felixresp.client.errors import FatalError
+from felixresp.client.task_stats import (
+    SORTS,
+    TaskRow,
+    Tasks,
+    by_period,
+    read_tasks,
+    tasks_request,
+)
+from felixresp.display import task_stats as wording
+from felixresp.display.formatting import number
+
+_DESCRIPTION = (
+    "Show which tasks fail, since when and why. Then list each task's jobs of the last"
+    " day, with their run time and wait."
+)
+_EPILOG = """
+examples:
+  felixresp tasks
+  felixresp tasks mail --sort run-p99
+  felixresp tasks mail --task shop.send --json
+
+Exits with status 0 if no task is failing, 3 if one is,
+and 1 if the server is unreachable or refuses the request.
+"""
+_EXIT_FAILING = 3
+_OUTAGES_MAX = 7
+_HOURS, _BARS = 24, " ▁▂▃▄▅▆▇█"
+
+
+def parser() -> ArgumentParser:
+    command = Parser(prog="felixresp tasks")
+    invocation.describe(command, _DESCRIPTION, _EPILOG)
+    command.add_argument(
+        "queue", nargs="?", type=os.fsencode, help="only the tasks of this queue"
+    )
+    command.add_argument(
+        "--task", type=os.fsencode, metavar="NAME", help="only the task of this name"
+    )
+    command.add_argument(
+        "--sort",
+        choices=SORTS,
+        default="failing",
+        metavar="COLUMN",
+        help=f"column to sort by: {', '.join(SORTS)} (default: failing)",
+    )
+    command.add_argument(
+        "--count",
+        type=int,
+        default=20,
+        metavar="N",
+        help="number of tasks to list (default: 20)",
+    )
+    return command
+
+
+def run(argv: Sequence[str]) -> int:
+    return invocation.perform(_run, parse_with_server(parser(), argv))
+
+
+def _run(server: Client, args: Namespace) -> int:
+    if args.count < 1:
+        msg = "--count must be 1 or more"
+        raise FatalError(msg)
+    found = read_tasks(server.ask(*tasks_request(args.queue, args.task)), args.sort)
+    if args.json:
+        shown = replace(found, rows=found.rows[: args.count])
+        print(json_line(shown, matching=len(found.rows)))
+    else:
+        print(*_lines(Terminal(), found, args.count), sep="\n")
+    return _EXIT_FAILING if found.failing else 0
+
+
+def _lines(terminal: Terminal, found: Tasks, count: int) -> Iterator[str]:
+    headline = terminal.paint(f"{wording.tasks_headline(found)}.", BOLD)
+    yield f"{headline} {wording.tasks_period(found)}\n"
+    if not found.rows:
+        yield wording.HOW_COUNTED
+        return
+    for row in found.outages[:_OUTAGES_MAX]:
+        period = wording.outage_period(row, found.now)
+        period = terminal.paint(period, RED if row.is_failing else "")
+        yield f"{period}: {wording.task_name(row)} in {wording.task_queue(row)}"
+        yield from terminal.paragraph(wording.outage_size(row, found.now))
+        yield from terminal.paragraph(wording.task_reason(row))
+        yield ""
+    columns = [
+        Column("Task", is_name=True),
+        Column("Queue", is_name=True),
+        *map(Column, ("Done", "Failed", "Dead")),
+        Column("Run p50", drop_order=1),
+        Column("Run p99"),
+        Column("Wait p50", drop_order=2),
+        Column("Wait p99"),
+        Column("Failures by hour", drop_order=3),
+    ]
+    rows = [_cells(row, found.now) for row in found.rows[:count]]
+    yield from terminal.table(columns, rows)
+    if len(found.rows) > count:
+        yield f"There are {number(len(found.rows) - count)} more: raise --count."
+
+
+def _cells(row: TaskRow, now: int) -> Sequence[str]:
+    times = row.run_p50, row.run_p99, row.wait_p50, row.wait_p99
+    hours = by_period(row.failed_by_minute, now, 60, _HOURS)
+    top = max(*hours, 1)
+    return [
+        wording.task_name(row),
+        wording.task_queue(row),
+        *map(number, (row.done, row.failed, row.dead)),
+        *map(wording.duration, times),
+        "".join(_BARS[-(-count * (len(_BARS) - 1) // top)] for count in hours),
+    ]

@@ -1,0 +1,44 @@
+"""The page of tasks: which fail or are slow, and since when."""
+
+from __future__ import annotations
+
+from asyncio import to_thread
+from collections.abc import Sequence
+
+from felixresp.client.connection import Arg
+from felixresp.client.errors import ReplyError
+from felixresp.client.task_stats import SORTS, Tasks, read_tasks, tasks_request
+from felixresp.web.visit import Page, Visit
+
+ROWS = 50
+NO_TASKS = Tasks(0, 0, 0, ())
+_REFRESH_S = 15
+
+
+async def tasks(visit: Visit) -> Page:
+    key, task = visit.name("key") or None, visit.name("task") or None
+    sort = visit.text("sort") if visit.text("sort") in SORTS else "failing"
+    found = await _read(visit, tasks_request(key, task), sort)
+    context = {
+        "found": found,
+        "alarm": bool(found.failing),
+        "key": key,
+        "task": task,
+        "sort": sort,
+        "skip": visit.skip,
+        "rows": ROWS,
+    }
+    return Page("tasks.html", context, found.now, refresh_s=_REFRESH_S)
+
+
+async def failed_tasks(visit: Visit, key: bytes | None = None) -> Tasks:
+    """For other pages, which do without if the server or the user lacks XTASKS."""
+    try:
+        return await _read(visit, (*tasks_request(key), "FAILED"), "failing")
+    except ReplyError:
+        return NO_TASKS
+
+
+async def _read(visit: Visit, request: Sequence[Arg], sort: str) -> Tasks:
+    """Thousands of tasks take seconds to read, which must not hold up other pages."""
+    return await to_thread(read_tasks, await visit.ask(*request), sort)

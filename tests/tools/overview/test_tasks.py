@@ -1,0 +1,98 @@
+"""The tools say which task fails, since when and why, and lead to its jobs."""
+
+import json
+import re
+
+import pytest
+
+NAME = "<b>send</b>"
+SINCE = r"Failing since (\d{4}-\d\d-\d\d )?\d\d:\d\d"
+
+
+def run(tools, key, name, *nack):
+    """Deliver a job, and end it."""
+    ask = tools.redis.execute_command
+    id_ = ask("XADD", key, "*", "task", name)
+    ask("XPOLL", key, "workers", "ann")
+    if nack:
+        ask("XNACK", key, "workers", nack[0], "IDS", 1, id_, *nack[1:])
+    else:
+        ask("XACK", key, "workers", id_)
+    return id_.decode()
+
+
+@pytest.fixture
+def ids(tools):
+    """Of two partitions: retrying jobs, then dead letters; the last of each is of
+    another task."""
+    keys = "mail:{0}", "mail:{1}"
+    for key in keys:
+        tools.ask(f"XGROUP CREATE {key} workers 0 MKSTREAM")
+        for _ in range(5):
+            run(tools, key, "bill")
+    jobs = (keys[0], NAME), (keys[1], NAME), (keys[0], "bill")
+    return [
+        run(tools, key, name, *end, "REASON", f"OSError: <i>no</i> host {at}")
+        for end in (("FAIL", "DELAY", 600_000), ("FATAL",))
+        for at, (key, name) in enumerate(jobs)
+    ]
+
+
+@pytest.mark.parametrize("path", ["/", "/queue?key=mail", "/tasks", "/tasks?key=mail"])
+@pytest.mark.usefixtures("ids")
+def test_a_page_names_the_failing_task(tools, path):
+    page = tools.page(path)
+
+    said = rf"{SINCE} {NAME} in mail OSError: <i>no</i> host \S+ 4 of 4 attempts failed"
+    assert re.search(said, page.text)
+    assert page.text.count("Failing since") == 1
+    assert "<i>" not in page.html
+    assert "<b>send" not in page.html
+
+
+def test_one_click_leads_to_its_retrying_jobs_and_dead_letters(tools, ids):
+    page = tools.page("/tasks")
+
+    for label, own in (("Retrying jobs", ids[:2]), ("Dead letters", ids[3:5])):
+        jobs = tools.page(page.links[label]).text
+        assert all(id_ in jobs for id_ in own)
+        assert len(re.findall(r"\b\d{13}-\d+\b", jobs)) == 2
+    assert "Last failure OSError: <i>no</i> host 1" in tools.page(page.links[NAME]).text
+
+
+@pytest.mark.usefixtures("ids")
+def test_the_table_is_sorted_by_a_column(tools):
+    page = tools.page("/tasks")
+    by_done = tools.page(page.links["Done"]).text
+
+    assert page.heading == "1 task is failing"
+    assert page.text.rindex(NAME) < page.text.index("bill in mail 10 2 1")
+    assert by_done.rindex(NAME) > by_done.index("bill in mail")
+
+
+@pytest.mark.usefixtures("ids")
+def test_the_command_line_says_the_same(tools):
+    text = tools.call("tasks", 3)
+    found = json.loads(tools.call("tasks mail --sort done --count 1 --json", 3))
+
+    assert re.search(rf"{SINCE}: {NAME} in mail 4 of 4 attempts failed", text)
+    assert "bill mail 10 2 1" in text
+    ((row,), matching) = found["rows"], found["matching"]
+    assert (row["task"], row["done"], row["outage"], matching) == ("bill", 10, None, 2)
+    assert "No task is failing" in tools.call("tasks --task bill")
+    assert "--count must be" in tools.call("tasks --count 0", 1)
+
+
+def test_without_tasks_it_says_how_they_are_counted(tools):
+    assert "its field task" in tools.page("/tasks").text
+    assert "No task has run" in tools.call("tasks nothing")
+
+
+@pytest.mark.usefixtures("ids")
+def test_a_user_without_xtasks_keeps_the_other_pages(tools):
+    tools.restrict("~* +@all -xtasks")
+
+    assert "Failing since" not in tools.page("/").text
+    assert "Failing since" not in tools.page("/queue?key=mail").text
+    assert tools.reader.get("/tasks").status == 403
+    assert "xtasks" in tools.call("tasks", 1)
