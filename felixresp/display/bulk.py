@@ -60,7 +60,7 @@ def filter_rows(filter_: Filter) -> Sequence[tuple[str, str]]:
 
 def scope(selection: Selection) -> str:
     """Which jobs a change leaves alone."""
-    text = "Jobs that were not counted, or that are running at that moment."
+    text = "Jobs that match only later, or are running when it is their turn."
     if selection.count >= SELECTION_MAX:
         return f"{text} More may match: one action takes {number(SELECTION_MAX)}."
     return text
@@ -97,8 +97,7 @@ def remarks(action: Action) -> Sequence[str]:
 
 
 def is_too_old(error: object) -> bool:
-    starts = "syntax error", "wrong number of arguments", "unknown subcommand"
-    return str(error).startswith(starts)
+    return str(error).startswith(("syntax error", "unknown subcommand"))
 
 
 def explained(error: str) -> str:

@@ -18,7 +18,15 @@ from tests.bench.collections import rates, sizes
 from tests.bench.frameworks import jobs
 from tests.bench.harness.peers import VALKEY_MISSING, circumstances, valkey
 from tests.bench.instructions import counts
-from tests.bench.operations import backup, gaps, pages, recovery, shards, shared
+from tests.bench.operations import (
+    backup,
+    gaps,
+    many_jobs,
+    pages,
+    recovery,
+    shards,
+    shared,
+)
 from tests.bench.soak import run as soak
 from tests.bench.streams import (
     crowd,
@@ -154,6 +162,8 @@ def _add_features(runs: Subparsers) -> None:
     tasks.add_argument("--jobs", type=int, default=3000, help="in the backlog")
     tasks.add_argument("--singles", type=int, default=30, help="for the idle worker")
     tasks.add_argument("--venvs", type=Path, default=_VENVS, help="to install them in")
+    many = runs.add_parser("jobs", help="counting and changing very many jobs")
+    many.add_argument("--jobs", type=int, default=1_000_000)
 
 
 def _add_growing(runs: Subparsers) -> None:
@@ -243,6 +253,7 @@ _RUNS: Mapping[str, Run] = {
     "shared": lambda o: shared.measure(o.rounds),
     "shards": lambda o: shards.measure(o.only, o.rounds, o.messages),
     "gaps": lambda o: gaps.measure(o.words, o.scale),
+    "jobs": lambda o: many_jobs.measure(o.jobs),
     "pages": lambda o: pages.measure(o.streams, o.letters),
     "backup": lambda o: backup.measure(o.entries, o.rounds),
     "soak": lambda o: soak.measure(o.minutes),

@@ -19,7 +19,8 @@ from felixresp.client.text_replies import as_bytes, as_text
 from felixresp.client.waking import Report, send_reports
 
 STATES = "retrying", "scheduled"
-CHANGES = {"run": "RUN", "cancel": "CANCEL", "dead-letter": "DEADLETTER"}
+# The subcommands of XJOB, as XGROUP DESCRIBE names those that are allowed.
+CHANGES = {"run": "runmany", "cancel": "cancelmany", "dead-letter": "deadletter"}
 _IN_DOUBT = "may have run"  # In a router's error.
 _REPORTS = 100  # In one transaction.
 _STREAM = attrgetter("parent.stream")
@@ -64,7 +65,7 @@ class Action:
         """Change the first of the IDs, and remove those from the list."""
         self._key, self._unanswered = key, len(ids)
         start = "XJOB", CHANGES[self.change], key, self.selection.group
-        (reply,) = yield [(*start, "IDS", len(ids), *ids)]
+        (reply,) = yield [(*start, *ids)]
         if isinstance(reply, ReplyError):
             self._unanswered *= _IN_DOUBT in str(reply)
             self.lose(str(reply))

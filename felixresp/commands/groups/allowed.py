@@ -22,7 +22,9 @@ ON_JOBS = (
     (b"run", b"XJOB RUN <key> <group> 1-1"),
     (b"cancel", b"XJOB CANCEL <key> <group> 1-1"),
     (b"enqueue", b"XJOB ADD <key> field value"),
-    (b"dead-letter", b"XJOB DEADLETTER <key> <group> IDS 1 1-1"),
+    (b"runmany", b"XJOB RUNMANY <key> <group> 1-1"),
+    (b"cancelmany", b"XJOB CANCELMANY <key> <group> 1-1"),
+    (b"deadletter", b"XJOB DEADLETTER <key> <group> 1-1"),
 )
 
 

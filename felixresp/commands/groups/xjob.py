@@ -19,7 +19,7 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.groups.action_log import log_action
 from felixresp.commands.groups.paging import read_count
-from felixresp.commands.groups.xjob_batch import Batch, read_ids
+from felixresp.commands.groups.xjob_batch import Batch
 from felixresp.commands.groups.xjob_scan import (
     ALL,
     Filter,
@@ -55,8 +55,8 @@ _ADD = b"xjob|add"
 _STATES = WAITING, SCHEDULED, RUNNING, RETRYING, SUSPENDED, ALL
 _CURSOR = re.compile(rb"[0-9a-f]{1,64}")
 _COUNT = 20
+_IDS_MAX = 1000  # A batch takes no more.
 _JUSTID, _SUMMARY = b"JUSTID", b"SUMMARY"
-_ONE_JOB = 3  # Arguments: key, group and ID.
 _TURN_WORK = 256 * 1024  # About a millisecond.
 _CALL_WORK = 200 * _TURN_WORK  # After this a call replies, however few jobs it found.
 _ROW_WORK = 4096
@@ -112,8 +112,6 @@ def get(ctx: Context, args: Args) -> Reply:
 
 
 def run(ctx: Context, args: Args) -> Reply:
-    if args.remaining() > _ONE_JOB:
-        return _change_many(Batch.run, ctx, args)
     key, name, id_ = args.bytes(), args.bytes(), args.id()
     stream, group = _queue(ctx, key, name)
     action = f"ran job {format_id(id_).decode()} now in"
@@ -134,8 +132,6 @@ def run(ctx: Context, args: Args) -> Reply:
 
 
 def cancel(ctx: Context, args: Args, *, force: bool = False) -> Reply:
-    if args.remaining() > _ONE_JOB:
-        return _change_many(Batch.cancel, ctx, args)
     key, name, id_ = args.bytes(), args.bytes(), args.id()
     stream, group = _queue(ctx, key, name)
     if not ctx.at_once(partial(intervention.cancel, stream, group, id_, force=force)):
@@ -145,14 +141,10 @@ def cancel(ctx: Context, args: Args, *, force: bool = False) -> Reply:
 
 
 def _change_many(change: Callable[[Batch], Reply], ctx: Context, args: Args) -> Reply:
-    key, name, ids = args.bytes(), args.bytes(), read_ids(args)
+    key, name = args.bytes(), args.bytes()
+    ids = [args.id() for _ in range(min(args.remaining(), _IDS_MAX))]
     stream, group = _queue(ctx, key, name)
     return change(ctx.at_once(partial(Batch, ctx, stream, group, ids)))
-
-
-def _use_of_cancel(request: Sequence[bytes]) -> str:
-    """With IDS the reply has fields of the jobs."""
-    return "RW access delete" if len(request) > 2 + _ONE_JOB else "RW delete"
 
 
 def add(ctx: Context, args: Args) -> Reply:
@@ -249,13 +241,17 @@ ROWS: tuple[Row, ...] = (
         "stream", "0.3.0", "O(1)",
         "Enqueues a job in an existing stream, and logs who did.",
         tips="nondeterministic_output"),
-    Row("XJOB|CANCEL key group <id | IDS numids id [id ...]>",
-        cancel, -5, "write @stream @manage",
-        one_key("RW access delete", at=2, use_in=_use_of_cancel),
-        "stream", "0.3.0", "O(log N) for each job",
+    Row("XJOB|CANCEL key group id",
+        cancel, 5, "write @stream @manage", one_key("RW delete", at=2),
+        "stream", "0.3.0", "O(log N)",
         "Deletes a scheduled, waiting, retrying or suspended job."),
-    Row("XJOB|DEADLETTER key group IDS numids id [id ...]",
-        partial(_change_many, Batch.dead_letter), -7, "write @stream @manage",
+    Row("XJOB|CANCELMANY key group id [id ...]",
+        partial(_change_many, Batch.cancel), -5, "write @stream @manage",
+        one_key("RW access delete", at=2),
+        "stream", "0.4.0", "O(log N) for each job",
+        "Deletes scheduled or retrying jobs."),
+    Row("XJOB|DEADLETTER key group id [id ...]",
+        partial(_change_many, Batch.dead_letter), -5, "write @stream @manage",
         one_key("RW access update", at=2),
         "stream", "0.4.0", "O(log N) for each job",
         "Moves scheduled or retrying jobs to the dead-letter queue."),
@@ -267,10 +263,16 @@ ROWS: tuple[Row, ...] = (
         partial(cancel, force=True), 5, "write @stream @manage",
         one_key("RW delete", at=2),
         "stream", "0.4.0", "O(log N)", "Deletes an unfinished job, even if it runs."),
-    Row("XJOB|RUN key group <id | IDS numids id [id ...]>",
-        run, -5, "write @stream @manage", one_key("RW update", at=2),
-        "stream", "0.3.0", "O(log N) for each job",
+    Row("XJOB|RUN key group id",
+        run, 5, "write @stream @manage", one_key("RW update", at=2),
+        "stream", "0.3.0", "O(log N)",
         "Makes a scheduled, retrying or suspended job due now.",
+        tips="nondeterministic_output"),
+    Row("XJOB|RUNMANY key group id [id ...]",
+        partial(_change_many, Batch.run), -5, "write @stream @manage",
+        one_key("RW update", at=2),
+        "stream", "0.4.0", "O(log N) for each job",
+        "Makes scheduled or retrying jobs due now.",
         tips="nondeterministic_output"),
     Row("XJOB|SCAN key group <WAITING | SCHEDULED | RUNNING | RETRYING | SUSPENDED"
         " | ALL> cursor [COUNT count] [TEXT text] [TASK name] [PATTERN pattern]"

@@ -1,4 +1,4 @@
-"""XJOB RUN, CANCEL and DEADLETTER with IDS: one change of many jobs, and one log line.
+"""XJOB RUNMANY, CANCELMANY and DEADLETTER: one change of many jobs, one log line.
 
 A call is never continued in a later turn, so its reply tells exactly what it did. It
 takes only as many of the IDs as it can in a few milliseconds.
@@ -10,9 +10,8 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from functools import partial
 
-from felixresp.commands.args import Args
 from felixresp.commands.context import Context
-from felixresp.commands.error_texts import EXHAUSTED, SYNTAX, CommandError
+from felixresp.commands.error_texts import EXHAUSTED, CommandError
 from felixresp.commands.groups.action_log import log_action
 from felixresp.engine.groups import intervention
 from felixresp.engine.groups.group import Group
@@ -23,12 +22,10 @@ from felixresp.engine.streams.nodes import decode_fields
 from felixresp.engine.streams.stream import Stream
 from felixresp.protocol.reply import Reply
 
-_IDS_MAX = 1000
 _BYTES_MAX = 1024 * 1024  # Of the nodes and reasons that a call reads.
 _NODE_BYTES_MIN = 4096
 _TASK_FIELDS = b"task", b"id", b"id_prefix", b"parent"
 
-_NUMIDS = b"ERR numids must be the number of IDs, between 1 and 1000"
 _NO_DLQ = b"ERR only a group in mode lease has a dead-letter queue"
 _SHARED = (
     b"ERR the stream's other groups would get a scheduled job now; cancel it instead"
@@ -131,15 +128,6 @@ class Batch:
                 jobs = f"job {format_id(next(iter(rows))).decode()}"
             log_action(self._ctx, action.format(jobs), self._stream.key, None)
         return [rows.pop(id_, None) for id_ in self._ids]
-
-
-def read_ids(args: Args) -> list[EntryID]:
-    if args.token() != b"IDS":
-        raise CommandError(SYNTAX)
-    count = args.int(error=_NUMIDS)
-    if count != args.remaining() or not 0 < count <= _IDS_MAX:
-        raise CommandError(_NUMIDS)
-    return [args.id() for _ in range(count)]
 
 
 def _affordable(

@@ -75,7 +75,7 @@ async def select(visit: Visit) -> Redirect | Message:
     do, state = visit.text("do"), visit.text("state")
     if do not in CHANGES or state not in STATES:
         raise ValueError(do)
-    if do not in queue.allowed:
+    if CHANGES[do] not in queue.allowed:
         text = f"User {visit.session.user or 'default'} needs the permission @manage."
         return Message(403, "Read-only access", text)
     back = {**queue.values, "state": state, **filter_values(filter_)}

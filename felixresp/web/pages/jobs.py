@@ -70,7 +70,7 @@ async def find_queue(visit: Visit) -> Queue:
             counts["suspended"] += group.suspended
         allowed += group.allowed_on_jobs
     if name is None:  # The server tells the permissions only for a group.
-        allowed = [*APPLIES, "enqueue"]
+        allowed = [*APPLIES, "enqueue", "runmany", "cancelmany"]
     return Queue(key, [stream.key for stream in streams], name, counts, allowed, now)
 
 
@@ -140,7 +140,11 @@ async def jobs(visit: Visit) -> Page | Message:
         "applies": APPLIES,
         "summary": summary and _shown(summary, filter_),
         "is_counting": is_counting,
-        "changes": [do for do in action.CHANGES if summary and do in queue.allowed],
+        "changes": [
+            do
+            for do, name in action.CHANGES.items()
+            if summary and name in queue.allowed
+        ],
         "running": [
             id_ for id_, one in visit.session.actions.items() if one.is_running
         ],
@@ -195,7 +199,6 @@ def _shown(summary: Summary, filter_: Filter) -> Mapping[str, object]:
         "tasks": [
             (task, n, tasks[task]) for task, n in totals.most_common() if task in tasks
         ],
-        "most": groups[0].count if groups else 0,
         "others": summary.count - sum(one.count for one in groups[:_GROUPS_SHOWN]),
         "matching": matching if is_whole else None,
     }

@@ -203,7 +203,8 @@ def test_describe_says_since_when_a_limit_is_reached(clocked: ClockedDriver) -> 
     [
         (
             "~* +@all",
-            "read ack pause redrive discard config nack run cancel enqueue dead-letter",
+            "read ack pause redrive discard config nack run cancel enqueue"
+            " runmany cancelmany deadletter",
         ),
         ("~* +@consume", "read ack nack"),
         ("~* +@consume -xnack +xdlq|redrive", "read ack redrive"),
@@ -211,7 +212,8 @@ def test_describe_says_since_when_a_limit_is_reached(clocked: ClockedDriver) -> 
         ("~* +xgroup|describe", ""),
         (
             "~* +@consume +@manage group:s/g",
-            "read ack pause redrive discard config nack run cancel dead-letter",
+            "read ack pause redrive discard config nack run cancel"
+            " runmany cancelmany deadletter",
         ),
     ],
 )

@@ -108,7 +108,7 @@ def test_the_pages_of_a_queue_have_each_job_once_and_in_order(
 @pytest.mark.usefixtures("shop")
 def test_one_click_selects_a_task_and_one_confirmation_runs_it(reader, redis):
     page = retrying(reader)
-    assert "send 28 SMTPError: mailbox * is full since" in page.text
+    assert "send 28 SMTPError: mailbox * is full 20 since" in page.text
     assert "<b>down" not in page.html
     page = reader.get(page.links["send"])
     assert "All 28 that match" in page.text
@@ -365,23 +365,21 @@ def test_an_older_server_still_lists_jobs(reader, call, monkeypatch):
     assert "too old" in call("jobs summary shop", status=1)
 
 
-def test_a_call_takes_what_it_can_afford_and_checks_its_arguments(redis):
+def test_a_call_takes_what_it_can_afford_and_spares_other_groups(redis):
     create(redis, ["shop"])
     ids = fail(redis, "shop", "big", 30, DOWN, args="x" * 100_000)
-    change = "XJOB", "RUN", "shop", "workers", "IDS"
+    change = "XJOB", "RUNMANY", "shop", "workers"
 
-    reply = redis.execute_command(*change, 31, "1-0", *ids)
+    reply = redis.execute_command(*change, "1-0", *ids)
 
     assert 1 < len(reply) < 30
     assert reply == [None, *ids[: len(reply) - 1]]
     assert counts(redis, "owed", ["shop"]) == [len(reply) - 1]
-    for wrong in ((2, "1-0"), (0,), (1001, *["1-0"] * 1001)):
-        with pytest.raises(ResponseError, match="numids"):
-            redis.execute_command(*change, *wrong)
+    assert len(redis.execute_command(*change, *["1-0"] * 1001)) == 1000
     redis.execute_command("XGROUP CREATE", "shop", "audit", 0)
     (ticket,) = add(redis, "shop", "digest", 1, **LATER)
     with pytest.raises(ResponseError, match="other groups"):
-        redis.execute_command("XJOB", "DEADLETTER", *change[2:], 1, ticket)
+        redis.execute_command("XJOB", "DEADLETTER", *change[2:], ticket)
 
 
 def test_changes_are_logged_by_the_batch_and_survive_a_kill(tmp_path, call):
