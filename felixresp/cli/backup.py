@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import signal
 import stat
 import sys
@@ -44,6 +45,7 @@ _STDOUT = 1
 _UNFINISHED = ".unfinished"
 _POLL_S = 0.02  # The longest polling interval, as while a checkpoint is written.
 _START_S = 30.0  # How long a shard that answers TRYAGAIN is asked.
+_ENDED = re.compile(r"The backup was ended \((.*)\): ")
 _EACH_SHARD = "each shard has a BACKUP"  # A router's refusal.
 _UPGRADE = (
     "a node runs an earlier release, which cannot back up shards in PostgreSQL:"
@@ -177,8 +179,8 @@ def _connect(server: Client, port: int, host: str = "") -> Client:
         return server.at_port(port, host)
     except FatalError as error:
         msg = (
-            f"{error}; name the plain port, and upgrade all nodes, or else each shard"
-            " is backed up at its own port, which has TLS if the node has a tls-port"
+            f"{error}; that is a shard's own port, which has TLS if the node has a"
+            " tls-port: see that the shard is up, and can be reached from here"
         )
         raise FatalError(msg) from None
 
@@ -266,8 +268,10 @@ def _read(server: Client) -> bytes | None:
     try:
         chunk: bytes | None = server.ask("BACKUP", "READ")
     except (FatalError, ReplyError) as error:
-        reason = str(error).removesuffix(": begin again with BACKUP START")
-        if reason.startswith("There is no backup"):  # A router has reconnected.
+        reason = str(error)
+        if ended := _ENDED.match(reason):
+            reason = ended[1]
+        elif reason.startswith("There is no backup"):  # A router has reconnected.
             reason = "the server has restarted or failed over"
         elif reason.startswith(_EACH_SHARD):
             reason = _UPGRADE

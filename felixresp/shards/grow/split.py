@@ -20,6 +20,7 @@ from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.failover import read_primary
 from felixresp.storage.postgresql.schema import SHARDED_FORMAT, read_secret
 from felixresp.storage.postgresql.shards import split_locks
+from felixresp.storage.postgresql.shards.map_copies import note_use
 from felixresp.storage.postgresql.shards.shard_identity import (
     check_schema,
     read_expected,
@@ -123,6 +124,8 @@ class Split:
         await self._target.address.check(self._target)
         await _lock(self._target, split_locks.cloning(self._new.id))
         await self.clone.make_tables(self._new, await read_secret(self._map))
+        if self._new.place:  # The first node to start may be one on a copy.
+            await note_use(self._map.address, self._target.address)
 
     async def copy(self) -> None:
         began_s = seconds()

@@ -144,14 +144,14 @@ def test_a_copy_of_the_map_reaches_no_shard_of_the_original(postgres, database):
             load(copy, dump(database, "felixresp"))
 
             assert (running(database), running(copy)) == ([1], [])
-            with pytest.raises(Misplaced, match="is a copy") as refusal:
+            with pytest.raises(Misplaced, match="to be a copy") as refusal:
                 open_store(copy, away)
         with pytest.raises(Misplaced, match="name the store's first PostgreSQL"):
             open_store(second)
 
         execute(second, str(refusal.value).partition("run there: ")[2])
         open_store(copy, away)
-        with pytest.raises(Misplaced, match="is a copy"):
+        with pytest.raises(Misplaced, match="to be a copy"):
             open_store(database, away)
 
 

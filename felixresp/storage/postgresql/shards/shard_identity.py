@@ -2,7 +2,7 @@
 
 The store is known by its secret. The rest is in rows of ``record`` outside partition 0:
 they go wherever the data goes, and release 0.3.0 overlooks them. Its schemas have none
-until a newer server is their primary.
+until a newer server is their primary. map_copies.py keeps more such rows.
 """
 
 from __future__ import annotations
@@ -14,6 +14,11 @@ from felixresp.shard_map import Shard, key_slot
 from felixresp.storage.base import Misplaced
 from felixresp.storage.postgresql.connection.connecting import schema_of
 from felixresp.storage.postgresql.connection.link import Link
+from felixresp.storage.postgresql.shards.map_copies import (
+    MapUse,
+    read_use,
+    sign_of_copy,
+)
 
 _SAMPLE: Final = 32  # Keys of each database.
 _TABLES: Final = ["cluster", "partition", "node", "frame", "record", "setting"]
@@ -53,6 +58,7 @@ class ExpectedShard(NamedTuple):
     epoch: int  # Of its last primary.
     database: str  # The map's, if the shard is in another one.
     pruned: int  # As in its last Report.
+    use: MapUse | None  # If the shard is in another database.
 
 
 class StoredIdentity(NamedTuple):
@@ -69,13 +75,19 @@ async def read_expected(map_link: Link, shard: int) -> ExpectedShard:
     ):
         slots = None if first is None else range(first, last + 1)
         database = await _database(map_link) if is_away else ""
-        return ExpectedShard(shard, secret, slots, epoch or 0, database, pruned or 0)
+        use = await read_use(map_link, shard) if is_away else None
+        return ExpectedShard(
+            shard, secret, slots, epoch or 0, database, pruned or 0, use
+        )
     msg = "the map's tables lack rows, as during a restore"
     raise OSError(msg)
 
 
-async def check_schema(link: Link, expected: ExpectedShard) -> StoredIdentity:
-    """Raises Misplaced, or one of PG_ERRORS. ``expected`` must be read first."""
+async def check_schema(
+    link: Link, expected: ExpectedShard, *, joined: bool = False
+) -> StoredIdentity:
+    """Raises Misplaced, or one of PG_ERRORS. ``expected`` must be read first. A process
+    that has ``joined`` the shard follows its map through any failover."""
     schema = schema_of(expected.shard)
     where = f"the schema {schema} in {link.address.shown}"
     ((present,),) = await link.fetch(_PRESENT, schema, _TABLES)
@@ -91,19 +103,27 @@ async def check_schema(link: Link, expected: ExpectedShard) -> StoredIdentity:
         msg = f"{where} belongs to another store; put this store's schema there"
         raise Misplaced(msg)
     slots = _check_slots(where, identity, epoch, expected) if identity else None
-    if not expected.database:
+    if expected.use is None:
         return StoredIdentity(slots, b"")
     maps, own = expected.database.encode(), (await _database(link)).encode()
     noted_maps, _, noted_own = (noted or b"").partition(b" ")
     if noted_own == own and noted_maps != maps:
-        msg = (
-            f"{where} is used with the map in another database, of which this node's"
-            " is a copy; point felixresp.shard.place at a copy of this one too, or if"
-            " the original is gone for good, run there: delete from"
-            f" {schema}.record where partition = -3 and part = 'map'"
-        )
-        raise Misplaced(msg)
+        raise _copy_refused(where, "is used with the map in another database", schema)
+    is_dump = noted and noted_own != own  # Its notes are about the original.
+    if not (joined or is_dump) and (
+        sign := await sign_of_copy(link, schema, expected.use)
+    ):
+        raise _copy_refused(where, sign, schema)
     return StoredIdentity(slots, b"" if noted_own == own else maps + b" " + own)
+
+
+def _copy_refused(where: str, sign: str, schema: str) -> Misplaced:
+    return Misplaced(
+        f"{where} {sign}, so this node's first PostgreSQL seems to be a copy; point"
+        " felixresp.shard.place at a copy of the second one too, or if the original is"
+        " gone for good, stop its nodes and run there: delete from"
+        f" {schema}.record where partition = -3 and part in ('map', 'used')"
+    )
 
 
 def _check_slots(

@@ -1,0 +1,126 @@
+"""Tell the map from a copy of it, for a shard that is in another PostgreSQL.
+
+A physical copy has the original's system identifier, and so has a promoted standby. But
+the standby is reached by the same URL, has every commit, and the nodes follow it. So
+the shard's processes keep noting their use: the time in the map, and then in the
+shard's schema that time, the map's URL and the running server that has the map.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql.connection.connecting import PG_ERRORS, Address
+from felixresp.storage.postgresql.connection.link import Link, Links
+
+_NOTE_S: Final = 5.0
+_POLL_S: Final = 0.05
+_AWAIT_S: Final = 60.0  # PostgreSQL's clock may have been set back.
+_SILENCE_S: Final = 2.0
+_BEHIND_S: Final = 1.0  # A node renews its row in the map five times a second.
+_URL_BYTES: Final = 1000  # Two of them are a primary key.
+_TIME_BYTES: Final = 8  # Big-endian, so times compare as bytes.
+
+_SERVER: Final = """convert_to((
+    select oid || ' ' || extract(epoch from pg_postmaster_start_time())
+    from pg_database where datname = current_database()), 'utf8')"""
+_NOTE_IN_MAP: Final = f"""
+insert into felixresp.record
+values (-3, 'used by', int4send($1), timestamptz_send(now()))
+on conflict (partition, part, key)
+do update set value = greatest(record.value, excluded.value)
+returning value || {_SERVER}
+"""
+_NOTE_IN_SHARD: Final = """
+insert into record values (-3, 'used', $1, $2)
+on conflict (partition, part, key) do update set value = excluded.value
+"""
+_READ_MAP: Final = f"""
+select {_SERVER}, (
+    select value from felixresp.record
+    where partition = -3 and part = 'used by' and key = int4send($1))
+"""
+_MACHINES: Final = """
+select host, port + $1, extract(epoch from now() - seen)::float from felixresp.machine
+"""
+# Notes under another URL of the shard came with a copy of its PostgreSQL.
+_NOTES: Final = """
+select substring(key from length($1::bytea) + 1), value from {}.record
+where partition = -3 and part = 'used' and position($1 in key) = 1
+"""
+_PROCESSES: Final = """
+select host, port, extract(epoch from now() - seen)::float from {}.node
+where port > 0 and seen > now() - interval '3 s'
+"""
+_UNHEARD: Final = """
+select from machine where seen > now() - interval '3 s' and seen = any($1)
+"""
+
+
+class MapUse(NamedTuple):
+    """What a map knows of a shard's use."""
+
+    url: bytes
+    server: bytes  # Changes when PostgreSQL restarts or fails over.
+    time: bytes  # Of the last note; empty without one.
+    silent_s: Mapping[tuple[str, int], float]  # Of each node, by the shard's address.
+
+
+async def read_use(map_link: Link, shard: int) -> MapUse:
+    """Raises one of PG_ERRORS."""
+    ((server, time),) = await map_link.fetch(_READ_MAP, shard)
+    rows = await map_link.fetch(_MACHINES, shard)
+    silent_s = {(host, port): s for host, port, s in sorted(rows, reverse=True)}
+    return MapUse(_url(map_link.address), server, time or b"", silent_s)
+
+
+async def sign_of_copy(link: Link, schema: str, use: MapUse) -> str:
+    """Why the map is not the one that this schema is used with; empty if nothing says
+    so. Raises one of PG_ERRORS."""
+    notes: dict[bytes, bytes] = dict(
+        await link.fetch(_NOTES.format(schema), _url(link.address))
+    )
+    time = max(notes.values(), default=b"")[:_TIME_BYTES]
+    if time + use.server in notes.values():
+        return ""
+    if notes and use.url not in notes:
+        url = max(notes, key=notes.__getitem__).decode(errors="replace").strip()
+        return f"is used with the map in {url}"
+    if use.time < time:
+        return "has been used with a newer map than this node's"
+    processes = await link.fetch(_PROCESSES.format(schema))
+    strangers = [
+        f"{host}:{port}"
+        for host, port, silent_s in processes
+        if use.silent_s.get((host, port), float("inf")) > silent_s + _BEHIND_S
+    ]
+    if strangers and len(strangers) == len(processes):
+        return f"is in use at {strangers[0]}, by a node that is not using this map"
+    return ""
+
+
+async def note_use(map_address: Address, address: Address) -> None:
+    """``address`` is the shard's. Raises one of PG_ERRORS."""
+    # Whatever --store-allow says, the map must not lose a time that the shard has.
+    map_link = Link(Links(map_address), _SILENCE_S, synchronous_commit="on")
+    try:
+        ((note,),) = await map_link.fetch(_NOTE_IN_MAP, address.shard)
+    finally:
+        map_link.close()
+    with Links(address).temporary(_SILENCE_S) as link:
+        await link.execute(_NOTE_IN_SHARD, _url(address) + _url(map_address), note)
+
+
+async def keep_noting_use(map_address: Address, address: Address) -> None:
+    while True:
+        with suppress(*PG_ERRORS, StoreError):  # The next round makes up for it.
+            await note_use(map_address, address)
+        await asyncio.sleep(_NOTE_S)
+
+
+def _url(address: Address) -> bytes:
+    return address.shown.encode(errors="replace")[:_URL_BYTES] + b" "
