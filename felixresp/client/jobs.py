@@ -30,8 +30,6 @@ Fields = Sequence[tuple[bytes, bytes]]
 # What follows a change, such as storing results: for how many jobs it failed, and why.
 Failures = dict[str, tuple[int, str]]
 
-COUNT_MAX = 1000
-
 
 @dataclass(frozen=True, slots=True)
 class Filter:

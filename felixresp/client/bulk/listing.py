@@ -7,9 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 from felixresp.client.connection import Request
-from felixresp.client.jobs import COUNT_MAX, Filter, Job
+from felixresp.client.jobs import Filter, Job
 from felixresp.client.reply_maps import read_map
 
+_COUNT_MAX = 1000
 _DUE_SHIFT = 136  # A cursor of the scheduled jobs begins with a due time.
 
 
@@ -53,7 +54,7 @@ class QueueScan:
 
     def request(self) -> Request:
         shares = 1 if self._filter else len(self._cursors)
-        count = min(max((self._count - len(self.jobs)) // shares, 1), COUNT_MAX)
+        count = min(max((self._count - len(self.jobs)) // shares, 1), _COUNT_MAX)
         target = self._keys[self._next], self._group, self._states[0]
         options = "COUNT", count, *self._filter.options()
         return "XJOB", "SCAN", *target, f"{self._cursors[self._next]:x}", *options

@@ -9,11 +9,12 @@ from typing import Any
 
 from felixresp.client.connection import Arg, Request
 from felixresp.client.details import Reason
-from felixresp.client.jobs import COUNT_MAX, Filter
+from felixresp.client.jobs import Filter
 from felixresp.client.reply_maps import read_map
 
 GROUPS_MAX = 2000
 SELECTION_MAX = 2_000_000
+_BATCH = 500  # The server changes no more in one call.
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +92,7 @@ class Selection(Survey):
     """The IDs of the jobs. A change takes these and no others, each of them once,
     whatever the workers do meanwhile. Compressed, an ID takes a few bytes."""
 
-    options = "JUSTID", "COUNT", COUNT_MAX
+    options = "JUSTID", "COUNT", _BATCH
 
     def __init__(
         self, keys: Sequence[bytes], group: bytes, state: str, filter_: Filter

@@ -24,11 +24,16 @@ from felixresp.protocol.reply import Reply
 
 _BYTES_MAX = 1024 * 1024  # Of the nodes and reasons that a call reads.
 _NODE_BYTES_MIN = 4096
+_AHEAD_MAX = 10_000  # Dead letters behind waiting jobs: each slows down the polls.
 _TASK_FIELDS = b"task", b"id", b"id_prefix", b"parent"
 
 _NO_DLQ = b"ERR only a group in mode lease has a dead-letter queue"
 _SHARED = (
     b"ERR the stream's other groups would get a scheduled job now; cancel it instead"
+)
+_BEHIND = (
+    b"ERR too many scheduled jobs were dead-lettered behind waiting ones: repeat this"
+    b" when workers have taken those"
 )
 _FULL = (
     b"ERR the dead-letter queue has no more room: discard dead letters, or raise the"
@@ -79,7 +84,9 @@ class Batch:
             raise CommandError(_SHARED)
         listed = group.dead_letters.listed
         # The last place stays free: a full dead-letter queue stops all deliveries.
-        self._keep(group.settings.group_max_dead_letters - len(listed) - 1)
+        self._keep(group.settings.group_max_dead_letters - len(listed) - 1, _FULL)
+        if self._scheduled and group.passed < self._stream.length:
+            self._keep(_AHEAD_MAX - len(group.ahead), _BEHIND)
         ids = self._append()
         if ids:
             new, reason = list(ids.values()), b"given up by " + ctx.user
@@ -96,13 +103,13 @@ class Batch:
     def _entries(self) -> dict[EntryID, bytes]:
         return self._failed | {one.ticket: one.entry for one in self._scheduled}
 
-    def _keep(self, count: int) -> None:
+    def _keep(self, count: int, refusal: bytes) -> None:
         """End the batch before its job number ``count + 1``."""
         jobs = self._entries()
         if len(jobs) <= max(count, 0):
             return
         if count <= 0:
-            raise CommandError(_FULL)
+            raise CommandError(refusal)
         beyond = [id_ for id_ in dict.fromkeys(self._ids) if id_ in jobs][count]
         self._ids = self._ids[: self._ids.index(beyond)]
         kept = set(self._ids)
@@ -122,6 +129,8 @@ class Batch:
         return self._ctx.at_once(partial(append, self._ctx.wall_ms))
 
     def _reply(self, action: str, rows: dict[EntryID, Reply]) -> Reply:
+        if self._group is not None and self._failed:
+            self._group.prune_delays(len(rows))
         if rows:
             jobs = f"{len(rows)} jobs"
             if len(rows) == 1:

@@ -46,7 +46,7 @@ from felixresp.engine.groups.modes import AUTO, LEASE, MODES, settings_for
 from felixresp.engine.groups.stats.activity import Activity
 from felixresp.engine.groups.stored.dirty import DirtyRecords
 from felixresp.engine.groups.vanished import Vanished
-from felixresp.engine.ids import EntryID, delete_each, insert_ids, merge_ids
+from felixresp.engine.ids import MAX_ID, EntryID, delete_each, insert_ids, merge_ids
 from felixresp.engine.streams.gaps import gone_among, next_known
 from felixresp.engine.streams.snapshots import (
     GroupSnapshot,
@@ -61,6 +61,8 @@ if TYPE_CHECKING:
 
 _STEP: Final = 1000  # Entries that idle_from() checks per batch.
 _SLACK: Final = 8  # Lists are compacted at twice their live size plus this.
+_REBUILT_MAX: Final = 1000
+_SCATTER: Final = 2_654_435_761  # A prime that spreads consecutive numbers.
 ATTEMPTS_KEPT: Final = 16
 _OBJECTS: Final = 40  # Approximate number of Python objects in an empty group.
 
@@ -213,8 +215,11 @@ class Group:
         above = self.stream.length - self.passed + self.passed_over.count
         if self.head >= self.out_of_turn:
             return above
-        taken = self.pending.keys() | self.ahead | self.dead_letters.listed.keys()
-        taken = {id_ for id_ in taken if id_ > self.head}
+        taken = {id_ for id_ in self.ahead if id_ > self.head}
+        taken.update(self.pending_from(self.head + 1))
+        taken.update(
+            [one.id for one in self.dead_letters.between(self.head + 1, MAX_ID)]
+        )
         return above - len(taken) + len(gone_among(self.stream, taken))
 
     @property
@@ -595,10 +600,26 @@ class Group:
         self._unowe(id_)
         self.reserved.pop(id_, None)
         heappush(self.delays, (until_ms, id_))
-        if len(self.delays) > 2 * (len(self.delayed) + len(self.suspended)) + _SLACK:
+        self.prune_delays(1)
+        self.arm_at(until_ms)
+
+    def prune_delays(self, ended: int) -> None:
+        """Drop stale items of ``delays`` once they are the majority. A large heap loses
+        about as many as have ``ended``: to rebuild it would stall other clients."""
+        delays = self.delays
+        if len(delays) <= 2 * (len(self.delayed) + len(self.suspended)) + _SLACK:
+            return
+        if len(delays) <= _REBUILT_MAX:
             self.delays = [(due_ms, each) for each, due_ms in self.all_delays().items()]
             heapify(self.delays)
-        self.arm_at(until_ms)
+            return
+        for _ in range(min(4 * ended, len(delays) // 2)):
+            at = self.ledger.next_rank() * _SCATTER % len(delays)
+            if self.delayed_until(delays[at][1]) != delays[at][0]:
+                while at:  # Its ancestors move down, which leaves the root spare.
+                    delays[at] = delays[at - 1 >> 1]
+                    at = at - 1 >> 1
+                heappop(delays)
 
     def all_delays(self) -> dict[EntryID, int]:
         """A copy of when each backoff and suspension ends."""
@@ -658,8 +679,12 @@ class Group:
         deadlines, delays = self.deadlines, self.delays
         while deadlines and not is_armed(deadlines[0]):
             heappop(deadlines)
-        while delays and self.delayed_until(delays[0][1]) != delays[0][0]:
+        left = (
+            _STEP  # Then a stale time is returned, and the timer comes back for more.
+        )
+        while left and delays and self.delayed_until(delays[0][1]) != delays[0][0]:
             heappop(delays)
+            left -= 1
         if not delays:
             return deadlines[0][0] if deadlines else None
         return min(delays[0][0], deadlines[0][0]) if deadlines else delays[0][0]

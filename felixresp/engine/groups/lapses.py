@@ -192,8 +192,9 @@ def _end(group: Group, ended: _Ended, now_ms: int, how: bytes) -> None:
 
 def _end_delays(group: Group, now_ms: int) -> None:
     due: list[EntryID] = []
-    delays = group.delays
-    while delays and delays[0][0] <= now_ms and len(due) < _LAPSES_MAX:
+    delays, left = group.delays, _LAPSES_MAX
+    while left and delays and delays[0][0] <= now_ms:
+        left -= 1
         until_ms, id_ = heappop(delays)
         if group.delayed_until(id_) == until_ms:
             due.append(id_)

@@ -5,6 +5,7 @@ The queue has 8 partitions and 4 tasks. Each hundred jobs have a reason of their
 
 from __future__ import annotations
 
+import random
 import subprocess
 import tempfile
 import time
@@ -24,6 +25,7 @@ _DAY_MS, _AT_ONCE, _PER_REASON = 86_400_000, 1000, 100
 FLAGS = (
     "--group-max-in-flight=2000000",
     "--group-max-acked-ahead-ranges=2000000",
+    "--group-max-dead-letters=2000000",
     f"--group-max-visibility-ms={_DAY_MS}",
 )
 _LINES = (
@@ -34,7 +36,8 @@ _LINES = (
     "dead-letter shop --state scheduled --task task2 --yes",
     "cancel shop --task task0 --yes",
     "dead-letter shop --task task1 --yes",
-    "run shop --all --yes",
+    "run shop --task task2 --yes",
+    "cancel shop --all --yes",
 )
 
 
@@ -89,5 +92,5 @@ def _fill(wire: Wire, key: str, count: int) -> None:
         ids = entry_ids(wire.call("XREADGROUP", "GROUP", "workers", "w", *new))
         for at in range(0, size, _PER_REASON):
             some, reason = ids[at : at + _PER_REASON], f"KeyError: 'order {first + at}'"
-            why = "DELAY", _DAY_MS, "REASON", reason
+            why = "DELAY", _DAY_MS - random.randrange(_DAY_MS // 2), "REASON", reason
             wire.call("XNACK", key, "workers", "FAIL", "IDS", len(some), *some, *why)

@@ -7,7 +7,7 @@ from typing import Any, SupportsIndex
 
 import pytest
 
-from felixresp.engine.groups import xclaim
+from felixresp.engine.groups import intervention, xclaim
 from felixresp.engine.groups.consumers.handouts import Attempt, Consumer, HandOut
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
@@ -207,6 +207,26 @@ def test_delays_of_entries_that_are_finished_are_dropped() -> None:
         world.ack(number - 1)
 
     assert world.group.delays == []
+
+
+def test_a_large_heap_of_delays_is_pruned_in_steps() -> None:
+    world = World(entries=3000, group_max_in_flight=3000)
+    for first in range(1, 3001, 100):
+        world.poll(count=100)
+        for number in range(first, first + 100):
+            world.nack(number, delay_ms=100 + number * 37 % 401)
+    group, kept = world.group, range(5, 3001, 5)
+
+    for id_ in [one for at, one in enumerate(group.delayed, 1) if at not in kept]:
+        before = len(group.delays)
+        intervention.end_delays(group, [id_], world.now_ms)
+        group.prune_delays(1)
+        assert before - 4 <= len(group.delays)
+
+    assert len(group.delays) < 3 * len(kept)
+    for ms in range(100, 520, 20):
+        world.run_to(ms)
+        assert len(group.delayed) == sum(100 + n * 37 % 401 > ms for n in kept)
 
 
 def test_an_entry_delayed_again_and_again_has_few_delays() -> None:

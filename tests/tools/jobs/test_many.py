@@ -375,7 +375,7 @@ def test_a_call_takes_what_it_can_afford_and_spares_other_groups(redis):
     assert 1 < len(reply) < 30
     assert reply == [None, *ids[: len(reply) - 1]]
     assert counts(redis, "owed", ["shop"]) == [len(reply) - 1]
-    assert len(redis.execute_command(*change, *["1-0"] * 1001)) == 1000
+    assert len(redis.execute_command(*change, *["1-0"] * 501)) == 500
     redis.execute_command("XGROUP CREATE", "shop", "audit", 0)
     (ticket,) = add(redis, "shop", "digest", 1, **LATER)
     with pytest.raises(ResponseError, match="other groups"):

@@ -308,7 +308,7 @@ def _unread(group: Group) -> int:
     # After a rewind most may be dead letters, so count those through the index.
     taken = letters.by_id.count_above(group.head)
     taken += len(group.ahead) - sum(map(letters.listed.__contains__, group.ahead))
-    taken += sum([id_ > group.head for id_ in group.pending])
+    taken += len(set(group.pending_from(group.head + 1)))
     return max(above - taken, 0)
 
 
