@@ -194,6 +194,7 @@ async def _choose_store(
         store = choose_store(settings, shard.row if shard else None)
         if isinstance(store, SharedStore):
             store.may_take_over = shard.is_mapped if shard else None
+            store.gives_way = shard.gives_way if shard else None
             # Each proxied client takes two descriptors.
             clients = raise_file_limit(2 * settings.maxclients) // 2
             relay = Relay(store, settings, clients, certificates)

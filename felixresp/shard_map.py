@@ -44,7 +44,8 @@ class Shard(NamedTuple):
 class ShardMap:
     """Never changed, but replaced. ``shards`` are in the order of their slots; ``host``
     and ``port`` are this node's address, at which shard K listens at ``port`` + K.
-    ``clones`` are the shards that a split is making, which have no slots yet."""
+    ``clones`` are the shards that a split is making, which have no slots yet. For
+    those in ``second``, this node's standby gives way to another's."""
 
     def __init__(
         self,
@@ -52,7 +53,9 @@ class ShardMap:
         host: str = "",
         port: int = 0,
         clones: Sequence[Shard] = (),
+        second: Sequence[int] = (),
     ) -> None:
+        self.second: list[int] = list(second)
         self.clones: list[Shard] = list(clones)
         self.shards: list[Shard] = sorted(shards, key=lambda shard: shard.first_slot)
         self.host = host
@@ -122,6 +125,9 @@ class OwnShard:
         """False while this is a clone that waits for the end of its split."""
         row = self.map.by_id.get(self.id)
         return row is not None and row.place == self.row.place
+
+    def gives_way(self) -> bool:
+        return self.id in self.map.second
 
     def has(self, slot: int) -> bool:
         return self.first_slot <= slot <= self.last_slot

@@ -63,16 +63,16 @@ def _locked(file: int) -> Iterator[None]:
 
 def encode_map(shard_map: ShardMap) -> bytes:
     fields = shard_map.shards, shard_map.host, shard_map.port, shard_map.clones
-    return json.dumps(fields).encode()
+    return json.dumps([*fields, shard_map.second]).encode()
 
 
 def decode_map(message: bytes) -> ShardMap:
-    rows, host, port, clones = json.loads(message)
+    rows, host, port, clones, second = json.loads(message)
     shards = [
         Shard(id_, first, last, place, tuple(Process(*each) for each in processes))
         for id_, first, last, place, processes in rows
     ]
-    return ShardMap(shards, host, port, [Shard(*row[:4]) for row in clones])
+    return ShardMap(shards, host, port, [Shard(*row[:4]) for row in clones], second)
 
 
 class Child:

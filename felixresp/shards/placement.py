@@ -1,39 +1,65 @@
 """Which node runs which shard, and what a supervisor does about it next.
 
-These are pure functions of a survey, so nodes need not agree on anything. Safety does
+These are pure functions of a survey, so nodes need not talk to each other. Safety does
 not rest on them: each shard's epoch decides who owns it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
+from typing import TypeVar
 
 from felixresp.shard_map import Process, Shard, ShardMap
-from felixresp.storage.survey import Machine, Running, Survey
+from felixresp.shards.homes import rebalance
+from felixresp.storage.survey import Homes, Machine, Running, Survey, node_of
+
+_T = TypeVar("_T")
 
 
-def nodes_for(shard: int, machines: Mapping[Machine, bool]) -> list[Machine]:
+def homes_for(survey: Survey) -> Homes:
+    """The homes that are to be stored. There are none while a live node lacks a name:
+    it goes by addresses, and two rules would pass shards back and forth."""
+    names = {node: name for name, node in survey.names.items() if node}
+    if survey.unnamed() or not survey.names:
+        return {}
+    running = {}
+    for shard in (*survey.shards, *survey.clones):
+        alive = _alive(survey, shard.id)
+        nodes = sorted(alive, key=lambda node: (not alive[node], node))
+        running[shard.id] = [names[node] for node in nodes if node in names]
+    is_alive = {name: node is not None for name, node in survey.names.items()}
+    return rebalance(survey.homes, is_alive, running)
+
+
+def nodes_for(survey: Survey, shard: int) -> list[Machine]:
     """The nodes for the primary and the standby. A dead node keeps its seat, so only
     its own shards move, and they spread over the others."""
-    seats = sorted(machines)
+    if shard in survey.homes:
+        home = survey.homes[shard]
+        names = *home, *_turned(sorted(survey.names.keys() - set(home)), shard)
+        return [node for name in names if (node := survey.names.get(name))][:2]
+    seats = sorted(survey.machines)
     if not seats:
         return []
     round_, first = divmod(shard, len(seats))
-    others = seats[first + 1 :] + seats[:first]
-    turn = round_ % max(len(others), 1)
-    order = seats[first], *others[turn:], *others[:turn]
-    return [node for node in order if machines[node]][:2]
+    order = seats[first], *_turned(seats[first + 1 :] + seats[:first], round_)
+    return [node for node in order if survey.machines[node]][:2]
+
+
+def _turned(seats: list[_T], steps: int) -> list[_T]:
+    turn = steps % max(len(seats), 1)
+    return seats[turn:] + seats[:turn]
 
 
 def wanted_here(survey: Survey, here: Machine) -> set[int]:
     """The shards that this node is to run, including those that a split is making."""
     ids = [shard.id for shard in (*survey.shards, *survey.clones)]
-    return {id_ for id_ in ids if here in nodes_for(id_, survey.machines)}
+    return {id_ for id_ in ids if here in nodes_for(survey, id_)}
 
 
 def is_spare(survey: Survey, shard: int, here: Machine) -> bool:
     """Whether this node's standby can go: the shard runs on the nodes meant for it."""
-    nodes = nodes_for(shard, survey.machines)
+    nodes = nodes_for(survey, shard)
     if shard not in survey.running:  # It waits for a split, or the split was aborted.
         return shard not in wanted_here(survey, here)
     alive = _alive(survey, shard)
@@ -50,11 +76,27 @@ def next_handover(survey: Survey, owned: Collection[int], here: Machine) -> int 
     if lacking_standby(survey):
         return None
     for shard in sorted(owned):
-        nodes, alive = nodes_for(shard, survey.machines), _alive(survey, shard)
-        # A spare standby would take over as readily as the right one.
+        nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
+        # A spare standby of an earlier release would not give way to the right one.
         if nodes and nodes[0] != here and set(alive) == {here, *nodes}:
             return shard
     return None
+
+
+def has_successor(survey: Survey, shard: int, here: Machine) -> bool:
+    """Whether another live node runs the shard, if only to load it."""
+    return any(
+        node != here and survey.machines.get(node) and not each.silent
+        for each in survey.running.get(shard, ())
+        for node in [node_of(each.process, shard)]
+    )
+
+
+def gives_way(survey: Survey, shard: int, here: Machine) -> bool:
+    """Whether another node's standby is to take over, so that the shard moves once."""
+    alive = _alive(survey, shard)
+    ready = [node for node in nodes_for(survey, shard) if alive.get(node) is False]
+    return bool(ready) and ready[0] != here
 
 
 def lacking_standby(survey: Survey) -> list[int]:
@@ -66,7 +108,7 @@ def _alive(survey: Survey, shard: int) -> dict[Machine, bool]:
     """The nodes on which the shard has a live process with its data loaded, and
     whether that owns it."""
     return {
-        Machine(each.process.host, each.process.port - shard): each.owns
+        node_of(each.process, shard): each.owns
         for each in sorted(survey.running.get(shard, ()), key=lambda each: each.owns)
         if each.process.supervised and each.ready and not each.silent
     }
@@ -77,7 +119,8 @@ def map_of(survey: Survey, here: Machine) -> ShardMap:
     shards = [
         shard._replace(processes=_listed(survey, shard)) for shard in survey.shards
     ]
-    return ShardMap(shards, *here, survey.clones)
+    second = [shard.id for shard in shards if gives_way(survey, shard.id, here)]
+    return ShardMap(shards, *here, survey.clones, second)
 
 
 def _listed(survey: Survey, shard: Shard) -> tuple[Process, ...]:
@@ -92,6 +135,6 @@ def _listed(survey: Survey, shard: Shard) -> tuple[Process, ...]:
         by_address.setdefault((each.process.host, each.process.port), each.process)
     starting = [
         Process(f"{shard.id:040}", host, port + shard.id)
-        for host, port in nodes_for(shard.id, survey.machines)[:1]
+        for host, port in nodes_for(survey, shard.id)[:1]
     ]
     return tuple(by_address.values() or starting)

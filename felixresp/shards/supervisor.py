@@ -34,7 +34,7 @@ from felixresp.shards.start_checks import check_ports
 from felixresp.shards.supervised import Role, Supervised
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import open_map
-from felixresp.storage.survey import Machine, StoredMap, Survey
+from felixresp.storage.survey import Machine, NameTaken, StoredMap, Survey
 from felixresp.system.liveness import STOPPING, set_unready, watch_loop
 from felixresp.system.support import IS_LINUX, NO_SHARDS
 from felixresp.system.systemd import notify_ready, notify_stopping, ping_watchdog
@@ -43,6 +43,10 @@ _SURVEY_S: Final = 0.2
 # After a gap in the surveys the other nodes only look dead, until they reconnect too.
 _GAP_S: Final = 1.5
 _SETTLE_S: Final = 3.0
+_HANDOVER_S: Final = 1.0  # New standbys wait so long for those of a node that leaves.
+_SUCCESSOR_S: Final = 4.0  # At a stop, a primary waits so long for a standby to start.
+_NAME_S: Final = 4.0  # A killed node's name is free after 3 s and its extra lease.
+_SAVE_TRIES: Final = 3
 # A child that ends sooner after its start is restarted with a growing delay.
 _STEADY_S: Final = 10.0
 _DELAY_MAX_S: Final = 5.0
@@ -85,10 +89,8 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
         for sock in sockets:
             sock.listen(backlog(settings))
         await stored.create(settings.shards)
-        here = await stored.renew(
-            _own_host(settings), settings.redirect_port, alive=True
-        )
-        survey = await stored.survey()
+        here = await _join(settings, stored)
+        survey = await _update_homes(stored, await stored.survey())
         count = len(survey.shards)
         check_ports(settings, count)
         if count != settings.shards:
@@ -102,6 +104,27 @@ async def _run(settings: Settings, announce: Callable[[str], object]) -> None:
     finally:
         unlink_unix_socket(settings, sockets)
         stored.close()
+
+
+async def _join(settings: Settings, stored: StoredMap) -> Machine:
+    """A node that was killed may still hold this one's name. Raises StoreError."""
+    host, port = _own_host(settings), settings.redirect_port
+    until_s = seconds() + _NAME_S + settings.extra_lease_s
+    while seconds() < until_s:
+        with suppress(NameTaken):
+            return await stored.renew(host, port, alive=True)
+        await asyncio.sleep(_SURVEY_S)
+    return await stored.renew(host, port, alive=True)
+
+
+async def _update_homes(stored: StoredMap, survey: Survey) -> Survey:
+    """Store the homes that the survey calls for, and return one that has them."""
+    for _ in range(_SAVE_TRIES):
+        if (homes := placement.homes_for(survey)) == survey.homes:
+            break
+        await stored.save_homes(survey.homes, homes)
+        survey = await stored.survey()
+    return survey
 
 
 def _probed_addresses(settings: Settings, sockets: Sequence[socket]) -> list[Any]:
@@ -145,7 +168,10 @@ class Supervisor:
         self._unusable: set[int] = set()  # Shards that have failed for their data.
         self.readiness = Readiness(self._children, self._needed)
         self._woken = asyncio.Event()
+        self._is_settled = True
         self._ready = self._stopping = False
+        self._stopped_s = 0.0
+        self._expected: set[int] = set()  # At the stop: shards on their way here.
         self._failure = ""
 
     async def run(self, announce: Callable[[str], object]) -> None:
@@ -173,7 +199,12 @@ class Supervisor:
 
     def _stop(self, reason: str) -> None:
         if not self._stopping:
-            self._stopping = True
+            self._stopping, self._stopped_s = True, seconds()
+            self._expected = {
+                id_
+                for id_ in self._wanted
+                if placement.nodes_for(self._survey, id_)[:1] == [self._here]
+            }
             log_line(reason, "info")
             set_unready(STOPPING)
             notify_stopping()
@@ -199,11 +230,20 @@ class Supervisor:
                 self._woken.set()
 
     async def _survey_once(self) -> None:
-        await self._stored.renew(*self._here, alive=not self._stopping)
-        self._survey, now_s = await self._stored.survey(), seconds()
+        try:
+            await self._stored.renew(*self._here, alive=not self._stopping)
+        except NameTaken as error:  # This node was silent, and has been replaced.
+            if not self._stopping:
+                self._failure = str(error)
+                self._stop("another node has taken this one's name")
+        survey, now_s = await self._stored.survey(), seconds()
         if now_s - self._surveyed_s > _GAP_S:
             self._settled_s = now_s + _SETTLE_S
-        self._surveyed_s = now_s
+        elif sum(survey.machines.values()) < sum(self._survey.machines.values()):
+            self._settled_s = max(self._settled_s, now_s + _HANDOVER_S)
+        if is_settled := self._settled_s <= now_s:
+            survey = await _update_homes(self._stored, survey)
+        self._survey, self._surveyed_s, self._is_settled = survey, now_s, is_settled
         reports = {}
         for id_, child in self._shards().items():
             if child.report is not None:
@@ -229,16 +269,31 @@ class Supervisor:
                 child.saved = None
         if self._stopping:
             # Routers go last: they pass on the shards' last replies.
-            for child in self._shards().values() or self._children.values():
+            for id_, child in self._shards().items():
+                if not self._must_stay(id_, child):
+                    child.stop()
+            for child in () if self._shards() else self._children.values():
                 child.stop()
         else:
-            if self._settled_s <= seconds() <= self._surveyed_s + _GAP_S:
+            if self._is_settled and seconds() <= self._surveyed_s + _GAP_S:
                 self._place()
             self._start_missing()
             self.readiness.update()
         message = encode_map(placement.map_of(self._survey, self._here))
         for child in self._children.values():
             child.send_map(message)
+
+    def _must_stay(self, id_: int, child: Supervised) -> bool:
+        """At a stop, whether the shard would be left without a server. Its primary may
+        be handing it to this node right now."""
+        survey, here, now_s = self._survey, self._here, seconds()
+        others = [node for node, alive in survey.machines.items() if alive]
+        if others in ([], [here]) or now_s > self._surveyed_s + _GAP_S:
+            return False
+        if not child.owns:
+            return id_ in self._expected and now_s < self._stopped_s + _HANDOVER_S
+        is_alone = not placement.has_successor(survey, id_, here)
+        return is_alone and now_s < self._stopped_s + _SUCCESSOR_S
 
     def _take_saved(self, names: Sequence[str]) -> None:
         """Children start with what CONFIG REWRITE has saved, and with no other edit of

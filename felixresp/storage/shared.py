@@ -51,6 +51,7 @@ class Slots(NamedTuple):
 class SharedStore(ABC):
     slots: Slots | None = None  # Of a shard, as read when the store was last opened.
     may_take_over: Callable[[], bool] | None = None  # While False, it stays a standby.
+    gives_way: Callable[[], bool] | None = None  # If True, another standby goes first.
     port: int  # Where this server listens; 0 for a tool.
     node: str  # This server's ID: 40 hex digits.
 

@@ -72,7 +72,7 @@ def open_map(settings: Settings) -> StoredMap:
     address = postgresql_address(settings)
     from felixresp.storage.postgresql.shards.shard_table import ShardTable  # noqa: PLC0415
 
-    return ShardTable(address.of_shard(0))
+    return ShardTable(address.of_shard(0), settings.node_name, settings.extra_lease_s)
 
 
 def _folder(settings: Settings, shard: Shard | None) -> Path:

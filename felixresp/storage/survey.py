@@ -3,9 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import NamedTuple, Protocol
 
 from felixresp.shard_map import Process, Shard
+from felixresp.storage.base import StoreError
+
+# By shard, the names of the nodes for its primary and its standby.
+Homes = Mapping[int, tuple[str, ...]]
+
+
+class NameTaken(StoreError):
+    """Another live node has this one's name."""
 
 
 class Machine(NamedTuple):
@@ -13,6 +22,10 @@ class Machine(NamedTuple):
 
     host: str
     port: int
+
+
+def node_of(process: Process, shard: int) -> Machine:
+    return Machine(process.host, process.port - shard)
 
 
 class Running(NamedTuple):
@@ -40,6 +53,14 @@ class Survey(NamedTuple):
     machines: Mapping[Machine, bool]  # Whether each is alive.
     clones: Sequence[Shard]  # Those that a split is making; they have no slots yet.
     cloned: Sequence[int]  # Their primaries are to stop, so that the split can end.
+    # The nodes with a name, and the address of each one that is alive.
+    names: Mapping[str, Machine | None] = MappingProxyType({})
+    homes: Homes = MappingProxyType({})
+
+    def unnamed(self) -> list[Machine]:
+        """The live nodes without a name, as all of earlier releases are."""
+        named = set(self.names.values())
+        return [at for at, alive in self.machines.items() if alive and at not in named]
 
 
 class StoredMap(Protocol):
@@ -59,7 +80,12 @@ class StoredMap(Protocol):
         ...
 
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:
-        """Tell the other nodes about this one. The store fills in an empty host."""
+        """Tell the other nodes about this one. The store fills in an empty host.
+        Raises NameTaken."""
+        ...
+
+    async def save_homes(self, old: Homes, new: Homes) -> None:
+        """Unless another node has changed them meanwhile."""
         ...
 
     async def survey(self) -> Survey: ...

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import asyncpg
 import pytest
 
 from felixresp.cli import main
@@ -17,6 +19,7 @@ from tests.shards.nodes import Node
 from tests.support.certificates import Authority
 from tests.support.fork_server import FELIXRESP
 from tests.support.needs import needs
+from tests.support.postgresql import Postgres, query, store_flags
 from tests.support.server_process import HOST, ServerProcess, free_port
 from tests.support.waiting import until
 from tests.support.wire import Wire
@@ -117,3 +120,58 @@ def test_a_node_is_about_its_own_processes(tmp_path):
         environment = {"FELIX_ROUTERS": "0", "FELIX_PORT": str(free_port())}
         environment["FELIX_REDIRECT_PORT"] = str(node.redirect_port)
         check_ready(["--ready", "--timeout=30"], environment)
+
+
+@contextmanager
+def locked(url, table):
+    with asyncio.Runner() as runner:
+        connection = runner.run(asyncpg.connect(url))
+        runner.run(connection.execute(f"begin; lock table {table}"))
+        try:
+            yield
+        finally:
+            runner.run(connection.close())
+
+
+@pytest.mark.slow
+def test_a_node_is_ready_with_its_standbys_and_not_while_it_stops(tmp_path, database):
+    with Node(tmp_path, 2, database) as first, ExitStack() as stack:
+        until(lambda: not why_not("--ready", first.url))
+        with locked(database, "felixresp_1.frame"):  # A standby cannot load.
+            second = stack.enter_context(Node(tmp_path, 2, database))
+            loading = "shard 1: it has not loaded the data yet"
+            until(lambda: why_not("--ready", second.url) == loading)
+            assert not why_not("--live", second.url)
+            assert not why_not("--ready", first.url)
+        until(lambda: not why_not("--ready", second.url))
+
+        with locked(database, "felixresp.node, felixresp_1.node"):  # It cannot leave.
+            os.kill(first.server.pid, signal.SIGTERM)
+            until(lambda: why_not("--ready", first.url) == "it is shutting down")
+            assert not why_not("--ready", second.url)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("postgresql")
+def test_an_outage_of_postgresql_fails_no_probe(tmp_path):
+    with ExitStack() as stack:
+        postgres = stack.enter_context(Postgres())
+        flags = store_flags(postgres.url)
+        servers = [
+            stack.enter_context(ServerProcess.start(tmp_path, *flags)) for _ in range(2)
+        ]
+        servers.append(stack.enter_context(Node(tmp_path, 1, postgres.url)))
+        until(lambda: not any(why_not("--ready", each.url) for each in servers))
+        until(
+            lambda: (
+                len(query(postgres.url, "select from felixresp.node where ready")) == 2
+            )
+        )
+
+        postgres.stop("immediate")
+        until(lambda: why_not("--url", servers[0].url, 0.1))  # Plain ping.
+
+        for flag in ("--live", "--ready"):
+            assert [why_not(flag, each.url) for each in servers] == ["", "", ""]
+        servers[0].kill()
+        servers[1].kill()

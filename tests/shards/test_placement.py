@@ -58,8 +58,8 @@ def test_databases_take_the_shards_in_turn(count):
 
 
 def test_only_a_dead_nodes_shards_move_and_they_spread():
-    before = [nodes_for(shard, survey("a").machines) for shard in range(6)]
-    after = [nodes_for(shard, survey("a", dead="a").machines) for shard in range(6)]
+    before = [nodes_for(survey("a"), shard) for shard in range(6)]
+    after = [nodes_for(survey("a", dead="a"), shard) for shard in range(6)]
 
     assert [owner for owner, _ in before] == [A, B, C, A, B, C]
     assert [owner for owner, _ in after] == [B, B, C, C, B, C]

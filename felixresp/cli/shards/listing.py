@@ -21,7 +21,7 @@ from felixresp.display.formatting import number
 from felixresp.shard_map import DATABASE_SLOTS, Process, Shard
 from felixresp.storage.base import StoreError
 from felixresp.storage.stores import is_url, open_map
-from felixresp.storage.survey import Report, Survey
+from felixresp.storage.survey import Report, Survey, node_of
 
 _COLUMNS = (
     Column("SHARD"),
@@ -47,6 +47,7 @@ class Listed:
     standbys: Sequence[str]
     keys: int | None
     commands_per_second: int | None
+    node_names: Mapping[str, str]  # By the address of the owner or a standby.
 
 
 def add_parser(commands: Any) -> None:
@@ -86,6 +87,7 @@ async def _read(location: str) -> tuple[Survey, Mapping[int, Report]]:
 def _listed(shard: Shard, survey: Survey, report: Report | None) -> Listed:
     alive = [each for each in survey.running.get(shard.id, ()) if not each.silent]
     owner = next((_name(each.process) for each in alive if each.owns), None)
+    names = {node: name for name, node in survey.names.items()}
     slots = range(shard.first_slot, shard.last_slot + 1)
     return Listed(
         shard.id,
@@ -97,6 +99,11 @@ def _listed(shard: Shard, survey: Survey, report: Report | None) -> Listed:
         sorted(_name(each.process) for each in alive if not each.owns),
         report.keys if report else None,
         report.rate if report and owner else None,
+        {
+            _name(each.process): name
+            for each in alive
+            if (name := names.get(node_of(each.process, shard.id)))
+        },
     )
 
 
@@ -105,13 +112,17 @@ def _name(process: Process) -> str:
 
 
 def _cells(row: Listed) -> list[str]:
+    def named(address: str) -> str:
+        name = row.node_names.get(address)
+        return f"{address} ({printable(name.encode())})" if name else address
+
     figures = row.keys, row.commands_per_second
     return [
         str(row.shard),
         f"{row.first_slot}-{row.last_slot}",
         ",".join(map(str, row.databases)) or "-",
-        row.owner or "-",
-        " ".join(row.standbys) or "-",
+        named(row.owner or "-"),
+        " ".join(map(named, row.standbys)) or "-",
         *("-" if figure is None else number(figure) for figure in figures),
     ]
 
@@ -133,6 +144,12 @@ def _warnings(
         for each in running:
             if not (each.process.supervised or each.silent):
                 yield f"{_name(each.process)} runs without --shards"
+    if any(survey.names.values()):
+        for host, port in sorted(survey.unnamed()):
+            yield (
+                f"the node at {host}:{port} has no --node-name, so placement follows"
+                " addresses"
+            )
     by_digest: dict[str, list[int]] = {}
     for row in rows:
         if row.owner and row.shard in reports:

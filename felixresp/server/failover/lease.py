@@ -20,8 +20,7 @@ if TYPE_CHECKING:
 
 _RECHECK_MS: Final = 20
 _WATCH_S: Final = 0.25
-_IDLE_CLIENT_MS: Final = 2000  # By then a standby has taken over, if there is one.
-_HELD_REQUEST_MS: Final = 4000  # Most clients time out after 5 s and retry.
+_HELD_REQUEST_MS: Final = 2000  # Beyond the lease. Most clients time out after 5 s.
 
 
 class PrimaryLease:
@@ -56,16 +55,18 @@ class PrimaryLease:
 
     def _should_disconnect(self, connection: Connection, now_ms: int) -> bool:
         """Whether the client should reconnect and look for the new primary."""
+        # By then a standby has taken over, if there is one.
+        lease_ms = self._server.settings.primary_lease_ms
         if (
             connection.waiter is not None
             or connection.subscriptions is not None
             or connection.tracking is not None
         ):
             # It sends nothing, so it would never notice that it misses updates.
-            return self._doubt_since_ms + _IDLE_CLIENT_MS < now_ms
+            return self._doubt_since_ms + lease_ms < now_ms
         # A request that has not run can be retried safely. One that has run may still
         # be committed, unless there is a standby to take over.
         waits = connection.busy or (
             connection.output.waiting and bool(self._store.peers)
         )
-        return waits and connection.active_ms + _HELD_REQUEST_MS < now_ms
+        return waits and connection.active_ms + lease_ms + _HELD_REQUEST_MS < now_ms

@@ -37,7 +37,7 @@ from felixresp.storage.local.shard_identity import (
     write_durably,
     write_identity,
 )
-from felixresp.storage.survey import Machine, Report, Running, Survey
+from felixresp.storage.survey import Homes, Machine, Report, Running, Survey
 
 MAP_FILE: Final = "shards.json"
 NEW_FOLDER: Final = "unfinished"  # A file that marks a folder as not in the map yet.
@@ -263,6 +263,9 @@ class ShardFile:
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:  # noqa: ARG002
         self._here = Machine("", port)
         return self._here
+
+    async def save_homes(self, old: Homes, new: Homes) -> None:
+        """The only node runs all shards."""
 
     async def survey(self) -> Survey:
         shards = self._shards = self._shards or read_shards(self._directory)

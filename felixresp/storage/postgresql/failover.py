@@ -7,6 +7,11 @@ that is left with a demoted PostgreSQL loses its lease too.
 No clock is compared with another machine's: a standby takes over when the primary's
 heartbeat stalls while its own keep committing. So an outage of PostgreSQL causes no
 failover.
+
+A longer ``primary-lease-ms`` only makes the standbys wait longer: the primary serves no
+longer from one heartbeat. So servers with any lengths, and of earlier releases, are
+safe together. A server adds the extra time to its column ``seen``, which puts off all
+that follows from its silence.
 """
 
 from __future__ import annotations
@@ -19,6 +24,7 @@ from itertools import count
 from typing import Any, Final, NamedTuple
 
 from felixresp.clock import boot_seconds
+from felixresp.config import LEASE_MAX_MS, LEASE_MIN_MS
 from felixresp.storage.postgresql.connection.connecting import MISCONFIGURED
 from felixresp.storage.postgresql.connection.link import Link, Links
 from felixresp.storage.postgresql.schema import begin_upgrade, is_outdated, read_secret
@@ -26,11 +32,13 @@ from felixresp.storage.postgresql.shards.split_locks import HAND_OVER, SPLITTER,
 from felixresp.storage.shared import Peer, Primary
 
 _LOG = logging.getLogger(__name__)
-_TTL_S: Final = 2.0  # A primary without a heartbeat for this long counts as dead.
+# A primary without a heartbeat for this long, and its extra time, counts as dead.
+_TTL_S: Final = LEASE_MIN_MS / 1000
+_EXTRA_MAX_S: Final = (LEASE_MAX_MS - LEASE_MIN_MS) / 1000
 _BEAT_S: Final = _TTL_S / 5
 _LEASE_S: Final = 0.75 * _TTL_S
 _LATE_S: Final = 0.4 * _TTL_S  # From then on a failover is likely.
-_YIELD_S: Final = _TTL_S / 4  # A standby that is not ready gives way for this long.
+_YIELD_S: Final = _TTL_S / 4  # A standby gives way to a better one for this long.
 _POLL_S: Final = _TTL_S / 20
 _GAP_S: Final = _TTL_S / 4  # After a longer gap between polls, the TTL starts again.
 _BEAT_SILENCE_S: Final = 0.6  # Short enough to reconnect within the lease.
@@ -43,16 +51,17 @@ _JOIN: Final = """
 with swept as
     (delete from node where id <> $1 and seen < now() - interval '1 day')
 insert into node
-values ($1, coalesce($2, host(inet_client_addr()), '127.0.0.1'), $3, $4, $5, 0, now())
+values ($1, coalesce($2, host(inet_client_addr()), '127.0.0.1'), $3, $4, $5, 0,
+    now() + $6 * interval '1 s')
 on conflict (id) do update set port = excluded.port returning host, port
 """
 _BEAT: Final = """
-update node set beat = beat + 1, seen = now() where id = $1
+update node set beat = beat + 1, seen = now() + $2 * interval '1 s' where id = $1
 returning beat, tableoid
 """
 _NODES: Final = """
 select id, beat, host, port, redirect_port, sentinel_port, leaving, ready,
-    seen > now() - interval '3 s'
+    seen > now() - interval '3 s', extract(epoch from seen - now())::float8
 from node order by id
 """
 # A primary that is about to stop says so, and serves on until a standby is ready.
@@ -108,6 +117,7 @@ class _Node(NamedTuple):
     leaving: bool
     ready: bool
     recent: bool
+    extra_s: float  # What is left of its extra time; negative if none is.
 
 
 async def take_over(
@@ -148,6 +158,8 @@ class Election:
     ) -> None:
         self.secret = ""
         self.may_take_over: Callable[[], bool] = lambda: True
+        self.gives_way: Callable[[], bool] = lambda: False  # To another standby.
+        self.extra_s = 0.0  # Of this server's lease, beyond the minimum.
         # Raises StoreError for data that must not be taken over.
         self.check: Callable[[Link], Awaitable[None]] | None = None
         self.lease_until_s = 0.0
@@ -228,7 +240,7 @@ class Election:
         now_s = asyncio.get_running_loop().time
         primary_id: str | None = None
         last: Any = None
-        since_s = polled_s = now_s()
+        since_s = polled_s = now_s()  # The primary's silence counts from ``since_s``.
         while True:
             self.secret = await read_secret(link)
             nodes = await self._read_nodes(link)
@@ -243,14 +255,15 @@ class Election:
             seen = primary_id, primary.beat if primary else None
             has_lease = boot_seconds() <= self.lease_until_s
             if seen != last or now_s() - polled_s > _GAP_S or not has_lease:
-                since_s = now_s()
+                since_s = now_s() + self._extra_s_for(primary)
             follow(self._address_of(primary, moved=last not in (None, seen)))
             last, polled_s = seen, now_s()
             silent_s = polled_s - since_s
             progress = expect(not primary or primary.leaving or silent_s > _LATE_S)
             patience_s = 0.0 if primary_id is None else _TTL_S
             others = [n for n in self._live_others(nodes) if n.id != primary_id]
-            if not progress.ready and any(other.ready for other in others):
+            is_second = not progress.ready or self.gives_way()
+            if is_second and any(other.ready for other in others):
                 patience_s += _YIELD_S
             is_due = primary_id == self._node or silent_s >= patience_s
             if has_lease and is_due and self.may_take_over():
@@ -269,6 +282,12 @@ class Election:
                 link.succeeded()
             await asyncio.sleep(_POLL_S)
 
+    def _extra_s_for(self, primary: _Node | None) -> float:
+        """The longer of the two leases counts. A primary without a row has none."""
+        if primary is None:
+            return 0.0
+        return max(self.extra_s, min(primary.extra_s, _EXTRA_MAX_S))
+
     async def _publish(self, link: Link, progress: Progress, row: _Node) -> None:
         if progress.ready != row.ready:
             await link.execute(_GET_READY, self._node, progress.ready)
@@ -283,7 +302,7 @@ class Election:
         self._keep_from = -1
         self._inherited = {(node.id, node.beat) for node in nodes.values()}
         sent_s = boot_seconds()
-        (row,) = await link.fetch(_JOIN, self._node, *self._endpoint)
+        (row,) = await link.fetch(_JOIN, self._node, *self._endpoint, self.extra_s)
         self._here, self.lease_until_s = Primary(*row), sent_s + _LEASE_S
         self._heartbeat = asyncio.create_task(self._keep_beating())
 
@@ -344,7 +363,7 @@ class Election:
         if not self._can_serve():
             return
         was_primary, sent_s = self._is_primary, boot_seconds()
-        rows = await link.fetch(_BEAT, self._node)
+        rows = await link.fetch(_BEAT, self._node, self.extra_s)
         if not rows:
             if was_primary:
                 self._on_loss()

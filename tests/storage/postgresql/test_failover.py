@@ -32,19 +32,26 @@ def url(database: str, monkeypatch: pytest.MonkeyPatch) -> str:
 class Server:
     """Stands by from the start; ``followed`` are the owners that it was told of."""
 
-    def __init__(self, url: str, node: str, port: int) -> None:
+    def __init__(self, url: str, node: str, port: int, extra_s: float = 0) -> None:
         self.followed: set[Primary | None] = set()
         self.can_serve = True
         self.deposed = False
+        self.progress = Progress()
+        self.polls = 0
         self.ownership = Election(
             Links(Address(url), node),
             lambda: self.can_serve,
             lambda: setattr(self, "deposed", True),
             lambda: None,
         )
+        self.ownership.extra_s = extra_s
         self.ownership.announce("", port, 0, 0)
-        waiting = self.ownership.wait(self.followed.add, lambda _: Progress())
+        waiting = self.ownership.wait(self.followed.add, self._poll)
         self.owns = asyncio.create_task(asyncio.wait_for(waiting, WAIT_S))
+
+    def _poll(self, _: bool) -> Progress:
+        self.polls += 1
+        return self.progress
 
     @property
     def has_lease(self) -> bool:
@@ -55,6 +62,71 @@ async def until(holds: Callable[[], object]) -> None:
     async with asyncio.timeout(WAIT_S):
         while not holds():
             await asyncio.sleep(0.01)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("extras_s", [(50, 0), (0, 50)])
+def test_the_longer_lease_counts_but_no_primary_serves_longer_for_it(
+    url: str, extras_s: tuple[float, float], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So a standby of an earlier release, which knows no longer lease, is safe too."""
+    monkeypatch.setattr("felixresp.storage.postgresql.failover._TTL_S", 0.2)
+    monkeypatch.setattr("felixresp.storage.postgresql.failover._LEASE_S", 0.15)
+
+    async def run() -> None:
+        await (owner := Server(url, "a", 1, extras_s[0])).owns
+        standby = Server(url, "b", 2, extras_s[1])
+        await until(lambda: Primary(HOST, 1) in standby.followed)
+        owner.can_serve = False
+        await until(lambda: not owner.has_lease)
+        end_s = owner.ownership.lease_until_s
+        await until(lambda: standby.ownership.lease_until_s > end_s + 0.6)
+        owner.can_serve = True
+
+        await until(lambda: owner.has_lease)
+        assert not standby.owns.done()
+        await owner.ownership.leave(clean=True)
+        await standby.owns  # A handover waits for no lease.
+
+    asyncio.run(run())
+
+
+@pytest.mark.slow
+def test_a_longer_lease_ends_too(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("felixresp.storage.postgresql.failover._LEASE_S", 0.75)
+
+    async def run() -> None:
+        await (owner := Server(url, "a", 1, 0.3)).owns
+        owner.can_serve = False
+
+        await Server(url, "b", 2).owns
+        assert not owner.has_lease
+
+    asyncio.run(run())
+
+
+@pytest.mark.slow
+def test_a_standby_gives_way_to_a_ready_one(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("felixresp.storage.postgresql.failover._YIELD_S", WAIT_S)
+
+    async def run() -> None:
+        await (owner := Server(url, "a", 1)).owns
+        second, first = Server(url, "b", 2), Server(url, "c", 3)
+        second.progress = first.progress = Progress(ready=True)
+        second.ownership.gives_way = lambda: True
+        first.ownership.may_take_over = lambda: False
+        await until(lambda: len(second.ownership.peers) == 2 and first.followed)
+        await until(lambda: first.polls > 5)
+        await owner.ownership.leave(clean=True)
+        polls = second.polls
+        await until(lambda: second.polls > polls + 5)
+        first.ownership.may_take_over = lambda: True
+
+        await first.owns
+
+    asyncio.run(run())
 
 
 @pytest.mark.slow

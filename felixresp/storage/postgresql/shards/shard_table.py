@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -32,10 +33,11 @@ from felixresp.storage.postgresql.shards.shard_identity import (
 )
 from felixresp.storage.postgresql.shards.split_locks import SPLITTING, is_free
 from felixresp.storage.shared import Slots
-from felixresp.storage.survey import Machine, Report, Running, Survey
+from felixresp.storage.survey import Homes, Machine, NameTaken, Report, Running, Survey
 
 _SHARD_CONNECTIONS: Final = 10  # Four for a standby, and up to six for the primary.
 _SILENCE_S: Final = 2.0
+_DEAD_S: Final = 3.0  # A node that is silent for so long is dead.
 _CREATE_S: Final = 10.0
 _START_S: Final = 15.0
 _OTHER_PLACE_S: Final = 0.1  # A survey waits this long for another PostgreSQL.
@@ -68,6 +70,21 @@ create table report (
     shard int primary key, keys bigint not null, rate bigint not null,
     cross_slot_s bigint not null, digest text not null, pruned int not null);
 """
+# The first node with a name creates these, but not during a restore, which creates the
+# primary keys last.
+_LACKS_NAMES: Final = """
+select where to_regclass('node_name') is null and to_regclass('report_pkey') is not null
+"""
+_HAS_NAMES: Final = "select where to_regclass('homes') is not null"
+_NAME_TABLES: Final = """
+begin;
+lock table machine in share row exclusive mode;
+create table if not exists node_name (
+    name text primary key, host text not null, port int not null,
+    seen timestamptz not null);
+create table if not exists homes (id int primary key, names jsonb not null);
+commit
+"""
 _ADD: Final = "insert into shard (id, first_slot, last_slot) values ($1, $2, $3)"
 _NEEDS: Final = """
 select count(*) filter (where place is null),
@@ -76,17 +93,45 @@ from shard
 """
 # A silent node counts as dead only after its shards have failed over, so that starting
 # new standbys does not slow the takeover. One that stops counts as dead at once. Either
-# keeps its seat for a minute.
-_RENEW: Final = """
-with swept as (delete from machine where seen < now() - interval '1 day')
-insert into machine values (
-    coalesce($1, host(inet_client_addr()), '127.0.0.1'), $2,
-    case when $3 then now() else now() - interval '3 s' end)
+# keeps its seat for a minute. A longer lease is added to ``seen``, as in failover.py.
+_HERE: Final = """
+with swept as (delete from machine where seen < now() - interval '1 day'),
+here (host, port, seen) as (values (
+    coalesce($1, host(inet_client_addr()), '127.0.0.1'), $2::int,
+    now() + $3 * interval '1 s'))
+"""
+_SEEN: Final = """
 on conflict (host, port) do update set seen = excluded.seen returning host, port
 """
+_RENEW: Final = f"{_HERE} insert into machine select * from here {_SEEN}"
+# It returns no row if a live node at another address has the name.
+_RENEW_NAMED: Final = f"""{_HERE},
+swept_names as
+    (delete from node_name where name <> $4 and seen < now() - interval '1 day'),
+named as (
+    insert into node_name as held select $4, * from here on conflict (name) do update
+    set host = excluded.host, port = excluded.port, seen = excluded.seen
+    where (held.host, held.port) = (excluded.host, excluded.port)
+        or held.seen <= now() - interval '3 s'
+    returning host, port, seen)
+insert into machine select * from named {_SEEN}
+"""
 _MACHINES: Final = """
-select host, port, seen > now() - interval '3 s' from machine
+select null, host, port, seen > now() - interval '3 s' from machine
 where seen > now() - interval '1 min'
+"""
+# A node may have got the address of one that is gone, and then has another ``seen``.
+_AND_NAMES: Final = """
+union all
+select name, host, port, machine.seen is not null and seen > now() - interval '3 s'
+from node_name left join machine using (host, port, seen)
+where seen > now() - interval '1 min'
+"""
+_HOLDER: Final = "select host, port from node_name where name = $1"
+_HOMES: Final = "select names::text from homes"
+_SAVE_HOMES: Final = """
+insert into homes values (0, $2::text::jsonb) on conflict (id) do update
+set names = excluded.names where homes.names = $1::text::jsonb
 """
 # A split counts only while its ``grow`` is alive.
 _SHARDS: Final = f"""
@@ -162,7 +207,10 @@ async def check_connections(link: Link, shards: int, nodes: int) -> None:
 class ShardTable:
     """Implements storage.survey.StoredMap."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, name: str = "", extra_s: float = 0) -> None:
+        """A node passes its name, and by how much its lease exceeds the minimum."""
+        self._name = name
+        self._extra_s = extra_s
         self.place = address.shown
         self.secret = ""
         self._address = address
@@ -214,13 +262,31 @@ class ShardTable:
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:
         with self._errors():
             await self._connect()
-            (row,) = await self._link.fetch(_RENEW, host or None, port, alive)
-        return Machine(*row)
+            here = host or None, port, self._extra_s if alive else -_DEAD_S
+            named = _RENEW_NAMED, *here, self._name
+            for row in await self._link.fetch(
+                *named if self._name else (_RENEW, *here)
+            ):
+                return Machine(*row)
+            holders = await self._link.fetch(_HOLDER, self._name)
+        holder = "".join(f" at {host}:{port}" for host, port in holders)
+        msg = (
+            f"the node{holder} is alive and has the name {self._name}; give each node"
+            " its own --node-name"
+        )
+        raise NameTaken(msg)
+
+    async def save_homes(self, old: Homes, new: Homes) -> None:
+        with self._errors():
+            await self._connect()
+            await self._link.execute(_SAVE_HOMES, json.dumps(old), json.dumps(new))
 
     async def _connect(self) -> None:
         """Nothing that is written here needs to wait for a disk or a standby."""
         if not self._link.connected:
             await self._link.execute("set synchronous_commit = off")
+            if self._name and await self._link.fetch(_LACKS_NAMES):
+                await self._link.execute(_NAME_TABLES)
 
     async def survey(self) -> Survey:
         with self._errors():
@@ -228,16 +294,32 @@ class ShardTable:
                 msg = f"{self.place} has no shards; start a server with --shards"
                 raise StoreError(msg)
             rows = await self._link.fetch(_SHARDS)
-            machines = await self._link.fetch(_MACHINES)
+            has_names = self._name or await self._link.fetch(_HAS_NAMES)
+            nodes = await self._link.fetch(_MACHINES + _AND_NAMES * bool(has_names))
+            stored = await self._link.fetch(_HOMES) if has_names else []
             shards = [Shard(*row[:4]) for row in rows]
             running = await self._read_running(shards)
         self._link.succeeded()
         return Survey(
             shards,
             running,
-            {Machine(host, port): alive for host, port, alive in machines},
+            {
+                Machine(host, port): alive
+                for name, host, port, alive in nodes
+                if not name
+            },
             [Shard(row[4], 0, -1, row[5]) for row in rows if row[4]],
             [row[0] for row in rows if row[4] and row[6]],
+            {
+                name: Machine(*at) if alive else None
+                for name, *at, alive in nodes
+                if name
+            },
+            {
+                int(id_): tuple(home)
+                for (text,) in stored
+                for id_, home in json.loads(text).items()
+            },
         )
 
     async def _read_running(self, shards: Sequence[Shard]) -> dict[int, list[Running]]:
