@@ -7,14 +7,15 @@ from dataclasses import replace
 from typing import Any
 
 from felixresp.client.connection import Arg
-from felixresp.client.details import REASONS_MAX, EntryStory, Reason
+from felixresp.client.details import REASONS_MAX, Description, EntryStory, Reason
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Group, Stream
 from felixresp.client.queues import ask_each, ask_each_if_possible, read_rows
 from felixresp.client.reply_maps import read_map
 from felixresp.client.round_trips import RoundTrips
 
-RETRIES_MAX = 10_000  # XGROUP RETRIES looks at no more entries of a stream.
+_RETRIES_MAX = 10_000  # XGROUP RETRIES looks at no more entries of a stream.
+_QUEUE_RETRIES_MAX = 80_000  # A dashboard asks every few seconds.
 _HOUR_MS = 3_600_000
 _SAMPLED = 8  # A finding's reason comes from the partitions with most failures.
 _ROWS = 20  # Of each partition, where only the top reasons are shown.
@@ -42,6 +43,17 @@ def count_retries(keys: Sequence[bytes], group: bytes) -> RoundTrips[Sequence[Re
         keys, lambda key: ("XGROUP", "RETRIES", key, group, "COUNT", _ROWS)
     )
     return read_reasons(replies)
+
+
+def retry_sample(described: Mapping[bytes, Description]) -> tuple[list[bytes], int]:
+    """The streams whose retries to count, and how many jobs that covers; 0 for all."""
+    counts = {key: one.delayed + one.owed for key, one in described.items()}
+    keys, covered = [], 0
+    for key in sorted(counts, key=lambda key: -counts[key]):
+        if counts[key] and covered < _QUEUE_RETRIES_MAX:
+            keys.append(key)
+            covered += min(counts[key], _RETRIES_MAX)
+    return keys, covered if covered < sum(counts.values()) else 0
 
 
 def find_cause(queue: Stream, group: Group, now: int) -> RoundTrips[Reason]:

@@ -35,7 +35,7 @@ from felixresp.client.queues.groups import (
     list_workers,
     oldest_position,
 )
-from felixresp.client.reasons import RETRIES_MAX, count_retries
+from felixresp.client.reasons import count_retries, retry_sample
 from felixresp.client.schedules import Schedules, read_schedules
 from felixresp.display.diagnosis import finding, worst_group
 from felixresp.display.escaping import printable, shell_quoted, wrapped
@@ -104,6 +104,7 @@ class Explained:
     workers: Sequence[Worker]
     timetable: Schedules
     retries: Sequence[Reason]  # The jobs that await a retry, by why they failed.
+    retries_covered: int  # How many were counted, if not all.
     position_in: bytes  # The key of the stream with the oldest unfinished job.
     paused: Sequence[bytes]  # The keys of the streams in which it is paused.
 
@@ -169,6 +170,7 @@ def _ask(server: Client, stream: Queue, name: bytes, timetable: Schedules) -> Ex
     each = server.run(describe_each(keys, name))
     described = as_description(each)
     key, position = server.run(oldest_position(keys, name))
+    sampled, covered = retry_sample(each)
     return Explained(
         stream,
         stream.group(name) or described.as_row(name),
@@ -176,7 +178,8 @@ def _ask(server: Client, stream: Queue, name: bytes, timetable: Schedules) -> Ex
         position,
         server.run(list_workers(keys, name, 0, _WORKERS_MAX)),
         timetable,
-        server.run(count_retries(keys, name))[:_REASONS_MAX],
+        server.run(count_retries(sampled, name))[:_REASONS_MAX],
+        covered,
         key,
         [key for key, one in each.items() if one.paused],
     )
@@ -300,10 +303,8 @@ def _retries(terminal: Terminal, explained: Explained, now: int) -> Iterator[str
         for one in explained.retries
     ]
     yield from terminal.table(columns, rows)
-    members = explained.stream.members(explained.group.name).values()
-    if any(one.delayed + one.owed > RETRIES_MAX for one in members):
-        each = " of each partition" if len(members) > 1 else ""
-        yield f"Only {number(RETRIES_MAX)} jobs{each} were counted."
+    if explained.retries_covered:
+        yield f"Only {number(explained.retries_covered)} jobs were counted."
 
 
 def _workers(terminal: Terminal, workers: Sequence[Worker], now: int) -> Iterator[str]:

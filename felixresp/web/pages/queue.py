@@ -15,7 +15,7 @@ from felixresp.client.queues.groups import (
     oldest_position,
     read_hour,
 )
-from felixresp.client.reasons import RETRIES_MAX, count_retries
+from felixresp.client.reasons import count_retries, retry_sample
 from felixresp.client.reply_maps import named
 from felixresp.client.schedules import read_schedules
 from felixresp.display.diagnosis import (
@@ -74,7 +74,7 @@ async def _group(
     attempts_max = int(group.settings.get("max-attempts", 0))
     oldest_key, position = await run(oldest_position(keys, name))
     entry, blocked_by = position.waits_for, described[oldest_key].blocked_by
-    counted_all = all(d.delayed + d.owed <= RETRIES_MAX for d in described.values())
+    sampled, covered = retry_sample(described)
     return {
         "group": group,
         "described": described,
@@ -89,8 +89,8 @@ async def _group(
         "oldest_key": oldest_key,
         "why": entry and entry_state(entry, None, attempts_max, now, blocked_by)[1],
         "workers": workers[:ROWS],
-        "retries": (await run(count_retries(keys, name)))[:_REASONS],
-        "retries_max": 0 if counted_all else RETRIES_MAX,
+        "retries": (await run(count_retries(sampled, name)))[:_REASONS],
+        "retries_covered": covered,
         "has_more_workers": len(workers) > ROWS,
         "skip": skip,
         "rows": ROWS,
