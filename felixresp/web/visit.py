@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl
@@ -89,14 +88,6 @@ class Visit:
     def skip(self) -> int:
         """The number of rows on earlier pages."""
         return min(self.number("skip"), SKIP_MAX)
-
-    async def ask_if_possible(self, requests: Iterable[Sequence[Arg]]) -> Any:
-        """Return the first reply that is no error, or an empty list. For details that
-        the user may not read, or that an older server lacks."""
-        for request in requests:
-            with suppress(ReplyError):
-                return await self.ask(*request)
-        return []
 
     async def now(self) -> int:
         """The server's time, in unix milliseconds."""

@@ -30,7 +30,7 @@ examples:
   felixresp queues --watch
   felixresp queues --match 'mail*' --sort waiting --json
 
-Exits with status 0 if all queues are healthy, 3 if a queue needs attention,
+Exits with status 0 if no queue needs attention, 3 if one does,
 and 1 if the server is unreachable or refuses the request.
 """
 _EXIT_NEEDS_ATTENTION = 3

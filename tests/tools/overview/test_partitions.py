@@ -12,6 +12,7 @@ from felixresp.client.partitions import partition_keys
 from felixresp.engine.groups.stats.overview import STATES
 from felixresp.web.dead_letters import search
 from tests.shards.nodes import Node
+from tests.support.server_process import HOST
 from tests.support.waiting import WAIT_S
 
 LOOK = 3
@@ -100,6 +101,19 @@ def test_queues_are_sorted_filtered_and_paged_as_one(mail):
     assert "2-2 of 2" in page.text
     assert ("one" in page.links, "mail" in page.links) == (True, False)
     assert mail.page("/").links["9"] == "/jobs?key=mail&group=g&state=retrying"
+
+
+def test_reasons_of_retries_are_added_up_to_a_limit(mail, monkeypatch):
+    for count, key in enumerate(KEYS[:3], 1):
+        fail(mail, key, count, "FAIL", "timeout")
+    assert "6" in mail.page("/queue?key=mail").links
+    monkeypatch.setattr("felixresp.client.reasons._QUEUE_RETRIES_MAX", 4)
+
+    page = mail.page("/queue?key=mail")
+
+    assert "(5 of them)" in page.text
+    assert "Only 5 jobs were counted." in mail.call("explain mail")
+    assert f"{KEYS[2]} 3-0" in mail.page(page.links["5"]).text
 
 
 def test_programs_still_get_streams(mail):
@@ -243,3 +257,9 @@ def test_nothing_reassures_beside_failed_jobs(mail, how, told):
     ):
         assert not re.search("healthy|are finished|Finished everything(?!,| up)", text)
         assert told in text
+
+
+def test_one_shard_does_not_pass_its_partitions_for_the_queue(mail, server):
+    mail.url = f"redis://{HOST}:{server.shard_port(0)}"
+
+    assert "mail:{" in mail.call("queues")
