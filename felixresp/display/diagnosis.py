@@ -205,8 +205,10 @@ def headline(overview: Overview) -> str:
 
 
 def counted_streams(overview: Overview) -> str:
-    """Count the queues that have a state: beside lists, they are called streams."""
-    return counted(overview.count, "stream" if overview.lists.count else "queue")
+    """Count the queues that have a state: beside lists, they are called streams,
+    unless one has several."""
+    are_streams = overview.lists.count and overview.count == overview.streams
+    return counted(overview.count, "stream" if are_streams else "queue")
 
 
 def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:

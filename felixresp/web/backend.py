@@ -49,6 +49,10 @@ class NotAllowed(ReplyError):
     """The user lacks the permission."""
 
 
+class _TryAgain(ReplyError):
+    """A shard has no owner, or the store is away."""
+
+
 class _TlsConnection(SSLConnection):
     """Uses our SSL context: older redis-py releases lack some ``ssl_*`` options."""
 
@@ -92,6 +96,8 @@ async def _pipelined(commands: Sequence[Command], client: Any) -> Any:
 def _in_round_trip(reply: Any) -> Any:
     if isinstance(reply, list):
         return list(map(_in_round_trip, reply))
+    if isinstance(reply, TryAgainError):
+        return _TryAgain(str(reply))
     if isinstance(reply, NoPermissionError):
         return NotAllowed(str(reply))
     return ReplyError(str(reply)) if isinstance(reply, Exception) else as_text(reply)
@@ -135,7 +141,10 @@ class Backend:
             replies = await self._send(partial(_pipelined, commands), _REPLY_S)
             return list(map(_in_round_trip, replies))
 
-        return await arun_trips(trips, send)
+        try:
+            return await arun_trips(trips, send)
+        except _TryAgain as error:
+            raise Unreachable(str(error)) from None
 
     async def _send(self, request: _Request, timeout_s: float) -> Any:
         try:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from redis import Redis
+from redis.exceptions import TryAgainError
 
 from felixresp.web.backend import Backend
 from tests.support.server_process import HOST, ServerProcess
@@ -30,6 +31,21 @@ def test_the_last_figures_stay_and_say_how_old_they_are(tmp_path: Path) -> None:
         assert "is unreachable" in reader.sign_in("ops", "x").text
         with ServerProcess.start(tmp_path, port=server.port):
             assert reader.get("/").status == 200
+
+
+def test_a_shard_that_is_down_makes_the_pages_stale(
+    reader: Reader, redis: Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def down(commands: list[object], _client: object) -> list[object]:
+        return [TryAgainError("shard 1 is down")] * len(commands)
+
+    redis.xgroup_create("mail", "senders", 0, mkstream=True)
+    paths = "/", "/queue?key=mail", "/dead?key=mail"
+    assert [reader.get(path).status for path in paths] == [200] * 3
+    monkeypatch.setattr("felixresp.web.backend._pipelined", down)
+
+    for found in map(reader.get, paths):
+        assert (found.status, "mail" in found.text) == (503, True)
 
 
 @pytest.mark.slow
