@@ -145,12 +145,14 @@ def _row(parts: Sequence[_Row], now: int) -> TaskRow:
 
 
 def _added(texts: Sequence[bytes]) -> dict[int, int]:
-    """Add up counts that are written as ``KEY:COUNT KEY:COUNT``; sort them by key."""
+    """Add up counts that are written as ``KEY:COUNT,NEXT KEY:COUNT``, by key."""
     counts: dict[int, int] = {}
-    numbers = list(map(int, b" ".join(texts).replace(b":", b" ").split()))
-    for key, count in sorted(zip(numbers[::2], numbers[1::2], strict=True)):
-        counts[key] = counts.get(key, 0) + count
-    return counts
+    for item in b" ".join(texts).split():
+        first, _, values = item.partition(b":")
+        for key, count in enumerate(map(int, values.split(b",")), int(first)):
+            if count:
+                counts[key] = counts.get(key, 0) + count
+    return dict(sorted(counts.items()))
 
 
 def _percentile(histogram: Mapping[int, int], percent: int) -> int | None:

@@ -5,7 +5,7 @@ Rows hold counts and no percentiles, so that a client can add those of several s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
@@ -32,6 +32,7 @@ from felixresp.protocol.reply import Entries, Map, Reply
 
 _NAME = b"xtasks"
 _QUARTER = 15
+_MINUTES = b"%d:" + b",".join([b"%d"] * 60)
 _HOUR_WORK = 4
 _STARTS = [bucket_start(bucket) for bucket in range(BUCKETS)]
 
@@ -81,17 +82,21 @@ def _run(
         yield 1
         if only_failed and max(task.failed_ms for task in tasks) < first * HOUR_MS:
             continue
-        total = Task(None, b"")
-        for task in tasks:
-            total.absorb(task)
-            yield _HOUR_WORK * len(task.hours)
-        total.hours = [hour for hour in total.hours if hour.number >= first]
-        if total.hours:
-            pairs = _show(ctx, names, total, by_minute=name is not None)
+        total = tasks[0] if len(tasks) == 1 else (yield from _added(tasks))
+        if kept := [hour for hour in total.hours if hour.number >= first]:
+            pairs = _show(ctx, names, total, kept, by_minute=name is not None)
             rows.append(encode(Map(tuple(pairs)), ctx.client.resp))
             yield _HOUR_WORK * len(total.hours)
     since_ms = ctx.on_the_wall(max(stats.since_ms, first * HOUR_MS))
     return report(ctx, (b"since", since_ms), (b"rows", Entries(len(rows), rows)))
+
+
+def _added(tasks: Sequence[Task]) -> Generator[int, None, Task]:
+    total = Task(None, b"")
+    for task in tasks:
+        total.absorb(task)
+        yield _HOUR_WORK * len(task.hours)
+    return total
 
 
 def _sees_all(ctx: Context) -> bool:
@@ -101,17 +106,18 @@ def _sees_all(ctx: Context) -> bool:
 
 
 def _show(
-    ctx: Context, names: _Names, task: Task, *, by_minute: bool
+    ctx: Context, names: _Names, task: Task, kept: Sequence[Hour], *, by_minute: bool
 ) -> Iterator[tuple[bytes, Reply]]:
     ahead = round((ctx.wall_ms - ctx.now_ms) / MINUTE_MS)
-    hours = {60 * hour.number + ahead: hour for hour in task.hours}
-    has_failed = any(hour.reasons for hour in task.hours)
+    hours = {60 * hour.number + ahead: hour for hour in kept}
+    has_failed = any(hour.reasons for hour in kept)
     yield from zip((b"queue", b"group", b"task"), names, strict=True)
-    yield b"done", _series(hours, DONE, 1 if has_failed or by_minute else _QUARTER)
-    yield b"failed", _series(hours, FAILED, 1) if has_failed else b""
-    yield b"dead", sum(hour.dead for hour in task.hours)
-    yield b"run", _histogram(task.hours, RUN)
-    yield b"wait", _histogram(task.hours, WAIT)
+    by_minute |= has_failed
+    yield b"done", _by_minute(hours, DONE) if by_minute else _done_by_quarter(hours)
+    yield b"failed", _by_minute(hours, FAILED)
+    yield b"dead", sum(hour.dead for hour in kept)
+    yield b"run", _histogram(kept, RUN)
+    yield b"wait", _histogram(kept, WAIT)
     yield b"runs", _text((at, sum(h.counts[RUN:WAIT])) for at, h in hours.items())
     yield b"run-ms", _text((at, hour.run_ms) for at, hour in hours.items())
     yield b"last-done", task.done_ms and ctx.on_the_wall(task.done_ms)
@@ -125,14 +131,17 @@ def _show(
     yield b"reasons", reasons
 
 
-def _series(hours: dict[int, Hour], part: int, step: int) -> bytes:
-    counts: list[tuple[int, int]] = []
-    for start, hour in hours.items():
-        minutes: Sequence[int] = hour.counts[part : part + 60]
-        if step > 1:
-            minutes = [sum(minutes[at : at + step]) for at in range(0, 60, step)]
-        counts += zip(range(start, start + 60, step), minutes, strict=True)
-    return _text(counts)
+def _by_minute(hours: dict[int, Hour], part: int) -> bytes:
+    counts = {at: tuple(hour.counts[part : part + 60]) for at, hour in hours.items()}
+    return b" ".join([_MINUTES % (at, *one) for at, one in counts.items() if any(one)])
+
+
+def _done_by_quarter(hours: dict[int, Hour]) -> bytes:
+    return _text(
+        (start + at, sum(hour.counts[DONE + at : DONE + at + _QUARTER]))
+        for start, hour in hours.items()
+        for at in range(0, 60, _QUARTER)
+    )
 
 
 def _histogram(hours: Sequence[Hour], part: int) -> bytes:

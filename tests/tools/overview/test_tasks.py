@@ -45,7 +45,7 @@ def test_a_page_names_the_failing_task(tools, path):
 
     said = rf"{SINCE} {NAME} in mail OSError: <i>no</i> host \S+ 4 of 4 attempts failed"
     assert re.search(said, page.text)
-    assert page.text.count("Failing since") == 1
+    assert page.text.count("attempts failed") == 1
     assert "<i>" not in page.html
     assert "<b>send" not in page.html
 
