@@ -32,6 +32,7 @@ _PLACE = "key=webhooks&group=deliver"
 _PAGES = {
     "overview": "",
     "overview, searched": "?q=tenant:1&sort=oldest",
+    "tasks": "tasks",
     "a queue": f"queue?{_PLACE}",
     "dead letters": f"dead?{_PLACE}",
     "of one reason": f"dead?{_PLACE}&exactly=timeout",
