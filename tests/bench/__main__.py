@@ -20,6 +20,7 @@ from tests.bench.harness.peers import VALKEY_MISSING, circumstances, valkey
 from tests.bench.instructions import counts
 from tests.bench.operations import (
     backup,
+    finding,
     gaps,
     many_jobs,
     pages,
@@ -204,6 +205,9 @@ def _add_growing(runs: Subparsers) -> None:
     browsed = runs.add_parser("pages", help="what felixresp web costs the server")
     browsed.add_argument("--streams", type=int, default=10_000)
     browsed.add_argument("--letters", type=int, default=1_000_000)
+    sought = runs.add_parser("finding", help="what the search, workers and cron cost")
+    sought.add_argument("--streams", type=int, default=10_000)
+    sought.add_argument("--jobs", type=int, default=1_000_000)
     saved = runs.add_parser("backup", help="how long others wait during a backup")
     saved.add_argument("--entries", type=int, default=2_000_000)
     saved.add_argument("--rounds", type=int, default=16)
@@ -255,6 +259,7 @@ _RUNS: Mapping[str, Run] = {
     "gaps": lambda o: gaps.measure(o.words, o.scale),
     "jobs": lambda o: many_jobs.measure(o.jobs),
     "pages": lambda o: pages.measure(o.streams, o.letters),
+    "finding": lambda o: finding.measure(o.streams, o.jobs),
     "backup": lambda o: backup.measure(o.entries, o.rounds),
     "soak": lambda o: soak.measure(o.minutes),
     "recovery": lambda o: recovery.measure([n * MiB for n in o.mib]),

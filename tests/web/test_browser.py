@@ -159,6 +159,7 @@ def test_every_page_fits(
         f"entry?{place}&id={ids[0]}",
         f"entry?key=albums&group=workers&id={parent}",
         f"ask?{place}&do=redrive&which=match",
+        *("workers", "cron", f"search?q={ids[0]}"),
         "sign-in",
     ):
         browser.get(f"{address}/{path}")

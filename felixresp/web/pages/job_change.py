@@ -37,7 +37,12 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
             ("Effect", effect(do, job)),
         ],
         "action": "job",
-        "hidden": [("do", do), ("id", job.id), ("was", job.state)],
+        "hidden": [
+            ("do", do),
+            ("id", job.id),
+            ("was", job.state),
+            ("back", visit.text("back")),
+        ],
         "button": f"{CHANGES[do].verb} the job{now}",
         "is_destructive": do == "cancel",
         "state": job.state,
@@ -50,19 +55,19 @@ async def change_job(visit: Visit) -> Redirect | Message:
     job = await _changeable(visit, queue)
     if not isinstance(job, Job):
         return job
-    back = {**_whole(queue), "state": job.state}
+    back = _back(visit, queue, job.state)
     was = visit.text("was") or job.state
     try:
         reply = await visit.ask(
             "XJOB", subcommand(do, was), job.key, queue.group, job.id
         )
     except ReplyError as error:
-        return Redirect("jobs", back, refusal(_UNCHANGED, visit.session.user, error))
+        return Redirect(*back, refusal(_UNCHANGED, visit.session.user, error))
     except Unreachable:
-        return Redirect("jobs", back, NO_REPLY)
+        return Redirect(*back, NO_REPLY)
     if not reply:
         text = f"The job is no longer {was}."
-        return Redirect("jobs", back, Flash(_UNCHANGED, text))
+        return Redirect(*back, Flash(_UNCHANGED, text))
     title = f"The job {CHANGES[do].done}."
     if do == "cancel":
         try:
@@ -71,8 +76,8 @@ async def change_job(visit: Visit) -> Redirect | Message:
             failed = "steps" if job.state == "suspended" else "result", str(error)
         if failed:
             note = Flash(title, f"{NOT_ENDED[failed[0]]}.", failed[1])
-            return Redirect("jobs", back, note)
-    return Redirect("jobs", back, Flash(title, content(job.fields)))
+            return Redirect(*back, note)
+    return Redirect(*back, Flash(title, content(job.fields)))
 
 
 async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect | Message:
@@ -86,9 +91,13 @@ async def _changeable(visit: Visit, queue: Queue) -> Job | Redirect | Message:
     text = "The job has come due, is finished or was cancelled."
     if job is not None:
         text = f"The job is {job.state}. {CHANGES[do].refusal}"
-    return Redirect("jobs", _whole(queue), Flash(_UNCHANGED, text))
+    return Redirect(*_back(visit, queue), Flash(_UNCHANGED, text))
 
 
-def _whole(queue: Queue) -> Mapping[str, bytes | None]:
+def _back(
+    visit: Visit, queue: Queue, state: str = ""
+) -> tuple[str, Mapping[str, object]]:
     """A job's link names its partition, but the way back leads to the whole queue."""
-    return {**queue.values, "key": queue_of(queue.key)}
+    if visit.text("back") == "workers":
+        return "workers", {}
+    return "jobs", {**queue.values, "key": queue_of(queue.key), "state": state}

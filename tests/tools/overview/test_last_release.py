@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from felixresp.cli import main
 from tests.released.test_upgrade import old  # noqa: F401 (a fixture)
 from tests.support.server_process import ServerProcess
 
@@ -50,3 +51,12 @@ def test_a_queue_has_one_name_but_a_row_for_each_partition(tools):
     assert "gone 2" in tools.page("/dead?key=mail").text
     assert tools.call("pause mail --yes") == "mail g is paused in 2 partitions."
     assert tools.call("dead redrive mail g --all --yes") == "2 redriven."
+
+
+@pytest.mark.slow
+def test_the_views_of_all_queues_say_what_they_need(tools, capsys):
+    for path in ("/search?q=order-17", "/workers", "/cron"):
+        assert "server of its own version or later" in tools.reader.get(path).text
+    for words in (["find", "order-17"], ["workers"], ["cron"]):
+        assert main([*words, "--url", tools.url]) == 1
+        assert "too old" in capsys.readouterr().err

@@ -40,6 +40,7 @@ def test_cancelling_has_the_effects_of_the_task_api(reader, call, redis, server)
         question = reader.get(reader.get("/workers").links["Cancel…"])
         assert "Its code is not killed" in question.text
         done = reader.send(question.forms["job"])
+        assert done.path.startswith("/workers")
         assert "The job was cancelled." in done.text
 
     def effects(cancel):
