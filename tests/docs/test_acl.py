@@ -199,6 +199,7 @@ def test_prometheus_reads_the_metrics(server, admin):
 @pytest.mark.slow
 def test_the_tools_show_everything(server, admin, mail, user):
     parent = suspended_parent(admin, 3)[0]
+    admin.set("{busy}:result:2-0", '{"status":"SUCCESSFUL","return_value":7}')
     rule = printed("dashboard", user)
     rule.create(admin)
     dead, busy = "key=mail&group=senders", "key=busy&group=workers"
@@ -211,6 +212,7 @@ def test_the_tools_show_everything(server, admin, mail, user):
             f"dead?{dead}&text=r",
         ),
         *(f"entry?{dead}&id={mail}", f"entry?{busy}&id=2-0", f"jobs?{busy}"),
+        *("search?q=2-0", "workers", "cron"),
     ]
     commands = [
         *("queues", "explain busy", "explain busy workers", "explain busy workers 3-0"),
@@ -221,12 +223,14 @@ def test_the_tools_show_everything(server, admin, mail, user):
     with Reader(server.url) as reader:
         reader.sign_in("printed", PASSWORD)
         assert {reader.get(f"/{page}").status for page in pages} == {200}
+        assert "Succeeded in busy" in reader.get("/search?q=2-0").text
     for command in commands:
         main([*command.split(), "--url", signed_in(server.url)])
 
     assert denied(admin) == set()
     if user == "viewer":
-        assert rule.commands - used(admin) == {"xdlq|len"}  # For very many reasons.
+        # One is for very many reasons, and XFIND only checks the other.
+        assert rule.commands - used(admin) == {"xdlq|len", "get"}
         assert allowed(admin, "mail") <= set(admin.acl_cat("read"))
 
 
@@ -234,7 +238,9 @@ def test_the_tools_show_everything(server, admin, mail, user):
 @pytest.mark.usefixtures("mail")
 def test_ops_changes_jobs(server, admin):
     printed("dashboard", "ops").create(admin)
+    admin.execute_command("XCRON SET busy report @yearly FIELDS task report")
     commands = [
+        "cron run busy report",
         *("dead redrive mail senders --all", "jobs run busy 3-0"),
         *("jobs cancel busy 4-0", "jobs enqueue busy shop.send"),
         *("pause busy", "resume busy"),
