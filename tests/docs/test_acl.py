@@ -28,7 +28,15 @@ from tests.web.reader import Reader
 KEY, GROUP = "orders:eu", "billing"
 LOGIN = {"username": "printed", "password": PASSWORD}
 # They name no key, change nothing, and show no key that the user may not read.
-HARMLESS = {"multi", "exec", "info", "xoverview"}
+HARMLESS = {
+    "multi",
+    "exec",
+    "info",
+    "xoverview",
+    "xfind",
+    "xworkers|list",
+    "xworkers|get",
+}
 # In running text: the commands without a key that a page grants besides.
 BESIDES = {
     "scripts": ("eval", "fcall", "script|load", "script|exists"),
