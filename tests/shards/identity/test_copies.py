@@ -9,10 +9,11 @@ import pytest
 from redis.exceptions import RedisError
 
 from felixresp.shard_map import even_shards
+from felixresp.shards.placement import map_of
 from felixresp.storage.base import Misplaced
 from felixresp.storage.postgresql.connection.connecting import Address
 from felixresp.storage.postgresql.shards.map_copies import note_use
-from tests.shards.grow.test_split import grow
+from tests.shards.grow.test_split import grow, on_map
 from tests.shards.nodes import Node, key_in
 from tests.shards.test_nodes import create, open_store
 from tests.support.postgresql import Postgres, execute, new_database, query
@@ -120,3 +121,22 @@ def test_each_sign_of_a_copy_is_enough(postgres, database):
         assert "in use at 127.0.0.2:7001" in refusal()
         execute(database, MACHINE.format("+1 min"))
         open_store(database, away)
+
+
+def test_a_node_on_a_fresh_copy_sends_no_client_to_the_original(database):
+    async def first_map(table):
+        here = await table.renew("127.0.0.3", 7000, alive=True)
+        return map_of(await table.survey(), here)
+
+    create(database, 2)
+    execute(
+        database,
+        f"{MACHINE.format('-2 s')}; {PROCESS.format('felixresp', 7000, '-2 s')};"
+        " update felixresp.partition set node = 'live'",
+    )
+
+    shards = on_map(database, first_map).shards
+
+    assert {process.host for row in shards for process in row.processes} == {
+        "127.0.0.3"
+    }

@@ -9,10 +9,11 @@ shard's schema that time, the map's URL and the running server that has the map.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from felixresp.clock import boot_seconds
 from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.connection.connecting import PG_ERRORS, Address
 from felixresp.storage.postgresql.connection.link import Link, Links
@@ -120,6 +121,18 @@ async def keep_noting_use(map_address: Address, address: Address) -> None:
         with suppress(*PG_ERRORS, StoreError):  # The next round makes up for it.
             await note_use(map_address, address)
         await asyncio.sleep(_NOTE_S)
+
+
+async def await_other_nodes(
+    map_link: Link, renew: Callable[[], Awaitable[object]]
+) -> None:
+    """Wait until each other node has renewed its row, or counts as dead: in a fresh
+    copy it is the original's node. Raises one of PG_ERRORS."""
+    ((seen,),) = await map_link.fetch("select array(select seen from machine)")
+    await renew()
+    give_up_s = boot_seconds() + _AWAIT_S
+    while await map_link.fetch(_UNHEARD, seen) and boot_seconds() < give_up_s:
+        await asyncio.sleep(_POLL_S)
 
 
 def _url(address: Address) -> bytes:

@@ -25,6 +25,7 @@ from felixresp.storage.postgresql.schema import (
     read_secret,
     tables_sql,
 )
+from felixresp.storage.postgresql.shards.map_copies import await_other_nodes
 from felixresp.storage.postgresql.shards.shard_identity import (
     ExpectedShard,
     check_schema,
@@ -217,6 +218,9 @@ class ShardTable:
         self._links = Links(address)
         self._link = Link(self._links, _SILENCE_S)
         self._places = {"": _Place(self._link)}
+        # On a node, the processes that it has seen alive. Any other may be a row in a
+        # copy of the database, and must not get this node's clients.
+        self._heard: set[str] | None = None
 
     async def create(self, count: int) -> None:
         with self._errors(), self._links.temporary(_CREATE_S) as link:
@@ -260,6 +264,12 @@ class ShardTable:
             await link.execute(_BEGIN_FILL if unfinished else "drop table unfinished")
 
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:
+        if self._heard is None:
+            self._heard = set()
+            with self._errors():
+                await self._connect()
+                renew = partial(self.renew, host, port, alive=alive)
+                await await_other_nodes(self._link, renew)
         with self._errors():
             await self._connect()
             here = host or None, port, self._extra_s if alive else -_DEAD_S
@@ -339,6 +349,10 @@ class ShardTable:
             for id_, *process, owns, silent, ready in place.rows:
                 if id_ in ids:  # A restore may have taken it out of the map.
                     running[id_].append(Running(Process(*process), owns, silent, ready))
+        if (heard := self._heard) is not None:
+            for found in running.values():
+                found[:] = [r for r in found if r.process.id in heard or not r.silent]
+            self._heard = {r.process.id for found in running.values() for r in found}
         return running
 
     async def save_reports(self, reports: Mapping[int, Report]) -> None:
