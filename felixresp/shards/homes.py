@@ -49,6 +49,7 @@ def _spread(
     """A node for each shard: its first choice, unless that has too many. ``partners``
     has the other node of each home, which with ``apart`` is ruled out."""
     placed = {id_: nodes[0] for id_, nodes in choices.items() if nodes}
+    others = Counter(partners.values())  # Each takes as much memory as one of these.
 
     def cost(move: tuple[int, str]) -> tuple[object, ...]:
         id_, target = move
@@ -61,6 +62,7 @@ def _spread(
             -counts[source],
             names.get(source),  # A dead node's shards are elsewhere already.
             target not in choices[id_],  # It would have to load the data.
+            others[target] - others[source],
             crowding,
             move,
         )

@@ -20,6 +20,15 @@ def assert_balanced(cluster):
     assert not cluster.unserved
 
 
+def test_the_node_with_more_primaries_gets_fewer_standbys():
+    homes = {}
+    for names in ("a", "ab", "abc"):
+        running = dict.fromkeys(range(4), ())
+        homes = rebalance(homes, dict.fromkeys(names, True), running)
+
+    assert sorted(Counter(sum(homes.values(), ())).values()) == [2, 3, 3]
+
+
 @SEEDS
 def test_in_a_rolling_update_each_shard_leaves_once_and_returns(seed):
     cluster = Cluster(seed, "bdf")
