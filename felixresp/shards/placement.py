@@ -93,10 +93,11 @@ def has_successor(survey: Survey, shard: int, here: Machine) -> bool:
 
 
 def gives_way(survey: Survey, shard: int, here: Machine) -> bool:
-    """Whether another node's standby is to take over, so that the shard moves once."""
-    alive = _alive(survey, shard)
-    ready = [node for node in nodes_for(survey, shard) if alive.get(node) is False]
-    return bool(ready) and ready[0] != here
+    """Whether another node's standby is to take over, so that the shard moves once.
+    A spare one always gives way: the survey may not show yet that another is ready."""
+    nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
+    ready = [node for node in nodes if alive.get(node) is False]
+    return here not in nodes or (bool(ready) and ready[0] != here)
 
 
 def lacking_standby(survey: Survey) -> list[int]:

@@ -99,6 +99,15 @@ def test_a_spare_standby_goes_only_when_the_others_run(nodes, spare):
 
 
 @pytest.mark.parametrize(
+    ("nodes", "second"), [("abc", "c"), ("a?bc", "c"), ("cab", "bc"), ("c?ab", "c")]
+)
+def test_only_the_right_standby_does_not_give_way(nodes, second):
+    hosts = [node.host for node in (B, C) if map_of(survey(nodes), node).second]
+
+    assert hosts == list(second)
+
+
+@pytest.mark.parametrize(
     ("nodes", "listed"),
     [("ba", "ba"), ("bA", "ba"), ("Ba", "a"), ("BA", "ba"), ("Bb", "b"), ("", "a")],
 )
