@@ -69,7 +69,8 @@ def measure_on(server: ServerProcess, jobs: int) -> Iterator[str]:
 
 def _run(line: str, url: str, said: list[str]) -> None:
     command = *FELIXRESP, "jobs", *line.split(), url
-    said += subprocess.check_output(command, text=True).splitlines()
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+    said += (ended.stdout + ended.stderr).splitlines()
 
 
 def _fill(wire: Wire, key: str, count: int) -> None:

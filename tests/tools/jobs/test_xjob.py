@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from felixresp.commands.groups import xjob
+from felixresp.commands.groups import xjob, xjob_batch
 from tests.commands.driver import Driver
 from tests.support.replies import as_dict
 
@@ -232,3 +232,18 @@ def test_each_change_is_logged_with_its_user(busy):
 def test_the_acl_applies(busy, rules, args):
     busy.script(f"ACL SETUSER ann on >pw ~* {rules}\nAUTH ann pw")
     assert busy.error(f"XJOB {args}").startswith("NOPERM")
+
+
+def test_few_scheduled_jobs_die_behind_waiting_ones(driver, monkeypatch):
+    monkeypatch.setattr(xjob_batch, "_AHEAD_MAX", 3)
+    driver.script("XADD s * n waiting")
+    tickets = [driver.show("XADD s * due +60000") for _ in range(5)]
+    change = f"XJOB DEADLETTER s g {' '.join(tickets)}"
+    driver.chill(b"s")
+
+    assert len(driver.show(change)) == 3
+    assert "behind waiting" in driver.error(change)
+    assert as_dict(driver.show("XGROUP DESCRIBE s g"))["lag"] == 1
+    assert len(driver.show("XREADGROUP GROUP g w STREAMS s >")[0][1]) == 1
+    assert list(map(bool, driver.show(change))) == [False] * 3 + [True] * 2
+    assert driver.show("XREADGROUP GROUP g w STREAMS s >") == "(null array)"
