@@ -37,6 +37,7 @@ nav:
       - operate/operations.md
       - operate/command-line.md
       - operate/dashboard.md
+      - operate/many-jobs.md
       - operate/finding.md
       - operate/task-statistics.md
       - operate/monitoring.md

@@ -80,6 +80,7 @@ def main() -> int:
     filled.add_argument("--entries", type=int, default=5_000_000)
     filled.add_argument("--table", action="store_true", help="beside the peers")
     _add_growing(runs)
+    _add_operations(runs)
     _add_features(runs)
     runs.add_parser("engine", help="poll and ack in the group engine alone")
     counted = runs.add_parser("instructions", help="of each command, under callgrind")
@@ -163,8 +164,6 @@ def _add_features(runs: Subparsers) -> None:
     tasks.add_argument("--jobs", type=int, default=3000, help="in the backlog")
     tasks.add_argument("--singles", type=int, default=30, help="for the idle worker")
     tasks.add_argument("--venvs", type=Path, default=_VENVS, help="to install them in")
-    many = runs.add_parser("jobs", help="counting and changing very many jobs")
-    many.add_argument("--jobs", type=int, default=1_000_000)
 
 
 def _add_growing(runs: Subparsers) -> None:
@@ -202,6 +201,11 @@ def _add_growing(runs: Subparsers) -> None:
         "--scale", type=float, default=1.0, help="less than 1: smaller"
     )
     longest.add_argument("words", nargs="*", help="words in the names of the rows")
+
+
+def _add_operations(runs: Subparsers) -> None:
+    many = runs.add_parser("jobs", help="counting and changing very many jobs")
+    many.add_argument("--jobs", type=int, default=1_000_000)
     browsed = runs.add_parser("pages", help="what felixresp web costs the server")
     browsed.add_argument("--streams", type=int, default=10_000)
     browsed.add_argument("--letters", type=int, default=1_000_000)
