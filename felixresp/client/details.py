@@ -53,6 +53,7 @@ class Description:
     blocked_since: int = 0
     allowed: Sequence[str] = ()
     allowed_on_jobs: Sequence[str] = ()
+    allowed_on_many_jobs: Sequence[str] = ()
     keys: int = 0
     keys_ready: int = 0
     unseen: int = 0

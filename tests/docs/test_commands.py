@@ -49,7 +49,8 @@ FIELDS = {
         redriven oldest-pending id age state holder attempts next-deadline blocked-by
         polls-capped skipped lapsed-while-connected mode paused visibility-ms
         visibility-learned settings state since finished finished-rate blocked-since
-        allowed allowed-on-jobs keys keys-ready unseen expired suspended""",
+        allowed allowed-on-jobs allowed-on-many-jobs
+        keys keys-ready unseen expired suspended""",
     "XGROUP WORKERS jobs workers": (
         "name holds oldest attempts since until last-poll connected"
     ),

@@ -22,6 +22,8 @@ ON_JOBS = (
     (b"run", b"XJOB RUN <key> <group> 1-1"),
     (b"cancel", b"XJOB CANCEL <key> <group> 1-1"),
     (b"enqueue", b"XJOB ADD <key> field value"),
+)
+ON_MANY_JOBS = (
     (b"runmany", b"XJOB RUNMANY <key> <group> 1-1"),
     (b"cancelmany", b"XJOB CANCELMANY <key> <group> 1-1"),
     (b"deadletter", b"XJOB DEADLETTER <key> <group> 1-1"),

@@ -17,7 +17,7 @@ from felixresp.commands.error_texts import (
 )
 from felixresp.commands.glob import matches
 from felixresp.commands.groups.action_log import log_action
-from felixresp.commands.groups.allowed import ON_GROUP, ON_JOBS, allowed
+from felixresp.commands.groups.allowed import ON_GROUP, ON_JOBS, ON_MANY_JOBS, allowed
 from felixresp.commands.groups.held_by import held_by, visible_holds
 from felixresp.commands.help import help_row
 from felixresp.commands.lookup import existing_group, managed_group, managed_stream
@@ -267,6 +267,8 @@ def _status_pairs(ctx: Context, group: Group) -> Iterator[_Pair]:
     yield b"blocked-since", blocked_ms and ctx.on_the_wall(blocked_ms)
     yield b"allowed", allowed(ctx, group.stream.key, group.name, ON_GROUP)
     yield b"allowed-on-jobs", allowed(ctx, group.stream.key, group.name, ON_JOBS)
+    on_many = allowed(ctx, group.stream.key, group.name, ON_MANY_JOBS)
+    yield b"allowed-on-many-jobs", on_many
 
 
 def xexplain(ctx: Context, args: Args) -> Reply:

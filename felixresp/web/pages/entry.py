@@ -58,7 +58,9 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
         "story": story,
         "label": label,
         "why": why,
-        "buttons": _buttons(story, [*group.allowed, *group.allowed_on_jobs]),
+        "buttons": _buttons(
+            story, [*group.allowed, *group.allowed_on_jobs, *group.allowed_on_many_jobs]
+        ),
         "attempts_max": attempts_max,
         "rows": _rows(story),
         "reasons": long_reasons(story),

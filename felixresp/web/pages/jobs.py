@@ -68,7 +68,7 @@ async def find_queue(visit: Visit) -> Queue:
         counts.update(waiting=group.lag, running=group.claimed, retrying=group.delayed)
         if group.suspended:  # Most queues never have any.
             counts["suspended"] += group.suspended
-        allowed += group.allowed_on_jobs
+        allowed += *group.allowed_on_jobs, *group.allowed_on_many_jobs
     if name is None:  # The server tells the permissions only for a group.
         allowed = [*APPLIES, "enqueue", "runmany", "cancelmany"]
     return Queue(key, [stream.key for stream in streams], name, counts, allowed, now)

@@ -186,14 +186,8 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
         "finished-rate": "0",
         "blocked-since": 0,
         "allowed": ["read", "ack", "pause", "redrive", "discard", "config", "nack"],
-        "allowed-on-jobs": [
-            "run",
-            "cancel",
-            "enqueue",
-            "runmany",
-            "cancelmany",
-            "deadletter",
-        ],
+        "allowed-on-jobs": ["run", "cancel", "enqueue"],
+        "allowed-on-many-jobs": ["runmany", "cancelmany", "deadletter"],
         "keys": 0,
         "keys-ready": 0,
         "unseen": 0,
@@ -213,7 +207,7 @@ def test_a_description_says_where_the_group_stands(pending: Driver) -> None:
 def test_a_description_is_a_map_in_resp3(pending: Driver) -> None:
     wire = encode(pending.run("XGROUP DESCRIBE s g"), 3)  # type: ignore[arg-type]
 
-    assert wire.startswith(b"%34\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
+    assert wire.startswith(b"%35\r\n$4\r\nhead\r\n$3\r\n3-1\r\n")
     assert b"$14\r\noldest-pending\r\n%5\r\n$2\r\nid\r\n" in wire
 
 

@@ -225,5 +225,6 @@ def test_describe_says_what_the_user_may_do(
     before = driver.server.users.refusals.counts.total()
 
     found = described(driver)
-    assert found["allowed"] + found["allowed-on-jobs"] == expected.split()
+    on_jobs = found["allowed-on-jobs"] + found["allowed-on-many-jobs"]
+    assert found["allowed"] + on_jobs == expected.split()
     assert driver.server.users.refusals.counts.total() == before  # It only looked.
