@@ -36,7 +36,7 @@ def script() -> str:
         (["--group-max-att"], ["--group-max-attempts"]),
         (["dead", ""], ["list", "show", "redrive", "discard"]),
         (["dead", "redrive", "--re"], ["--reason", "--reason-contains", "--reason-is"]),
-        (["queues", "--sort", "r"], ["running"]),
+        (["queues", "--sort", "ru"], ["running"]),
         (["completion", ""], ["bash", "zsh", "fish"]),
     ],
 )

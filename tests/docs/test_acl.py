@@ -33,11 +33,12 @@ HARMLESS = {
     "exec",
     "info",
     "xoverview",
+    "xtasks",
     "xfind",
     "xworkers|list",
     "xworkers|get",
 }
-# In running text: the commands without a key that a page grants besides.
+# In running text: the commands that a page grants besides, on any key or none.
 BESIDES = {
     "scripts": ("eval", "fcall", "script|load", "script|exists"),
     "high-availability": (
@@ -45,6 +46,7 @@ BESIDES = {
         *(f"cluster|{n}" for n in ("slots", "shards", "nodes", "info")),
     ),
     "backup": ("backup",),
+    "dashboard": ("lindex",),  # Any list may be a framework's queue.
 }
 # Whoever may run one of these on a queue can lose all its jobs.
 RUINOUS = {"del", "unlink", "set", "rename", "move", "restore", "expire", "xsetid"}
@@ -208,6 +210,7 @@ def test_prometheus_reads_the_metrics(server, admin):
 def test_the_tools_show_everything(server, admin, mail, user):
     parent = suspended_parent(admin, 3)[0]
     admin.set("{busy}:result:2-0", '{"status":"SUCCESSFUL","return_value":7}')
+    admin.rpush("celery", "job")
     rule = printed("dashboard", user)
     rule.create(admin)
     dead, busy = "key=mail&group=senders", "key=busy&group=workers"
@@ -220,7 +223,8 @@ def test_the_tools_show_everything(server, admin, mail, user):
             f"dead?{dead}&text=r",
         ),
         *(f"entry?{dead}&id={mail}", f"entry?{busy}&id=2-0", f"jobs?{busy}"),
-        *("search?q=2-0", "workers", "cron"),
+        *("search?q=2-0", "workers", "cron", "tasks"),
+        "list?key=celery",
     ]
     commands = [
         *("queues", "explain busy", "explain busy workers", "explain busy workers 3-0"),
@@ -237,8 +241,8 @@ def test_the_tools_show_everything(server, admin, mail, user):
 
     assert denied(admin) == set()
     if user == "viewer":
-        # One is for very many reasons, and XFIND only checks the other.
-        assert rule.commands - used(admin) == {"xdlq|len", "get"}
+        # For very many reasons, and very many groups. XFIND only checks GET.
+        assert rule.commands - used(admin) == {"xdlq|len", "xinfo|groups", "get"}
         assert allowed(admin, "mail") <= set(admin.acl_cat("read"))
 
 

@@ -17,15 +17,15 @@ from tests.support.postgresql import Pair
 from tests.support.server_process import ServerProcess
 
 # A server disconnects its clients when PostgreSQL is away for a few seconds. On a busy
-# machine a restart takes that long, so this wrapper gives the server a minute.
+# machine a restart takes that long, so with this wrapper the server keeps them.
 PATIENT = (
     sys.executable,
     "-c",
     """
 import runpy, sys
 from felixresp.server.failover import lease
-assert lease._IDLE_CLIENT_MS and lease._HELD_REQUEST_MS
-lease._IDLE_CLIENT_MS = lease._HELD_REQUEST_MS = 60_000
+assert lease.PrimaryLease._should_disconnect
+lease.PrimaryLease._should_disconnect = lambda *_: False
 del sys.argv[:3]
 runpy.run_module("felixresp", run_name="__main__")
 """,

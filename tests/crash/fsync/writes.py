@@ -147,6 +147,8 @@ both  | XCRON SET $ c '0 0 29 2 *' FIELDS f v | XCRON DEL $ c                   
 both  | READ                                 | XACKADD $ g 1-1 $2 f v                    | XPENDING $ g ; XLEN $2
 both  | GROUP                                | XJOB ADD $ f v                            | XLEN $
 both  | GROUP                                | XJOB CANCEL $ g 1-1                       | XLEN $
+both  | READ                                 | XJOB REVOKE $ g 1-1                       | XLEN $
+both  | XCRON SET $ c '0 0 29 2 *' FIELDS f v | XCRON RUN $ c                             | XLEN $
 both  | READ                                 | XACKDEL $ g IDS 1 1-1                     | XPENDING $ g
 
 redis | GROUP                                | XREADGROUP GROUP g a STREAMS $ >          | XPENDING $ g
@@ -163,7 +165,10 @@ lease | GROUP                                | XGROUP SEEK $ g LATEST           
 lease | GROUP                                | XGROUP PAUSE $ g                          | XEXPLAIN $ g
 lease | GROUP ; XGROUP PAUSE $ g             | XGROUP RESUME $ g                         | XGROUP DESCRIBE $ g
 lease | GROUP                                | XGROUP CONFIG SET $ g max-attempts 7      | XGROUP CONFIG GET $ g max-attempts
-lease | READ ; XNACK $ g FAIL IDS 1 1-1 DELAY 600000 | XJOB RUN $ g 1-1                  | XINFO GROUPS $
+lease | RETRYING                             | XJOB RUN $ g 1-1                          | XINFO GROUPS $
+lease | RETRYING                             | XJOB RUNMANY $ g 1-1                      | XINFO GROUPS $
+lease | RETRYING                             | XJOB CANCELMANY $ g 1-1                   | XLEN $
+lease | RETRYING                             | XJOB DEADLETTER $ g 1-1                   | XDLQ LEN $ g
 lease | DEAD                                 | XDLQ REDRIVE $ g 1-1                      | XDLQ LEN $ g
 lease | DEAD                                 | XDLQ DISCARD $ g 1-1                      | XDLQ LEN $ g
 """
@@ -181,6 +186,7 @@ BEFORE = {
     "READ": "GROUP ; XREADGROUP GROUP g a STREAMS $ >",
     "IDLE": "XCLAIM $ g a 0 1-1 IDLE 7200000",
     "HOLD": "GROUP ; XGROUP CONFIG SET $ g durable-claims yes",
+    "RETRYING": "READ ; XNACK $ g FAIL IDS 1 1-1 DELAY 600000",
     "DEAD": "READ ; XNACK $ g FATAL IDS 1 1-1",
 }
 

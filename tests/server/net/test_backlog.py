@@ -24,7 +24,8 @@ def start(directory: Path, name: str, *flags: str) -> ServerProcess:
 
 def backlogs(server: ServerProcess) -> list[int]:
     rows = subprocess.check_output(["ss", "-Hlnptx"], text=True).splitlines()
-    return [int(row.split()[3]) for row in rows if f"pid={server.pid}," in row]
+    ours = [row.split() for row in rows if f"pid={server.pid}," in row]
+    return [int(row[3]) for row in ours if row[1] == "LISTEN"]  # No datagram socket.
 
 
 @pytest.mark.slow

@@ -123,7 +123,7 @@ def named_in_the_library(known):
     """The commands with which a tuple or a call's arguments begin."""
     package = ROOT / "felixresp"
     files = {*package.glob("tasks/**/*.py"), package / "worker" / "consumer.py"}
-    files.add(package / "client" / "cancelling.py")
+    files |= {package / "client" / name for name in ("cancelling.py", "waking.py")}
     for file in files - {package / "tasks" / "taskiq.py"}:
         for node in ast.walk(ast.parse(file.read_text())):
             parts = (
