@@ -46,6 +46,7 @@ nav:
       - operate/acl.md
       - operate/high-availability.md
       - operate/scaling-out.md
+      - operate/kubernetes.md
   - Reference:
       - Commands:
           - reference/commands/README.md

@@ -1,0 +1,96 @@
+# Three nodes with eight shards over PostgreSQL. See docs/operate/kubernetes.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: felixresp
+spec:
+  selector: {app: felixresp}
+  ports:
+    - {name: redis, port: 6379}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: felixresp
+spec:
+  # A shard is on two nodes.
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: felixresp}
+---
+# A StatefulSet, because the shards' placement follows the pods' names.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: felixresp
+spec:
+  serviceName: felixresp
+  replicas: 3
+  # All start at once. An update still replaces one at a time.
+  podManagementPolicy: Parallel
+  # Time for a new pod to get its shards back before the next one stops.
+  minReadySeconds: 10
+  selector:
+    matchLabels: {app: felixresp}
+  template:
+    metadata:
+      labels: {app: felixresp}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # A graceful shutdown saves the data, or hands the shards over.
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: felixresp}
+      containers:
+        - name: felixresp
+          image: registry.example/felixresp:0.4.0
+          # The default number of routers follows the machine's cores, not the pod's.
+          args: [--shards=8, --routers=1, --redirect-port=7000]
+          env:
+            - name: FELIX_NODE_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: FELIX_ANNOUNCE_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
+            - name: FELIX_STORE
+              valueFrom:
+                secretKeyRef: {name: felixresp, key: store}
+            - name: FELIX_REQUIREPASS
+              valueFrom:
+                secretKeyRef: {name: felixresp, key: password}
+          ports:
+            - {name: redis, containerPort: 6379}
+          resources:
+            requests: {cpu: "3", memory: 2Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          lifecycle:
+            # The Service sends new connections here for a moment after the deletion.
+            preStop:
+              exec: {command: [sleep, "3"]}
+          # Liveness passes while the data loads, so only the start of Python is allowed for.
+          startupProbe:
+            exec: {command: [felixresp, ping, --live]}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 30
+          readinessProbe:
+            exec: {command: [felixresp, ping, --ready]}
+            periodSeconds: 3
+            timeoutSeconds: 10
+          # Two minutes, which must be more than the longest command and the lease.
+          livenessProbe:
+            exec: {command: [felixresp, ping, --live]}
+            periodSeconds: 20
+            timeoutSeconds: 10
+            failureThreshold: 6

@@ -1,0 +1,74 @@
+# One server with a volume. See docs/operate/kubernetes.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: felixresp
+spec:
+  selector: {app: felixresp}
+  ports:
+    - {name: redis, port: 6379}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: felixresp
+spec:
+  serviceName: felixresp
+  # A second replica would be another server, with other data.
+  replicas: 1
+  selector:
+    matchLabels: {app: felixresp}
+  template:
+    metadata:
+      labels: {app: felixresp}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # A graceful shutdown saves the data, or hands the shards over.
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+      containers:
+        - name: felixresp
+          image: registry.example/felixresp:0.4.0
+          env:
+            # The volume's root may hold lost+found.
+            - {name: FELIX_DIR, value: /data/felixresp}
+            - name: FELIX_REQUIREPASS
+              valueFrom:
+                secretKeyRef: {name: felixresp, key: password}
+          ports:
+            - {name: redis, containerPort: 6379}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+          resources:
+            requests: {cpu: "1", memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          # Liveness passes while the data loads, so only the start of Python is allowed for.
+          startupProbe:
+            exec: {command: [felixresp, ping, --live]}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 30
+          readinessProbe:
+            exec: {command: [felixresp, ping, --ready]}
+            periodSeconds: 3
+            timeoutSeconds: 10
+          # Two minutes, which must be more than the longest command and the lease.
+          livenessProbe:
+            exec: {command: [felixresp, ping, --live]}
+            periodSeconds: 20
+            timeoutSeconds: 10
+            failureThreshold: 6
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 20Gi}

@@ -1,0 +1,48 @@
+# Workers for examples/fastapi_shop. See docs/operate/kubernetes.md.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: shop-workers
+spec:
+  # No replicas here: applying the file again would undo KEDA's scaling.
+  selector:
+    matchLabels: {app: shop-workers}
+  template:
+    metadata:
+      labels: {app: shop-workers}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # 10 seconds more than --drain-timeout.
+      terminationGracePeriodSeconds: 35
+      containers:
+        - name: worker
+          # Your application, with felixresp[tasks].
+          image: registry.example/shop:1
+          command: [felixresp, worker, "shop:tasks"]
+          args: [--concurrency=8, --drain-timeout=25, "--http=0.0.0.0:9400"]
+          env:
+            - name: QUEUE_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: felixresp, key: password}
+            - {name: REDIS_URL, value: "redis://:$(QUEUE_PASSWORD)@felixresp:6379"}
+          ports:
+            - {name: http, containerPort: 9400}
+          resources:
+            requests: {cpu: "1", memory: 256Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          startupProbe:
+            httpGet: {path: /live, port: 9400}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 30
+          readinessProbe:
+            httpGet: {path: /health, port: 9400}
+            periodSeconds: 3
+            timeoutSeconds: 5
+          # Not /health, which also fails while the server is down.
+          livenessProbe:
+            httpGet: {path: /live, port: 9400}
+            timeoutSeconds: 5

@@ -1,0 +1,155 @@
+"""A pod as the kubelet runs it: the manifest's command, variables, probes and signals.
+
+It has a network namespace, but no image: the programs are this environment's.
+"""
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sysconfig
+import time
+from contextlib import suppress
+from http.client import HTTPConnection, HTTPException
+from threading import Event, Thread
+
+from tests.image import instructions
+from tests.kubernetes.service import ADDRESS
+from tests.shards.network import address_of
+from tests.support.repository import ROOT
+
+_IMAGE = dict(instructions())
+_APPLICATION = ROOT / "examples" / "fastapi_shop"
+
+
+class Pod:
+    def __init__(self, cluster, workload, name, machine):
+        self.name, self.address = name, address_of(machine)
+        self.spec = workload["spec"]["template"]["spec"]
+        (self._container,) = self.spec["containers"]
+        self._network, self._machine = cluster.network, machine
+        self._env = self._environment(cluster)
+        self._log = cluster.directory / f"{name}-{machine}.log"
+        self.ready_since = None
+        self.restart_reason = None  # The kubelet would have restarted the container.
+        self._deleted = Event()
+        command = self._container.get("command") or json.loads(_IMAGE["ENTRYPOINT"])
+        with self._network.on(machine), self._log.open("w") as log:
+            self.process = subprocess.Popen(
+                [*command, *self._container.get("args", ())],
+                env=self._env,
+                cwd=_APPLICATION,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        self._threads = [Thread(target=f) for f in (self._readiness, self._liveness)]
+        self._started = Event()
+        for thread in self._threads:
+            thread.start()
+
+    @property
+    def log(self):
+        return self._log.read_text()
+
+    def is_ready(self, for_s=0):
+        assert self.restart_reason is None, self.restart_reason
+        assert self.process.poll() is None, self.log
+        since = self.ready_since
+        return since is not None and time.monotonic() - since >= for_s
+
+    def delete(self):
+        """The exit status. Raises TimeoutExpired after the grace period."""
+        end = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
+        self._deleted.set()
+        if hook := self._container.get("lifecycle", {}).get("preStop"):
+            assert self._passes(hook, end - time.monotonic())
+        self.ready_since = None  # The Service learns of it late.
+        self.process.terminate()
+        status = self.process.wait(end - time.monotonic())
+        self.close()
+        self._network.cut_off(self._machine)
+        return status
+
+    def close(self):
+        self._deleted.set()
+        self._started.set()
+        if self.process.poll() is None:
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+        for thread in self._threads:
+            thread.join()
+
+    def _environment(self, cluster):
+        env = dict(word.split("=", 1) for word in shlex.split(_IMAGE["ENV"]))
+        fields = {"metadata.name": self.name, "status.podIP": self.address}
+        for variable in self._container["env"]:
+            match variable:
+                case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
+                    value = fields[path]
+                case {"valueFrom": {"secretKeyRef": {"name": name, "key": key}}}:
+                    value = cluster.secrets[name][key]
+                case _:
+                    value = variable["value"].replace("@felixresp:", f"@{ADDRESS}:")
+                    value = re.sub(r"\$\((\w+)\)", lambda m: env[m[1]], value)
+            env[variable["name"]] = value
+        root = cluster.directory / self.name  # A volume outlives its pod.
+        for mount in self._container.get("volumeMounts", ()):
+            volume = root / mount["mountPath"][1:]
+            (volume / "lost+found").mkdir(parents=True, exist_ok=True)
+        return env | {
+            "FELIX_DIR": f"{root}{env['FELIX_DIR']}",
+            "FELIX_STORE_ALLOW": "synchronous_standby_names",
+            "PATH": f"{sysconfig.get_path('scripts')}:{env['PATH']}",
+            "PYTHONPATH": str(ROOT),
+        }
+
+    def _liveness(self):
+        for passed in self._probe("startupProbe"):
+            if passed:
+                break
+            self.restart_reason = f"{self.name} has not started"
+        self._started.set()
+        if not all(self._probe("livenessProbe")):
+            self.restart_reason = f"{self.name} is not live"
+
+    def _readiness(self):
+        self._started.wait()
+        for passed in self._probe("readinessProbe"):
+            if not self._deleted.is_set():
+                since = self.ready_since or time.monotonic()
+                self.ready_since = since if passed else None
+
+    def _probe(self, name):
+        """Yields each success, and each failure from the threshold on."""
+        probe, failures = self._container[name], 0
+        while not self._deleted.is_set():
+            passed = self._passes(probe, probe.get("timeoutSeconds", 1))
+            failures = 0 if passed else failures + 1
+            if passed or failures >= probe.get("failureThreshold", 3):
+                yield passed
+            self._deleted.wait(probe.get("periodSeconds", 10))
+
+    def _passes(self, handler, timeout_s):
+        failures = OSError, HTTPException, subprocess.TimeoutExpired
+        with self._network.on(self._machine), suppress(*failures):
+            if "exec" in handler:
+                ran = subprocess.run(
+                    handler["exec"]["command"],
+                    env=self._env,
+                    timeout=timeout_s,
+                    capture_output=True,
+                    check=False,
+                )
+                return ran.returncode == 0
+            get = handler["httpGet"]
+            connection = HTTPConnection(self.address, get["port"], timeout_s)
+            try:
+                connection.request("GET", get["path"])
+                with connection.getresponse() as response:
+                    return 200 <= response.status < 400
+            finally:
+                connection.close()
+        return False
