@@ -107,7 +107,7 @@ def _back_up(server: Endpoint, name: str) -> tuple[int, bool]:
 
 
 def _shard_ports(server: Client) -> list[int]:
-    (reply,) = server.ask_all([("BACKUP", "SHARDS")])
+    reply = _ask_patiently(server, "SHARDS")
     if isinstance(reply, ReplyError) and str(reply).endswith("syntax error"):
         return []  # An earlier release.
     return list(checked([reply])[0])
@@ -243,12 +243,19 @@ def _replace(server: Client, path: Path, start: str = "START") -> int:
 
 
 def _start(server: Client, start: str) -> None:
-    give_up_s = seconds() + _START_S
-    while isinstance(reply := server.ask_all([("BACKUP", start)])[0], ReplyError):
+    if isinstance(reply := _ask_patiently(server, start), ReplyError):
         if str(reply).startswith(_EACH_SHARD):  # Although BACKUP SHARDS named none.
             raise FatalError(_UPGRADE)
+        raise reply
+
+
+def _ask_patiently(server: Client, word: str) -> object:
+    """The reply to BACKUP, or its error, after a failover or a split has ended."""
+    give_up_s = seconds() + _START_S
+    while True:
+        (reply,) = server.ask_all([("BACKUP", word)])
         if not str(reply).startswith("TRYAGAIN") or seconds() > give_up_s:
-            raise reply
+            return reply
         SystemClock().sleep(10 * _POLL_S)
 
 

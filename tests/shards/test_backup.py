@@ -5,10 +5,12 @@ from __future__ import annotations
 from contextlib import ExitStack, contextmanager
 from itertools import permutations
 from threading import Event, Thread
+from types import SimpleNamespace
 
 import pytest
 
 from felixresp.cli import backup, main
+from felixresp.client.errors import ReplyError
 from felixresp.commands.error_texts import CommandError
 from felixresp.commands.operations.backup import _check_shard
 from felixresp.shard_map import OwnShard, ShardMap, even_shards
@@ -99,6 +101,13 @@ def test_a_backup_under_load_is_whole_or_fails(
             assert (
                 least <= int(wire.call("GET", key)) == wire.call("XLEN", f"{key}jobs")
             )
+
+
+def test_the_first_request_waits_for_a_primary_too():
+    replies = [[7000, 7001], ReplyError("TRYAGAIN shard 0 has no owner that answers")]
+    server = SimpleNamespace(ask_all=lambda _: [replies.pop()])
+
+    assert backup._shard_ports(server) == [7000, 7001]
 
 
 def test_a_shard_that_was_split_is_not_taken_for_the_whole():
