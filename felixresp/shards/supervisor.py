@@ -46,6 +46,7 @@ _SETTLE_S: Final = 3.0
 _HANDOVER_S: Final = 1.0  # New standbys wait so long for those of a node that leaves.
 _SUCCESSOR_S: Final = 4.0  # At a stop, a primary waits so long for a standby to start.
 _NAME_S: Final = 4.0  # A killed node's name is free after 3 s and its extra lease.
+_LEAVE_S: Final = 0.5
 _SAVE_TRIES: Final = 3
 # A child that ends sooner after its start is restarted with a growing delay.
 _STEADY_S: Final = 10.0
@@ -194,6 +195,10 @@ class Supervisor:
                     await asyncio.wait_for(self._woken.wait(), _SURVEY_S)
                 self._woken.clear()
             surveying.cancel()
+        # A quick stop falls between two surveys, and would hold the name for a lease.
+        with suppress(StoreError, TimeoutError):
+            async with asyncio.timeout(_LEAVE_S):
+                await self._stored.renew(*self._here, alive=False)
         if self._failure:
             raise StartError(self._failure)
 

@@ -15,7 +15,9 @@ import pytest
 
 from felixresp.cli import main
 from felixresp.cli.ping import NotReady, check_ready
+from tests.shards.grow.test_split import grow
 from tests.shards.nodes import Node
+from tests.shards.test_nodes import create
 from tests.support.certificates import Authority
 from tests.support.fork_server import FELIXRESP
 from tests.support.needs import needs
@@ -175,3 +177,16 @@ def test_an_outage_of_postgresql_fails_no_probe(tmp_path):
             assert [why_not(flag, each.url) for each in servers] == ["", "", ""]
         servers[0].kill()
         servers[1].kill()
+
+
+@pytest.mark.slow
+def test_a_node_gets_ready_while_the_second_postgresql_is_down(tmp_path, database):
+    create(database, 1)
+    with Postgres() as second:
+        assert grow(database, 2, "--to", second.url) == 0
+
+    with Node(tmp_path, 2, database) as node:
+        until(lambda: not why_not("--ready", node.url))
+        # The shard has given up once, and its next process waits for PostgreSQL.
+        until(lambda: "shard 1: PostgreSQL does not answer" in node.log)
+        assert not why_not("--ready", node.url)

@@ -8,6 +8,9 @@ from contextlib import ExitStack, closing
 import pytest
 
 from felixresp.config import InvalidSetting, Settings
+from felixresp.shards import supervisor
+from felixresp.storage.base import StoreError
+from felixresp.storage.postgresql.shards import map_copies
 from felixresp.storage.stores import open_map
 from felixresp.storage.survey import Machine, NameTaken
 from tests.released.test_upgrade import LAST_RELEASE, wrapper_for
@@ -61,7 +64,8 @@ def test_a_name_is_free_only_when_its_node_is_dead(database):
     assert renew(database, "a", "10.0.0.2").names == {"a": Machine("10.0.0.2", 7000)}
 
 
-def test_a_name_does_not_pass_to_the_next_node_at_its_address(database):
+def test_a_name_does_not_pass_to_the_next_node_at_its_address(database, monkeypatch):
+    monkeypatch.setattr(map_copies, "_AWAIT_S", 0)  # These nodes never renew.
     renew(database, "a", "10.0.0.1")
     here = Machine("10.0.0.1", 7000)
 
@@ -80,6 +84,34 @@ def test_of_two_nodes_that_change_the_homes_the_first_wins(database):
         await stored.save_homes({}, {0: ("c",), 1: ("c",)})
 
     assert as_node(database, "a", act).homes == first
+
+
+def test_the_quickest_stop_frees_the_name(database):
+    async def act(stored):
+        here = await stored.renew("10.0.0.1", 7000, alive=True)
+        node = supervisor.Supervisor(
+            Settings(), stored, [], here, await stored.survey()
+        )
+        node._stopping = True
+        await node.run(print)
+
+    assert as_node(database, "a", act, primary_lease_ms=60_000).names == {"a": None}
+
+
+def test_a_role_without_rights_to_the_tables_of_names(database):
+    role = database.rpartition("/")[2]
+    url = database.replace("postgres@", f"{role}@")
+    renew(database, "", "10.0.0.1")
+    execute(
+        database,
+        f"create role {role} login; grant usage on schema felixresp to {role};"
+        f" grant all on all tables in schema felixresp to {role}",
+    )
+
+    with pytest.raises(StoreError, match="grant this role create on the schema"):
+        renew(url, "a", "10.0.0.1")
+    renew(database, "a", "10.0.0.1")
+    assert len(shards_list(url)["shards"]) == 2
 
 
 @pytest.mark.slow

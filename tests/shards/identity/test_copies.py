@@ -12,9 +12,10 @@ from felixresp.shard_map import even_shards
 from felixresp.shards.placement import map_of
 from felixresp.storage.base import Misplaced
 from felixresp.storage.postgresql.connection.connecting import Address
+from felixresp.storage.postgresql.shards import map_copies, shard_table
 from felixresp.storage.postgresql.shards.map_copies import note_use
 from tests.shards.grow.test_split import grow, on_map
-from tests.shards.nodes import Node, key_in
+from tests.shards.nodes import Node, key_in, owners
 from tests.shards.test_nodes import create, open_store
 from tests.support.postgresql import Postgres, execute, new_database, query
 from tests.support.waiting import until
@@ -74,7 +75,9 @@ def test_a_promoted_standby_goes_on_and_a_copy_is_refused(database, tmp_path):
         assert ask(live, "GET", key) == b"live"
 
 
-def test_each_sign_of_a_copy_is_enough(postgres, database):
+def test_each_sign_of_a_copy_is_enough(postgres, database, monkeypatch):
+    monkeypatch.setattr(map_copies, "_RECONNECT_S", 0)
+
     def note():
         address = Address(database)
         asyncio.run(note_use(address.of_shard(0), address.of_shard(1, second)))
@@ -119,8 +122,21 @@ def test_each_sign_of_a_copy_is_enough(postgres, database):
         execute(second, refusal().partition("run there: ")[2])
         execute(second, PROCESS.format("felixresp_1", 7001, "+1 min"))  # Of 0.3.0.
         assert "in use at 127.0.0.2:7001" in refusal()
-        execute(database, MACHINE.format("+1 min"))
+
+        async def reconnects_late(*arguments):
+            monkeypatch.setattr(map_copies, "_stranger", stranger)
+            found = await stranger(*arguments)
+            await asyncio.to_thread(execute, database, MACHINE.format("+1 min"))
+            return found
+
+        stranger = map_copies._stranger  # As after a restart of the first PostgreSQL.
+        monkeypatch.setattr(map_copies, "_stranger", reconnects_late)
         open_store(database, away)
+
+        # A tool has one survey, so it waits for the second PostgreSQL.
+        execute(second, "update felixresp_1.partition set node = 'live'")
+        monkeypatch.setattr(shard_table, "_OTHER_PLACE_S", 0)
+        assert owners(database) == [0, 7001]
 
 
 def test_a_node_on_a_fresh_copy_sends_no_client_to_the_original(database):

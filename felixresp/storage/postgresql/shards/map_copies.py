@@ -9,7 +9,7 @@ shard's schema that time, the map's URL and the running server that has the map.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -23,6 +23,7 @@ _POLL_S: Final = 0.05
 _AWAIT_S: Final = 60.0  # PostgreSQL's clock may have been set back.
 _SILENCE_S: Final = 2.0
 _BEHIND_S: Final = 1.0  # A node renews its row in the map five times a second.
+_RECONNECT_S: Final = 2.0
 _URL_BYTES: Final = 1000  # Two of them are a primary key.
 _TIME_BYTES: Final = 8  # Big-endian, so times compare as bytes.
 
@@ -65,18 +66,16 @@ select from machine where seen > now() - interval '3 s' and seen = any($1)
 class MapUse(NamedTuple):
     """What a map knows of a shard's use."""
 
-    url: bytes
+    address: Address  # The map's.
+    shard: int
     server: bytes  # Changes when PostgreSQL restarts or fails over.
     time: bytes  # Of the last note; empty without one.
-    silent_s: Mapping[tuple[str, int], float]  # Of each node, by the shard's address.
 
 
 async def read_use(map_link: Link, shard: int) -> MapUse:
     """Raises one of PG_ERRORS."""
     ((server, time),) = await map_link.fetch(_READ_MAP, shard)
-    rows = await map_link.fetch(_MACHINES, shard)
-    silent_s = {(host, port): s for host, port, s in sorted(rows, reverse=True)}
-    return MapUse(_url(map_link.address), server, time or b"", silent_s)
+    return MapUse(map_link.address, shard, server, time or b"")
 
 
 async def sign_of_copy(link: Link, schema: str, use: MapUse) -> str:
@@ -88,20 +87,31 @@ async def sign_of_copy(link: Link, schema: str, use: MapUse) -> str:
     time = max(notes.values(), default=b"")[:_TIME_BYTES]
     if time + use.server in notes.values():
         return ""
-    if notes and use.url not in notes:
+    if notes and _url(use.address) not in notes:
         url = max(notes, key=notes.__getitem__).decode(errors="replace").strip()
         return f"is used with the map in {url}"
     if use.time < time:
         return "has been used with a newer map than this node's"
+    if await _stranger(link, schema, use):
+        # Right after a restart or a failover of the map, no node has reconnected yet.
+        await asyncio.sleep(_RECONNECT_S)
+        if stranger := await _stranger(link, schema, use):
+            return f"is in use at {stranger}, by a node that is not using this map"
+    return ""
+
+
+async def _stranger(link: Link, schema: str, use: MapUse) -> str:
+    """The address of one of the shard's processes, if none has a node in the map."""
+    with Links(use.address).temporary(_SILENCE_S) as map_link:
+        rows = await map_link.fetch(_MACHINES, use.shard)
+    nodes = {(host, port): silent_s for host, port, silent_s in rows}
     processes = await link.fetch(_PROCESSES.format(schema))
     strangers = [
         f"{host}:{port}"
         for host, port, silent_s in processes
-        if use.silent_s.get((host, port), float("inf")) > silent_s + _BEHIND_S
+        if nodes.get((host, port), float("inf")) > silent_s + _BEHIND_S
     ]
-    if strangers and len(strangers) == len(processes):
-        return f"is in use at {strangers[0]}, by a node that is not using this map"
-    return ""
+    return strangers[0] if strangers and len(strangers) == len(processes) else ""
 
 
 async def note_use(map_address: Address, address: Address) -> None:

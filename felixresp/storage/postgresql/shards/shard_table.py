@@ -15,6 +15,7 @@ from felixresp.storage.postgresql.connection.connecting import (
     MISCONFIGURED,
     PG_ERRORS,
     Address,
+    Denied,
     schema_of,
 )
 from felixresp.storage.postgresql.connection.link import Link, Links
@@ -41,7 +42,9 @@ _SILENCE_S: Final = 2.0
 _DEAD_S: Final = 3.0  # A node that is silent for so long is dead.
 _CREATE_S: Final = 10.0
 _START_S: Final = 15.0
-_OTHER_PLACE_S: Final = 0.1  # A survey waits this long for another PostgreSQL.
+# A survey waits this long for another PostgreSQL: a node's, and a tool's only one.
+_OTHER_PLACE_S: Final = 0.1
+_TOOL_S: Final = 5.0
 
 _CONNECTION_LIMITS: Final = """
 select current_setting('max_connections')::int, sum(setting::int) from pg_settings
@@ -76,7 +79,8 @@ create table report (
 _LACKS_NAMES: Final = """
 select where to_regclass('node_name') is null and to_regclass('report_pkey') is not null
 """
-_HAS_NAMES: Final = "select where to_regclass('homes') is not null"
+# A role may have got its rights before these tables were made.
+_HAS_NAMES: Final = "select where has_table_privilege(to_regclass('homes'), 'select')"
 _NAME_TABLES: Final = """
 begin;
 lock table machine in share row exclusive mode;
@@ -264,21 +268,19 @@ class ShardTable:
             await link.execute(_BEGIN_FILL if unfinished else "drop table unfinished")
 
     async def renew(self, host: str, port: int, *, alive: bool) -> Machine:
-        if self._heard is None:
-            self._heard = set()
-            with self._errors():
-                await self._connect()
-                renew = partial(self.renew, host, port, alive=alive)
-                await await_other_nodes(self._link, renew)
+        here = host or None, port, self._extra_s if alive else -_DEAD_S
         with self._errors():
             await self._connect()
-            here = host or None, port, self._extra_s if alive else -_DEAD_S
-            named = _RENEW_NAMED, *here, self._name
-            for row in await self._link.fetch(
-                *named if self._name else (_RENEW, *here)
-            ):
-                return Machine(*row)
-            holders = await self._link.fetch(_HOLDER, self._name)
+            if self._heard is None:
+                await await_other_nodes(self._link, partial(self._renew, *here))
+                self._heard = set()
+            return await self._renew(*here)
+
+    async def _renew(self, *here: object) -> Machine:
+        query, name = (_RENEW_NAMED, [self._name]) if self._name else (_RENEW, [])
+        for row in await self._link.fetch(query, *here, *name):
+            return Machine(*row)
+        holders = await self._link.fetch(_HOLDER, self._name)
         holder = "".join(f" at {host}:{port}" for host, port in holders)
         msg = (
             f"the node{holder} is alive and has the name {self._name}; give each node"
@@ -296,7 +298,14 @@ class ShardTable:
         if not self._link.connected:
             await self._link.execute("set synchronous_commit = off")
             if self._name and await self._link.fetch(_LACKS_NAMES):
-                await self._link.execute(_NAME_TABLES)
+                try:
+                    await self._link.execute(_NAME_TABLES)
+                except Denied as denial:
+                    msg = (
+                        f"--node-name needs two more tables in {self.place}: {denial};"
+                        " for one start, grant this role create on the schema felixresp"
+                    )
+                    raise StoreError(msg) from denial
 
     async def survey(self) -> Survey:
         with self._errors():
@@ -344,8 +353,11 @@ class ShardTable:
             expected = [
                 await read_expected(self._link, i) for i in place.unchecked(ids)
             ]
-            read = place.read_in_background if url else place.read
-            await read(ids, expected)
+            if url:
+                wait_s = _TOOL_S if self._heard is None else _OTHER_PLACE_S
+                await place.read_in_background(ids, expected, wait_s)
+            else:
+                await place.read(ids, expected)
             for id_, *process, owns, silent, ready in place.rows:
                 if id_ in ids:  # A restore may have taken it out of the map.
                     running[id_].append(Running(Process(*process), owns, silent, ready))
@@ -414,7 +426,7 @@ class _Place:
         self._right = right
 
     async def read_in_background(
-        self, ids: Sequence[int], unchecked: Sequence[ExpectedShard]
+        self, ids: Sequence[int], unchecked: Sequence[ExpectedShard], wait_s: float
     ) -> None:
         async def read() -> None:
             with suppress(*PG_ERRORS, StoreError):
@@ -422,7 +434,7 @@ class _Place:
 
         if not self._is_reading:
             self._reading = asyncio.create_task(read())
-            await asyncio.wait([self._reading], timeout=_OTHER_PLACE_S)
+            await asyncio.wait([self._reading], timeout=wait_s)
 
     def close(self) -> None:
         if self._reading is not None:
