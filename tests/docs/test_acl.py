@@ -14,6 +14,7 @@ from felixresp.cli import main
 from tests.docs.rules import (
     PASSWORD,
     RULES,
+    Rule,
     allowed,
     denied,
     printed,
@@ -47,6 +48,13 @@ BESIDES = {
     ),
     "backup": ("backup",),
     "dashboard": ("lindex",),  # Any list may be a framework's queue.
+}
+# The dashboard's users in the manual of 0.3.0.
+RELEASED = {
+    "viewer": "~* +xoverview +xexplain +xrange +xgroup|describe +xgroup|workers"
+    " +xgroup|claims +xgroup|hour +xgroup|retries +xinfo|groups +xdlq|len +xdlq|list"
+    " +xdlq|scan +xdlq|reasons +xschedule|list +xcron|list +xjob|scan +xjob|get",
+    "ops": "~* +@consume +@manage +@read +xjob|add +xadd (~*:result:* +set)",
 }
 # Whoever may run one of these on a queue can lose all its jobs.
 RUINOUS = {"del", "unlink", "set", "rename", "move", "restore", "expire", "xsetid"}
@@ -244,6 +252,33 @@ def test_the_tools_show_everything(server, admin, mail, user):
         # For very many reasons, and very many groups. XFIND only checks GET.
         assert rule.commands - used(admin) == {"xdlq|len", "xinfo|groups", "get"}
         assert allowed(admin, "mail") <= set(admin.acl_cat("read"))
+
+
+@pytest.mark.parametrize("user", RELEASED)
+@pytest.mark.slow
+def test_the_users_of_the_last_release_keep_their_pages(server, admin, mail, user):
+    parent = suspended_parent(admin, 3)[0]
+    admin.rpush("celery", "job")
+    Rule("web", user, RELEASED[user].split()).create(admin)
+    dead, busy = "key=mail&group=senders", "key=busy&group=workers"
+    states = "waiting", "scheduled", "running", "retrying", "suspended"
+    pages = [
+        *("", f"queue?{dead}", f"queue?{busy}&worker=w1", f"dead?{dead}"),
+        *(f"entry?{dead}&id={mail}", f"entry?{busy}&id=2-0", f"jobs?{busy}"),
+        *(f"jobs?{busy}&state={state}" for state in states),
+        f"entry?key=albums&group=workers&id={parent}",
+    ]
+    commands = ["explain busy workers 3-0", "jobs list busy", "dead list mail"]
+    if user == "ops":
+        changes = "jobs run busy 3-0", "jobs cancel busy 4-0", "jobs enqueue busy t"
+        changes += "dead redrive mail senders --all", "pause busy", "resume busy"
+        commands += [f"{change} --yes" for change in changes]
+
+    with Reader(server.url) as reader:
+        reader.sign_in("printed", PASSWORD)
+        assert [page for page in pages if reader.get(f"/{page}").status != 200] == []
+    url = "--url", signed_in(server.url)
+    assert [one for one in commands if main([*one.split(), *url]) not in (0, 3)] == []
 
 
 @pytest.mark.slow
