@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 from math import log
 from typing import NamedTuple
 
@@ -37,8 +39,10 @@ def find_outage(
 ) -> Outage | None:
     """The outage that goes on, or else the clearest. ``has_recovered`` says that the
     latest job was done, and that the last failure is some time ago."""
-    numbers = sorted({*failed, *done}) if failed else []
-    minutes = [_Minute(at, failed.get(at, 0), done.get(at, 0)) for at in numbers]
+    share = min(_SHARES)
+    if not any(n > share * (n + done.get(at, 0)) for at, n in failed.items()):
+        return None
+    minutes = _minutes(failed, done)
     first = None
     start = 0
     while period := _clearest(minutes, start):
@@ -58,6 +62,19 @@ def find_outage(
         del minutes[period]
         start = period.start
     return first
+
+
+def _minutes(failed: Mapping[int, int], done: Mapping[int, int]) -> list[_Minute]:
+    """No period begins or ends between two failures, so those minutes become one."""
+    numbers = sorted(done)
+    before = [0, *accumulate(map(done.__getitem__, numbers))]
+    minutes, counted = [], 0
+    for at in sorted(failed):
+        if gap := before[bisect_left(numbers, at)] - counted:
+            minutes.append(_Minute(at - 1, 0, gap))
+        minutes.append(_Minute(at, failed[at], done.get(at, 0)))
+        counted += gap + done.get(at, 0)
+    return [*minutes, _Minute(minutes[-1].number + 1, 0, before[-1] - counted)]
 
 
 def _clearest(minutes: Sequence[_Minute], start: int) -> slice | None:

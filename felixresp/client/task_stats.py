@@ -2,43 +2,87 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import accumulate
+from itertools import accumulate, compress, count
 from typing import Any
 
 from felixresp.client.connection import Arg
 from felixresp.client.outages import Outage, find_outage
 from felixresp.client.reply_maps import named
 from felixresp.engine.rates import MINUTE_MS
-from felixresp.engine.task_stats import HOUR_MS, NAME_BYTES, bucket_of, bucket_start
+from felixresp.engine.task_stats import (
+    HOUR_MS,
+    NAME_BYTES,
+    bucket_of,
+    bucket_start,
+    has_recovered,
+)
 
+_NAMES_MAX = 1000  # The server's limit.
 _Row = Mapping[str, Any]
+_JSON_KEYS = (
+    "queue", "group", "task", "done", "failed", "dead", "run_p50", "run_p99",
+    "wait_p50", "wait_p99", "outage", "reason", "last_failed", "last_reason",
+    "done_by_minute", "failed_by_minute", "mean_run_by_hour",
+)  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
 class TaskRow:
-    """Times are in ms. Without a queue, it has all tasks that did not fit."""
+    """Times are in ms. Without a queue, it has all tasks that did not fit.
 
-    queue: bytes | None
-    group: bytes | None
-    task: bytes
-    done: int
-    failed: int
-    dead: int
-    run_p50: int | None
-    run_p99: int | None
-    wait_p50: int | None
-    wait_p99: int | None
-    outage: Outage | None
-    reason: bytes  # The commonest pattern: of the outage, if there is one.
-    last_failed: int
-    last_reason: bytes
-    # By Unix minute. Without failures, ``done`` may be by quarter of an hour.
-    done_by_minute: dict[int, int]
-    failed_by_minute: dict[int, int]
-    mean_run_by_hour: dict[int, int]
+    Some figures are computed only when they are used: a page shows few of many rows.
+    """
+
+    def __init__(self, parts: Sequence[_Row], now: int) -> None:
+        latest = max(parts, key=lambda part: part["last-failed"])
+        self._parts = parts
+        self.queue: bytes | None = latest["queue"]
+        self.group: bytes | None = latest["group"]
+        self.task: bytes = latest["task"]
+        self.last_failed: int = latest["last-failed"]
+        self.last_reason: bytes = latest["last-reason"]
+        self.dead: int = sum(part["dead"] for part in parts)
+        # By Unix minute. Without failures, ``done`` may be by quarter of an hour.
+        self.done_by_minute = self._series("done")
+        self.failed_by_minute = self._series("failed")
+        self.done = sum(self.done_by_minute.values())
+        self.failed = sum(self.failed_by_minute.values())
+        last_done = max(part["last-done"] for part in parts)
+        self.outage = find_outage(
+            self.failed_by_minute,
+            self.done_by_minute,
+            has_recovered=has_recovered(self.last_failed, last_done, now),
+        )
+
+    @property
+    def reason(self) -> bytes:
+        """The commonest pattern: of the outage, if there is one."""
+        counts = [one for part in self._parts for one in part["reasons"]]
+        return _reason(counts, self.outage)
+
+    @property
+    def run_p50(self) -> int | None:
+        return _percentile(self._series("run"), 50)
+
+    @property
+    def run_p99(self) -> int | None:
+        return _percentile(self._series("run"), 99)
+
+    @property
+    def wait_p50(self) -> int | None:
+        return _percentile(self._series("wait"), 50)
+
+    @property
+    def wait_p99(self) -> int | None:
+        return _percentile(self._series("wait"), 99)
+
+    @property
+    def mean_run_by_hour(self) -> dict[int, int]:
+        run_ms = self._series("run-ms")
+        return {at: run_ms.get(at, 0) // n for at, n in self._series("runs").items()}
 
     @property
     def is_failing(self) -> bool:
@@ -48,6 +92,16 @@ class TaskRow:
     def is_cut(self) -> bool:
         """Whether ``task`` is only the start of a long name."""
         return len(self.task) > NAME_BYTES
+
+    def _asdict(self) -> dict[str, Any]:
+        return {name: getattr(self, name) for name in _JSON_KEYS}
+
+    def _series(self, name: str) -> dict[int, int]:
+        first, *others = (_counts(part[name]) for part in self._parts)
+        for other in others:
+            for key, value in other.items():
+                first[key] = first.get(key, 0) + value
+        return dict(sorted(first.items())) if others else first
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,9 +140,17 @@ SORTS: Mapping[str, Callable[[TaskRow], Any]] = {
 }
 
 
-def tasks_request(queue: bytes | None, task: bytes | None = None) -> Sequence[Arg]:
+def tasks_request(queue: bytes | None, *tasks: bytes) -> Sequence[Arg]:
     of_queue = () if queue is None else ("QUEUE", queue)
-    return "XTASKS", *of_queue, *(() if task is None else ("TASK", task))
+    return "XTASKS", *of_queue, *(word for task in tasks for word in ("TASK", task))
+
+
+def failed_names(reply: Any) -> Sequence[bytes]:
+    """From the reply to FAILED or FAILING, as many as one request takes."""
+    counts = Counter[bytes]()
+    for name, failures in named(reply)["names"]:
+        counts[name] += failures
+    return [name for name, _ in counts.most_common(_NAMES_MAX)]
 
 
 def read_tasks(reply: Any, sort: str = "failing") -> Tasks:
@@ -97,69 +159,38 @@ def read_tasks(reply: Any, sort: str = "failing") -> Tasks:
     parts: dict[tuple[bytes, ...], list[_Row]] = {}
     for row in map(named, found["rows"]):
         parts.setdefault((row["queue"], row["group"], row["task"]), []).append(row)
-    rows = [_row(each, found["now"]) for each in parts.values()]
+    rows = [TaskRow(each, found["now"]) for each in parts.values()]
     rows.sort(key=lambda row: (row.task, row.queue or b"", row.group or b""))
     rows.sort(key=SORTS[sort], reverse=True)
     return Tasks(found["now"], found["since"], found["shards-down"], rows)
 
 
 def by_period(
-    by_minute: Mapping[int, int], now: int, minutes: int, count: int
+    by_minute: Mapping[int, int], now: int, minutes: int, periods: int
 ) -> Sequence[int]:
-    """The sums of the last ``count`` periods, the current one included."""
-    sums, first = [0] * count, now // MINUTE_MS // minutes + 1 - count
+    """The sums of the last ``periods``, the current one included."""
+    sums, first = [0] * periods, now // MINUTE_MS // minutes + 1 - periods
     for minute, value in by_minute.items():
         if (at := minute // minutes - first) >= 0:
-            sums[min(at, count - 1)] += value
+            sums[min(at, periods - 1)] += value
     return sums
 
 
-def _row(parts: Sequence[_Row], now: int) -> TaskRow:
-    done, failed, run, wait, runs, run_ms = (
-        _added([part[name] for part in parts])
-        for name in ("done", "failed", "run", "wait", "runs", "run-ms")
-    )
-    latest = max(parts, key=lambda part: part["last-failed"])
-    last_failed, last_done = latest["last-failed"], max(p["last-done"] for p in parts)
-    has_recovered = last_failed < min(last_done, now - MINUTE_MS)
-    outage = find_outage(failed, done, has_recovered=has_recovered)
-    return TaskRow(
-        queue=latest["queue"],
-        group=latest["group"],
-        task=latest["task"],
-        done=sum(done.values()),
-        failed=sum(failed.values()),
-        dead=sum(part["dead"] for part in parts),
-        run_p50=_percentile(run, 50),
-        run_p99=_percentile(run, 99),
-        wait_p50=_percentile(wait, 50),
-        wait_p99=_percentile(wait, 99),
-        outage=outage,
-        reason=_reason([one for part in parts for one in part["reasons"]], outage),
-        last_failed=last_failed,
-        last_reason=latest["last-reason"],
-        done_by_minute=done,
-        failed_by_minute=failed,
-        mean_run_by_hour={at: run_ms.get(at, 0) // n for at, n in runs.items()},
-    )
-
-
-def _added(texts: Sequence[bytes]) -> dict[int, int]:
-    """Add up counts that are written as ``KEY:COUNT,NEXT KEY:COUNT``, by key."""
+def _counts(text: bytes) -> dict[int, int]:
+    """Read ``KEY:COUNT,NEXT KEY:COUNT``. As JSON, that is several times faster."""
     counts: dict[int, int] = {}
-    for item in b" ".join(texts).split():
-        first, _, values = item.partition(b":")
-        for key, count in enumerate(map(int, values.split(b",")), int(first)):
-            if count:
-                counts[key] = counts.get(key, 0) + count
-    return dict(sorted(counts.items()))
+    if text:
+        words = b"[[%b]]" % text.replace(b":", b",").replace(b" ", b"],[")
+        for first, *values in json.loads(words.decode()):
+            counts.update(compress(zip(count(first), values), values))
+    return counts
 
 
 def _percentile(histogram: Mapping[int, int], percent: int) -> int | None:
     """The middle of the bucket that it falls in."""
     total = sum(histogram.values())
-    for start, count in zip(histogram, accumulate(histogram.values()), strict=True):
-        if 100 * count >= percent * total:
+    for start, below in zip(histogram, accumulate(histogram.values()), strict=True):
+        if 100 * below >= percent * total:
             return (start + bucket_start(bucket_of(start) + 1)) // 2
     return None
 
@@ -168,10 +199,10 @@ def _reason(counts: Sequence[tuple[int, bytes, int]], outage: Outage | None) -> 
     """Counts are by the hour. What an hour outside the outage has is subtracted, so
     that the usual failures do not outnumber those of a short outage."""
     inside, outside, hours = Counter[bytes](), Counter[bytes](), set()
-    for minute, pattern, count in counts:
+    for minute, pattern, failures in counts:
         start = minute * MINUTE_MS
         is_inside = not outage or outage.since - HOUR_MS < start < outage.until
-        (inside if is_inside else outside)[pattern] += count
+        (inside if is_inside else outside)[pattern] += failures
         hours.add((is_inside, minute))
     hours_inside = sum(is_inside for is_inside, _ in hours)
     weight = hours_inside / max(len(hours) - hours_inside, 1)

@@ -51,6 +51,11 @@ def bucket_start(bucket: int) -> int:
     return bucket if bucket < 6 else (3 + bucket % 3) << (bucket // 3 - 1)
 
 
+def has_recovered(failed_ms: int, done_ms: int, now_ms: int) -> bool:
+    """Whether a task's latest job was done, and its last failure is some time ago."""
+    return failed_ms < min(done_ms, now_ms - MINUTE_MS)
+
+
 class Hour:
     __slots__ = ("counts", "dead", "number", "reasons", "run_ms")
 

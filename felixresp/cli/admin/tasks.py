@@ -24,6 +24,7 @@ from felixresp.client.task_stats import (
     tasks_request,
 )
 from felixresp.display import task_stats as wording
+from felixresp.display.escaping import shell_quoted
 from felixresp.display.formatting import number
 
 _DESCRIPTION = (
@@ -78,7 +79,8 @@ def _run(server: Client, args: Namespace) -> int:
     if args.count < 1:
         msg = "--count must be 1 or more"
         raise FatalError(msg)
-    found = read_tasks(server.ask(*tasks_request(args.queue, args.task)), args.sort)
+    names = () if args.task is None else (args.task,)
+    found = read_tasks(server.ask(*tasks_request(args.queue, *names)), args.sort)
     if args.json:
         shown = replace(found, rows=found.rows[: args.count])
         print(json_line(shown, matching=len(found.rows)))
@@ -99,6 +101,9 @@ def _lines(terminal: Terminal, found: Tasks, count: int) -> Iterator[str]:
         yield f"{period}: {wording.task_name(row)} in {wording.task_queue(row)}"
         yield from terminal.paragraph(wording.outage_size(row, found.now))
         yield from terminal.paragraph(wording.task_reason(row))
+        if row.queue and row.group and not row.is_cut:
+            queue, group, task = map(shell_quoted, (row.queue, row.group, row.task))
+            yield f"  Retry now: felixresp jobs run {queue} {group} --task {task}"
         yield ""
     columns = [
         Column("Task", is_name=True),

@@ -5,7 +5,9 @@ Rows hold counts and no percentiles, so that a client can add those of several s
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Sequence
+from itertools import compress
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Answer, Context, Unfinished
@@ -26,6 +28,7 @@ from felixresp.engine.task_stats import (
     Hour,
     Task,
     bucket_start,
+    has_recovered,
 )
 from felixresp.protocol.encoder import encode
 from felixresp.protocol.reply import Entries, Map, Reply
@@ -34,6 +37,8 @@ _NAME = b"xtasks"
 _QUARTER = 15
 _MINUTES = b"%d:" + b",".join([b"%d"] * 60)
 _HOUR_WORK = 4
+_NAMES_MAX = 1000
+_TOO_MANY = b"ERR XTASKS takes at most 1000 names"
 _STARTS = [bucket_start(bucket) for bucket in range(BUCKETS)]
 
 _Names = tuple[bytes | None, bytes | None, bytes]  # Queue, group and task.
@@ -42,53 +47,71 @@ _Names = tuple[bytes | None, bytes | None, bytes]  # Queue, group and task.
 def xtasks(ctx: Context, args: Args) -> Answer | Unfinished:
     if ctx.unfinished is not None:
         return ctx.unfinished.resume(ctx)
-    queue, name, only_failed = None, None, False
+    queue, names, only = None, set[bytes](), b""
     while args:
         option = args.token()
         if option == b"QUEUE" and args:
             queue = args.bytes()
         elif option == b"TASK" and args:
-            name = args.bytes()
-        elif option == b"FAILED":
-            only_failed = True
+            names.add(args.bytes())
+            if len(names) > _NAMES_MAX:
+                raise CommandError(_TOO_MANY)
+        elif option in (b"FAILED", b"FAILING") and not only:
+            only = option
         else:
             raise CommandError(SYNTAX)
-    return run_incrementally(_run(ctx, queue, name, only_failed=only_failed))
+    return run_incrementally(_run(ctx, queue, names, only))
 
 
-def _run(
-    ctx: Context, queue: bytes | None, name: bytes | None, *, only_failed: bool
-) -> Steps:
+def _run(ctx: Context, queue: bytes | None, wanted: set[bytes], only: bytes) -> Steps:
     stats, first = ctx.keyspace.ledger.tasks, ctx.now_ms // HOUR_MS - HOURS
     found: dict[_Names, list[Task]] = {}
     for at, task in enumerate(stats.tasks()):
+        yield at % 2
+        if (wanted and task.name not in wanted) or (only and not task.failed_ms):
+            continue
+        if only == b"FAILING" and has_recovered(
+            task.failed_ms, task.done_ms, ctx.now_ms
+        ):
+            continue
         group = task.group
         assert group is not None
         key = group.stream.key
         if (
-            name in (None, task.name)
-            and queue in (None, key, queue_of(key))
+            queue in (None, key, queue_of(key))
             and exists(ctx, group.stream)
             and may_see(ctx, _NAME, key, group.name)
         ):
             names: _Names = queue or queue_of(key), group.name, task.name
             found.setdefault(names, []).append(task)
-        yield at % 2
+    since = b"since", ctx.on_the_wall(max(stats.since_ms, first * HOUR_MS))
+    if only:
+        return report(ctx, since, (b"names", (yield from _failures(found, first))))
     overflow = stats.overflow.get(ctx.client.db)
-    if overflow is not None and queue is None and name is None and _sees_all(ctx):
+    if overflow is not None and queue is None and not wanted and _sees_all(ctx):
         found[None, None, b""] = [overflow]
     rows: list[bytes] = []
     for names, tasks in found.items():
-        yield 1
-        if only_failed and max(task.failed_ms for task in tasks) < first * HOUR_MS:
-            continue
         total = tasks[0] if len(tasks) == 1 else (yield from _added(tasks))
         if kept := [hour for hour in total.hours if hour.number >= first]:
-            pairs = _show(ctx, names, total, kept, by_minute=name is not None)
+            pairs = _show(ctx, names, total, kept, by_minute=bool(wanted))
             rows.append(encode(Map(tuple(pairs)), ctx.client.resp))
-            yield _HOUR_WORK * len(total.hours)
-    since_ms = ctx.on_the_wall(max(stats.since_ms, first * HOUR_MS))
-    return report(ctx, (b"since", since_ms), (b"rows", Entries(len(rows), rows)))
+        yield _HOUR_WORK * (1 + len(kept))
+    return report(ctx, since, (b"rows", Entries(len(rows), rows)))
+
+
+def _failures(
+    found: dict[_Names, list[Task]], first: int
+) -> Generator[int, None, Reply]:
+    """The names with the most failures, each with that number."""
+    counts = Counter[bytes]()
+    for tasks in found.values():
+        for task in tasks:
+            for hour in task.hours:
+                if hour.reasons and hour.number >= first:
+                    counts[task.name] += sum(hour.counts[FAILED:RUN])
+            yield 1 + len(task.hours) // 5
+    return [[name, count] for name, count in counts.most_common(_NAMES_MAX)]
 
 
 def _added(tasks: Sequence[Task]) -> Generator[int, None, Task]:
@@ -114,7 +137,7 @@ def _show(
     yield from zip((b"queue", b"group", b"task"), names, strict=True)
     by_minute |= has_failed
     yield b"done", _by_minute(hours, DONE) if by_minute else _done_by_quarter(hours)
-    yield b"failed", _by_minute(hours, FAILED)
+    yield b"failed", _by_minute(hours, FAILED) if has_failed else b""
     yield b"dead", sum(hour.dead for hour in kept)
     yield b"run", _histogram(kept, RUN)
     yield b"wait", _histogram(kept, WAIT)
@@ -145,8 +168,9 @@ def _done_by_quarter(hours: dict[int, Hour]) -> bytes:
 
 
 def _histogram(hours: Sequence[Hour], part: int) -> bytes:
-    columns = zip(*(hour.counts[part : part + BUCKETS] for hour in hours), strict=True)
-    return _text(zip(_STARTS, map(sum, columns), strict=True))
+    each = [hour.counts[part : part + BUCKETS] for hour in hours]
+    counts = each[0] if len(each) == 1 else list(map(sum, zip(*each, strict=True)))
+    return _text(compress(zip(_STARTS, counts, strict=True), counts))
 
 
 def _text(counts: Iterable[tuple[int, int]]) -> bytes:
@@ -155,7 +179,7 @@ def _text(counts: Iterable[tuple[int, int]]) -> bytes:
 
 
 ROWS: tuple[Row, ...] = (
-    Row("XTASKS [QUEUE name] [TASK name] [FAILED]",
+    Row("XTASKS [QUEUE name] [TASK name [TASK name ...]] [FAILED | FAILING]",
         xtasks, -1, "readonly @stream @consume", None,
         "stream", "0.4.0", "O(N) where N is the number of tasks of all groups",
         "Returns the last day's counts, run times and waits of each task."),

@@ -7,7 +7,13 @@ from collections.abc import Sequence
 
 from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
-from felixresp.client.task_stats import SORTS, Tasks, read_tasks, tasks_request
+from felixresp.client.task_stats import (
+    SORTS,
+    Tasks,
+    failed_names,
+    read_tasks,
+    tasks_request,
+)
 from felixresp.web.visit import Page, Visit
 
 ROWS = 50
@@ -18,7 +24,7 @@ _REFRESH_S = 15
 async def tasks(visit: Visit) -> Page:
     key, task = visit.name("key") or None, visit.name("task") or None
     sort = visit.text("sort") if visit.text("sort") in SORTS else "failing"
-    found = await _read(visit, tasks_request(key, task), sort)
+    found = await _read(visit, tasks_request(key, *[task] if task else ()), sort)
     context = {
         "found": found,
         "alarm": bool(found.failing),
@@ -32,13 +38,20 @@ async def tasks(visit: Visit) -> Page:
 
 
 async def failed_tasks(visit: Visit, key: bytes | None = None) -> Tasks:
-    """For other pages, which do without if the server or the user lacks XTASKS."""
+    """For other pages, which do without if the server or the user lacks XTASKS: the
+    tasks that may be failing, or with ``key`` all of that queue that have failed.
+
+    The names come first, since shards without a failure have some of the done jobs.
+    """
     try:
-        return await _read(visit, (*tasks_request(key), "FAILED"), "failing")
+        reply = await visit.ask(*tasks_request(key), "FAILED" if key else "FAILING")
+        if not (names := failed_names(reply)):
+            return NO_TASKS
+        return await _read(visit, tasks_request(key, *names), "failing")
     except ReplyError:
         return NO_TASKS
 
 
 async def _read(visit: Visit, request: Sequence[Arg], sort: str) -> Tasks:
-    """Thousands of tasks take seconds to read, which must not hold up other pages."""
+    """Thousands of tasks take a second to read, which must not hold up other pages."""
     return await to_thread(read_tasks, await visit.ask(*request), sort)

@@ -182,8 +182,27 @@ def test_partitions_are_added_up(driver):
     assert (name, row.queue, row.done) == ("send", b"mail", 3)
     assert tasks(driver, "QUEUE mail:{1}")["send"].done == 1
     assert set(tasks(driver, "TASK other")) == {"other"}
-    assert tasks(driver, "FAILED") == {}
     assert driver.error("XTASKS QUEUE") == "ERR syntax error"
+
+
+def test_the_names_of_tasks_with_failures_are_listed(driver):
+    for name in "again", "still", "still":
+        driver.script(f"XNACK s g FATAL IDS 1 {start(driver, name)}")
+    wait(driver, 61_000)
+    work(driver, "again")
+    work(driver, "fine")
+
+    def names(option):
+        return as_dict(driver.show(f"XTASKS {option}"))["names"]
+
+    assert names("FAILED") == [["still", 2], ["again", 1]]
+    assert names("FAILING") == [["still", 2]]
+    assert set(tasks(driver, "TASK still TASK fine")) == {"still", "fine"}
+    assert "at most" in driver.error(
+        "XTASKS" + "".join(map(" TASK {}".format, range(1001)))
+    )
+    wait(driver, 25 * HOUR_MS)
+    assert names("FAILED") == []
 
 
 def test_counts_are_kept_for_a_day(driver):

@@ -1,11 +1,15 @@
 """A task's statistics are added up over the shards of its partitions."""
 
+import asyncio
 import json
+import os
+from types import SimpleNamespace
 
 import hiredis
 
 from felixresp.client.task_stats import read_tasks
 from felixresp.display.task_stats import tasks_period
+from felixresp.web.pages.tasks import failed_tasks
 from tests.router.fanout.conftest import SHARDS, keys_of_all
 from tests.router.fanout.test_merges import Caller
 
@@ -37,3 +41,20 @@ def test_a_shard_that_is_down_is_left_out_and_reported():
     found = read_tasks(reader.gets())
     assert len(found.rows) == SHARDS - 1
     assert "1 shard is down" in tasks_period(found)
+
+
+def test_the_overview_counts_the_done_jobs_of_shards_without_a_failure():
+    caller, reader = Caller(), hiredis.Reader()
+    for number in range(4 * SHARDS):
+        end = "XACK KEY g 1-0" if number else "XNACK KEY g FATAL IDS 1 1-0"
+        caller.write(
+            b"q:{%d}" % number, f"XADD KEY 1-0 task send\nXPOLL KEY g a\n{end}"
+        )
+
+    async def ask(*words):
+        reader.feed(caller.run(" ".join(map(os.fsdecode, words))))
+        return reader.gets()
+
+    (row,) = asyncio.run(failed_tasks(SimpleNamespace(ask=ask))).rows
+
+    assert (row.done, row.failed, row.is_failing) == (4 * SHARDS - 1, 1, False)

@@ -76,6 +76,7 @@ def test_the_command_line_says_the_same(tools):
     found = json.loads(tools.call("tasks mail --sort done --count 1 --json", 3))
 
     assert re.search(rf"{SINCE}: {NAME} in mail 4 of 4 attempts failed", text)
+    assert f"felixresp jobs run mail workers --task '{NAME}'" in text
     assert "bill mail 10 2 1" in text
     ((row,), matching) = found["rows"], found["matching"]
     assert (row["task"], row["done"], row["outage"], matching) == ("bill", 10, None, 2)
