@@ -191,10 +191,7 @@ class _Overview:
         elif options.lists:
             in_use = yield from keys_in_use(self._ctx)
         yield from self._add_lists(in_use)
-        cursor, more = 0, True
-        while more:
-            cursor, keys = self._next_keys(cursor)
-            more = cursor > 0
+        for keys in self._candidates():
             yield _KEYS // 10
             for stream in self._visible_streams(keys):
                 row = StreamRow(stream, self._now_ms)
@@ -284,13 +281,22 @@ class _Overview:
                 rows.append(encode(Map(tuple(self._show(row))), self._ctx.client.resp))
         return Entries(len(rows), rows)
 
-    def _next_keys(self, cursor: int) -> tuple[int, Sequence[bytes]]:
-        """Return the next cursor (0 at the end) and a batch of candidate keys."""
-        key = self._options.key
-        may_have_partitions = key and self._options.by_queue and b"{" not in key
+    def _candidates(self) -> Iterator[Sequence[bytes]]:
+        """Batches of keys. Only a search for lists has to scan those of other types."""
+        options, key = self._options, self._options.key
+        may_have_partitions = key and options.by_queue and b"{" not in key
         if key is not None and not may_have_partitions:
-            return 0, [key]
-        return self._keyspace.scan(self._db, cursor, _KEYS)
+            yield [key]
+        elif key is not None or not options.lists:
+            names = [each.key for each in self._keyspace.databases[self._db].streams]
+            for at in range(0, len(names), _KEYS):
+                yield names[at : at + _KEYS]
+        else:
+            cursor, more = 0, True
+            while more:
+                cursor, keys = self._keyspace.scan(self._db, cursor, _KEYS)
+                more = cursor > 0
+                yield keys
 
     def _visible_streams(self, keys: Sequence[bytes]) -> Iterator[Stream]:
         """Yield the streams among ``keys`` that match and that the user may read."""
@@ -449,6 +455,7 @@ ROWS: tuple[Row, ...] = (
     Row("XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
         " [COUNT count] [WORST count] [HOUR] [LISTS] [BYQUEUE]",
         xoverview, -1, "readonly @stream @consume", None,
-        "stream", "0.2.0", "O(N) where N is the number of keys and groups",
+        "stream", "0.2.0",
+        "O(N) where N is the number of streams and groups; with LISTS, of keys",
         "Summarizes the streams and their groups, worst state first."),
 )  # fmt: skip

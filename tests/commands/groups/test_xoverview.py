@@ -671,13 +671,16 @@ def test_it_goes_in_steps_that_do_not_grow(
     assert max(looked) <= 200
 
 
-def test_one_stream_is_found_among_many_at_once(driver: Driver) -> None:
+@pytest.mark.parametrize("options", [rb"jobs\*1", b"jobs*", rb"jobs\*1 LISTS BYQUEUE"])
+def test_only_a_search_for_lists_scans_other_keys(
+    driver: Driver, options: bytes
+) -> None:
     for number in range(3000):
         driver.script(f"SET k{number} v")
     driver.script("XGROUP CREATE jobs*1 g 0 MKSTREAM")
 
-    answer = dispatch(driver.context(), [b"XOVERVIEW", b"MATCH", rb"jobs\*1"])
-    among_all = dispatch(driver.context(), [b"XOVERVIEW", b"MATCH", b"jobs*"])
+    answer = dispatch(driver.context(), [b"XOVERVIEW", b"MATCH", *options.split()])
+    among_all = dispatch(driver.context(), [b"XOVERVIEW", b"MATCH", b"jobs*", b"LISTS"])
 
     assert [as_dict(row)["key"] for row in as_dict(plain(answer))["rows"]] == ["jobs*1"]
     assert isinstance(among_all, Unfinished)
