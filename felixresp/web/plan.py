@@ -82,9 +82,9 @@ class Plan:
 
     @property
     def may_grow(self) -> bool:
-        """Whether to recount the matches before the change. A text search is too slow
-        to repeat, and relies on LIMIT alone."""
-        return self.is_for_letters and not self.ids and not self.filters.text
+        """Whether to recount the matches before the change. A search of the entries is
+        too slow to repeat, and relies on LIMIT alone."""
+        return self.is_for_letters and not self.ids and not self.filters.reads_entries
 
     def command(self, key: bytes, user: str, limit: int) -> Sequence[Arg]:
         """Build the command for one of the target's streams. With a filter, it changes

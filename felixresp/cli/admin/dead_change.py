@@ -123,7 +123,7 @@ def _run(server: Client, args: Namespace) -> int:
     terminal = Terminal()
     if args.id:
         plan = _plan_by_ids(selection, change, _by_ids(selection, args.id))
-    elif args.limit is not None or "TEXT" in selection.filters:
+    elif args.limit is not None or selection.reads_entries:
         count = ALL if args.limit is None else args.limit
         found = selection.letters(count, terminal.show_scanned)
         plan = _plan_by_ids(selection, change, chain.from_iterable(found))

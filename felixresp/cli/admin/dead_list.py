@@ -145,13 +145,14 @@ def _groups(terminal: Terminal, overview: Overview, *, as_json: bool) -> Iterato
 
 
 def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]:
-    """List the reasons, then the dead letters. A text search omits the reasons, which
-    would scan every entry a second time."""
+    """List the reasons, then the dead letters. A search of the entries omits the
+    reasons, which would scan every entry a second time."""
     target = f"{printable(selection.key)} {printable(selection.group)}"
     now = server_time(selection.server)
     reasons: Sequence[Reason] = ()
-    if "TEXT" in selection.filters:
-        yield terminal.paint(f"Dead letters of {target} with this text", BOLD)
+    if selection.reads_entries:
+        what = "text" if "TEXT" in selection.filters else "task"
+        yield terminal.paint(f"Dead letters of {target} with this {what}", BOLD)
     else:
         reasons = selection.reasons()
         yield terminal.paint(f"{_total(selection, reasons)} of {target}", BOLD)

@@ -65,6 +65,7 @@ def add_filters(parser: ArgumentParser) -> None:
         help="dead-lettered before WHEN: an age such as 2h, or a UTC time",
     )
     group.add_argument("--text", help="a field of the job contains TEXT")
+    group.add_argument("--task", metavar="NAME", help="the job is of this task")
 
 
 def _parse_time(text: str) -> int:
@@ -93,6 +94,10 @@ class Search:
     @property
     def options(self) -> Sequence[Arg]:
         return [word for option in self.filters.items() for word in option]
+
+    @property
+    def reads_entries(self) -> bool:
+        return "TEXT" in self.filters or "TASK" in self.filters
 
     def until(self, ms: int) -> Search:
         """Narrow the selection to jobs dead-lettered before ``ms``."""
@@ -139,6 +144,7 @@ def search(server: Client, args: Namespace) -> Search:
         ("PATTERN", args.pattern),
         ("CAUSE", args.cause),
         ("TEXT", args.text),
+        ("TASK", args.task),
     ):
         if text is not None:
             filters[option] = os.fsencode(text)

@@ -55,6 +55,11 @@ def task_of(entry: bytes) -> bytes:
     return value_of(entry, b"task")[:_TASK_BYTES]
 
 
+def is_of_task(entry: bytes, task: bytes) -> bool:
+    task = task[:_TASK_BYTES]
+    return task in entry and task == task_of(entry)
+
+
 class Scan:
     """The entries of the stream that have a state and pass a filter, by ID."""
 
@@ -65,8 +70,7 @@ class Scan:
         self.work = 0
         self.wanted = count  # Jobs still to be found.
         self._state = state
-        self._text, task, self._pattern = filter_
-        self._task = task and task[:_TASK_BYTES]
+        self._text, self._task, self._pattern = filter_
         self._has_pattern: dict[bytes, bool] = {}  # By reason.
         self._sorted: list[EntryID] | None = None
 
@@ -137,9 +141,7 @@ class Scan:
 
     def _matches(self, entry: bytes, reason: bytes = b"") -> bool:
         self.work += _ENTRY_COST + len(reason)
-        if self._task is not None and not (
-            self._task in entry and self._task == task_of(entry)
-        ):
+        if self._task is not None and not is_of_task(entry, self._task):
             return False
         if self._pattern is not None and reason not in self._has_pattern:
             self.work += PATTERN_COST

@@ -32,7 +32,7 @@ _UNTIL = {"before-1h": _HOUR, "before-1d": _DAY, "before-7d": 7 * _DAY}
 @dataclass(frozen=True, slots=True)
 class LetterFilter:
     """``reason`` is a prefix. ``exactly`` is a whole reason, which may be empty, as
-    may ``pattern``."""
+    may ``pattern`` and ``task``."""
 
     reason: str = ""
     exactly: bytes | None = None
@@ -43,6 +43,7 @@ class LetterFilter:
     until: int = 0
     contains: str = ""
     pattern: bytes | None = None
+    task: bytes | None = None
 
     @classmethod
     def read(cls, visit: Visit, now: int) -> LetterFilter:
@@ -59,7 +60,17 @@ class LetterFilter:
             now - _UNTIL[age] if age in _UNTIL else visit.number("until"),
             visit.text("contains"),
             visit.name("pattern") if "pattern" in visit.values else None,
+            visit.name("task") if "task" in visit.values else None,
         )
+
+    @property
+    def reads_entries(self) -> bool:
+        """Whether it is too slow to count the matches within one request."""
+        return bool(self.text) or self.task is not None
+
+    @property
+    def task_text(self) -> str:
+        return f"task “{printable(self.task)}”" if self.task else "no task"
 
     def arguments(self) -> Sequence[Arg]:
         options: list[Arg] = []
@@ -69,6 +80,8 @@ class LetterFilter:
             options += ["REASON", self.reason]
         if self.pattern is not None:
             options += ["PATTERN", self.pattern]
+        if self.task is not None:
+            options += ["TASK", self.task]
         for name, value in (
             ("REASONCONTAINS", self.contains),
             ("CAUSE", self.cause),
@@ -86,6 +99,7 @@ class LetterFilter:
             "exactly": self.exactly,
             "contains": self.contains,
             "pattern": self.pattern,
+            "task": self.task,
             "cause": self.cause,
             "age": self.age,
             "text": self.text,
@@ -101,7 +115,7 @@ class LetterFilter:
         return {**self.values(), "age": None, **times}
 
     def describe(self, now: int) -> str:
-        parts = []
+        parts = [] if self.task is None else [self.task_text]
         if self.exactly is not None:
             parts.append(self._reason_text)
         elif self.reason:

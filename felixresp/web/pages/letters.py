@@ -31,7 +31,7 @@ class Reasons:
 
     def matching(self, filters: LetterFilter) -> int | None:
         """Return the number that match the filter, or None if unknown."""
-        if filters.text or not self.is_whole:
+        if filters.reads_entries or not self.is_whole:
             return None
         return sum(
             row.count for row in self.rows if filters.pattern in (None, row.pattern)
@@ -57,7 +57,7 @@ async def letters(visit: Visit) -> Page:
     if not visit.text("stop"):
         await search.advance(visit, began_s)
     matching = reasons.matching(filters)
-    if filters.text and search.is_done and not visit.text("from"):
+    if filters.reads_entries and search.is_done and not visit.text("from"):
         matching = search.scan.matched
     is_scanning = not search.is_done and not visit.text("stop")
     return Page(
@@ -95,7 +95,7 @@ async def _find(
     found = visit.session.cache.use(name)
     if isinstance(found, _PageState) and not found.search.is_done:
         return found
-    all_ = bool(filters.text) and not start
+    all_ = filters.reads_entries and not start
     search = Search(target, filters, start or START, all_=all_)
     found = _PageState(await _reasons(visit, target, filters, total), search)
     visit.session.cache.keep(name, found)
@@ -105,8 +105,8 @@ async def _find(
 async def _reasons(
     visit: Visit, target: Target, filters: LetterFilter, total: int
 ) -> Reasons:
-    """Count by pattern, ignoring the pattern and text filters. The result is cached, as
-    counting a million dead letters is slow."""
+    """Count by pattern, ignoring the pattern, text and task filters. The result is
+    cached, as counting a million dead letters is slow."""
     run, keys, group = visit.session.server.run, target.keys, target.group
     scans = await run(
         ask_each(keys, lambda key: ("XDLQ", "SCAN", key, group, 0, "COUNT", 1))
@@ -114,7 +114,7 @@ async def _reasons(
     latest = read_rows(Letter, {key: rows for key, (_, _, rows) in scans.items()})
     # The total alone would miss equal numbers of additions and removals.
     newest_ms = [letter.dead_at for letter in latest]
-    others = replace(filters, pattern=None, text="")
+    others = replace(filters, pattern=None, text="", task=None)
     name = f"reasons {keys} {group!r} {others.values()} {total} {newest_ms}"
     cached = visit.session.cache.use(name)
     if isinstance(cached, Reasons) and not filters.age:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from urllib.parse import urlencode
 
 import pytest
 
@@ -193,6 +194,24 @@ def test_one_confirmation_retries_a_reason_in_all_partitions(mail):
     assert sum(dead(mail)) == 15
     assert "14 queued" in mail.reader.send(mail.page(ask).forms["do"]).text
     assert dead(mail) == [0, 0, 0, 0, 0, 1, 0, 0]
+
+
+def test_the_dead_letters_of_a_task_are_not_those_that_mention_it(mail):
+    for key in KEYS[:2]:
+        for at, task in enumerate(("send_receipt", "send", "bill"), 1):
+            mail.ask(f"XADD {key} {at}-0 task {task} args send")
+        mail.ask(f"XPOLL {key} g w COUNT 3", f"XNACK {key} g FATAL IDS 3 1-0 2-0 3-0")
+    page = mail.page("/dead?key=mail&task=send")
+    assert "All 2 that match" in page.text
+
+    fields = urlencode(page.forms["ask"].fields)
+    question = mail.page(f"/ask?{fields}&which=match&do=discard")
+
+    assert "Task “send”" in question.text
+    assert "2 discarded" in mail.reader.send(question.forms["do"]).text
+    assert mail.call("dead redrive mail g --task send --yes") == "0 redriven."
+    assert mail.call("dead redrive mail g --task bill --yes") == "2 redriven."
+    assert mail.call("dead list mail --json").count("send_receipt") == 2
 
 
 def test_an_id_means_the_job_of_one_partition(mail):

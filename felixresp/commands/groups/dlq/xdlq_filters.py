@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from felixresp.commands.args import Args
 from felixresp.commands.error_texts import SYNTAX, CommandError
+from felixresp.commands.groups.xjob_scan import is_of_task
 from felixresp.engine.groups.dlq.dead_letters import TOO_LATE_MS, DeadLetter
 from felixresp.engine.groups.dlq.reasons import pattern_id, pattern_of
 from felixresp.engine.streams.nodes import decode_fields
@@ -21,6 +22,7 @@ OPTIONS = frozenset(
         b"SINCE",
         b"UNTIL",
         b"TEXT",
+        b"TASK",
     )
 )
 _CAUSES = (b"attempts", b"consumer")
@@ -38,6 +40,7 @@ class Filters:
     since_ms: int = 0  # Inclusive lower bound of dead_ms.
     until_ms: int = TOO_LATE_MS  # Exclusive upper bound.
     text: bytes | None = None  # Substring of a field name or value.
+    task: bytes | None = None
 
     def read(self, option: bytes, args: Args) -> None:
         """Parse the value of one filter option. Raises CommandError."""
@@ -59,6 +62,8 @@ class Filters:
             self.until_ms = args.int()
         elif option == b"TEXT":
             self.text = args.bytes()
+        elif option == b"TASK":
+            self.task = args.bytes()
         else:
             raise CommandError(SYNTAX)
 
@@ -67,8 +72,12 @@ class Filters:
         """Whether a filter goes through the whole of each reason, which is slow."""
         return bool(self.reason_part) or self.pattern is not None
 
+    @property
+    def reads_entries(self) -> bool:
+        return self.text is not None or self.task is not None
+
     def pick(self, letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
-        """Apply every filter except TEXT, which needs the entries."""
+        """Apply every filter except TEXT and TASK, which need the entries."""
         if self.reason or self.reason_is is not None or self.reads_reasons:
             # Reasons repeat, so test each distinct one once.
             distinct = {letter.reason for letter in letters}
@@ -95,9 +104,11 @@ class Filters:
         return entries is None or (self.text or b"") in entries
 
     def finds(self, entry: bytes | None) -> bool:
-        """Whether TEXT occurs in the fields of a raw entry; None is a deleted entry."""
+        """Whether a raw entry passes TEXT and TASK; None is a deleted entry."""
         text = self.text or b""
         # Only a prefilter: the raw entry includes its ID and lengths.
         if entry is None or text not in entry:
             return False
-        return any(text in string for string in decode_fields(entry))
+        if self.task is not None and not is_of_task(entry, self.task):
+            return False
+        return not text or any(text in string for string in decode_fields(entry))

@@ -73,7 +73,7 @@ class Scan:
         letters, filters, stream = group.dead_letters, self._filters, group.stream
         batch = self._next(letters, limit)
         found = filters.pick(batch)
-        if filters.text is None:
+        if not filters.reads_entries:
             found = found[:limit]
         else:
             needed = Need.ENTRY
@@ -86,8 +86,8 @@ class Scan:
         if fits < len(found):
             found = found[:fits]
             batch = _up_to(found[-1], batch)
-        if filters.text is not None:
-            found = list(islice(_with_text(found, filters, stream, nodes), limit))
+        if filters.reads_entries:
+            found = list(islice(_by_entry(found, filters, stream, nodes), limit))
         if len(found) == limit:
             batch = _up_to(found[-1], batch)
         if batch:
@@ -99,7 +99,7 @@ class Scan:
     def _next(self, letters: DeadLetters, limit: int) -> Sequence[DeadLetter]:
         """Fetch about as many letters as one step is likely to get through."""
         count = STEP
-        if self._filters.text is not None:
+        if self._filters.reads_entries:
             count = min(count, BATCH)
         elif self._filters == _NO_FILTERS:
             count = min(count, limit)
@@ -154,11 +154,11 @@ def _few_reasons(letters: Sequence[DeadLetter]) -> Sequence[DeadLetter]:
     return letters
 
 
-def _with_text(
+def _by_entry(
     letters: Sequence[DeadLetter], filters: Filters, stream: Stream, nodes: list[Node]
 ) -> Iterator[DeadLetter]:
-    """Yield the letters whose entries contain TEXT. A quick search of each node's
-    payload rules out most of them."""
+    """Yield the letters whose entries pass TEXT and TASK. A quick search of each
+    node's payload for TEXT rules out most of them."""
     likely = [node for node in nodes if filters.may_find(node.payload)]
     for letter in letters if likely else ():
         is_likely = any(node.first <= letter.id <= node.last for node in likely)
