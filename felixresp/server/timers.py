@@ -19,12 +19,14 @@ from felixresp.server.heap_trimmer import HeapTrimmer
 from felixresp.server.scheduler import Scheduler
 from felixresp.server.turn import Turn
 from felixresp.storage.base import NoAnswer
+from felixresp.system.gc_tuning import collect_if_overdue
 
 if TYPE_CHECKING:
     from felixresp.server.server import Server
 
 
 _IDLE_CHECK_MS: Final = 1000
+_GC_CHECK_MS: Final = 250
 _FREEING_NS: Final = 1_000_000
 _FREED_PARTS: Final = 8  # Between two readings of the clock.
 _EVICTION_MS: Final = 60_000  # Interval of the scan for unused groups.
@@ -43,7 +45,7 @@ class Timers:
         self._server = server
         self._fatal = fatal
         started_ms = server.usage.started_ms
-        self._idle_check_ms = started_ms
+        self._idle_check_ms = self._gc_check_ms = started_ms
         self._eviction_ms = started_ms + _EVICTION_MS
         self._rate_sampler = RateSampler()
         self._scheduler = Scheduler(server)
@@ -91,6 +93,9 @@ class Timers:
             server.check_disk_space()
         dataset.note_checkpoints()
         self._empty_trash()
+        if self._gc_check_ms <= now_ms:  # An idle server is not woken for it.
+            self._gc_check_ms = now_ms + _GC_CHECK_MS
+            collect_if_overdue()
         dataset.backups.enforce_limits(now_ms)
         if server.pause and server.pause.until_ms <= now_ms:
             end_pause(server)

@@ -20,6 +20,7 @@ _THRESHOLDS: Final = (5000, 3, 0)
 _YOUNGEST: Final = 0
 _OLDEST: Final = 2
 _GARBAGE_MAX: Final = 300_000
+_YOUNG_MAX: Final = 10_000
 
 
 @contextmanager
@@ -32,6 +33,14 @@ def gc_paused() -> Iterator[None]:
     finally:
         if was_enabled:
             gc.enable()
+
+
+def collect_if_overdue() -> None:
+    """Python counts new objects minus freed ones. Work that frees old objects as fast
+    as it keeps new ones, such as replacing jobs by their results, starts no collection,
+    and the first one afterwards would have to look at them all."""
+    if gc.isenabled() and len(gc.get_objects(_YOUNGEST)) > _YOUNG_MAX:
+        gc.collect(_YOUNGEST + 1)
 
 
 class GCTuner:

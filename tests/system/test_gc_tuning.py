@@ -8,7 +8,7 @@ from weakref import ref
 
 import pytest
 
-from felixresp.system.gc_tuning import GCTuner
+from felixresp.system.gc_tuning import GCTuner, collect_if_overdue
 
 
 class Ring:
@@ -51,6 +51,22 @@ def test_a_search_looks_at_what_is_new_however_much_there_is(
 
     assert len(searches.looked_at) > 5
     assert max(searches.looked_at) < len(kept) // 5
+
+
+def test_new_objects_do_not_pile_up_while_old_ones_are_freed(
+    searches: Searches,
+) -> None:
+    kept = [{number} for number in range(100_000)]
+    gc.collect()
+    searches.looked_at.clear()
+
+    for number in range(len(kept)):
+        kept[number] = {number}
+        if number % 5000 == 0:
+            collect_if_overdue()
+
+    assert max(searches.looked_at) < len(kept) // 5
+    assert len(gc.get_objects(0)) < len(kept) // 5
 
 
 @pytest.mark.slow

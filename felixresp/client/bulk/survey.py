@@ -14,7 +14,7 @@ from felixresp.client.reply_maps import read_map
 
 GROUPS_MAX = 2000
 SELECTION_MAX = 2_000_000
-_BATCH = 500  # The server changes no more in one call.
+_BATCH = 200  # The server changes no more in one call.
 
 
 @dataclass(frozen=True, slots=True)

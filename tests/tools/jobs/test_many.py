@@ -375,7 +375,7 @@ def test_a_call_takes_what_it_can_afford_and_spares_other_groups(redis):
     assert 1 < len(reply) < 30
     assert reply == [None, *ids[: len(reply) - 1]]
     assert counts(redis, "owed", ["shop"]) == [len(reply) - 1]
-    assert len(redis.execute_command(*change, *["1-0"] * 501)) == 500
+    assert len(redis.execute_command(*change, *["1-0"] * 201)) == 200
     redis.execute_command("XGROUP CREATE", "shop", "audit", 0)
     (ticket,) = add(redis, "shop", "digest", 1, **LATER)
     with pytest.raises(ResponseError, match="other groups"):
@@ -396,8 +396,8 @@ def test_changes_are_logged_by_the_batch_and_survive_a_kill(tmp_path, call):
     ):
         create(redis)
         for change in action.CHANGES:
-            fail(redis, KEYS[0], change, 300, BOUNCE)
-            add(redis, KEYS[0], change, 300, **LATER)
+            fail(redis, KEYS[0], change, 200, BOUNCE)
+            add(redis, KEYS[0], change, 200, **LATER)
         for change in ("dead-letter", "run", "cancel"):
             for one in action.STATES:
                 call(
@@ -407,8 +407,8 @@ def test_changes_are_logged_by_the_batch_and_survive_a_kill(tmp_path, call):
         add(redis, KEYS[0], "behind", 5, **LATER)  # These die above waiting jobs.
         call("jobs dead-letter shop --state scheduled --all --yes", server.url)
         before = state(redis)
-        assert before[0] == [0, 600, 605]
-        logged = r"user 'default' at \S+ (?:ran|cancelled|dead-lettered) 300 jobs"
+        assert before[0] == [0, 400, 405]
+        logged = r"user 'default' at \S+ (?:ran|cancelled|dead-lettered) 200 jobs"
         until(lambda: len(re.findall(logged, "".join(server.lines))) == 6)
         server.kill()
     with (
@@ -416,7 +416,7 @@ def test_changes_are_logged_by_the_batch_and_survive_a_kill(tmp_path, call):
         Redis(HOST, server.port, decode_responses=True, protocol=2) as redis,
     ):
         assert state(redis) == before
-        assert len(fail_waiting(redis, KEYS[0], DOWN)) == 600
+        assert len(fail_waiting(redis, KEYS[0], DOWN)) == 400
 
 
 @pytest.mark.slow
