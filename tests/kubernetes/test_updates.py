@@ -85,7 +85,7 @@ def test_three_nodes_and_their_workers_are_replaced_under_load(cluster, enqueue)
             gaps += [b - a for a, b in pairwise([began, *times.values(), ended])]
             count += len(times)
     print(f"{count} writes; the longest gap of a shard was {max(gaps):.2f} s")
-    # Beside other tests, a gap is mostly a wait for the CPU.
+    # With -n, as in CI, the machine is busy and a gap is mostly a wait for the CPU.
     if "PYTEST_XDIST_WORKER" not in os.environ:
         assert max(gaps) <= GAP_MAX_S
 
