@@ -63,7 +63,10 @@ class Action:
 
     def _step(self, key: bytes, ids: list[bytes]) -> RoundTrips[None]:
         """Change the first of the IDs, and remove those from the list."""
-        self._key, self._unanswered = key, len(ids)
+        self._key = key
+        if self.errors:  # If the server is still away, no job's outcome is in doubt.
+            yield [("PING",)]
+        self._unanswered = len(ids)
         start = "XJOB", CHANGES[self.change], key, self.selection.group
         (reply,) = yield [(*start, *ids)]
         if isinstance(reply, ReplyError):

@@ -419,6 +419,29 @@ def test_changes_are_logged_by_the_batch_and_survive_a_kill(tmp_path, call):
         assert len(fail_waiting(redis, KEYS[0], DOWN)) == 400
 
 
+def test_jobs_that_were_never_sent_are_not_in_doubt(tmp_path, call, monkeypatch):
+    steps = action.Action.steps
+
+    def with_a_kill(self):
+        for at, step in enumerate(steps(self)):
+            if at == 1:
+                server.kill()
+            yield step
+
+    monkeypatch.setattr(action.Action, "steps", with_a_kill)
+    with (
+        ServerProcess.start(tmp_path) as server,
+        Redis(HOST, server.port, decode_responses=True, protocol=2) as redis,
+    ):
+        create(redis)
+        for key in KEYS:
+            fail(redis, key, "send", 5, BOUNCE)
+        text = call("jobs run shop --all --yes --json", server.url, status=1)
+
+    account = json.loads(text)
+    assert (account["done"], account["unknown"], account["left"]) == (5, 5, 10)
+
+
 @pytest.mark.slow
 def test_a_shard_that_dies_in_the_middle_is_in_the_account(tmp_path, call, monkeypatch):
     steps = action.Action.steps
