@@ -165,6 +165,22 @@ def test_servers_that_have_no_heartbeat_in_this_database_are_ignored(url: str) -
     assert server.ownership.peers == []
 
 
+def test_a_server_that_has_not_joined_yet_is_an_orphan_only_later(url: str) -> None:
+    async def run() -> None:
+        own, other = Links(Address(url), "a"), Links(Address(url), "b")
+        with own.temporary(WAIT_S) as link, other.temporary(WAIT_S) as starting:
+            await starting.execute("begin; lock table setting")
+            await own.terminate_orphans(link, 3600)
+            assert await starting.fetch("select 1")
+
+            query = "select from pg_stat_activity where pid = $1", starting.backend_pid
+            async with asyncio.timeout(WAIT_S):
+                while await link.fetch(*query):
+                    await own.terminate_orphans(link, 0)
+
+    asyncio.run(run())
+
+
 def test_two_servers_with_one_address_are_told(
     url: str, caplog: pytest.LogCaptureFixture
 ) -> None:

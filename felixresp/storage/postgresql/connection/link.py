@@ -47,9 +47,10 @@ where datname = current_database() and usename = session_user and (
     application_name = any($2::text[])
     or xact_start is not null and wait_event_type = 'Client'
     and starts_with(application_name, current_schema() || ' ')
-    and split_part(application_name, ' ', 2) not in (
-        select $1 union all
-        select id from node where seen > now() - $3 * interval '1 s'))
+    and split_part(application_name, ' ', 2) <> $1
+    and now() - $3 * interval '1 s' >= coalesce(
+        (select seen from node where id = split_part(application_name, ' ', 2)),
+        backend_start))
 """
 
 _T = TypeVar("_T")
@@ -94,7 +95,7 @@ class Links:
 
     async def terminate_orphans(self, link: Link, dead_s: float) -> None:
         """End our abandoned backends, and the open transactions of servers that have
-        had no heartbeat for ``dead_s``."""
+        had no heartbeat for ``dead_s``. One that starts has that long for its first."""
         names = list(self.abandoned)
         try:
             if self._may_terminate:
