@@ -62,7 +62,8 @@ def choose_store(settings: Settings, shard: Shard | None = None) -> Checkpointed
     if shard is None:
         return PostgresStore(address, settings, loop)
     own = address.of_shard(shard.id, shard.place)
-    return PostgresStore(own, settings, loop, address.of_shard(0))
+    map_address = address.of_shard(0) if shard.place else own
+    return PostgresStore(own, settings, loop, map_address)
 
 
 def open_map(settings: Settings) -> StoredMap:

@@ -121,10 +121,11 @@ def test_a_server_is_replaced_by_a_node_with_one_shard(tmp_path, database):
     assert open_store(database) is None
 
 
-def test_nodes_that_start_together_agree_on_the_map(database):
+def test_nodes_that_start_together_agree_on_the_map(database, caplog):
     counts = create(database, 2, 4, 8)
 
     assert len(set(counts)) == 1
+    assert "does not answer" not in caplog.text
     secrets = " union ".join(
         f"select secret from felixresp{suffix}.cluster" for suffix in ("", "_1")
     )

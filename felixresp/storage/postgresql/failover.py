@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
 from functools import partial
 from itertools import count
 from typing import Any, Final, NamedTuple
@@ -165,6 +166,8 @@ class Election:
         self.lease_until_s = 0.0
         self.peers: Sequence[Peer] = ()
         self._links = links
+        # Stays open from retire() to leave(), when clients wait for the handover.
+        self._leaving = Link(links, _SILENCE_S / 2)
         self._node = links.node
         self._can_serve = can_serve
         self._on_loss = on_loss
@@ -214,8 +217,8 @@ class Election:
                     return
                 await asyncio.sleep(_POLL_S)
 
-        with self._links.temporary(_SILENCE_S) as link:
-            await link.retry(wait_for_successor)
+        link = self._leaving
+        await link.retry(wait_for_successor)
 
     async def leave(self, *, clean: bool) -> None:
         """If this server owns the data, a standby may take over at once; ``clean`` as
@@ -228,7 +231,7 @@ class Election:
                 await link.execute(_GIVE_BACK, self._node, clean)
 
         self._stop_heartbeat()
-        with self._links.temporary(_SILENCE_S / 2) as link:
+        with closing(self._leaving) as link:
             await link.retry(release, _SILENCE_S, MISCONFIGURED)
 
     async def _watch(

@@ -11,6 +11,7 @@ from secrets import token_hex
 from felixresp.storage.base import Misplaced, Sharded, StoreError
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
+from felixresp.storage.postgresql.connection.connecting import ALREADY_CREATED
 from felixresp.storage.postgresql.connection.link import Link
 
 FORMAT = 2
@@ -74,7 +75,7 @@ class Incomplete(OSError):
 
 
 async def make_tables(link: Link) -> None:
-    """Unless they exist. Of servers that start together all but one fail, and retry."""
+    """Unless they exist, or another server creates them first."""
     ((has_schema, has_tables),) = await link.fetch(_EXISTS, link.address.schema)
     if not has_tables:
         for (other,) in await link.fetch(_OTHER_SHARD):
@@ -88,7 +89,11 @@ async def make_tables(link: Link) -> None:
             raise Misplaced(msg)
         # Even "if not exists" needs the right to create schemas.
         schema = "" if has_schema else f"create schema {link.address.schema};"
-        await link.execute(schema + tables_sql(FORMAT, token_hex(16)))
+        try:
+            await link.execute(schema + tables_sql(FORMAT, token_hex(16)))
+        except ALREADY_CREATED:
+            if not (await link.fetch(_EXISTS, link.address.schema))[0][1]:
+                raise
 
 
 def tables_sql(format_: int, secret: str) -> str:

@@ -24,6 +24,10 @@ GET: Final = """
 select key, value from record
 where partition = 0 and part = $1 and key = any($2::bytea[])
 """
+# Without an array, whose type asyncpg would look up first on each new connection.
+GET_STATE: Final = """
+select key, value from record where partition = 0 and part = 'state' and key = 'state'
+"""
 FETCH: Final = f"""
 select key, value from (
     select *, sum(length(value)) over (order by key) - length(value) as before from (
@@ -79,7 +83,7 @@ class Records(ABC):
 
     def read_state(self) -> State | None:
         """None where there is no checkpoint yet."""
-        return self._state(self._fetch(GET, "state", [STATE]))
+        return self._state(self._fetch(GET_STATE))
 
     def _state(self, found: list[Any]) -> State | None:
         if not found:

@@ -24,7 +24,7 @@ from felixresp.storage.checkpoint.image import Reader, WriteFailed, open_record
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.postgresql.checkpoint.record_reads import (
-    GET,
+    GET_STATE,
     STATE,
     Records,
     end_of,
@@ -149,7 +149,7 @@ class RecordTable(Records):
         """Whether the checkpoint that was read or written last is gone, as after a
         restore or the promotion of a lagging standby."""
         known_seq = self._known_seq
-        found = await link.fetch(GET, "state", [STATE])
+        found = await link.fetch(GET_STATE)
         with suppress(StoreError):  # The next checkpoint replaces a damaged state.
             return _seq(self._state(found)) < known_seq
         return False

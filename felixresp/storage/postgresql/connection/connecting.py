@@ -38,6 +38,12 @@ MISCONFIGURED: Final = (
     asyncpg.InvalidCatalogNameError,
     asyncpg.InsufficientPrivilegeError,
 )
+# Another server has created the same schema or table at the same time.
+ALREADY_CREATED: Final = (
+    asyncpg.UniqueViolationError,
+    asyncpg.DuplicateSchemaError,
+    asyncpg.DuplicateTableError,
+)
 Denied: Final = asyncpg.InsufficientPrivilegeError
 DiskFull: Final = asyncpg.DiskFullError
 TooLarge: Final = asyncpg.ProgramLimitExceededError

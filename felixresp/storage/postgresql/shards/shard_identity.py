@@ -22,9 +22,10 @@ from felixresp.storage.postgresql.shards.map_copies import (
 
 _SAMPLE: Final = 32  # Keys of each database.
 _TABLES: Final = ["cluster", "partition", "node", "frame", "record", "setting"]
+# asyncpg knows text[]; it would look name[] up, which delays a takeover.
 _PRESENT: Final = """
 select count(*) from pg_class c join pg_namespace n on n.oid = relnamespace
-where nspname = $1 and relname = any($2::name[])
+where nspname = $1 and relname = any($2::text[]::name[])
     and has_schema_privilege(n.oid, 'usage') and has_table_privilege(c.oid, 'select')
 """
 _FOUND: Final = """

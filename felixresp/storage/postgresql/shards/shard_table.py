@@ -170,14 +170,13 @@ returning first_slot, last_slot, exists(
 """
 
 
-async def acquire_slots(links: Links, shard: int, epoch: int) -> Slots:
+async def acquire_slots(link: Link, shard: int, epoch: int) -> Slots:
     """Read the slots of a shard that was just taken. The epoch that this leaves in the
     map keeps an earlier primary from splitting it. Raises StoreError, or one of
     PG_ERRORS."""
-    with links.temporary(_SILENCE_S) as link:
-        rows = await link.retry(partial(link.fetch, _CLAIM, shard, epoch), _START_S)
+    rows = await link.retry(partial(link.fetch, _CLAIM, shard, epoch), _START_S)
     if not rows:
-        msg = f"the map in {links.address.shown} has no shard {shard}"
+        msg = f"the map in {link.address.shown} has no shard {shard}"
         raise StoreError(msg)
     return Slots(*rows[0])
 
@@ -248,7 +247,11 @@ class ShardTable:
             )
             raise Misplaced(msg)
         await link.execute(_LOCK)
-        await link.execute(_TABLES)  # Fails if another node was first, and is retried.
+        if await link.fetch(_HAS_MAP):  # Another node was first.
+            await link.execute("rollback")
+            await self._check_connections(link)
+            return
+        await link.execute(_TABLES)
         shards = even_shards(count if await link.fetch(_IS_EMPTY) else 1)
         for shard in shards:
             await link.execute(_ADD, shard.id, shard.first_slot, shard.last_slot)
