@@ -70,11 +70,12 @@ def is_spare(survey: Survey, shard: int, here: Machine) -> bool:
 def next_handover(survey: Survey, owned: Collection[int], here: Machine) -> int | None:
     """One of the ``owned`` shards that belongs on another node, which is ready for it.
 
-    A handover leaves a shard without a standby for a moment, so none begins while any
-    shard lacks one.
+    None begins until every shard is loaded on both its nodes: a handover leaves a shard
+    without a standby for a moment, and a node that is still loading takes over slowly.
     """
-    if lacking_standby(survey):
-        return None
+    for each in survey.shards:
+        if not _alive(survey, each.id).keys() >= set(nodes_for(survey, each.id)):
+            return None
     for shard in sorted(owned):
         nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
         # A spare standby of an earlier release would not give way to the right one.
@@ -98,11 +99,6 @@ def gives_way(survey: Survey, shard: int, here: Machine) -> bool:
     nodes, alive = nodes_for(survey, shard), _alive(survey, shard)
     ready = [node for node in nodes if alive.get(node) is False]
     return here not in nodes or (bool(ready) and ready[0] != here)
-
-
-def lacking_standby(survey: Survey) -> list[int]:
-    """The shards with fewer than two live processes."""
-    return [shard.id for shard in survey.shards if len(_alive(survey, shard.id)) < 2]
 
 
 def _alive(survey: Survey, shard: int) -> dict[Machine, bool]:

@@ -84,6 +84,7 @@ def test_a_node_runs_the_shard_that_a_split_is_making():
         (("ba", "b"), None),  # Another shard lacks its standby.
         (("ba", "bC"), None),
         (("ba", "b?c"), None),
+        (("ba", "ba?c"), None),  # A spare one does not count.
     ],
 )
 def test_a_shard_is_handed_to_its_own_node_when_that_is_safe(shards, leaving):
