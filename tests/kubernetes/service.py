@@ -12,6 +12,12 @@ from tests.shards.network import SWITCH, address_of
 ADDRESS = address_of(SWITCH)
 
 
+class _Proxy(ThreadingTCPServer):
+    daemon_threads = True
+    # The default of 5 drops SYNs when a pod's clients reconnect, for a second each.
+    request_queue_size = socket.SOMAXCONN
+
+
 @contextmanager
 def service(port, endpoints):
     """Enter it in the switch's namespace, which its threads inherit."""
@@ -24,8 +30,7 @@ def service(port, endpoints):
                 with suppress(OSError), socket.create_connection(target, 5) as pod:
                     _copy({self.request: pod, pod: self.request})
 
-    with ThreadingTCPServer((ADDRESS, port), Forward) as server:
-        server.daemon_threads = True
+    with _Proxy((ADDRESS, port), Forward) as server:
         Thread(target=server.serve_forever).start()
         try:
             yield
