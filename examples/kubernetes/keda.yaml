@@ -19,4 +19,5 @@ spec:
         consumerGroup: workers
         # Waiting jobs for each pod.
         lagCount: "16"
-        activationLagCount: "0"
+        # Required with lagCount, though it only matters for scaling from zero.
+        activationLagCount: "1"
