@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from felixresp.client.job_format import GROUP
-from felixresp.client.task_stats import TaskRow, Tasks
+from felixresp.client.reports.task_stats import TaskRow, Tasks
 from felixresp.display.escaping import printable, reason_line
 from felixresp.display.formatting import age, counted, number, timestamp
 

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from felixresp.client.outages import find_outage
-from felixresp.client.task_stats import read_tasks
+from felixresp.client.reports.outages import find_outage
+from felixresp.client.reports.task_stats import read_tasks
 from felixresp.engine.rates import MINUTE_MS
 
 DAY = 1440

@@ -242,7 +242,7 @@ def test_numbers_are_true_with_more_reasons_than_the_server_tells(
     reader: Reader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(letters, "REASONS_MAX", 2)
-    monkeypatch.setattr("felixresp.client.reasons.REASONS_MAX", 2)
+    monkeypatch.setattr("felixresp.client.queues.reasons.REASONS_MAX", 2)
 
     assert "All reasons 30 " in reader.get(PAGE).text
     assert "All reasons 29+ " in reader.get(f"{PAGE}&cause=consumer").text

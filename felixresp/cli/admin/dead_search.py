@@ -16,7 +16,7 @@ from felixresp.client.details import Letter, Reason
 from felixresp.client.overview import NOW, read_overview
 from felixresp.client.queues import ask_each
 from felixresp.client.queues.letters import LetterScan
-from felixresp.client.reasons import count_letters
+from felixresp.client.queues.reasons import count_letters
 from felixresp.client.round_trips import Command
 
 _UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}

@@ -35,8 +35,8 @@ from felixresp.client.queues.groups import (
     list_workers,
     oldest_position,
 )
-from felixresp.client.reasons import count_retries, retry_sample
-from felixresp.client.schedules import Schedules, read_schedules
+from felixresp.client.queues.reasons import count_retries, retry_sample
+from felixresp.client.queues.schedules import Schedules, read_schedules
 from felixresp.display.diagnosis import finding, worst_group
 from felixresp.display.escaping import printable, shell_quoted, wrapped
 from felixresp.display.explanations import (

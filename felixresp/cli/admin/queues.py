@@ -18,7 +18,7 @@ from felixresp.client.connection import Arg, Client
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import ListQueue, Overview, Stream
 from felixresp.client.queues import ask_queues
-from felixresp.client.reasons import find_cause
+from felixresp.client.queues.reasons import find_cause
 from felixresp.display.diagnosis import BADGES, Finding, finding, findings
 from felixresp.display.escaping import printable, truncate
 from felixresp.display.explanations import pattern_line

@@ -9,7 +9,7 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import GREY, Terminal
 from felixresp.client.overview import Stream
 from felixresp.client.queues import Queue
-from felixresp.client.schedules import Schedules
+from felixresp.client.queues.schedules import Schedules
 from felixresp.display.diagnosis import stream_badge
 from felixresp.display.escaping import printable, wrapped
 from felixresp.display.formatting import due, number

@@ -15,7 +15,7 @@ from felixresp.cli.output.terminal import BOLD, RED, Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.connection import Client
 from felixresp.client.errors import FatalError
-from felixresp.client.task_stats import (
+from felixresp.client.reports.task_stats import (
     SORTS,
     TaskRow,
     Tasks,

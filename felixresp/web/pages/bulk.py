@@ -149,8 +149,8 @@ async def show(visit: Visit) -> Page | Redirect | Message:
     # Without a request, which could wait for a shard that is down.
     now = SystemClock().wall_ms()
     if plan.is_running:
-        return Page("bulk.html", context, now, refresh_s=1, reload_s=1)
-    return Page("bulk.html", context, now)
+        return Page("jobs/bulk.html", context, now, refresh_s=1, reload_s=1)
+    return Page("jobs/bulk.html", context, now)
 
 
 def _ending(plan: _Plan) -> Flash | None:

@@ -60,12 +60,12 @@ async def enqueue(visit: Visit) -> Page | Redirect:
         "is_destructive": False,
         "state": None,
     }
-    return Page("job_question.html", context, queue.now)
+    return Page("jobs/question.html", context, queue.now)
 
 
 def _form(queue: Queue, typed: Mapping[str, str], mistake: str = "") -> Page:
     context = {"queue": queue, "typed": typed, "mistake": mistake}
-    return Page("enqueue.html", context, queue.now, 400 if mistake else 200)
+    return Page("jobs/enqueue.html", context, queue.now, 400 if mistake else 200)
 
 
 async def _add(visit: Visit, queue: Queue) -> Redirect:

@@ -66,7 +66,7 @@ async def entry(visit: Visit) -> Page | Redirect | Message:
         "reasons": long_reasons(story),
         **await _fields(visit, target[0], story),
     }
-    return Page("entry.html", context, now)
+    return Page("jobs/entry.html", context, now)
 
 
 async def _in_a_partition(visit: Visit, error: ReplyError) -> Redirect | Message:

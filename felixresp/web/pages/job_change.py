@@ -47,7 +47,7 @@ async def job_question(visit: Visit) -> Page | Redirect | Message:
         "is_destructive": do == "cancel",
         "state": job.state,
     }
-    return Page("job_question.html", context, queue.now)
+    return Page("jobs/question.html", context, queue.now)
 
 
 async def change_job(visit: Visit) -> Redirect | Message:

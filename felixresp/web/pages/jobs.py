@@ -150,8 +150,8 @@ async def jobs(visit: Visit) -> Page | Message:
         ],
     }
     if is_counting:
-        return Page("jobs.html", context, queue.now, refresh_s=0.1, reload_s=0)
-    return Page("jobs.html", context, queue.now)
+        return Page("jobs/jobs.html", context, queue.now, refresh_s=0.1, reload_s=0)
+    return Page("jobs/jobs.html", context, queue.now)
 
 
 async def _summary(

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from felixresp.client.details import REASONS_MAX, Letter, Reason
 from felixresp.client.queues import ask_each, read_rows
 from felixresp.client.queues.letters import START
-from felixresp.client.reasons import count_letters
+from felixresp.client.queues.reasons import count_letters
 from felixresp.clock import seconds
 from felixresp.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
 from felixresp.web.dead_letters.search import ROWS, Search

@@ -10,8 +10,8 @@ from felixresp.client.errors import ReplyError
 from felixresp.client.overview import Overview, exactly
 from felixresp.client.queues import affected, ask_queues
 from felixresp.client.queues.groups import as_description, describe_each
-from felixresp.client.reasons import find_cause
-from felixresp.client.task_stats import Tasks
+from felixresp.client.queues.reasons import find_cause
+from felixresp.client.reports.task_stats import Tasks
 from felixresp.display.diagnosis import Finding, NextStep, findings, headline, sentence
 from felixresp.display.explanations import pattern_line
 from felixresp.display.task_stats import tasks_headline

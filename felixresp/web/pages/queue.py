@@ -15,9 +15,9 @@ from felixresp.client.queues.groups import (
     oldest_position,
     read_hour,
 )
-from felixresp.client.reasons import count_retries, retry_sample
+from felixresp.client.queues.reasons import count_retries, retry_sample
+from felixresp.client.queues.schedules import read_schedules
 from felixresp.client.reply_maps import named
-from felixresp.client.schedules import read_schedules
 from felixresp.display.diagnosis import (
     group_badge,
     needs_attention,

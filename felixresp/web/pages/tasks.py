@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
-from felixresp.client.task_stats import (
+from felixresp.client.reports.task_stats import (
     SORTS,
     Tasks,
     failed_names,

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from operator import add
 
-from felixresp.client.task_stats import TaskRow, by_period
+from felixresp.client.reports.task_stats import TaskRow, by_period
 from felixresp.engine.rates import MINUTE_MS
 
 _STEPS = 2, 4, 6, 8, 10  # A scale ends at one of these times a power of ten.

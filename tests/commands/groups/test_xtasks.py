@@ -5,7 +5,7 @@ import tracemalloc
 import hiredis
 import pytest
 
-from felixresp.client.task_stats import read_tasks
+from felixresp.client.reports.task_stats import read_tasks
 from felixresp.engine.groups.stored.eviction import evict
 from felixresp.engine.task_stats import HOUR_MS, bucket_of, bucket_start
 from felixresp.protocol.encoder import encode

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import hiredis
 
-from felixresp.client.task_stats import read_tasks
+from felixresp.client.reports.task_stats import read_tasks
 from felixresp.display.task_stats import tasks_period
 from felixresp.web.pages.tasks import failed_tasks
 from tests.router.fanout.conftest import SHARDS, keys_of_all

@@ -108,7 +108,7 @@ def test_reasons_of_retries_are_added_up_to_a_limit(mail, monkeypatch):
     for count, key in enumerate(KEYS[:3], 1):
         fail(mail, key, count, "FAIL", "timeout")
     assert "6" in mail.page("/queue?key=mail").links
-    monkeypatch.setattr("felixresp.client.reasons._QUEUE_RETRIES_MAX", 4)
+    monkeypatch.setattr("felixresp.client.queues.reasons._QUEUE_RETRIES_MAX", 4)
 
     page = mail.page("/queue?key=mail")
 

@@ -10,8 +10,8 @@ from itertools import accumulate, compress, count
 from typing import Any
 
 from felixresp.client.connection import Arg
-from felixresp.client.outages import Outage, find_outage
 from felixresp.client.reply_maps import named
+from felixresp.client.reports.outages import Outage, find_outage
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.task_stats import (
     HOUR_MS,
