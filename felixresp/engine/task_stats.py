@@ -27,6 +27,7 @@ WAIT: Final = RUN + BUCKETS
 _ZEROS: Final = bytes(4 * (WAIT + BUCKETS))
 
 NAME_BYTES: Final = 200
+NAMES_MAX: Final = 1000  # In one XTASKS request, or its list of names.
 BYTES_MAX: Final = 64 * 1024 * 1024
 # Upper bounds, with the longest names and reasons.
 _TASK_BYTES: Final = 1600

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from felixresp.client.connection import Arg
+from felixresp.client.queues.letters import reads_entries
 from felixresp.engine.partitions import queue_of
 from felixresp.web.dead_letters.letter_filter import LetterFilter
 from felixresp.web.links import Value
@@ -84,7 +85,11 @@ class Plan:
     def may_grow(self) -> bool:
         """Whether to recount the matches before the change. A search of the entries is
         too slow to repeat, and relies on LIMIT alone."""
-        return self.is_for_letters and not self.ids and not self.filters.reads_entries
+        return (
+            self.is_for_letters
+            and not self.ids
+            and not reads_entries(self.filters.arguments())
+        )
 
     def command(self, key: bytes, user: str, limit: int) -> Sequence[Arg]:
         """Build the command for one of the target's streams. With a filter, it changes

@@ -84,5 +84,5 @@ def test_shards_are_added_and_the_reason_is_that_of_the_outage():
     (row,) = read_tasks({"now": 0, "since": 0, "shards-down": 0, "rows": rows}).rows
 
     assert (row.done, row.failed, row.dead) == (8950, 230, 2)
-    assert (row.run_p50, row.run_p99) == (9, 1152)
+    assert (row.run.p50, row.run.p99) == (9, 1152)
     assert (row.outage.since, row.reason) == (179 * MINUTE_MS, b"Refused")

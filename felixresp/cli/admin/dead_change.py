@@ -27,6 +27,7 @@ from felixresp.client.connection import Client, Request
 from felixresp.client.details import Letter, Reason
 from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.queues import read_rows
+from felixresp.client.queues.letters import reads_entries
 from felixresp.display.formatting import counted, number
 
 _EPILOG = """
@@ -123,7 +124,7 @@ def _run(server: Client, args: Namespace) -> int:
     terminal = Terminal()
     if args.id:
         plan = _plan_by_ids(selection, change, _by_ids(selection, args.id))
-    elif args.limit is not None or selection.reads_entries:
+    elif args.limit is not None or reads_entries(selection.options):
         count = ALL if args.limit is None else args.limit
         found = selection.letters(count, terminal.show_scanned)
         plan = _plan_by_ids(selection, change, chain.from_iterable(found))

@@ -26,6 +26,7 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import Overview, read_overview
 from felixresp.client.queues import ask_queues, find_queue
 from felixresp.client.queues.groups import as_description, describe_each
+from felixresp.client.queues.letters import reads_entries
 from felixresp.client.reply_maps import named
 from felixresp.display.escaping import printable, shell_quoted
 from felixresp.display.formatting import counted, number
@@ -150,7 +151,7 @@ def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]
     target = f"{printable(selection.key)} {printable(selection.group)}"
     now = server_time(selection.server)
     reasons: Sequence[Reason] = ()
-    if selection.reads_entries:
+    if reads_entries(selection.options):
         what = "text" if "TEXT" in selection.filters else "task"
         yield terminal.paint(f"Dead letters of {target} with this {what}", BOLD)
     else:

@@ -95,10 +95,6 @@ class Search:
     def options(self) -> Sequence[Arg]:
         return [word for option in self.filters.items() for word in option]
 
-    @property
-    def reads_entries(self) -> bool:
-        return "TEXT" in self.filters or "TASK" in self.filters
-
     def until(self, ms: int) -> Search:
         """Narrow the selection to jobs dead-lettered before ``ms``."""
         return replace(self, filters={**self.filters, "UNTIL": ms})

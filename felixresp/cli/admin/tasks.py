@@ -122,13 +122,12 @@ def _lines(terminal: Terminal, found: Tasks, count: int) -> Iterator[str]:
 
 
 def _cells(row: TaskRow, now: int) -> Sequence[str]:
-    times = row.run_p50, row.run_p99, row.wait_p50, row.wait_p99
     hours = by_period(row.failed_by_minute, now, 60, _HOURS)
     top = max(*hours, 1)
     return [
         wording.task_name(row),
         wording.task_queue(row),
         *map(number, (row.done, row.failed, row.dead)),
-        *map(wording.duration, times),
+        *map(wording.duration, row.run + row.wait),
         "".join(_BARS[-(-count * (len(_BARS) - 1) // top)] for count in hours),
     ]

@@ -73,6 +73,11 @@ class LetterScan:
             yield self._fetched[max(heads, key=_order).stream].popleft()
 
 
+def reads_entries(filters: Sequence[Arg]) -> bool:
+    """Whether these XDLQ options are too slow to count the matches in one request."""
+    return any(name in ("TEXT", "TASK") for name in filters[::2])
+
+
 def _order(letter: Letter) -> tuple[int, tuple[int, int], bytes]:
     return letter.dead_at, id_order(letter.id), letter.stream
 

@@ -6,8 +6,10 @@ import json
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import accumulate, compress, count
-from typing import Any
+from operator import attrgetter
+from typing import Any, NamedTuple
 
 from felixresp.client.connection import Arg
 from felixresp.client.reply_maps import named
@@ -16,18 +18,23 @@ from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.task_stats import (
     HOUR_MS,
     NAME_BYTES,
+    NAMES_MAX,
     bucket_of,
     bucket_start,
     has_recovered,
 )
 
-_NAMES_MAX = 1000  # The server's limit.
 _Row = Mapping[str, Any]
 _JSON_KEYS = (
-    "queue", "group", "task", "done", "failed", "dead", "run_p50", "run_p99",
-    "wait_p50", "wait_p99", "outage", "reason", "last_failed", "last_reason",
+    "queue", "group", "task", "done", "failed", "dead", "run.p50", "run.p99",
+    "wait.p50", "wait.p99", "outage", "reason", "last_failed", "last_reason",
     "done_by_minute", "failed_by_minute", "mean_run_by_hour",
 )  # fmt: skip
+
+
+class Percentiles(NamedTuple):
+    p50: int | None
+    p99: int | None
 
 
 class TaskRow:
@@ -63,21 +70,13 @@ class TaskRow:
         counts = [one for part in self._parts for one in part["reasons"]]
         return _reason(counts, self.outage)
 
-    @property
-    def run_p50(self) -> int | None:
-        return _percentile(self._series("run"), 50)
+    @cached_property
+    def run(self) -> Percentiles:
+        return _percentiles(self._series("run"))
 
-    @property
-    def run_p99(self) -> int | None:
-        return _percentile(self._series("run"), 99)
-
-    @property
-    def wait_p50(self) -> int | None:
-        return _percentile(self._series("wait"), 50)
-
-    @property
-    def wait_p99(self) -> int | None:
-        return _percentile(self._series("wait"), 99)
+    @cached_property
+    def wait(self) -> Percentiles:
+        return _percentiles(self._series("wait"))
 
     @property
     def mean_run_by_hour(self) -> dict[int, int]:
@@ -94,7 +93,7 @@ class TaskRow:
         return len(self.task) > NAME_BYTES
 
     def _asdict(self) -> dict[str, Any]:
-        return {name: getattr(self, name) for name in _JSON_KEYS}
+        return {name.replace(".", "_"): attrgetter(name)(self) for name in _JSON_KEYS}
 
     def _series(self, name: str) -> dict[int, int]:
         first, *others = (_counts(part[name]) for part in self._parts)
@@ -133,10 +132,10 @@ SORTS: Mapping[str, Callable[[TaskRow], Any]] = {
     "done": lambda row: row.done,
     "failed": lambda row: row.failed,
     "dead": lambda row: row.dead,
-    "run-p50": lambda row: row.run_p50 or 0,
-    "run-p99": lambda row: row.run_p99 or 0,
-    "wait-p50": lambda row: row.wait_p50 or 0,
-    "wait-p99": lambda row: row.wait_p99 or 0,
+    "run-p50": lambda row: row.run.p50 or 0,
+    "run-p99": lambda row: row.run.p99 or 0,
+    "wait-p50": lambda row: row.wait.p50 or 0,
+    "wait-p99": lambda row: row.wait.p99 or 0,
 }
 
 
@@ -150,7 +149,7 @@ def failed_names(reply: Any) -> Sequence[bytes]:
     counts = Counter[bytes]()
     for name, failures in named(reply)["names"]:
         counts[name] += failures
-    return [name for name, _ in counts.most_common(_NAMES_MAX)]
+    return [name for name, _ in counts.most_common(NAMES_MAX)]
 
 
 def read_tasks(reply: Any, sort: str = "failing") -> Tasks:
@@ -184,6 +183,10 @@ def _counts(text: bytes) -> dict[int, int]:
         for first, *values in json.loads(words.decode()):
             counts.update(compress(zip(count(first), values), values))
     return counts
+
+
+def _percentiles(histogram: Mapping[int, int]) -> Percentiles:
+    return Percentiles(_percentile(histogram, 50), _percentile(histogram, 99))
 
 
 def _percentile(histogram: Mapping[int, int], percent: int) -> int | None:

@@ -23,6 +23,7 @@ from felixresp.engine.task_stats import (
     FAILED,
     HOUR_MS,
     HOURS,
+    NAMES_MAX,
     RUN,
     WAIT,
     Hour,
@@ -37,8 +38,7 @@ _NAME = b"xtasks"
 _QUARTER = 15
 _MINUTES = b"%d:" + b",".join([b"%d"] * 60)
 _HOUR_WORK = 4
-_NAMES_MAX = 1000
-_TOO_MANY = b"ERR XTASKS takes at most 1000 names"
+_TOO_MANY = b"ERR XTASKS takes at most %d names" % NAMES_MAX
 _STARTS = [bucket_start(bucket) for bucket in range(BUCKETS)]
 
 _Names = tuple[bytes | None, bytes | None, bytes]  # Queue, group and task.
@@ -54,7 +54,7 @@ def xtasks(ctx: Context, args: Args) -> Answer | Unfinished:
             queue = args.bytes()
         elif option == b"TASK" and args:
             names.add(args.bytes())
-            if len(names) > _NAMES_MAX:
+            if len(names) > NAMES_MAX:
                 raise CommandError(_TOO_MANY)
         elif option in (b"FAILED", b"FAILING") and not only:
             only = option
@@ -66,8 +66,8 @@ def xtasks(ctx: Context, args: Args) -> Answer | Unfinished:
 def _run(ctx: Context, queue: bytes | None, wanted: set[bytes], only: bytes) -> Steps:
     stats, first = ctx.keyspace.ledger.tasks, ctx.now_ms // HOUR_MS - HOURS
     found: dict[_Names, list[Task]] = {}
-    for at, task in enumerate(stats.tasks()):
-        yield at % 2
+    for task in stats.tasks():
+        yield 1
         if (wanted and task.name not in wanted) or (only and not task.failed_ms):
             continue
         if only == b"FAILING" and has_recovered(
@@ -111,7 +111,7 @@ def _failures(
                 if hour.reasons and hour.number >= first:
                     counts[task.name] += sum(hour.counts[FAILED:RUN])
             yield 1 + len(task.hours) // 5
-    return [[name, count] for name, count in counts.most_common(_NAMES_MAX)]
+    return [[name, count] for name, count in counts.most_common(NAMES_MAX)]
 
 
 def _added(tasks: Sequence[Task]) -> Generator[int, None, Task]:

@@ -64,11 +64,6 @@ class LetterFilter:
         )
 
     @property
-    def reads_entries(self) -> bool:
-        """Whether it is too slow to count the matches within one request."""
-        return bool(self.text) or self.task is not None
-
-    @property
     def task_text(self) -> str:
         return f"task “{printable(self.task)}”" if self.task else "no task"
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from felixresp.client.details import REASONS_MAX, Letter, Reason
 from felixresp.client.queues import ask_each, read_rows
-from felixresp.client.queues.letters import START
+from felixresp.client.queues.letters import START, reads_entries
 from felixresp.client.queues.reasons import count_letters
 from felixresp.clock import seconds
 from felixresp.web.dead_letters.letter_filter import AGES, CAUSES, LetterFilter
@@ -31,7 +31,7 @@ class Reasons:
 
     def matching(self, filters: LetterFilter) -> int | None:
         """Return the number that match the filter, or None if unknown."""
-        if filters.reads_entries or not self.is_whole:
+        if reads_entries(filters.arguments()) or not self.is_whole:
             return None
         return sum(
             row.count for row in self.rows if filters.pattern in (None, row.pattern)
@@ -57,7 +57,7 @@ async def letters(visit: Visit) -> Page:
     if not visit.text("stop"):
         await search.advance(visit, began_s)
     matching = reasons.matching(filters)
-    if filters.reads_entries and search.is_done and not visit.text("from"):
+    if reads_entries(filters.arguments()) and search.is_done and not visit.text("from"):
         matching = search.scan.matched
     is_scanning = not search.is_done and not visit.text("stop")
     return Page(
@@ -69,6 +69,7 @@ async def letters(visit: Visit) -> Page:
             "group": group,
             "letters_max": int(group.settings.get("max-dead-letters", 0)),
             "filters": filters,
+            "reads_entries": reads_entries(filters.arguments()),
             "causes": CAUSES,
             "ages": AGES,
             "reasons": reasons,
@@ -95,7 +96,7 @@ async def _find(
     found = visit.session.cache.use(name)
     if isinstance(found, _PageState) and not found.search.is_done:
         return found
-    all_ = filters.reads_entries and not start
+    all_ = reads_entries(filters.arguments()) and not start
     search = Search(target, filters, start or START, all_=all_)
     found = _PageState(await _reasons(visit, target, filters, total), search)
     visit.session.cache.keep(name, found)

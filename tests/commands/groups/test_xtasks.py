@@ -74,8 +74,8 @@ def test_run_time_and_wait_have_percentiles(driver):
     row = tasks(driver)["send"]
 
     assert (row.done, row.failed, row.outage) == (100, 0, None)
-    assert (row.run_p50, row.run_p99) == (about(300), about(60_000))
-    assert (row.wait_p50, row.wait_p99) == (about(40), about(5000))
+    assert (row.run.p50, row.run.p99) == (about(300), about(60_000))
+    assert (row.wait.p50, row.wait.p99) == (about(40), about(5000))
     assert sum(row.mean_run_by_hour.values()) == (2 * 60_000 + 98 * 300) // 100
 
 
@@ -90,7 +90,7 @@ def test_a_retry_and_a_scheduled_job_wait_from_when_they_are_due(driver):
 
     row = tasks(driver)["send"]
 
-    assert (row.wait_p50, row.wait_p99) == (about(200), about(200))
+    assert (row.wait.p50, row.wait.p99) == (about(200), about(200))
     assert counts(driver) == (0, 2, 1)
     assert (row.reason, row.last_reason) == (b"no host *", b"no host 18")
     assert row.last_failed == driver.wall_ms
@@ -109,7 +109,7 @@ def test_a_suspension_is_no_failure_and_its_sleep_no_run_time(driver):
     row = tasks(driver)["send"]
 
     assert counts(driver) == (1, 0, 0)
-    assert (row.run_p50, row.run_p99, row.wait_p99) == (about(100), about(100), 0)
+    assert (row.run.p50, row.run.p99, row.wait.p99) == (about(100), about(100), 0)
 
 
 def test_expired_claims_and_takeovers_are_failures(driver):
@@ -124,7 +124,7 @@ def test_expired_claims_and_takeovers_are_failures(driver):
     row = tasks(driver)["send"]
 
     assert counts(driver) == (0, 3, 1)
-    assert (row.reason, row.run_p50) == (b"The claim expired", None)
+    assert (row.reason, row.run.p50) == (b"The claim expired", None)
 
 
 def test_a_lost_worker_is_a_failure(driver):
