@@ -7,6 +7,8 @@ from felixresp.client.reports.task_stats import TaskRow, Tasks
 from felixresp.display.escaping import printable, reason_line
 from felixresp.display.formatting import age, counted, number, timestamp
 
+_RESET = "the last start or failover"
+EARLIER = "Jobs that failed before then may still be retrying or dead"
 HOW_COUNTED = (
     "A job is counted under the name in its field task, once a worker has taken it."
     " The task API and Celery on felixresp:// set that field."
@@ -25,17 +27,20 @@ def task_queue(row: TaskRow) -> str:
     return printable(row.queue) + ("" if group == GROUP else f" ({group})")
 
 
-def tasks_headline(found: Tasks) -> str:
-    if not found.rows:
-        return "No task has run"
-    if not found.failing:
-        return "No task is failing"
-    return f"{counted(len(found.failing), 'task is', 'tasks are')} failing"
+def tasks_headline(found: Tasks, queue: bytes | None = None) -> str:
+    where = f" in {printable(queue)}" if queue else ""
+    if found.failing:
+        return f"{counted(len(found.failing), 'task is', 'tasks are')} failing{where}"
+    if found.rows:
+        return f"No task is failing{where}"
+    when = "in the last day" if found.is_whole_day else f"since {_RESET}"
+    return f"No task has run{where} {when}"
 
 
 def tasks_period(found: Tasks) -> str:
     """Say what the figures cover."""
-    text = f"Counted since {_minute(found.since, found.now)} UTC."
+    why = "" if found.is_whole_day or not found.rows else f", {_RESET}"
+    text = f"Counted since {_minute(found.since, found.now)} UTC{why}."
     if not found.shards_down:
         return text
     down = counted(found.shards_down, "shard is", "shards are")

@@ -85,13 +85,19 @@ def _run(server: Client, args: Namespace) -> int:
         shown = replace(found, rows=found.rows[: args.count])
         print(json_line(shown, matching=len(found.rows)))
     else:
-        print(*_lines(Terminal(), found, args.count), sep="\n")
+        print(*_lines(Terminal(), found, args.queue, args.count), sep="\n")
     return _EXIT_FAILING if found.failing else 0
 
 
-def _lines(terminal: Terminal, found: Tasks, count: int) -> Iterator[str]:
-    headline = terminal.paint(f"{wording.tasks_headline(found)}.", BOLD)
-    yield f"{headline} {wording.tasks_period(found)}\n"
+def _lines(
+    terminal: Terminal, found: Tasks, queue: bytes | None, count: int
+) -> Iterator[str]:
+    headline = terminal.paint(f"{wording.tasks_headline(found, queue)}.", BOLD)
+    yield f"{headline} {wording.tasks_period(found)}"
+    if not found.failing:
+        tool = f"explain {shell_quoted(queue)}" if queue else "queues --sort retrying"
+        yield f"{wording.EARLIER}: felixresp {tool}"
+    yield ""
     if not found.rows:
         yield wording.HOW_COUNTED
         return

@@ -17,6 +17,7 @@ from felixresp.client.reports.outages import Outage, find_outage
 from felixresp.engine.rates import MINUTE_MS
 from felixresp.engine.task_stats import (
     HOUR_MS,
+    HOURS,
     NAME_BYTES,
     NAMES_MAX,
     bucket_of,
@@ -109,6 +110,10 @@ class Tasks:
     since: int  # Since when every shard has counted.
     shards_down: int
     rows: Sequence[TaskRow]
+
+    @property
+    def is_whole_day(self) -> bool:
+        return self.now - self.since >= HOURS * HOUR_MS
 
     @property
     def failing(self) -> Sequence[TaskRow]:

@@ -97,3 +97,22 @@ def test_a_user_without_xtasks_keeps_the_other_pages(tools):
     assert "Failing since" not in tools.page("/queue?key=mail").text
     assert tools.reader.get("/tasks").status == 403
     assert "xtasks" in tools.call("tasks", 1)
+
+
+@pytest.mark.usefixtures("ids")
+def test_without_statistics_it_leads_to_the_jobs_that_failed_before(tools):
+    for key in ("mail:{0}", "mail:{1}"):  # Like a restart, this keeps only the jobs.
+        tools.redis.restore(key, 0, tools.redis.dump(key), replace=True)
+    page, text = tools.page("/tasks?key=mail"), tools.call("tasks mail")
+
+    for said in (page.text, text):
+        assert re.search(
+            r"No task has run in mail since the last start.* since \d", said
+        )
+    assert "3 retrying jobs" in tools.page(page.links["the queue"]).text
+    assert "retrying or dead: felixresp explain mail" in text
+
+    run(tools, "mail:{0}", "bill")
+
+    assert "felixresp queues --sort retrying" in tools.call("tasks")
+    assert "sort=retrying" in tools.page("/tasks").links["the queues"]
