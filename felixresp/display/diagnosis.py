@@ -9,9 +9,11 @@ from enum import Enum
 
 from felixresp.client.overview import Group, ListQueue, Overview, Stream
 from felixresp.client.queues import affected, as_group
+from felixresp.client.reports.task_stats import NO_TASKS, Tasks
 from felixresp.display.escaping import printable
 from felixresp.display.formatting import age, counted, number, rate, timestamp
 from felixresp.display.scheduling import limit_notes
+from felixresp.display.task_stats import tasks_headline
 
 
 class Severity(Enum):
@@ -184,8 +186,8 @@ def failures(dead_letters: int, retrying: int) -> str:
     return " and ".join(counted(count, noun) for count, noun in counts if count)
 
 
-def headline(overview: Overview) -> str:
-    """Summarize how many queues need attention."""
+def headline(overview: Overview, tasks: Tasks = NO_TASKS) -> str:
+    """Summarize how many queues need attention, or else how many tasks fail."""
     lists, look = overview.lists, overview.needing_attention
     count, queues = overview.count, counted_streams(overview)
     if lists.unconsumed:
@@ -194,6 +196,8 @@ def headline(overview: Overview) -> str:
     if look:
         some = queues if count == 1 else f"{number(look)} of {queues}"
         return f"{some} {'needs' if look == 1 else 'need'} attention"
+    if tasks.failing:
+        return tasks_headline(tasks)
     if not overview.streams and lists.count:
         return f"{counted(lists.count, 'list')}, with {counted(lists.length, 'job')}"
     if not overview.streams:

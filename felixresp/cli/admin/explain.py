@@ -19,6 +19,7 @@ from felixresp.cli.admin.stream_details import (
     setting_lines,
     stream_lines,
 )
+from felixresp.cli.admin.tasks import failed_tasks, outage_lines
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.table import Column
@@ -146,6 +147,12 @@ def _run(server: Client, args: Namespace) -> int:
         return show_entry(server, args)
     for line in _lines(server, args, stream, now):
         print(line)
+    if not args.json:
+        rows = failed_tasks(server, key).outages
+        if args.group is not None:
+            rows = [row for row in rows if row.group == os.fsencode(args.group)]
+        for line in outage_lines(Terminal(), rows, now):
+            print(line)
     return 0
 
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 
+from felixresp.cli.admin.tasks import outage_lines
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
 from felixresp.client.overview import Group, ListQueue, Lists, Overview, Stream
+from felixresp.client.reports.task_stats import Tasks
 from felixresp.display.diagnosis import (
     Finding,
     NextStep,
@@ -27,16 +29,23 @@ _BAD = badge("full").sign
 
 
 def lines(
-    terminal: Terminal, overview: Overview, found: Sequence[Finding], *, is_all: bool
+    terminal: Terminal,
+    overview: Overview,
+    found: Sequence[Finding],
+    tasks: Tasks,
+    *,
+    is_all: bool,
 ) -> Iterator[str]:
     """Yield the headline, the findings and the table. ``is_all``: --all was given."""
     as_of = f"{timestamp(overview.now, overview.now)} UTC"
-    yield f"{terminal.paint(headline(overview), BOLD)}  {terminal.paint(as_of, GREY)}"
+    title = terminal.paint(headline(overview, tasks), BOLD)
+    yield f"{title}  {terminal.paint(as_of, GREY)}"
     if found:
         yield ""
         for one in found:
             yield from group_lines(terminal, one)
         yield from _next_commands(found[0], overview.needing_attention - len(found))
+    yield from outage_lines(terminal, tasks.failing, tasks.now)
     if overview.rows:
         yield ""
         yield from _table(terminal, overview)

@@ -11,6 +11,7 @@ from functools import partial
 
 from felixresp.cli.admin import invocation, queue_tables
 from felixresp.cli.admin.overview_request import ask_overview
+from felixresp.cli.admin.tasks import failed_tasks
 from felixresp.cli.failures import Parser
 from felixresp.cli.output.json_text import json_line
 from felixresp.cli.output.terminal import RED, Terminal
@@ -19,6 +20,7 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import ListQueue, Overview, Stream
 from felixresp.client.queues import ask_queues
 from felixresp.client.queues.reasons import find_cause
+from felixresp.client.reports.task_stats import NO_TASKS, Tasks
 from felixresp.display.diagnosis import BADGES, Finding, finding, findings
 from felixresp.display.escaping import printable, truncate
 from felixresp.display.explanations import pattern_line
@@ -165,13 +167,15 @@ class _View:
         overview = self._select(lambda *words: self._server.run(ask_queues(*words)))
         self._last_ms = overview.now
         self.status = _EXIT_NEEDS_ATTENTION if overview.needing_attention else 0
+        tasks = NO_TASKS if args.match or args.state else failed_tasks(self._server)
         if args.json:
-            return [self._json(overview)]
+            return [self._json(overview, tasks)]
         if args.match and not overview.streams and not overview.lists.count:
             return [f"No queue matches {printable(os.fsencode(args.match))}"]
         found = [self._with_reason(one, overview.now) for one in findings(overview)]
-        lines = queue_tables.lines(self.terminal, overview, found, is_all=args.all)
-        return list(lines)
+        return list(
+            queue_tables.lines(self.terminal, overview, found, tasks, is_all=args.all)
+        )
 
     @property
     def _findings_max(self) -> int:
@@ -180,12 +184,13 @@ class _View:
             return _FINDINGS_MAX
         return min(_FINDINGS_MAX, max(1, self.terminal.lines // _LINES_PER_FINDING))
 
-    def _json(self, queues: Overview) -> str:
+    def _json(self, queues: Overview, tasks: Tasks) -> str:
         """The released keys are about streams, so queues have a key of their own."""
         streams = self._select(partial(ask_overview, self._server))
         streams = replace(streams, queues=queues.count, retrying=queues.retrying)
         names = "states", "matching", "rows", "worst"
-        return json_line(streams, by_queue={n: getattr(queues, n) for n in names})
+        by_queue = {name: getattr(queues, name) for name in names}
+        return json_line(streams, by_queue=by_queue, failing_tasks=tasks.failing)
 
     def _select(self, ask: _Ask) -> Overview:
         overview = self._ask(ask)

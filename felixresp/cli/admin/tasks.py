@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from felixresp.cli.admin import invocation
@@ -14,12 +15,15 @@ from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, RED, Terminal
 from felixresp.cli.server_argument import parse_with_server
 from felixresp.client.connection import Client
-from felixresp.client.errors import FatalError
+from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.reports.task_stats import (
+    NO_TASKS,
     SORTS,
     TaskRow,
     Tasks,
     by_period,
+    failed_names,
+    failed_request,
     read_tasks,
     tasks_request,
 )
@@ -41,7 +45,8 @@ Exits with status 0 if no task is failing, 3 if one is,
 and 1 if the server is unreachable or refuses the request.
 """
 _EXIT_FAILING = 3
-_OUTAGES_MAX = 7
+_OUTAGES_MAX, _OUTAGES_BRIEF = 7, 3
+_LINES_MIN = 50  # On a lower terminal, several outages would displace the queues.
 _HOURS, _BARS = 24, " ▁▂▃▄▅▆▇█"
 
 
@@ -102,14 +107,7 @@ def _lines(
         yield wording.HOW_COUNTED
         return
     for row in found.outages[:_OUTAGES_MAX]:
-        period = wording.outage_period(row, found.now)
-        period = terminal.paint(period, RED if row.is_failing else "")
-        yield f"{period}: {wording.task_name(row)} in {wording.task_queue(row)}"
-        yield from terminal.paragraph(wording.outage_size(row, found.now))
-        yield from terminal.paragraph(wording.task_reason(row))
-        if row.queue and row.group and not row.is_cut:
-            queue, group, task = map(shell_quoted, (row.queue, row.group, row.task))
-            yield f"  Retry now: felixresp jobs run {queue} {group} --task {task}"
+        yield from _outage(terminal, row, found.now)
         yield ""
     columns = [
         Column("Task", is_name=True),
@@ -125,6 +123,38 @@ def _lines(
     yield from terminal.table(columns, rows)
     if len(found.rows) > count:
         yield f"There are {number(len(found.rows) - count)} more: raise --count."
+
+
+def failed_tasks(server: Client, queue: bytes | None = None) -> Tasks:
+    """For other tools, which do without if the server or the user lacks XTASKS."""
+    with suppress(ReplyError):
+        if names := failed_names(server.ask(*failed_request(queue))):
+            return read_tasks(server.ask(*tasks_request(queue, *names)))
+    return NO_TASKS
+
+
+def outage_lines(
+    terminal: Terminal, rows: Sequence[TaskRow], now: int
+) -> Iterator[str]:
+    """For other tools: the first outages, with the way to the others."""
+    is_low = terminal.is_tty and terminal.lines < _LINES_MIN
+    count = 1 if is_low else _OUTAGES_BRIEF
+    for row in rows[:count]:
+        yield ""
+        yield from _outage(terminal, row, now)
+    if len(rows) > count:
+        yield f"and {number(len(rows) - count)} more: felixresp tasks"
+
+
+def _outage(terminal: Terminal, row: TaskRow, now: int) -> Iterator[str]:
+    style = RED if row.is_failing else ""
+    period = terminal.paint(wording.outage_period(row, now), style)
+    yield f"{period}: {wording.task_name(row)} in {wording.task_queue(row)}"
+    yield from terminal.paragraph(wording.outage_size(row, now))
+    yield from terminal.paragraph(wording.task_reason(row))
+    if row.queue and row.group and not row.is_cut:
+        queue, group, task = map(shell_quoted, (row.queue, row.group, row.task))
+        yield f"  Retry now: felixresp jobs run {queue} {group} --task {task}"
 
 
 def _cells(row: TaskRow, now: int) -> Sequence[str]:

@@ -125,6 +125,9 @@ class Tasks:
         return sorted([row for row in self.rows if row.outage], key=_harm, reverse=True)
 
 
+NO_TASKS = Tasks(0, 0, 0, ())
+
+
 def _harm(row: TaskRow) -> tuple[int, ...]:
     in_outage = row.outage.failed if row.outage else 0
     return row.is_failing, in_outage, row.dead, row.failed, row.done
@@ -147,6 +150,13 @@ SORTS: Mapping[str, Callable[[TaskRow], Any]] = {
 def tasks_request(queue: bytes | None, *tasks: bytes) -> Sequence[Arg]:
     of_queue = () if queue is None else ("QUEUE", queue)
     return "XTASKS", *of_queue, *(word for task in tasks for word in ("TASK", task))
+
+
+def failed_request(queue: bytes | None) -> Sequence[Arg]:
+    """For the names of the tasks that may be failing, or of all in ``queue`` that have
+    failed. Their rows take a second request, since shards without a failure have some
+    of the done jobs."""
+    return *tasks_request(queue), "FAILED" if queue else "FAILING"
 
 
 def failed_names(reply: Any) -> Sequence[bytes]:

@@ -11,11 +11,10 @@ from felixresp.client.overview import Overview, exactly
 from felixresp.client.queues import affected, ask_queues
 from felixresp.client.queues.groups import as_description, describe_each
 from felixresp.client.queues.reasons import find_cause
-from felixresp.client.reports.task_stats import Tasks
+from felixresp.client.reports.task_stats import NO_TASKS, Tasks
 from felixresp.display.diagnosis import Finding, NextStep, findings, headline, sentence
 from felixresp.display.explanations import pattern_line
-from felixresp.display.task_stats import tasks_headline
-from felixresp.web.pages.tasks import NO_TASKS, failed_tasks
+from felixresp.web.pages.tasks import failed_tasks
 from felixresp.web.visit import SKIP_MAX, Page, Visit
 
 ROWS = 20
@@ -83,11 +82,9 @@ async def overview(visit: Visit) -> Page:
 
 
 def _headline(found: Overview, tasks: Tasks, search: str) -> str:
-    if tasks.failing and not found.needing_attention:
-        return tasks_headline(tasks)
     if search and not found.streams and not found.lists.count:
         return f"No queue has “{search}” in its name"
-    return headline(found)
+    return headline(found, tasks)
 
 
 def containing(text: str) -> bytes:

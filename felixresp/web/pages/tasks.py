@@ -4,20 +4,22 @@ from __future__ import annotations
 
 from asyncio import to_thread
 from collections.abc import Sequence
+from contextlib import suppress
 
 from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
 from felixresp.client.reports.task_stats import (
+    NO_TASKS,
     SORTS,
     Tasks,
     failed_names,
+    failed_request,
     read_tasks,
     tasks_request,
 )
 from felixresp.web.visit import Page, Visit
 
 ROWS = 50
-NO_TASKS = Tasks(0, 0, 0, ())
 _REFRESH_S = 15
 
 
@@ -38,18 +40,11 @@ async def tasks(visit: Visit) -> Page:
 
 
 async def failed_tasks(visit: Visit, key: bytes | None = None) -> Tasks:
-    """For other pages, which do without if the server or the user lacks XTASKS: the
-    tasks that may be failing, or with ``key`` all of that queue that have failed.
-
-    The names come first, since shards without a failure have some of the done jobs.
-    """
-    try:
-        reply = await visit.ask(*tasks_request(key), "FAILED" if key else "FAILING")
-        if not (names := failed_names(reply)):
-            return NO_TASKS
-        return await _read(visit, tasks_request(key, *names), "failing")
-    except ReplyError:
-        return NO_TASKS
+    """For other pages, which do without if the server or the user lacks XTASKS."""
+    with suppress(ReplyError):
+        if names := failed_names(await visit.ask(*failed_request(key))):
+            return await _read(visit, tasks_request(key, *names), "failing")
+    return NO_TASKS
 
 
 async def _read(visit: Visit, request: Sequence[Arg], sort: str) -> Tasks:

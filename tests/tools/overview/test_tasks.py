@@ -84,6 +84,31 @@ def test_the_command_line_says_the_same(tools):
     assert "--count must be" in tools.call("tasks --count 0", 1)
 
 
+@pytest.mark.usefixtures("ids")
+def test_queues_and_explain_name_the_failing_task(tools):
+    tools.ask("XGROUP CREATE mail:{0} audit $")
+
+    for text in (tools.call("queues", 3), tools.call("explain mail workers")):
+        assert re.search(rf"{SINCE}: {NAME} in mail 4 of 4 .* OSError", text)
+    (row,) = json.loads(tools.call("queues --json", 3))["failing_tasks"]
+    assert row["task"] == NAME
+    assert row["run_p50"] <= row["run_p99"]
+    assert NAME not in tools.call("queues --match other --json")
+    assert NAME not in tools.call("explain mail audit")
+
+
+def test_failing_tasks_are_the_headline_while_no_queue_needs_attention(tools):
+    tools.ask("XGROUP CREATE mail workers 0 MKSTREAM")
+    for name in "abcd" * 4:
+        id_ = run(tools, "mail", name, "FAIL", "DELAY", 600_000)
+        tools.ask(f"XJOB CANCEL mail workers {id_}")
+    text = tools.call("queues")
+
+    assert tools.page("/").heading == "4 tasks are failing"
+    assert text.startswith("4 tasks are failing")
+    assert "and 1 more: felixresp tasks" in text
+
+
 def test_without_tasks_it_says_how_they_are_counted(tools):
     assert "its field task" in tools.page("/tasks").text
     assert "No task has run" in tools.call("tasks nothing")
@@ -95,6 +120,7 @@ def test_a_user_without_xtasks_keeps_the_other_pages(tools):
 
     assert "Failing since" not in tools.page("/").text
     assert "Failing since" not in tools.page("/queue?key=mail").text
+    assert "Failing since" not in tools.call("queues", 3) + tools.call("explain mail")
     assert tools.reader.get("/tasks").status == 403
     assert "xtasks" in tools.call("tasks", 1)
 
