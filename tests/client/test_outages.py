@@ -5,8 +5,9 @@ import random
 import pytest
 
 from felixresp.client.reports.outages import find_outage
-from felixresp.client.reports.task_stats import read_tasks
+from felixresp.client.reports.task_stats import TaskRow, read_tasks
 from felixresp.engine.rates import MINUTE_MS
+from felixresp.web.widgets.charts import run_times
 
 DAY = 1440
 
@@ -86,3 +87,9 @@ def test_shards_are_added_and_the_reason_is_that_of_the_outage():
     assert (row.done, row.failed, row.dead) == (8950, 230, 2)
     assert (row.run.p50, row.run.p99) == (9, 1152)
     assert (row.outage.since, row.reason) == (179 * MINUTE_MS, b"Refused")
+
+
+def test_an_hour_of_runs_under_a_millisecond_has_a_bar():
+    row = TaskRow([shard(b"0:5", b"", []) | {"runs": b"0:5"}], 0)
+
+    assert run_times(row, 0).whole.count("M") == 1

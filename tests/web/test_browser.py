@@ -148,7 +148,15 @@ def test_every_page_fits(
 ) -> None:
     with Redis(HOST, server.port, decode_responses=True, protocol=2) as texts:
         parent = suspended_parent(texts, 3)[0]
+        word = "unbroken" * 20
+        texts.xgroup_create(word, "other", mkstream=True)
+        texts.xgroup_create(word, word)
+        dead = texts.xadd(word, {"task": word})
+        texts.xreadgroup(word, word, {word: ">"})
+        failure = "FATAL", "IDS", 1, dead, "REASON", word
+        texts.execute_command("XNACK", word, word, *failure)
     place = "key=webhook&group=deliver"
+    wide = f"key={word}&group={word}&task={word}&worker={word}"
     show_as(browser, width)
     for path in (
         "",
@@ -160,6 +168,9 @@ def test_every_page_fits(
         f"entry?key=albums&group=workers&id={parent}",
         f"ask?{place}&do=redrive&which=match",
         *("workers", "cron", f"search?q={ids[0]}"),
+        *(f"{page}?{wide}" for page in ("queue", "tasks", "jobs", "dead", "enqueue")),
+        f"entry?{wide}&id={dead}",
+        f"ask?{wide}&do=pause",
         "sign-in",
     ):
         browser.get(f"{address}/{path}")

@@ -67,7 +67,9 @@ def outcomes(row: TaskRow, now: int, minutes: int, count: int) -> Bars:
 
 
 def run_times(row: TaskRow, now: int) -> Bars:
-    return _bars(by_period(row.mean_run_by_hour, now, 60, 24), (), now, 60)
+    """Runs of under a millisecond have a bar too."""
+    means = {at: max(ms, 1) for at, ms in row.mean_run_by_hour.items()}
+    return _bars(by_period(means, now, 60, 24), (), now, 60)
 
 
 def _bars(whole: Sequence[int], part: Sequence[int], now: int, minutes: int) -> Bars:
