@@ -148,6 +148,16 @@ def test_a_partly_paused_queue_says_so_and_is_resumed_whole(mail):
         assert len(json.loads(mail.call("explain mail g --json"))["paused"]) == paused
 
 
+def test_a_partition_that_is_created_during_a_pause_shows(mail):
+    mail.call("pause mail --yes")
+    mail.ask("XGROUP CREATE mail:{99} g 0 MKSTREAM")
+
+    assert "Partly paused" in mail.call("queues")
+    assert "8 of 9 partitions are paused" in mail.page("/queue?key=mail").text
+    mail.call("pause mail --yes")
+    assert "Partly" not in mail.call("queues")
+
+
 def test_pause_takes_the_name_or_a_partition(mail):
     mail.ask("XGROUP CREATE mail:{x} g 0 MKSTREAM", f"XGROUP DESTROY {KEYS[7]} g")
 
