@@ -28,8 +28,6 @@ spec:
   replicas: 3
   # All start at once. An update still replaces one at a time.
   podManagementPolicy: Parallel
-  # Time for a new pod to get its shards back before the next one stops.
-  minReadySeconds: 10
   selector:
     matchLabels: {app: felixresp}
   template:
@@ -75,9 +73,11 @@ spec:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
           lifecycle:
-            # The Service sends new connections here for a moment after the deletion.
+            # The Service sends new connections here for a moment after the deletion,
+            # and the pod that was replaced before needs time to get its shards back.
+            # Not minReadySeconds: a drain ignores it, and with Parallel so may an update.
             preStop:
-              exec: {command: [sleep, "3"]}
+              exec: {command: [sleep, "13"]}
           # Liveness passes while the data loads, so only the start of Python is allowed for.
           startupProbe:
             exec: {command: [felixresp, ping, --live]}

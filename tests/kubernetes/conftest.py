@@ -44,11 +44,9 @@ class Cluster:
         if "Service" in found:
             (port,) = found["Service"]["spec"]["ports"]
             self._stack.enter_context(
-                service(
-                    port["port"], lambda: [p.address for p in pods if p.ready_since]
-                )
+                service(port["port"], lambda: [p.address for p in pods if p.in_service])
             )
-        self.wait_for(workload, pods)
+        self.wait_for(pods)
         return workload, pods
 
     def start(self, workload, name):
@@ -57,9 +55,8 @@ class Cluster:
         self.pods.append(pod)
         return pod
 
-    def wait_for(self, workload, pods):
-        for_s = workload["spec"].get("minReadySeconds", 0)
-        until(lambda: all(pod.is_ready(for_s) for pod in pods))
+    def wait_for(self, pods):
+        until(lambda: all(pod.is_ready() for pod in pods))
 
     def update(self, workload, pods):
         """A StatefulSet replaces its pods from the last to the first. A Deployment
@@ -68,7 +65,7 @@ class Cluster:
             if workload["kind"] == "StatefulSet":
                 assert old.delete() == 0
             pods[at] = self.start(workload, old.name)
-            self.wait_for(workload, pods)
+            self.wait_for(pods)
             if workload["kind"] == "Deployment":
                 assert old.delete() == 0
 

@@ -32,7 +32,7 @@ class Pod:
         self._network, self._machine = cluster.network, machine
         self._env = self._environment(cluster)
         self._log = cluster.directory / f"{name}-{machine}.log"
-        self.ready_since = None
+        self.in_service = False
         self.restart_reason = None  # The kubelet would have restarted the container.
         self._deleted = Event()
         command = self._container.get("command") or json.loads(_IMAGE["ENTRYPOINT"])
@@ -54,11 +54,10 @@ class Pod:
     def log(self):
         return self._log.read_text()
 
-    def is_ready(self, for_s=0):
+    def is_ready(self):
         assert self.restart_reason is None, self.restart_reason
         assert self.process.poll() is None, self.log
-        since = self.ready_since
-        return since is not None and time.monotonic() - since >= for_s
+        return self.in_service
 
     def delete(self):
         """The exit status. Raises TimeoutExpired after the grace period."""
@@ -66,7 +65,7 @@ class Pod:
         self._deleted.set()
         if hook := self._container.get("lifecycle", {}).get("preStop"):
             assert self._passes(hook, end - time.monotonic())
-        self.ready_since = None  # The Service learns of it late.
+        self.in_service = False  # The Service learns of it late.
         self.process.terminate()
         status = self.process.wait(end - time.monotonic())
         self.close()
@@ -119,8 +118,7 @@ class Pod:
         self._started.wait()
         for passed in self._probe("readinessProbe"):
             if not self._deleted.is_set():
-                since = self.ready_since or time.monotonic()
-                self.ready_since = since if passed else None
+                self.in_service = passed
 
     def _probe(self, name):
         """Yields each success, and each failure from the threshold on."""

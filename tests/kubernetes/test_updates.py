@@ -21,6 +21,7 @@ pytestmark = pytest.mark.slow
 STREAMS = [key_in(shard, 8, "jobs") for shard in range(8)]
 PAUSE_S = 0.02  # Between a client's writes.
 GAP_MAX_S = 1.0
+HANDOVERS_S = 10.0  # The load goes on while the last node gets its shards back.
 
 
 @pytest.fixture
@@ -70,6 +71,7 @@ def test_three_nodes_and_their_workers_are_replaced_under_load(cluster, enqueue)
         producer = threads.submit(produce, enqueue, done)
         try:
             cluster.update(*nodes)
+            time.sleep(HANDOVERS_S)
             cluster.update(*workers)
         finally:
             ended = time.monotonic()
