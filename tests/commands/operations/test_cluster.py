@@ -122,7 +122,8 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Both]:
 
 def masked(raw: bytes, port: int) -> bytes:
     """Its own address, IDs, and the times of entries are no other server's."""
-    raw = re.sub(rb"@\d+", b"@bus", ID.sub(b"id", raw)).replace(b"%d" % port, b"port")
+    raw = re.sub(rb"@\d+", b"@bus", ID.sub(b"id", raw))
+    raw = re.sub(rb"\b%d\b" % port, b"port", raw)  # Not within a time.
     return re.sub(rb"[$=]\d+\r\n(?=id |txt:id )|\d{13}-\d", b"", raw)
 
 
