@@ -85,16 +85,19 @@ def end_cancelled(key: bytes, job: Job) -> RoundTrips[tuple[str, str] | None]:
     if not job_id:
         return None
     has_steps = job.state == "suspended"
-    failures = yield from end_all_cancelled(stream, [job_id], has_steps=has_steps)
+    failures = yield from end_all_cancelled(
+        stream, [job_id], RESULT_TTL_S, has_steps=has_steps
+    )
     return next(((part, error) for part, (_, error) in failures.items()), None)
 
 
 def end_all_cancelled(
-    stream: str, job_ids: Sequence[str], *, has_steps: bool = False
+    stream: str, job_ids: Sequence[str], ttl_s: float, *, has_steps: bool = False
 ) -> RoundTrips[Failures]:
+    """With a ``ttl_s`` of 0 no result is stored."""
     if not job_ids:
         return {}
-    stores = [store_result(stream, j, RESULT_TTL_S, "CANCELLED")[0] for j in job_ids]
+    stores = [s for j in job_ids for s in store_result(stream, j, ttl_s, "CANCELLED")]
     *stored, with_steps = yield [
         *stores,
         ("EXISTS", *(steps_key(stream, job_id) for job_id in job_ids)),

@@ -29,8 +29,8 @@ _EFFECTS = {
     "cancel": "They are deleted from the stream, for all groups, and do not run. The"
     " children that they wait for are cancelled too.",
     "dead-letter": "They move to the dead-letter queue with their reasons and attempts,"
-    " and can be retried from there. Whoever waits for one learns that it has failed."
-    " The action ends before a dead-letter queue is full.",
+    " and can be retried from there. Whoever waits for one learns that it has failed,"
+    " except in Celery. The action ends before a dead-letter queue is full.",
 }
 _NOT_ENDED = {
     "result": "The result of {} could not be stored, so a caller that waits times out",

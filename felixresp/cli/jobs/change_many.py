@@ -22,6 +22,9 @@ from felixresp.display.escaping import printable
 from felixresp.display.formatting import number
 from felixresp.display.jobs import content
 
+# By name, because Windows has no SIGHUP.
+_STOP_SIGNALS = [s for s in signal.Signals if s.name in ("SIGINT", "SIGTERM", "SIGHUP")]
+
 
 def add_selection(parser: ArgumentParser) -> None:
     parser.add_argument(
@@ -103,18 +106,25 @@ def _perform(server: Client, action: Action) -> None:
 
 @contextmanager
 def _stopping(action: Action) -> Iterator[None]:
-    """Ctrl-C lets the batch finish, so that each changed job gets its result. A second
-    one does not wait."""
+    """A signal lets the batch finish, so that each changed job gets its result. A
+    second one does not wait. One that is ignored, as under nohup, stays so."""
+    before = {signum: signal.getsignal(signum) for signum in _STOP_SIGNALS}
+
+    def restore() -> None:
+        for signum, handler in before.items():
+            signal.signal(signum, handler)
 
     def stop(*_: object) -> None:
         action.is_stopped = True
-        signal.signal(signal.SIGINT, before)
+        restore()
 
-    before = signal.signal(signal.SIGINT, stop)
+    for signum, handler in before.items():
+        if handler != signal.SIG_IGN:
+            signal.signal(signum, stop)
     try:
         yield
     finally:
-        signal.signal(signal.SIGINT, before)
+        restore()
 
 
 def _json(action: Action) -> str:

@@ -22,6 +22,7 @@ STATES = "retrying", "scheduled"
 # The subcommands of XJOB, as XGROUP DESCRIBE names those that are allowed.
 CHANGES = {"run": "runmany", "cancel": "cancelmany", "dead-letter": "deadletter"}
 _IN_DOUBT = "may have run"  # In a router's error.
+_NO_ROOM = "the server is near maxmemory or out of disk space"
 _REPORTS = 100  # In one transaction.
 _STREAM = attrgetter("parent.stream")
 
@@ -85,13 +86,17 @@ class Action:
     def _end(self, stream: str, rows: Sequence[Any]) -> RoundTrips[Failures]:
         jobs = [
             (job_id_of(id_, fields), reason, fields.get("parent", ""))
-            for id_, reason, words in rows
+            for id_, reason, words, _ in rows
             if (fields := fields_of(words)).get("task")
         ]
-        self._unended = len(jobs)
+        ttl_s = RESULT_TTL_S if all(has_room for *_, has_room in rows) else 0
+        if ttl_s:
+            self._unended = len(jobs)
+        elif jobs:
+            self._fail({"result": (len(jobs), _NO_ROOM)})
         if self.change == "cancel":
-            return (yield from end_all_cancelled(stream, [job[0] for job in jobs]))
-        return (yield from _end_dead(stream, jobs))
+            return (yield from end_all_cancelled(stream, [j[0] for j in jobs], ttl_s))
+        return (yield from _end_dead(stream, jobs, ttl_s))
 
     def _fail(self, failures: Failures) -> None:
         for part, (count, error) in failures.items():
@@ -99,15 +104,13 @@ class Action:
 
 
 def _end_dead(
-    stream: str, jobs: Sequence[tuple[str, str, str]]
+    stream: str, jobs: Sequence[tuple[str, str, str]], ttl_s: float
 ) -> RoundTrips[Failures]:
     """Do what a worker does for a dead letter: store its failure, tell its parent."""
     stores, reports = [], []
     for job_id, raw, text in jobs:
         reason = as_bytes(raw).decode(errors="replace")
-        stores += store_result(
-            stream, job_id, RESULT_TTL_S, "FAILED", json.dumps(reason)
-        )
+        stores += store_result(stream, job_id, ttl_s, "FAILED", json.dumps(reason))
         if text and (parent := Parent.read(text)):
             reports.append(Report(parent, error_record(reason)))
     failures = failures_of("result", (yield stores))

@@ -25,6 +25,9 @@ from felixresp.protocol.reply import Reply
 _BYTES_MAX = 1024 * 1024  # Of the nodes and reasons that a call reads.
 _NODE_BYTES_MIN = 4096
 _AHEAD_MAX = 10_000  # Dead letters behind waiting jobs: each slows down the polls.
+# Of maxmemory. A result takes more than its job did, and must not stop other queues.
+_RESULTS_SHARE = 0.75
+_CELERY_FIELD = b"message"  # Celery's results are in a backend of its own.
 _TASK_FIELDS = b"task", b"id", b"id_prefix", b"parent"
 
 _NO_DLQ = b"ERR only a group in mode lease has a dead-letter queue"
@@ -49,6 +52,10 @@ class Batch:
         self, ctx: Context, stream: Stream, group: Group | None, ids: Sequence[EntryID]
     ) -> None:
         self._ctx, self._stream, self._group = ctx, stream, group
+        limit, footprint = ctx.settings.maxmemory, ctx.keyspace.footprint
+        self._has_room = not ctx.space.full and not (
+            limit and footprint.exceeds(int(limit * _RESULTS_SHARE))
+        )
         self._ids = ids = _affordable(stream, group, ids)
         stream.resident_groups()
         need(stream, ids)
@@ -71,7 +78,7 @@ class Batch:
         )
 
     def cancel(self) -> Reply:
-        rows = {id_: _row(id_, b"", entry) for id_, entry in self._entries().items()}
+        rows = {id_: self._row(id_, b"", one) for id_, one in self._entries().items()}
         if rows:
             self._ctx.at_once(partial(delete, self._stream, list(rows), DELREF))
         return self._reply("cancelled {} in", rows)
@@ -97,8 +104,11 @@ class Batch:
         rows = {}
         for id_, entry in self._entries().items():
             letter = listed[ids.get(id_, id_)]
-            rows[id_] = _row(letter.id, letter.reason, entry)
+            rows[id_] = self._row(letter.id, letter.reason, entry)
         return self._reply("dead-lettered {} in", rows)
+
+    def _row(self, id_: EntryID, reason: bytes, entry: bytes) -> Reply:
+        return [format_id(id_), reason, _task_fields(entry), int(self._has_room)]
 
     def _entries(self) -> dict[EntryID, bytes]:
         return self._failed | {one.ticket: one.entry for one in self._scheduled}
@@ -164,9 +174,11 @@ def _affordable(
     return ids
 
 
-def _row(id_: EntryID, reason: bytes, entry: bytes) -> Reply:
-    """With what a client needs to store a task's result, and to tell its parent."""
+def _task_fields(entry: bytes) -> Reply:
+    """What a client needs to store a task's result, and to tell its parent."""
     fields = decode_fields(entry)
     names = fields[::2]
+    if _CELERY_FIELD in names:
+        return []
     found = (2 * names.index(name) for name in _TASK_FIELDS if name in names)
-    return [format_id(id_), reason, [w for at in found for w in fields[at : at + 2]]]
+    return [word for at in found for word in fields[at : at + 2]]

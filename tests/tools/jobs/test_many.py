@@ -228,6 +228,29 @@ def test_callers_learn_of_the_end_and_a_dead_letter_can_be_redriven(
     assert fail_waiting(redis, "shop", DOWN) == [story["id"]]
 
 
+@pytest.mark.parametrize("do", ["cancel", "dead-letter"])
+def test_no_results_are_stored_near_maxmemory(redis, call, do):
+    create(redis, ["shop"])
+    add(redis, "shop", "digest", 3, **LATER)
+    redis.set("ballast", "x" * 1_000_000)
+    redis.config_set("maxmemory", redis.info()["used_memory_counted"] * 5 // 4)
+    try:
+        text = call(f"jobs {do} shop --state scheduled --all --yes", status=1)
+    finally:
+        redis.config_set("maxmemory", 0)
+
+    assert re.match(r"3 jobs \S+\nThe result of 3 jobs .* near maxmemory", text)
+    assert not redis.keys("*:result:*")
+
+
+def test_a_job_of_celery_gets_no_result_that_its_redrive_would_leave(redis, call):
+    create(redis, ["celery"])
+    fail(redis, "celery", "send", 1, DOWN, message="{}")
+
+    assert "1 job dead-lettered." in call("jobs dead-letter celery --all --yes")
+    assert not redis.keys("*:result:*")
+
+
 def test_the_parent_of_a_dead_letter_is_woken(redis, call):
     joins.suspended_parent(redis, 3)
     fail_waiting(redis, "photos", DOWN)
@@ -317,11 +340,16 @@ def test_a_long_action_shows_its_progress_and_can_be_stopped(
 
 
 @pytest.mark.usefixtures("shop")
-def test_ctrl_c_ends_an_action_after_its_batch(call, redis, monkeypatch):
+@pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+def test_a_signal_ends_an_action_after_its_batch(
+    call, redis, monkeypatch, request, signum
+):
+    before = signal.signal(signum, lambda *_: None)  # A background job ignores some.
+    request.addfinalizer(lambda: signal.signal(signum, before))
     end = action.end_all_cancelled
 
     def interrupted(*args):
-        signal.raise_signal(signal.SIGINT)
+        signal.raise_signal(signum)
         return end(*args)
 
     monkeypatch.setattr(action, "end_all_cancelled", interrupted)
