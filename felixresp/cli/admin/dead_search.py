@@ -13,11 +13,13 @@ from typing import Any
 from felixresp.cli.admin.overview_request import group_keys
 from felixresp.client.connection import Arg, Client
 from felixresp.client.details import Letter, Reason
+from felixresp.client.errors import ReplyError
 from felixresp.client.overview import NOW, read_overview
 from felixresp.client.queues import ask_each
 from felixresp.client.queues.letters import LetterScan
 from felixresp.client.queues.reasons import count_letters
 from felixresp.client.round_trips import Command
+from felixresp.clock import SystemClock
 
 _UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _AGE = re.compile(r"(\d{1,9})([smhd])")
@@ -152,5 +154,8 @@ def search(server: Client, args: Namespace) -> Search:
 
 
 def server_time(server: Client) -> int:
-    """Return the server's time in Unix milliseconds."""
-    return read_overview(server.ask(*NOW)).now
+    """Return the server's time in Unix milliseconds, or ours if a shard is down."""
+    try:
+        return read_overview(server.ask(*NOW)).now
+    except ReplyError:
+        return SystemClock().wall_ms()

@@ -154,7 +154,11 @@ def _outage(terminal: Terminal, row: TaskRow, now: int) -> Iterator[str]:
     yield from terminal.paragraph(wording.task_reason(row))
     if row.queue and row.group and not row.is_cut:
         queue, group, task = map(shell_quoted, (row.queue, row.group, row.task))
-        yield f"  Retry now: felixresp jobs run {queue} {group} --task {task}"
+        selection = f"{queue} {group} --task {task}"
+        if row.failed > row.dead:
+            yield f"  Retry now: felixresp jobs run {selection}"
+        if row.dead:
+            yield f"  Retry dead letters: felixresp dead redrive {selection}"
 
 
 def _cells(row: TaskRow, now: int) -> Sequence[str]:

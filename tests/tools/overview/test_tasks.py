@@ -5,6 +5,8 @@ import re
 
 import pytest
 
+from tests.support.waiting import until
+
 NAME = "<b>send</b>"
 SINCE = r"Failing since (\d{4}-\d\d-\d\d )?\d\d:\d\d"
 
@@ -16,6 +18,11 @@ def run(tools, key, name, *nack):
     ask("XPOLL", key, "workers", "ann")
     if nack:
         ask("XNACK", key, "workers", nack[0], "IDS", 1, id_, *nack[1:])
+        # Failures of two partitions in one millisecond have no order.
+        seconds, micros = tools.redis.time()
+        until(
+            lambda: tools.redis.time() > divmod(seconds * 10**6 + micros + 2000, 10**6)
+        )
     else:
         ask("XACK", key, "workers", id_)
     return id_.decode()
@@ -71,12 +78,21 @@ def test_the_table_is_sorted_by_a_column(tools):
 
 
 @pytest.mark.usefixtures("ids")
+def test_a_streams_dead_letters_need_no_overview(tools):
+    """That is refused while any shard is down."""
+    tools.restrict("~* +@all -xoverview")
+
+    assert "2 dead letters" in tools.call("dead list mail:{0} workers")
+
+
+@pytest.mark.usefixtures("ids")
 def test_the_command_line_says_the_same(tools):
     text = tools.call("tasks", 3)
     found = json.loads(tools.call("tasks mail --sort done --count 1 --json", 3))
 
     assert re.search(rf"{SINCE}: {NAME} in mail 4 of 4 attempts failed", text)
     assert f"felixresp jobs run mail workers --task '{NAME}'" in text
+    assert f"felixresp dead redrive mail workers --task '{NAME}'" in text
     assert "bill mail 10 2 1" in text
     ((row,), matching) = found["rows"], found["matching"]
     assert (row["task"], row["done"], row["outage"], matching) == ("bill", 10, None, 2)
