@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
+from heapq import merge
 
 from felixresp.client.overview import Group, ListQueue, Overview, Stream
 from felixresp.client.queues import affected, as_group
@@ -142,14 +143,21 @@ def finding(stream: Stream, group: Group, now: int, reason: str = "") -> Finding
 
 
 def findings(overview: Overview) -> Sequence[Finding]:
-    """Diagnose the queues in the overview's WORST list, in its order. Lists come after
-    the streams that deliver nothing."""
+    """Diagnose the queues in the overview's WORST list, in its order, and among them
+    the lists by their harm."""
     now = overview.now
     found = list(filter(None, (_queue_finding(one, now) for one in overview.worst)))
     lists = overview.lists.worst[: _LISTS_MAX if found else None]
-    at = sum(one.badge.severity is Severity.BAD for one in found)
-    found[at:at] = [list_finding(row, now) for row in lists]
-    return found
+    of_lists = [list_finding(row, now) for row in lists]
+    return list(merge(found, of_lists, key=_harm, reverse=True))
+
+
+def _harm(found: Finding) -> int:
+    """The jobs that are dead, retrying or held up."""
+    if found.badge is _OLD_LETTERS:
+        return 0
+    held_up = 0 if found.group.state in ("dying", "failing") else found.group.waiting
+    return held_up + sum(map(_failed_jobs, found.stream.groups))
 
 
 def list_finding(row: ListQueue, now: int) -> Finding:
@@ -157,7 +165,7 @@ def list_finding(row: ListQueue, now: int) -> Finding:
     group, since = Group(waiting=row.length), timestamp(row.unconsumed_since, now)
     text = (
         f"Nothing has been taken from this list since {since}. {_waiting(group)}."
-        " Its workers are missing, or all busy."
+        " Its workers are missing, paused or all busy."
     )
     return Finding(Stream(row.key), group, _UNCONSUMED, text)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from felixresp.client.overview import Group, Overview, Stream
+from felixresp.client.overview import Group, ListQueue, Lists, Overview, Stream
 from felixresp.display.diagnosis import (
     BADGES,
     badge,
@@ -153,3 +153,13 @@ def test_the_headline(streams: int, to_look_at: int, told: str) -> None:
     overview = Overview(streams=streams, states={"look": to_look_at})
 
     assert headline(overview) == told
+
+
+def test_lists_rank_among_streams_by_harm() -> None:
+    failing = Group(state="failing", delayed=100, waiting=9000)
+    streams = Stream(b"b", groups=[failing]), Stream(b"d", "nogroup", waiting=1)
+    lists = Lists(worst=[ListQueue(b"a", 500), ListQueue(b"c", 10)])
+
+    found = findings(Overview(now=NOW, worst=streams, lists=lists))
+
+    assert b"".join(one.stream.key for one in found) == b"abcd"
