@@ -6,6 +6,7 @@ rates are above 0.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
@@ -17,6 +18,8 @@ from felixresp.protocol.reply import Reply
 
 _KEYS_PER_UNIT = 50  # Checking this many keys costs one unit of work, like one group.
 _QUEUE_LENGTH_MIN = 10  # A shorter list that was never popped from is taken for data.
+# The queues of Celery (its default), RQ, Sidekiq, Laravel and BullMQ.
+_QUEUE_NAME = re.compile(rb"celery(\x06\x16\d)?|(rq:)?queues?:[^:]+|bull:[^:]+:wait")
 
 
 class ListRow(NamedTuple):
@@ -100,18 +103,18 @@ def list_row(ctx: Context, key: bytes) -> ListRow | None:
     is_queue = (
         length >= _QUEUE_LENGTH_MIN or value.popped or (rate and rate.ever_popped)
     )
-    if is_queue and _is_unconsumed(ctx, value):
-        return row._replace(unconsumed_since=ctx.on_the_wall(value.waiting_ms))
+    since_ms = value.waiting_ms
+    if since_ms < 0 and _QUEUE_NAME.fullmatch(key):  # Only its name says what it is.
+        since_ms = ledger.rates.began_ms
+    if is_queue and _is_unconsumed(ctx, value, since_ms):
+        return row._replace(unconsumed_since=ctx.on_the_wall(since_ms))
     return row
 
 
-def _is_unconsumed(ctx: Context, value: ListValue) -> bool:
+def _is_unconsumed(ctx: Context, value: ListValue, since_ms: int) -> bool:
     """Whether its elements have waited for a minute without a pop. A list that expires
     holds replies or a cache."""
-    if (
-        value.expire_ms is not None
-        or not 0 < value.waiting_ms <= ctx.now_ms - MINUTE_MS
-    ):
+    if value.expire_ms is not None or not 0 < since_ms <= ctx.now_ms - MINUTE_MS:
         return False
     patterns = ctx.settings.ignored_lists.encode("utf-8", "surrogateescape").split()
     return not any(matcher(pattern)(value.key) for pattern in patterns)

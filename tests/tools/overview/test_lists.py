@@ -118,6 +118,20 @@ def test_a_list_needs_attention_a_minute_after_its_first_push_or_last_pop(clocke
     assert unconsumed(driver) == {}
     clocked.advance(MINUTE_MS)
     assert unconsumed(driver) == {"q": since + MINUTE_MS}
+    driver.script("LREM q 1 more")
+    assert unconsumed(driver) == {}
+
+
+def test_a_loaded_list_needs_attention_by_its_name_or_after_a_push(clocked):
+    driver = clocked.driver
+    for key in ("celery", "rq:queue:mail", "recent", "jobs"):
+        driver.script(f"LPUSH {key} {SIX} {SIX}")
+        value = driver.keyspace.get(0, key.encode())
+        value.load(value.snapshot().body)
+    driver.script("LPUSH jobs a")
+    clocked.advance(MINUTE_MS)
+
+    assert unconsumed(driver).keys() == {"celery", "rq:queue:mail", "jobs"}
 
 
 @pytest.mark.parametrize(
@@ -131,6 +145,7 @@ def test_a_list_needs_attention_a_minute_after_its_first_push_or_last_pop(clocke
         (f"LPUSH q {SIX} {SIX}\n LTRIM q 0 99", []),
         (f"LPUSH q {SIX} {SIX}" + "\n LMOVE q active RIGHT LEFT" * 11, ["q"]),
         (f"LPUSH bull:mail:7:logs {SIX} {SIX}", []),
+        (f"LPUSH bull:mail:active {SIX} {SIX}", []),
         (f"CONFIG SET ignored-lists q*\n LPUSH q {SIX} {SIX}", []),
     ],
 )
