@@ -162,9 +162,13 @@ def _letters(terminal: Terminal, selection: Search, count: int) -> Iterator[str]
             return
         yield ""
         yield from reason_lines(terminal, reasons, now)
+    is_empty = not reasons
     for letters in _batches(terminal, selection, count):
+        is_empty = False
         yield ""
         yield from letter_lines(terminal, selection.key, letters, now)
+    if is_empty:
+        yield "None found."
     if reasons and reasons[0].pattern_id and not selection.filters:
         names = f"{shell_quoted(selection.key)} {shell_quoted(selection.group)}"
         first = reasons[0]

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from felixresp.cli.admin.dead_search import server_time
 from felixresp.cli.admin.entry_steps import step_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.overview_request import group_keys
@@ -17,7 +18,7 @@ from felixresp.cli.output.terminal import BOLD, GREY, Terminal
 from felixresp.client.connection import Client, checked
 from felixresp.client.details import Description, EntryStory, Letter, Scheduled
 from felixresp.client.errors import FatalError, ReplyError
-from felixresp.client.overview import Stream, exactly, read_overview
+from felixresp.client.overview import Overview, Stream, exactly, read_overview
 from felixresp.client.queues import ask_each, read_rows
 from felixresp.client.reply_maps import read_map
 from felixresp.client.steps import Steps, read_steps
@@ -128,7 +129,7 @@ def _scheduled(server: Client, key: bytes, id_: bytes) -> Scheduled | None:
 
 
 def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
-    replies = server.ask_all(
+    *replies, found = server.ask_all(
         [
             ("XEXPLAIN", key, group, id_),
             ("XDLQ", "LIST", key, group, id_, id_),
@@ -137,8 +138,12 @@ def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
             ("XOVERVIEW", "MATCH", exactly(key)),
         ]
     )
-    explained, letters, entries, described, found = checked(replies)
-    story, overview = read_map(EntryStory, explained), read_overview(found)
+    explained, letters, entries, described = checked(replies)
+    story = read_map(EntryStory, explained)
+    if isinstance(found, ReplyError):  # Another shard may be down.
+        overview = Overview(now=server_time(server))
+    else:
+        overview = read_overview(found)
     flat = entries[0][1] if entries else None
     fields: Sequence[tuple[bytes, bytes]] | None
     fields = flat and list(zip(flat[::2], flat[1::2], strict=True))

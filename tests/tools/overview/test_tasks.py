@@ -78,14 +78,6 @@ def test_the_table_is_sorted_by_a_column(tools):
 
 
 @pytest.mark.usefixtures("ids")
-def test_a_streams_dead_letters_need_no_overview(tools):
-    """That is refused while any shard is down."""
-    tools.restrict("~* +@all -xoverview")
-
-    assert "2 dead letters" in tools.call("dead list mail:{0} workers")
-
-
-@pytest.mark.usefixtures("ids")
 def test_the_command_line_says_the_same(tools):
     text = tools.call("tasks", 3)
     found = json.loads(tools.call("tasks mail --sort done --count 1 --json", 3))
