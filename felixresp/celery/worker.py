@@ -9,8 +9,10 @@ from typing import Any
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import Celery
 from celery.exceptions import Reject, TimeLimitExceeded
+from celery.signals import worker_ready
 from kombu.utils.imports import symbol_by_name
 
+from felixresp.celery.pools import patch_pool
 from felixresp.worker.failures import Failure, reason_of
 
 _log = logging.getLogger("felixresp.celery")
@@ -48,6 +50,7 @@ def prepare_worker(sender: Any, **_: object) -> None:
     with sender.app.connection_for_read() as connection:
         if connection.transport.driver_name != "felixresp":
             return
+    worker_ready.connect(patch_pool)
     tasks = sender.app.tasks
     for task in tasks.values():
         task.Request = _explaining(symbol_by_name(task.Request))
