@@ -1,36 +1,57 @@
-"""Workarounds for Celery's pools, where they would lose or delay a task's ack."""
+"""Workarounds for Celery's pools, where they would delay an ack or a shutdown."""
 
 from __future__ import annotations
 
 import os
 from contextlib import suppress
+from functools import partial
 from typing import Any
+from weakref import WeakSet
 
 from celery.concurrency import prefork, thread
+from celery.worker import state
+
+_consumers: WeakSet[Any] = WeakSet()  # Of the workers in this process.
 
 
 def patch_pool(sender: Any, **_: object) -> None:
     """For the signal worker_ready."""
+    _consumers.add(sender)
     pool, hub = sender.pool, sender.hub
     if hub is None:
         return
     if isinstance(pool, prefork.TaskPool):
         _keep_running_tasks(pool)
-    elif isinstance(pool, thread.TaskPool) and not hasattr(hub, "_waker"):
-        _wake_for_acks(hub)
+    elif isinstance(pool, thread.TaskPool):
+        # Celery 5.6 would run all prefetched tasks first.
+        pool.executor.shutdown = partial(pool.executor.shutdown, cancel_futures=True)
+        if not hasattr(hub, "_waker"):
+            _wake_for_acks(hub)
+
+
+def is_shutting_down(channel: object) -> bool:
+    """Whether the channel feeds a worker that was told to stop. The solo and gevent
+    pools block in the middle of a batch, where Celery does not check."""
+    exit_codes = state.should_stop, state.should_terminate
+    if all(code is None or code is False for code in exit_codes):
+        return False
+    return any(getattr(c.task_consumer, "channel", None) is channel for c in _consumers)
 
 
 def _keep_running_tasks(pool: Any) -> None:
     """At a shutdown or a reconnect, the pool forgets tasks that it has sent to its
     processes. They would run without an ack, and delay the exit by 30 seconds."""
-    flush, jobs = pool.flush, pool._pool._cache
+    flush, inner = pool.flush, pool._pool
 
     def flush_unsent() -> None:
-        before = dict(jobs)
+        sent = {number: job for number, job in inner._cache.items() if job._write_to}
+        for job in sent.values():  # A process would wait for the rest of a large one.
+            if (writer := job._writer()) in inner._active_writers:
+                inner._flush_writer(job._write_to, writer)
         flush()
-        for number, job in before.items():
-            if job._write_to and job._write_to._is_alive() and not job.ready():
-                jobs[number] = job
+        for number, job in sent.items():
+            if job._write_to._is_alive() and not job.ready():
+                inner._cache[number] = job
 
     pool.flush = flush_unsent
 

@@ -18,6 +18,7 @@ from kombu.transport.base import to_rabbitmq_queue_arguments
 from redis import ResponseError
 
 from felixresp.celery.entries import RESEND_ID, Claim, Message, message_of, words_of
+from felixresp.celery.pools import is_shutting_down
 from felixresp.celery.streams import Streams, consumer_name, is_full, is_missing
 
 _POLL_COUNT_MAX = 100
@@ -176,7 +177,8 @@ class Channel(redis.Channel):
         return True
 
     def _hand_over(self, claim: Claim, words: list[bytes], deliveries: int) -> None:
-        if self._closing or claim.queue not in self.active_queues:
+        is_ending = self._closing or is_shutting_down(self)
+        if is_ending or claim.queue not in self.active_queues:
             self.streams.nack(claim, "SILENT")
         elif message := self._message(claim, words, deliveries):
             if self._no_ack[claim.queue]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
@@ -114,10 +115,11 @@ def _explaining(base: Any) -> Any:
             self._timed_out |= isinstance(error, TimeLimitExceeded)
             self.message.failure = reason_of(Failure(error).summary, traceback or "")
 
-        def cancel(self, pool: Any, *args: Any, **kwargs: Any) -> Any:
+        def cancel(self, pool: Any, *args: Any, **kwargs: Any) -> None:
             if pool.is_green:  # It would report the killed task as a success.
                 self.acknowledged = True
-            return super().cancel(pool, *args, **kwargs)
+            with suppress(NotImplementedError):  # threads and solo: the task goes on.
+                super().cancel(pool, *args, **kwargs)
 
         def reject(self, requeue: bool = False) -> Any:
             # Celery would run it again, though it has told the backend that it failed.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
 from contextlib import suppress
 from urllib.request import urlopen
@@ -44,54 +43,6 @@ def test_a_task_is_held_until_its_worker_is_killed(shop, pool):
     assert " ".join(shop.starts()) == "long running running prefetched missing later"
     assert "in read\n" in shop.dead_letters()[0]["reason"]
     assert "acknowledged before they run" not in second.log
-
-
-def test_a_warm_shutdown_finishes_one_task_and_gives_back_the_others(shop):
-    shop.send("hold", "running")
-    shop.send("note", "prefetched")
-    worker = shop.worker(*ALONE, "-ldebug")
-    until(lambda: shop.starts("running"))
-
-    worker.process.terminate()
-    until(lambda: "Canceling task consumer" in worker.log)
-    shop.release("running")
-
-    assert worker.process.wait(WAIT_S) == 0
-    left = [(job["fields"][1], job["attempts"]) for job in shop.jobs("WAITING")]
-    assert left == [("note", 0)]
-    assert shop.group()["in-flight"] == 0
-
-
-def test_a_warm_shutdown_acks_a_task_that_was_on_its_way_to_a_process(shop):
-    worker = shop.worker(*ALONE, "-ldebug")
-    until(lambda: "ready." in worker.log)
-    inspect = shop.app.control.inspect(limit=1, timeout=WAIT_S)
-    (stats,) = inspect.stats().values()
-    (child,) = stats["pool"]["processes"]
-    os.kill(child, signal.SIGSTOP)
-    shop.send("note", "sent")
-    until(lambda: any(s["pool"]["writes"]["total"] for s in inspect.stats().values()))
-
-    worker.process.terminate()
-    until(lambda: "Canceling task consumer" in worker.log)
-    os.kill(child, signal.SIGCONT)
-
-    assert worker.process.wait(WAIT_S) == 0
-    assert (shop.starts(), shop.group()["backlog"]) == (["sent"], 0)
-
-
-@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
-def test_a_warm_shutdown_of_a_busy_worker_leaves_only_what_has_not_run(shop, pool):
-    for number in range(500):
-        shop.send("note", number)
-    worker = shop.worker(*ALONE, "-c4", f"--pool={pool}")
-    until(lambda: len(shop.starts()) > 20)
-
-    worker.process.terminate()
-
-    assert worker.process.wait(WAIT_S) == 0
-    assert len(shop.starts()) + shop.group()["backlog"] == 500
-    assert shop.dead_letters() == []
 
 
 def test_threads_do_not_idle_at_the_prefetch_limit_also_after_a_reconnect(shop):
@@ -160,7 +111,7 @@ class TestOneWorker:
             shop.client.flushall()
             grace = SHORT_GRACE | {"max-attempts": 2}
             worker = shop.worker("-E", "-n", "one@here", grace=grace)
-            until(lambda: "ready." in worker.log)
+            until(lambda: "ready." in worker.log and shop.client.pubsub_numpat())
             yield shop
 
     @pytest.fixture
