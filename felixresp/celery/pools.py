@@ -9,6 +9,7 @@ from typing import Any
 from weakref import WeakSet
 
 from celery.concurrency import prefork, thread
+from celery.signals import worker_shutting_down
 from celery.worker import state
 
 _consumers: WeakSet[Any] = WeakSet()  # Of the workers in this process.
@@ -26,7 +27,7 @@ def patch_pool(sender: Any, **_: object) -> None:
         # Celery 5.6 would run all prefetched tasks first.
         pool.executor.shutdown = partial(pool.executor.shutdown, cancel_futures=True)
         if not hasattr(hub, "_waker"):
-            _wake_for_acks(hub)
+            _add_wakeup(hub)
 
 
 def is_shutting_down(channel: object) -> bool:
@@ -56,17 +57,20 @@ def _keep_running_tasks(pool: Any) -> None:
     pool.flush = flush_unsent
 
 
-def _wake_for_acks(hub: Any) -> None:
-    """In kombu 5.6 a thread's ack does not wake the event loop, so a worker at its
-    prefetch limit would idle for up to 10 seconds."""
+def _add_wakeup(hub: Any) -> None:
+    """In kombu 5.6 neither a thread's ack nor SIGTERM wakes the event loop, so a
+    worker at its prefetch limit would idle for up to 10 seconds."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     call_soon = hub.call_soon
 
-    def call_and_wake(*args: Any) -> Any:
-        promise = call_soon(*args)
+    def wake(**_: object) -> None:
         with suppress(BlockingIOError):
             os.write(writer, b".")
+
+    def call_and_wake(*args: Any) -> Any:
+        promise = call_soon(*args)
+        wake()
         return promise
 
     def listen() -> None:
@@ -75,3 +79,4 @@ def _wake_for_acks(hub: Any) -> None:
 
     hub.call_soon = call_and_wake
     hub.on_tick.add(listen)
+    worker_shutting_down.connect(wake, weak=False)
