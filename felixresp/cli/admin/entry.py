@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from felixresp.cli.admin.dead_search import server_time
 from felixresp.cli.admin.entry_steps import step_lines
 from felixresp.cli.admin.invocation import Subparsers, describe
 from felixresp.cli.admin.overview_request import group_keys
@@ -22,6 +21,7 @@ from felixresp.client.overview import Overview, Stream, exactly, read_overview
 from felixresp.client.queues import ask_each, read_rows
 from felixresp.client.reply_maps import read_map
 from felixresp.client.steps import Steps, read_steps
+from felixresp.clock import SystemClock
 from felixresp.display.escaping import printable, shell_quoted, value_lines
 from felixresp.display.explanations import attempt_end, entry_state, long_reasons
 from felixresp.display.formatting import age, timestamp
@@ -141,7 +141,7 @@ def _ask(server: Client, key: bytes, group: bytes, id_: bytes) -> Entry:
     explained, letters, entries, described = checked(replies)
     story = read_map(EntryStory, explained)
     if isinstance(found, ReplyError):  # Another shard may be down.
-        overview = Overview(now=server_time(server))
+        overview = Overview(now=SystemClock().wall_ms())
     else:
         overview = read_overview(found)
     flat = entries[0][1] if entries else None
