@@ -25,6 +25,7 @@ from felixresp.engine.collections.list_value import ListValue, lose_chunk
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.evictable import Evictable
+from felixresp.engine.groups.consumers.prefetch import update_all_deadlines
 from felixresp.engine.groups.lanes.carry_over import CarriedLimits
 from felixresp.engine.groups.stored.recovery import store_times_again
 from felixresp.engine.ids import format_id
@@ -226,9 +227,15 @@ class Dataset:
         """Commit and close the store."""
         self.committer.pop_grace.end_all()
         self.finish_undo()
+        self._store_deadlines()
         self.follow_clock()
         self.committer.commit()
         self.store.close()
+
+    def _store_deadlines(self) -> None:
+        """Only memory knows of the acks that have restarted timeouts."""
+        update_all_deadlines(self.keyspace.streams())
+        self.take_changes(self._clock.now_ms())
 
     # --- changes
 
@@ -407,6 +414,7 @@ class Dataset:
     def reload(self) -> Error | None:
         """DEBUG RELOAD: like a clean stop and start. Watched keys that exist count as
         modified."""
+        self._store_deadlines()
         failed = self.save()
         if failed or not self.store.writable():
             return failed or Error(save_failed(self.store.write_error()))

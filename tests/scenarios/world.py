@@ -14,7 +14,7 @@ from felixresp.config import Settings, Value
 from felixresp.engine.changes import Change
 from felixresp.engine.groups import admin, lapses, poll, references, settle, xclaim
 from felixresp.engine.groups.admin import Explained, explain
-from felixresp.engine.groups.consumers import liveness, members
+from felixresp.engine.groups.consumers import learning, members
 from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Member
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
@@ -78,7 +78,7 @@ class World:
         group = group or self.group
         member = members.member_named(group, consumer, self.now_ms, client, user)
         if min_idle_ms is not None:
-            liveness.learn(group, member, min_idle_ms, self.now_ms)
+            learning.learn(group, member, min_idle_ms, self.now_ms)
         if reclaim:
             members.reclaim(group, member, client)
         polled = poll.poll(
@@ -124,7 +124,7 @@ class World:
         client: int = 0,
     ) -> list[int]:
         member = self.member(consumer, client)
-        liveness.learn(self.group, member, min_idle_ms, self.now_ms)
+        learning.learn(self.group, member, min_idle_ms, self.now_ms)
         answer = xclaim.autoclaim(
             self.group,
             member,

@@ -18,7 +18,7 @@ from felixresp.engine.changes import Change
 from felixresp.engine.due import NEVER
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups import poll
-from felixresp.engine.groups.consumers import liveness, members
+from felixresp.engine.groups.consumers import learning, members
 from felixresp.engine.groups.consumers.handouts import HandOut, Member
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
@@ -187,7 +187,7 @@ class EngineAndModel(RuleBasedStateMachine):
             claim_ms, group = ask.claim_ms, self.group(name)
             self.run(lambda: self.member(name, ask))
             self.run(
-                lambda: liveness.learn(
+                lambda: learning.learn(
                     group, self.member(name, ask), claim_ms, self.now
                 )
             )

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from felixresp.config import Settings, Value
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups import admin, poll, settle, xclaim
-from felixresp.engine.groups.consumers import liveness, members
+from felixresp.engine.groups.consumers import learning, members
 from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Member
 from felixresp.engine.groups.dlq import dead_letters
 from felixresp.engine.groups.group import Group
@@ -265,7 +265,7 @@ class StoreHarness:
     def learn(self, min_idle_ms: int) -> None:
         """From alice, who takes over what is idle for so long."""
         group, member = self.group(), self.member(b"alice")
-        self.run(lambda: liveness.learn(group, member, min_idle_ms, self.now_ms))
+        self.run(lambda: learning.learn(group, member, min_idle_ms, self.now_ms))
 
     def lapse(self) -> None:
         """Every claim's time is over."""

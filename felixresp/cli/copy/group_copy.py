@@ -137,7 +137,7 @@ class GroupCopy:
         for (consumer, idle_ms, deliveries), ids in batches.items():
             count: Sequence[Arg] = () if restored else ("RETRYCOUNT", deliveries)
             holder, since = consumer, ("IDLE", idle_ms)
-            if not consumer and idle_ms < 0:  # Awaiting redelivery.
+            if idle_ms < 0:  # Awaiting redelivery.
                 if restored:
                     continue
                 if self._target.has_nack:

@@ -23,6 +23,7 @@ from felixresp.commands.row import Row, one_key
 from felixresp.engine.groups.admin import expire_due
 from felixresp.engine.groups.claims import still_claimed
 from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
+from felixresp.engine.groups.consumers.prefetch import deadline_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.trouble import has_failed
 from felixresp.engine.ids import EntryID, format_id
@@ -176,7 +177,7 @@ def _worker_pairs(
         (b"oldest", format_id(id_) if handout else None),
         (b"attempts", attempts),
         (b"since", ctx.on_the_wall(handout.began_ms) if handout else 0),
-        (b"until", _until(ctx, handout) if handout else 0),
+        (b"until", _until(ctx, handout, id_) if handout else 0),
         (b"last-poll", seen_ms and ctx.on_the_wall(seen_ms)),
         (b"connected", int(consumer.is_connected)),
     ]
@@ -188,14 +189,15 @@ def _claim(ctx: Context, group: Group, handout: HandOut, id_: EntryID) -> Reply:
             (b"id", format_id(id_)),
             (b"attempts", group.tally(id_).attempts),
             (b"since", ctx.on_the_wall(handout.began_ms)),
-            (b"until", _until(ctx, handout)),
+            (b"until", _until(ctx, handout, id_)),
         )
     )
 
 
-def _until(ctx: Context, handout: HandOut) -> int:
+def _until(ctx: Context, handout: HandOut, id_: EntryID) -> int:
     """The claim's deadline; 0 in mode redis, where claims do not expire."""
-    return handout.deadline_ms and ctx.on_the_wall(handout.deadline_ms)
+    deadline_ms = deadline_of(handout.group, handout, id_)
+    return deadline_ms and ctx.on_the_wall(deadline_ms)
 
 
 ROWS: tuple[Row, ...] = (

@@ -19,6 +19,7 @@ from felixresp.commands.ports import PortKind
 from felixresp.commands.row import Row, container
 from felixresp.commands.sharding.user_changes import new_version, note_common_settings
 from felixresp.config import ALIASES, SETTINGS, InvalidSetting
+from felixresp.engine.groups.consumers.prefetch import update_all_deadlines
 from felixresp.protocol.reply import OK, Map, Reply
 from felixresp.system.file_limit import raise_file_limit
 
@@ -86,6 +87,8 @@ def set_(ctx: Context, args: Args) -> Reply:
     activate_certificates = _read_certificates(ctx, values)
     with new_version(ctx) if "requirepass" in values else nullcontext():
         ctx.server.keep_settings(values)
+    if any(name.startswith("group-") for name in values):
+        update_all_deadlines(ctx.keyspace.streams())  # Existing claims keep theirs.
     before = {name: ctx.settings.get(name) for name in SETTINGS}
     for name, text in values.items():
         ctx.settings.set(name, text)

@@ -8,8 +8,10 @@ from typing import Final
 
 from felixresp.commands.args import NO_LIMIT
 from felixresp.commands.context import Answer, Block, Context
+from felixresp.commands.idle_hints import apply_hint
 from felixresp.commands.lookup import member_of
-from felixresp.engine.groups.consumers.liveness import learn
+from felixresp.engine.groups.consumers.learning import learn
+from felixresp.engine.groups.consumers.progress import note_reply
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
 from felixresp.engine.groups.lanes.planning import count_available
@@ -49,9 +51,16 @@ def hand_out(  # noqa: PLR0913 - the arguments of XREADGROUP >
         joined=min_idle_ms is None,
         wall_ms=ctx.wall_ms,
     )
+    client = ctx.client
+    if client.attachment is not None:
+        client.attachment.polls = True
+    if client.idle_hints is not None:
+        apply_hint(ctx, group, member)
     entries = polled.entries
     if not entries:
         return _NO_ENTRIES
+    if (group.limits is not None or min_idle_ms is not None) and not no_ack:
+        note_reply(group, polled.ids)
     if min_idle_ms is not None:
         prior_claims = chain(polled.prior_claims, repeat(NO_PRIOR_CLAIM))
         entries = [

@@ -9,8 +9,10 @@ from felixresp.config import SETTINGS
 from felixresp.engine.changes import Configured, GroupMoved, Sought
 from felixresp.engine.errors import WrongMode
 from felixresp.engine.groups.consumers.handouts import Attempt
+from felixresp.engine.groups.consumers.learning import forget
 from felixresp.engine.groups.consumers.liveness import is_being_renewed
 from felixresp.engine.groups.consumers.members import sweep_soon
+from felixresp.engine.groups.consumers.prefetch import deadline_of, update_deadlines
 from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.reports import held_back_by, shown_entries_read
@@ -61,7 +63,10 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
     learned_ms = group.learned_visibility_ms
     if "learn-visibility" in settings and own["learn-visibility"] == "no":
         learned_ms = 0
+    update_deadlines(group, group.consumers.values())
     _record(group, own, now_ms, learned_ms, paused=group.paused)
+    if "visibility-timeout-ms" in settings:
+        forget(group)
     sweep_soon(group, now_ms)
 
 
@@ -173,7 +178,7 @@ def _pending(group: Group, id_: EntryID) -> Explained:
     handout, tally = group.pending[id_], group.tally(id_)
     member = handout.member
     claimed = group.is_claimed(id_)
-    deadline_ms = handout.deadline_ms if claimed else 0
+    deadline_ms = deadline_of(group, handout, id_) if claimed else 0
     return Explained(
         state(group, id_),
         attempts=tally.attempts,

@@ -49,6 +49,8 @@ def extend_to(
     group.ledger.changes.append(change)
     for handout in changed:
         group.arm(handout)
+        if group.lapsing is not None and group.lapsing[0] is handout:
+            group.lapsing = None  # Its next expiry begins at its first entry.
     return changed
 
 

@@ -23,6 +23,7 @@ from felixresp.engine.groups.claims import (
 )
 from felixresp.engine.groups.consumers.handouts import HandOut, is_armed
 from felixresp.engine.groups.consumers.liveness import end_departed, renewable_until
+from felixresp.engine.groups.consumers.prefetch import deadline_of, restart_timeouts
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.task_runs import note_lost
@@ -84,7 +85,8 @@ def _take_due(
     group: Group, until_ms: int
 ) -> tuple[list[tuple[int, int, HandOut]], dict[HandOut, list[EntryID]]]:
     """Pop about a thousand due claims. Returns the popped items of ``deadlines``, and
-    the IDs by hand-out. A hand-out with more entries stays in the heap."""
+    the IDs by hand-out. A hand-out with more entries stays in the heap, and claims
+    whose timeouts have restarted go back to it."""
     deadlines, budget = group.deadlines, _LAPSES_MAX
     armed: list[tuple[int, int, HandOut]] = []
     due: dict[HandOut, list[EntryID]] = {}
@@ -105,7 +107,9 @@ def _take_due(
         else:
             armed.append(item)
             budget -= max(len(ids), 1)
-        due[handout] = ids
+        expired = restart_timeouts(group, handout, ids)
+        if expired or not ids:
+            due[handout] = expired
     return armed, due
 
 
@@ -139,9 +143,10 @@ def undo_delivery(handout: HandOut, now_ms: int) -> None:
         group.limits.return_turns(ids)
 
 
-def is_over(group: Group, handout: HandOut, now_ms: int) -> bool:
+def is_over(group: Group, id_: EntryID, now_ms: int) -> bool:
     """Whether the claim has expired, even if expire() has not processed it yet."""
-    is_due = 0 < handout.deadline_ms <= min(now_ms, group.ledger.caught_up_ms)
+    handout, until_ms = group.pending[id_], min(now_ms, group.ledger.caught_up_ms)
+    is_due = 0 < deadline_of(group, handout, id_) <= until_ms
     return is_due and not _is_renewed(group, handout, now_ms)
 
 
@@ -213,7 +218,7 @@ def _left_ms(group: Group, handout: HandOut, now_ms: int) -> int:
     if not group.durable_claims:
         return 0
     outages = group.ledger.outages
-    left_ms = outages.left_ms(handout.handed_ms, handout.deadline_ms, now_ms)
+    left_ms = outages.left_ms(handout.timed_from_ms, handout.deadline_ms, now_ms)
     return max(left_ms, _OUTAGE_STEP_MS) if outages.is_ongoing else left_ms
 
 

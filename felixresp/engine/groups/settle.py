@@ -18,6 +18,11 @@ from felixresp.engine.changes import (
 from felixresp.engine.groups.applying import apply_finished
 from felixresp.engine.groups.claims import extend_to, force, is_spent
 from felixresp.engine.groups.consumers.handouts import SUSPEND, Member, brief_reason
+from felixresp.engine.groups.consumers.progress import (
+    note_entry,
+    note_settled,
+    note_whole,
+)
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.passed_over import Bits
@@ -65,10 +70,15 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
     if handout is not None and handout.live == len(ids) and handout.ids == ids:
         # Fast path: exactly one whole hand-out, so each ID is pending and unique.
         done = handout.ids
+        note_whole(handout)
+    elif handout is not None and len(ids) == 1:  # Fast path: one job of a batch.
+        done = [ids[0]]
+        note_entry(handout, ids[0])
     else:
         if len(ids) > 1 and not _is_ascending(ids):
             ids = list(dict.fromkeys(ids))
         done = [id_ for id_ in ids if id_ in pending]
+        note_settled(group, done)
     if len(done) != len(ids) and group.mode.leases:
         found, late = _not_pending(group, ids)
         masks = group.passed_over.among(group.stream, found)
@@ -148,6 +158,7 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     expire(group, now_ms)
     times = _occurrences(group, ids)
     wanted, gone, forced = _plan_nack(group, times, options, now_ms)
+    note_settled(group, wanted + gone)
     limits = group.limits
     ended: list[EntryID] = []
     if limits is not None:
@@ -266,7 +277,7 @@ def _is_valid_receipt(group: Group, id_: EntryID, nonce: int, now_ms: int) -> bo
 
 def _is_held(group: Group, id_: EntryID, now_ms: int) -> bool:
     """Whether the pending entry is claimed and the claim has not expired."""
-    return group.is_claimed(id_) and not is_over(group, group.pending[id_], now_ms)
+    return group.is_claimed(id_) and not is_over(group, id_, now_ms)
 
 
 def _may_nack(group: Group, id_: EntryID, options: Nack, now_ms: int) -> bool:

@@ -165,7 +165,7 @@ def test_what_a_deleted_consumer_held_is_owed_and_nobodys(grouped: Driver) -> No
     assert grouped.show("XGROUP DELCONSUMER s g c") == 1
     assert [type(change) for change in grouped.changes] == [HandedBack, ConsumerDeleted]
     assert grouped.show("XGROUP DELCONSUMER s g c") == 0
-    assert grouped.show("XPENDING s g - + 10") == [["2-1", "", -1, 1]]
+    assert grouped.show("XPENDING s g - + 10") == [["2-1", "unclaimed", -1, 1]]
     assert grouped.show("XPENDING s g") == [1, "2-1", "2-1", []]
     ((_, entries),) = grouped.show("XREADGROUP GROUP g d STREAMS s >")
     assert [id_ for id_, _ in entries] == ["2-1", "3-1"]
@@ -185,7 +185,7 @@ def test_a_deleted_consumer_with_a_delay_and_a_dead_letter_is_just_gone(
     assert grouped.show("XGROUP DELCONSUMER s g c") == 1
     assert grouped.show("XPENDING s g - + 10") == [
         ["1-1", "", -1, 1],
-        ["3-1", "", -1, 1],
+        ["3-1", "unclaimed", -1, 1],
     ]
     assert grouped.show("XDLQ LEN s g") == 1
 
@@ -213,7 +213,7 @@ def test_without_manage_only_the_users_own_claims_are_taken_from_a_consumer(
     assert driver.show("XPENDING s g - + 10") == [
         ["1-1", "c", 0, 1],
         ["2-1", "c", 0, 1],
-        ["3-1", "", -1, 1],
+        ["3-1", "unclaimed", -1, 1],
     ]
 
 

@@ -71,7 +71,7 @@ def test_who_holds_something_for_longest_comes_first(clocked: ClockedDriver) -> 
 
 def test_a_claim_that_has_ended_is_not_held(clocked: ClockedDriver) -> None:
     driver = clocked.driver
-    driver.script("XACK s g 1-0")
+    driver.script("XGROUP CONFIG SET s g learn-visibility no\n XACK s g 1-0")
     assert workers(driver)[0]["oldest"] == "2-0"
 
     driver.now_ms += VISIBILITY_MS - 500  # The server's timer has yet to ring.

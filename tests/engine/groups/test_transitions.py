@@ -221,6 +221,12 @@ def expected_attempts(step: Step, before: int) -> int:
             return before
 
 
+def step_of(way: Way, event: str) -> Step:
+    if way is nacked and event == "history on another connection":
+        return Step("")  # A nacked entry is in no consumer's history.
+    return TABLE[event][WAYS[way]]
+
+
 def test_every_event_and_every_state_is_in_the_table() -> None:
     assert TABLE.keys() == EVENTS.keys()
     assert set(WAYS.values()) == set(STATES)
@@ -233,7 +239,7 @@ def test_every_event_and_every_state_is_in_the_table() -> None:
 def test_a_group_does_what_the_table_says(way: Way, event: str) -> None:
     world, start = in_state(way, event), WAYS[way]
     assert state(world) == start
-    step, before = TABLE[event][start], world.explain(ONE).attempts
+    step, before = step_of(way, event), world.explain(ONE).attempts
     known = seen(world)
 
     EVENTS[event](world)
@@ -256,7 +262,7 @@ def test_a_group_does_what_the_table_says_of_spent_entries(
 ) -> None:
     world, start = in_state(way, event), WAYS[way]
     world.group.tallies[ID] = Tally(BOUND, BOUND, 0)
-    step = TABLE[event][start]
+    step = step_of(way, event)
 
     EVENTS[event](world)
 
@@ -270,7 +276,7 @@ def test_a_group_does_what_the_table_says_of_entries_that_are_gone(
 ) -> None:
     world, start = in_state(way, event), WAYS[way]
     world.delete(ONE)
-    step = TABLE[event][start]
+    step = step_of(way, event)
 
     EVENTS[event](world)
 

@@ -172,7 +172,7 @@ def test_history_is_read_page_by_page_and_cut_by_bytes() -> None:
     assert page(0, bytes_max=1) == [1]
 
 
-def test_history_shows_deleted_entries_as_such_and_lapsed_ones_not_at_all() -> None:
+def test_history_shows_deleted_entries_as_such_and_redelivers_lapsed_ones() -> None:
     world = World(entries=2)
     world.poll(b"alice", count=1)
     world.at(10)
@@ -183,7 +183,7 @@ def test_history_shows_deleted_entries_as_such_and_lapsed_ones_not_at_all() -> N
 
     read = xclaim.history(world.group, alice, 0, world.now_ms, count=10)
 
-    assert read == [(2 << 64, None)]
+    assert read == [(1 << 64, world.stream.entry(1 << 64)), (2 << 64, None)]
 
 
 def test_history_rearms_the_deadline() -> None:

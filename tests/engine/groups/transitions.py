@@ -99,7 +99,8 @@ TABLE: Mapping[str, Row] = {
         **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "history on another connection": {
         CLAIMED: Step(CLAIMED, "+ 1", spent=DEAD, gone=CLAIMED),
-        **_no(NEW, RESERVED, *_LATER, *_AGAIN, *_LEFT)},
+        OWED: Step(CLAIMED, "+ 1", spent=DEAD, gone=OWED),
+        **_no(NEW, RESERVED, *_LATER, REDRIVEN, *_LEFT)},
     "reply lost": {
         **_all(Step(OWED, "- 1"), *_HELD), **_no(NEW, *_LATER, *_AGAIN, *_LEFT)},
     "XCLAIM by its holder": {

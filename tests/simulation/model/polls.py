@@ -162,18 +162,32 @@ def history(group: Group, ask: Ask, after: int) -> list[tuple[int, bytes | None]
     read: list[tuple[int, bytes | None]] = []
     again: dict[tuple[int, bool], int] = {}  # claims that go on: their new number
     read_bytes = 0
-    for id_ in group.having(CLAIMED):
+    room = group.number("max-in-flight") - len(group.having(CLAIMED, DELAYED))
+    room *= not group.holds_back
+    for id_ in group.having(CLAIMED, OWED):
         item = group.pending[id_]
+        expired = item.state == OWED
         mine = item.member == ask.member or (
-            group.mode == REDIS and item.consumer == ask.consumer
+            (group.mode == REDIS or expired) and item.consumer == ask.consumer
         )
         if id_ <= after or not mine or item.reserved_for not in (0, ask.client):
             continue
         full = len(read) >= min(ask.count, group.number("max-poll-entries"))
         if full or read_bytes >= ask.bytes_max:
             break
+        if expired and room <= 0:
+            continue
         entry = group.entries.get(id_)
-        if entry is not None:
+        if entry is not None and expired:
+            if group.spent(id_):
+                group.bury(id_, ask.now_ms, b"takeover")
+                continue
+            group.hand_out(id_, ask, 0, b"takeover")
+            item.handout = _same_claim(group, again, (-1, True))
+            item.count(1, 1)
+            room -= 1
+            read_bytes += len(entry)
+        elif entry is not None:
             elsewhere = item.client != ask.client and not item.charged
             if elsewhere and group.spent(id_):
                 group.bury(id_, ask.now_ms, b"takeover")

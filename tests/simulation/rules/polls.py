@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
 from felixresp.engine.groups import xclaim
-from felixresp.engine.groups.consumers import liveness
+from felixresp.engine.groups.consumers import learning
 from tests.simulation.machine import USERS, WAITED, EngineAndModel
 from tests.simulation.model import polls as model_polls
 from tests.simulation.model import settles as model_settles
@@ -212,7 +212,7 @@ class PollRules(EngineAndModel):
 
         def learn() -> None:  # what it learned stays, also if more must be read
             member = self.member(name, ask)
-            liveness.learn(self.group(name), member, min_idle, self.now)
+            learning.learn(self.group(name), member, min_idle, self.now)
 
         def verb() -> xclaim.AutoClaimed:
             return xclaim.autoclaim(

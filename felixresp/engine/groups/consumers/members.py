@@ -16,7 +16,9 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.groups.claims import extend_all, still_claimed
 from felixresp.engine.groups.consumers.handouts import DEFAULT_USER, Consumer, Member
-from felixresp.engine.groups.consumers.liveness import depart, forget
+from felixresp.engine.groups.consumers.learning import forget
+from felixresp.engine.groups.consumers.liveness import depart
+from felixresp.engine.groups.consumers.prefetch import update_deadlines
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 
@@ -206,6 +208,7 @@ def _leave(
     the claims followed the connection. With ``as_failure``, the claims expire like any
     other, subject to max-attempts and lapse-backoff.
     """
+    update_deadlines(group, [member.consumer])
     for handout in member.handouts():
         if not later and handout.deadline_ms <= deadline_ms:
             continue

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from felixresp.engine.groups.claims import extend_all
 from felixresp.engine.groups.consumers.handouts import is_armed
+from felixresp.engine.groups.consumers.prefetch import update_deadlines
 from felixresp.engine.groups.group import Group
 from felixresp.engine.streams.stream import Stream
 
@@ -19,10 +20,11 @@ def prolong_claims(streams: Iterable[Stream], began_ms: int, lost_ms: int) -> No
 
 
 def _prolong(group: Group, began_ms: int, lost_ms: int) -> None:
+    update_deadlines(group, group.consumers.values())
     for departure in group.departures.values():
         departure.due_ms += lost_ms
     for handout in dict.fromkeys(item[2] for item in group.deadlines if is_armed(item)):
-        if handout.handed_ms > began_ms:
+        if handout.timed_from_ms > began_ms:
             continue
         deadline_ms = handout.deadline_ms + lost_ms
         if handout.member_left:

@@ -54,6 +54,8 @@ def evict(group: Group) -> None:
     """Free everything that the store holds in separate records."""
     group.resident, group.evicted_counts = False, EvictedCounts(group)
     group.drop_lanes()
+    for consumer in group.consumers.values():
+        consumer.drop_progress()
     group.consumers = {}
     group.pending, group.tallies, group.histories = {}, {}, {}
     group.dead_letters = DeadLetters()

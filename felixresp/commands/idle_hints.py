@@ -1,0 +1,73 @@
+"""Tell a worker's XPENDING IDLE and XCLAIM from those of a monitor or a person.
+
+Their idle time counts for the visibility timeout only if the same connection polls the
+group with ``>``. Many workers look for abandoned jobs before their first poll, so a
+connection keeps its hint until then.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from felixresp.commands.context import Context
+from felixresp.engine.groups.consumers.handouts import Member
+from felixresp.engine.groups.consumers.learning import (
+    has_default_timeout,
+    is_worker,
+    learn_hint,
+    learned_of,
+)
+from felixresp.engine.groups.group import Group
+
+_GROUPS_MAX: Final = 256  # Per connection: a monitor visits all, and never polls.
+_SYMFONY_IDLE_MS: Final = 3_600_000  # The default of its redeliver_timeout.
+
+
+def note_hint(ctx: Context, group: Group, idle_ms: int) -> None:
+    if idle_ms <= group.visibility_ms or not has_default_timeout(group):
+        return
+    _keep(ctx, group, idle_ms)
+    member = group.ledger.connections.polling_member(ctx.client.id, group)
+    if member is not None:
+        apply_hint(ctx, group, member)
+
+
+def note_search(ctx: Context, group: Group) -> None:
+    """The connection asks for the oldest pending entry. Symfony Messenger does so right
+    after reading its history, and states no time: guess it, unless one is known."""
+    last, hints = ctx.client.attachment, ctx.client.idle_hints
+    if last is None or last.member is None or last.group is not group:
+        return
+    consumer = last.member.consumer
+    is_known = learned_of(group, consumer) > 0 or group.number in (hints or ())
+    if last.read_history and not consumer.holds_any and not is_known:
+        note_hint(ctx, group, _SYMFONY_IDLE_MS)
+
+
+def note_claim(
+    ctx: Context, group: Group, member: Member, min_idle_ms: int, *, took_any: bool
+) -> None:
+    """Symfony runs the job that its search found before it ever polls."""
+    last, hints = ctx.client.attachment, ctx.client.idle_hints or {}
+    has_searched = last is not None and last.member is member and last.read_history
+    if took_any and has_searched and hints.get(group.number) == _SYMFONY_IDLE_MS:
+        apply_hint(ctx, group, member)
+    note_hint(ctx, group, min_idle_ms)
+
+
+def apply_hint(ctx: Context, group: Group, member: Member) -> None:
+    """The connection works for ``member``. Its hint stays until the group has it."""
+    hints = ctx.client.idle_hints
+    if hints is None or group.number not in hints:
+        return
+    learn_hint(group, member, hints[group.number], ctx.now_ms)
+    if is_worker(member, ctx.now_ms):
+        del hints[group.number]
+        ctx.client.idle_hints = hints or None
+
+
+def _keep(ctx: Context, group: Group, idle_ms: int) -> None:
+    hints = ctx.client.idle_hints = ctx.client.idle_hints or {}
+    hints[group.number] = max(hints.pop(group.number, 0), idle_ms)
+    if len(hints) > _GROUPS_MAX:
+        del hints[next(iter(hints))]

@@ -1,0 +1,98 @@
+"""Learn a group's visibility timeout from its workers' own recovery loops.
+
+A worker that takes over claims only after some min-idle-time may itself need that long
+for a job. XAUTOCLAIM and CLAIM state that time. XPENDING IDLE and XCLAIM only hint at
+it, as monitors and people send them too: see commands/idle_hints.py.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from felixresp.config import SETTINGS
+from felixresp.engine.changes import Configured
+from felixresp.engine.groups.consumers.handouts import (
+    MIN_IDLE_UNKNOWN,
+    Consumer,
+    Member,
+)
+from felixresp.engine.groups.group import Group
+
+_LONG_LIVED_MS: Final = 10_000  # A one-off script has disconnected by then.
+_TIMEOUT: Final = "visibility-timeout-ms"
+_DEFAULT_TIMEOUT_MS: Final = SETTINGS[f"group-{_TIMEOUT}"].default
+
+
+def has_set_timeout(group: Group) -> bool:
+    return _TIMEOUT in group.own_settings or group.visibility_ms != _DEFAULT_TIMEOUT_MS
+
+
+def has_default_timeout(group: Group) -> bool:
+    """Whether it is left to the server how long a job may take."""
+    return group.settings.group_learn_visibility == "yes" and not has_set_timeout(group)
+
+
+def learned_of(group: Group, consumer: Consumer) -> int:
+    """How long this consumer waits before it takes over claims."""
+    if consumer.hinted_idle_ms and not has_set_timeout(group):
+        return max(consumer.min_idle_ms, consumer.hinted_idle_ms)
+    return consumer.min_idle_ms
+
+
+def learn(group: Group, member: Member, min_idle_ms: int, now_ms: int) -> bool:
+    """Learn from a member's min-idle-time how long its own claims may last, and those
+    of the group if it is a worker. Returns True if the group's timeout changed."""
+    if group.settings.group_learn_visibility != "yes":
+        return False
+    waits_ms = min(min_idle_ms, group.visibility_max_ms)
+    member.consumer.min_idle_ms = waits_ms
+    return is_worker(member, now_ms) and _raise_learned(group, waits_ms)
+
+
+def learn_hint(group: Group, member: Member, idle_ms: int, now_ms: int) -> None:
+    """Like learn(), but it yields to a timeout that is set, and lowers nothing."""
+    consumer, waits_ms = member.consumer, min(idle_ms, group.visibility_max_ms)
+    if not has_default_timeout(group):
+        return
+    if consumer.min_idle_ms == MIN_IDLE_UNKNOWN:
+        if waits_ms < group.learned_visibility_ms:
+            return  # Before the restart it may have asked for more.
+        consumer.min_idle_ms = 0
+    consumer.hinted_idle_ms = max(consumer.hinted_idle_ms, waits_ms)
+    if is_worker(member, now_ms):
+        _raise_learned(group, waits_ms)
+
+
+def is_worker(member: Member, now_ms: int) -> bool:
+    """Whether it has had deliveries, or stays connected. A one-off script says nothing
+    about other workers."""
+    return member.consumer.active_ms >= 0 or now_ms >= member.since_ms + _LONG_LIVED_MS
+
+
+def forget(group: Group) -> None:
+    """Lower the learned timeout to what the remaining consumers still ask for."""
+    if not group.learned_visibility_ms:
+        return
+    waits = {learned_of(group, consumer) for consumer in group.consumers.values()}
+    longest_ms = max(waits, default=0)
+    if MIN_IDLE_UNKNOWN not in waits and longest_ms < group.learned_visibility_ms:
+        _record_learned(group, longest_ms if longest_ms > group.visibility_ms else 0)
+
+
+def _raise_learned(group: Group, waits_ms: int) -> bool:
+    learned_ms = group.learned_visibility_ms
+    if waits_ms <= group.visibility_ms:
+        return False
+    if waits_ms - learned_ms < max(learned_ms // 8, 1):
+        return False  # Not worth a journaled change.
+    _record_learned(group, waits_ms)
+    group.ledger.notices.append(
+        f"{group}: its workers wait {waits_ms} ms before they take work over: claims"
+        f" last that long now while their consumer is connected"
+    )
+    return True
+
+
+def _record_learned(group: Group, learned_ms: int) -> None:
+    own = dict(group.own_settings)
+    group.record(Configured(group, own, group.paused, learned_ms, 0))

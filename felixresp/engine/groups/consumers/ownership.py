@@ -1,0 +1,49 @@
+"""Whose a pending entry is, for XPENDING, XINFO and a read of a consumer's history.
+
+These must agree: a worker that reads its history until XPENDING shows nothing of its
+own would otherwise never end. As in Redis, an entry stays its consumer's until another
+takes it, so also after the claim expired, if the consumer may have it again.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from felixresp.engine.groups.claims import is_held_back, still_claimed
+from felixresp.engine.groups.consumers.handouts import SUSPEND, Consumer
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import EntryID
+
+_UNCLAIMED: Final = b"unclaimed"
+_NACKS: Final = (b"silent", b"fail", b"fatal", SUSPEND)  # How such attempts end.
+
+
+def room_for_expired(group: Group) -> int:
+    """How many entries with expired claims a history read may redeliver now. With keys,
+    priorities or rates, only a poll can tell whose turn it is."""
+    if group.limits is not None or is_held_back(group):
+        return 0
+    return max(group.settings.group_max_in_flight - group.in_flight, 0)
+
+
+def owner_of(group: Group, id_: EntryID) -> Consumer | None:
+    if id_ in group.owed and not room_for_expired(group):
+        return None
+    return group.pending[id_].consumer
+
+
+def count_owned(group: Group, consumer: Consumer) -> int:
+    if not group.owed or room_for_expired(group):
+        return consumer.pending
+    return sum(len(still_claimed(group, handout)) for handout in consumer.handouts)
+
+
+def name_of_unowned(group: Group, id_: EntryID) -> bytes:
+    """Redis shows an empty name only after XNACK, and clients that are older than that
+    command refuse one."""
+    history = group.histories.get(id_)
+    if group.tally(id_).first_ms:
+        is_nacked = history is not None and history[-1].how in _NACKS
+    else:  # Put back, by XNACK FORCE or a redrive.
+        is_nacked = not history and id_ not in group.dead_letters.redriven
+    return b"" if is_nacked or id_ in group.suspended else _UNCLAIMED

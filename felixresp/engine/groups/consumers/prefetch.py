@@ -1,0 +1,119 @@
+"""Make the default visibility timeout measure a job, not its wait in a buffer.
+
+A claim's timeout restarts whenever its worker settles an entry that it got earlier: see
+progress.py. A hand-out's deadline learns of that only when it is due or must be stored,
+so until then it is a lower bound, and deadline_of() has the true one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from felixresp.engine.groups.claims import extend_to, still_claimed
+from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
+from felixresp.engine.groups.consumers.learning import has_default_timeout
+from felixresp.engine.groups.consumers.progress import (
+    last_ack_before_ms,
+    share_progress,
+)
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import EntryID
+from felixresp.engine.streams.stream import Stream
+
+
+def started_ms(group: Group, handout: HandOut, id_: EntryID) -> int:
+    """Since when the worker may have been running the entry's job."""
+    return max(handout.began_ms, handout.restarted_ms, _restart_ms(group, handout, id_))
+
+
+def deadline_of(group: Group, handout: HandOut, id_: EntryID) -> int:
+    """When the claim on one entry expires; 0 if claims do not."""
+    restart_ms = _restart_ms(group, handout, id_)
+    return max(handout.deadline_ms, restart_ms and restart_ms + group.visibility_ms)
+
+
+def restart_timeouts(
+    group: Group, handout: HandOut, ids: list[EntryID]
+) -> list[EntryID]:
+    """Extend those of these claims whose timeouts have restarted; return the rest."""
+    if not _may_have_restarted(group, handout):
+        return ids
+    by_time: dict[int, list[EntryID]] = {}
+    for id_ in ids:
+        at_ms = last_ack_before_ms(handout, id_)
+        by_time.setdefault(max(at_ms, handout.timed_from_ms), []).append(id_)
+    unchanged = by_time.pop(handout.timed_from_ms, [])
+    for at_ms, restarted in by_time.items():
+        deadline_ms = max(handout.deadline_ms, at_ms + group.visibility_ms)
+        for part in extend_to(group, tuple(restarted), handout.handed_ms, deadline_ms):
+            part.restarted_ms = at_ms
+    return unchanged
+
+
+def update_deadlines(group: Group, consumers: Iterable[Consumer]) -> None:
+    """Give the consumers' hand-outs their true deadlines."""
+    for consumer in consumers:
+        for handout in consumer.handouts if consumer.progress is not None else ():
+            if _may_have_restarted(group, handout):
+                restart_timeouts(group, handout, still_claimed(group, handout))
+
+
+def update_all_deadlines(streams: Iterable[Stream]) -> None:
+    for stream in streams:
+        for group in stream.groups.values():
+            if group.deadlines:
+                update_deadlines(group, group.consumers.values())
+
+
+def restore_order(streams: Iterable[Stream]) -> None:
+    """After a restart, infer the order of deliveries from their times.
+
+    Nothing says which streams were read together, so a name that holds claims in
+    several of them is taken for one worker.
+    """
+    workers: dict[tuple[int, bytes, bytes], list[Consumer]] = {}
+    for stream in streams:
+        for group in stream.groups.values():
+            for consumer in group.consumers.values() if group.deadlines else ():
+                if consumer.holds_any:
+                    name = stream.db, group.name, consumer.name
+                    workers.setdefault(name, []).append(consumer)
+    for consumers in workers.values():
+        share_progress(consumers)
+        replies: dict[int, list[HandOut]] = {}
+        for consumer in consumers:
+            for handout in consumer.handouts:
+                replies.setdefault(handout.began_ms, []).append(handout)
+        for began_ms in sorted(replies):
+            _restore_reply(replies[began_ms])
+
+
+def _restore_reply(handouts: list[HandOut]) -> None:
+    """Only first deliveries from one stream without lanes are known to ascend."""
+    group = handouts[0].group
+    ascends = group.limits is None and all(
+        handout.group is group and group.tallies.keys().isdisjoint(handout.ids)
+        for handout in handouts
+    )
+    rank = group.ledger.next_rank()
+    for handout in handouts:
+        handout.rank, handout.places = rank, None if ascends else {}
+
+
+def _restart_ms(group: Group, handout: HandOut, id_: EntryID) -> int:
+    """A restart of the entry's timeout that its hand-out does not know yet, or 0."""
+    if not _may_have_restarted(group, handout):
+        return 0
+    at_ms = last_ack_before_ms(handout, id_)
+    return at_ms if at_ms > handout.timed_from_ms else 0
+
+
+def _may_have_restarted(group: Group, handout: HandOut) -> bool:
+    """A deadline stays if it was chosen, told by XPOLL, or set by a disconnect."""
+    consumer = handout.consumer
+    return (
+        consumer is not None
+        and consumer.last_ack_ms > handout.timed_from_ms
+        and not (handout.chosen or handout.nonce or handout.member_left)
+        and has_default_timeout(group)
+    )

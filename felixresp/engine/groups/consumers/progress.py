@@ -1,0 +1,176 @@
+"""How far a worker has got through its prefetched entries, and when.
+
+An entry waits in its worker's buffer until those before it are settled. Its position
+there is its hand-out's rank, then its place in the reply. An ack only notes its
+position and the time; prefetch.py moves a deadline once it is due. Nothing is stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Final, final
+
+from felixresp.engine.ids import EntryID
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
+    from felixresp.engine.groups.group import Group
+
+_SLACK: Final = 64
+_GROWTH: Final = 4  # Acks are compacted at this many times the work of doing so.
+# The places of an entry whose reply's order is unknown: as the one that is settled, and
+# as one that waits. So each ack counts for the whole reply.
+_SETTLED_PLACE: Final = -1
+_WAITING_PLACE: Final = 0
+
+
+@final
+class _Ack:
+    """The position of an entry that was acked, nacked or deleted, and the time."""
+
+    __slots__ = ("at_ms", "place", "rank")
+
+    def __init__(self, rank: int, place: int, at_ms: int) -> None:
+        self.rank = rank
+        self.place = place
+        self.at_ms = at_ms
+
+    def is_before(self, rank: int, place: int) -> bool:
+        return self.place < place if self.rank == rank else self.rank < rank
+
+
+@final
+class Progress:
+    """The recent acks of one worker: a consumer, or those of one multi-stream read."""
+
+    __slots__ = ("_acks", "_acks_max", "consumers")
+
+    def __init__(self, consumer: Consumer) -> None:
+        self.consumers = {consumer}
+        # Ascending in both position and time: an ack supersedes those behind it.
+        self._acks: list[_Ack] = []
+        self._acks_max = _SLACK
+
+    @property
+    def last_ms(self) -> int:
+        return self._acks[-1].at_ms if self._acks else 0
+
+    def last_before_ms(self, rank: int, place: int) -> int:
+        count = self._count_before(rank, place)
+        return self._acks[count - 1].at_ms if count else 0
+
+    def note(self, rank: int, place: int, now_ms: int) -> None:
+        """Takes amortized constant time."""
+        acks = self._acks
+        while acks and not acks[-1].is_before(rank, place):
+            acks.pop()
+        if not acks or acks[-1].at_ms < now_ms:
+            acks.append(_Ack(rank, place, now_ms))
+            if len(acks) > self._acks_max:
+                self._compact()
+
+    def absorb(self, other: Progress) -> None:
+        for consumer in other.consumers:
+            consumer.progress = self
+        self.consumers |= other.consumers
+        if other._acks:
+            both, self._acks = self._acks + other._acks, []
+            for ack in sorted(both, key=_time_of):
+                self.note(ack.rank, ack.place, ack.at_ms)
+
+    def _count_before(self, rank: int, place: int) -> int:
+        low, high = 0, len(self._acks)
+        while low < high:
+            middle = (low + high) // 2
+            if self._acks[middle].is_before(rank, place):
+                low = middle + 1
+            else:
+                high = middle
+        return low
+
+    def _compact(self) -> None:
+        """Keep the acks within each unfinished reply, the one before it, and the
+        latest."""
+        acks = self._acks
+        held = [handout for each in self.consumers for handout in each.handouts]
+        kept: list[_Ack] = []
+        end = 0
+        for rank in sorted({handout.rank for handout in held}):
+            start = max(self._count_before(rank, _SETTLED_PLACE) - 1, end)
+            end = self._count_before(rank + 1, _SETTLED_PLACE)
+            kept += acks[start:end]
+        if end < len(acks):
+            kept.append(acks[-1])
+        self._acks = kept
+        work = len(kept) + len(held) + len(self.consumers)
+        self._acks_max = _SLACK + _GROWTH * work
+
+
+def note_settled(group: Group, ids: Iterable[EntryID]) -> None:
+    """Call before entries are acked, nacked or deleted. They need not be pending."""
+    for id_ in ids:
+        handout = group.pending.get(id_)
+        if handout is not None:
+            note_entry(handout, id_)
+
+
+def note_entry(handout: HandOut, id_: EntryID) -> None:
+    """Like note_settled(), for one pending entry."""
+    consumer, places = handout.consumer, handout.places
+    if consumer is not None and not handout.nonce:
+        place = id_ if places is None else places.get(id_, _SETTLED_PLACE)
+        _progress_of(consumer).note(handout.rank, place, handout.group.ledger.now())
+
+
+def note_whole(handout: HandOut) -> None:
+    """Like note_settled(), for all entries of a hand-out."""
+    consumer = handout.consumer
+    if consumer is None:
+        return
+    if consumer.progress is None and not consumer.holds_several:
+        return  # Fast path: nothing waits behind them.
+    if handout.places is None:
+        note_entry(handout, handout.ids[0])
+    else:
+        for id_ in handout.ids:
+            note_entry(handout, id_)
+
+
+def last_ack_before_ms(handout: HandOut, id_: EntryID) -> int:
+    """When the worker last settled an entry that it got before this one; 0 if never."""
+    consumer, places = handout.consumer, handout.places
+    if consumer is None or consumer.progress is None:
+        return 0
+    place = id_ if places is None else places.get(id_, _WAITING_PLACE)
+    return consumer.progress.last_before_ms(handout.rank, place)
+
+
+def note_reply(group: Group, ids: Sequence[EntryID]) -> None:
+    """Note the order of a reply whose IDs need not ascend, or whose hand-outs mix."""
+    if len(ids) < 2:
+        return
+    rank, places = group.ledger.next_rank(), {id_: at for at, id_ in enumerate(ids)}
+    for id_ in ids:
+        handout = group.pending[id_]
+        handout.rank, handout.places = rank, places
+
+
+def share_progress(consumers: Sequence[Consumer]) -> None:
+    """From now on these consumers, of different streams, count as one worker."""
+    if len(consumers) > 1:
+        shared = _progress_of(consumers[0])
+        for consumer in consumers:
+            if consumer.progress is not shared:
+                shared.absorb(_progress_of(consumer))
+
+
+def _progress_of(consumer: Consumer) -> Progress:
+    progress = consumer.progress
+    if progress is None:
+        progress = Progress(consumer)
+        consumer.progress = progress
+    return progress
+
+
+def _time_of(ack: _Ack) -> int:
+    return ack.at_ms

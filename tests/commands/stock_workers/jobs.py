@@ -1,0 +1,62 @@
+"""Streams with the group ``g`` on the default settings, and a clock to advance."""
+
+from __future__ import annotations
+
+from tests.commands.clock import ClockedDriver
+from tests.commands.decode import NIL
+from tests.support.replies import as_dict
+
+TIMEOUT_MS = 30_000
+GRACE_MS = 10_000
+
+
+def numbers(entries):
+    return [int(id_.partition("-")[0]) for id_, *_ in entries]
+
+
+class Jobs(ClockedDriver):
+    """Job N has the ID N-0, and the field ``n`` with the value N."""
+
+    def __init__(self, count, keys="s"):
+        super().__init__()
+        self.send = self.driver.script
+        for key in keys:
+            self.send(f"XGROUP CREATE {key} g 0 MKSTREAM")
+            for number in range(1, count + 1):
+                self.send(f"XADD {key} {number} n {number}")
+
+    @property
+    def now_ms(self):
+        return self.driver.now_ms - self.began_ms
+
+    def at(self, ms):
+        self.advance(ms - self.now_ms)
+
+    def show(self, line, **given):
+        reply = self.driver.show(line, **given)
+        return None if reply == NIL else reply
+
+    def read(self, name, options="", *, key="s", after=">"):
+        reply = self.show(f"XREADGROUP GROUP g {name} {options} STREAMS {key} {after}")
+        return numbers(reply[0][1]) if reply else []
+
+    def disconnect(self):
+        """Further commands use a new connection."""
+        self.driver.keyspace.detach(self.driver.client.id, self.driver.now_ms)
+        self.driver.client = self.driver.connect()
+
+    def group(self, key="s"):
+        return self.driver.keyspace.stream(0, key.encode()).groups[b"g"]
+
+    def owed(self, key="s"):
+        return [id_ >> 64 for id_ in self.group(key).owed_from()]
+
+    def deadline(self, number, key="s"):
+        return as_dict(self.show(f"XEXPLAIN {key} g {number}"))["until"] - self.began_ms
+
+    def expire_at(self, ms, key="s"):
+        """Advance to ``ms``, and return the jobs whose claims end exactly then."""
+        self.at(ms - 1)
+        before = set(self.owed(key))
+        self.at(ms)
+        return [number for number in self.owed(key) if number not in before]
