@@ -37,7 +37,7 @@ class Ledger:
     """State that all values and groups of one keyspace share.
 
     ``holds`` tells whether a value is still in the keyspace. ``random64`` returns 64
-    random bits, for receipts and jitter. ``now`` is only for what is not stored.
+    random bits, for receipts and jitter. ``now`` is only for statistics.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class Ledger:
         self.cache = cache
         self.connections = connections
         self.holds = holds
-        self.now = now
+        self.now_ms = 0  # Of the current command; only for what is not stored.
         self.changes: list[Change] = []
         self.commands_done = 0  # Recovery counts each replayed change as one.
         # Deliveries of the last command that were charged an attempt, and its pops.

@@ -72,13 +72,13 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
         done = handout.ids
         note_whole(handout)
     elif handout is not None and len(ids) == 1:  # Fast path: one job of a batch.
-        done = [ids[0]]
+        done = ids
         note_entry(handout, ids[0])
     else:
-        if len(ids) > 1 and not _is_ascending(ids):
+        ascend = _is_ascending(ids)
+        if not ascend:
             ids = list(dict.fromkeys(ids))
-        done = [id_ for id_ in ids if id_ in pending]
-        note_settled(group, done)
+        done = note_settled(group, ids, ascend=ascend)
     if len(done) != len(ids) and group.mode.leases:
         found, late = _not_pending(group, ids)
         masks = group.passed_over.among(group.stream, found)
@@ -133,7 +133,7 @@ def _not_pending(
     return _lost_deliveries(group, lost), late
 
 
-def _is_ascending(ids: Sequence[EntryID]) -> bool:
+def _is_ascending(ids: list[EntryID]) -> bool:
     """Whether the IDs strictly ascend, as is usual, which rules out duplicates."""
     previous = -1
     for id_ in ids:

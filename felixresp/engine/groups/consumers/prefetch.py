@@ -13,6 +13,7 @@ from felixresp.engine.groups.claims import extend_to, still_claimed
 from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
 from felixresp.engine.groups.consumers.learning import has_default_timeout
 from felixresp.engine.groups.consumers.progress import (
+    UNKNOWN_ORDER,
     last_ack_before_ms,
     share_progress,
 )
@@ -97,7 +98,7 @@ def _restore_reply(handouts: list[HandOut]) -> None:
     )
     rank = group.ledger.next_rank()
     for handout in handouts:
-        handout.rank, handout.places = rank, None if ascends else {}
+        handout.rank, handout.order = rank, None if ascends else UNKNOWN_ORDER
 
 
 def _restart_ms(group: Group, handout: HandOut, id_: EntryID) -> int:

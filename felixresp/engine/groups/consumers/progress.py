@@ -7,7 +7,7 @@ position and the time; prefetch.py moves a deadline once it is due. Nothing is s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, final
 
 from felixresp.engine.ids import EntryID
@@ -22,6 +22,30 @@ _GROWTH: Final = 4  # Acks are compacted at this many times the work of doing so
 # as one that waits. So each ack counts for the whole reply.
 _SETTLED_PLACE: Final = -1
 _WAITING_PLACE: Final = 0
+
+
+@final
+class ReplyOrder:
+    """The places of the entries in a reply whose IDs need not ascend."""
+
+    __slots__ = ("_ids", "_next", "_places")
+
+    def __init__(self, ids: list[EntryID]) -> None:
+        self._ids = ids
+        self._next = 0
+        self._places: dict[EntryID, int] | None = None
+
+    def place_of(self, id_: EntryID, unknown: int) -> int:
+        # Fast path: most workers ack in this order.
+        if self._next < len(self._ids) and self._ids[self._next] == id_:
+            self._next += 1
+            return self._next - 1
+        if self._places is None:
+            self._places = {each: at for at, each in enumerate(self._ids)}
+        return self._places.get(id_, unknown)
+
+
+UNKNOWN_ORDER: Final = ReplyOrder([])
 
 
 @final
@@ -106,20 +130,29 @@ class Progress:
         self._acks_max = _SLACK + _GROWTH * work
 
 
-def note_settled(group: Group, ids: Iterable[EntryID]) -> None:
-    """Call before entries are acked, nacked or deleted. They need not be pending."""
+def note_settled(
+    group: Group, ids: list[EntryID], *, ascend: bool = False
+) -> list[EntryID]:
+    """Call before entries are acked, nacked or deleted. Returns the pending ones."""
+    found: list[EntryID] = []
+    noted: HandOut | None = None
     for id_ in ids:
         handout = group.pending.get(id_)
         if handout is not None:
-            note_entry(handout, id_)
+            found.append(id_)
+            # Of one hand-out only the earliest entry matters.
+            if not (ascend and handout is noted and handout.order is None):
+                note_entry(handout, id_)
+                noted = handout
+    return found
 
 
 def note_entry(handout: HandOut, id_: EntryID) -> None:
     """Like note_settled(), for one pending entry."""
-    consumer, places = handout.consumer, handout.places
+    consumer, order = handout.consumer, handout.order
     if consumer is not None and not handout.nonce:
-        place = id_ if places is None else places.get(id_, _SETTLED_PLACE)
-        _progress_of(consumer).note(handout.rank, place, handout.group.ledger.now())
+        place = id_ if order is None else order.place_of(id_, _SETTLED_PLACE)
+        _progress_of(consumer).note(handout.rank, place, handout.group.ledger.now_ms)
 
 
 def note_whole(handout: HandOut) -> None:
@@ -129,7 +162,7 @@ def note_whole(handout: HandOut) -> None:
         return
     if consumer.progress is None and not consumer.holds_several:
         return  # Fast path: nothing waits behind them.
-    if handout.places is None:
+    if handout.order is None:
         note_entry(handout, handout.ids[0])
     else:
         for id_ in handout.ids:
@@ -138,10 +171,10 @@ def note_whole(handout: HandOut) -> None:
 
 def last_ack_before_ms(handout: HandOut, id_: EntryID) -> int:
     """When the worker last settled an entry that it got before this one; 0 if never."""
-    consumer, places = handout.consumer, handout.places
+    consumer, order = handout.consumer, handout.order
     if consumer is None or consumer.progress is None:
         return 0
-    place = id_ if places is None else places.get(id_, _WAITING_PLACE)
+    place = id_ if order is None else order.place_of(id_, _WAITING_PLACE)
     return consumer.progress.last_before_ms(handout.rank, place)
 
 
@@ -149,10 +182,14 @@ def note_reply(group: Group, ids: Sequence[EntryID]) -> None:
     """Note the order of a reply whose IDs need not ascend, or whose hand-outs mix."""
     if len(ids) < 2:
         return
-    rank, places = group.ledger.next_rank(), {id_: at for at, id_ in enumerate(ids)}
+    rank, order, left = group.ledger.next_rank(), ReplyOrder(list(ids)), len(ids)
     for id_ in ids:
         handout = group.pending[id_]
-        handout.rank, handout.places = rank, places
+        if handout.order is not order:
+            handout.rank, handout.order = rank, order
+            left -= handout.live
+            if not left:
+                return
 
 
 def share_progress(consumers: Sequence[Consumer]) -> None:
