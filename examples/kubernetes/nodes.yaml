@@ -49,7 +49,7 @@ spec:
                 matchLabels: {app: felixresp}
       containers:
         - name: felixresp
-          image: registry.example/felixresp:0.4.0
+          image: registry.example/felixresp:0.5.0
           # The default number of routers follows the machine's cores, not the pod's.
           args: [--shards=8, --routers=1, --redirect-port=7000]
           env:

@@ -33,7 +33,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
       containers:
         - name: felixresp
-          image: registry.example/felixresp:0.4.0
+          image: registry.example/felixresp:0.5.0
           env:
             # The volume's root may hold lost+found.
             - {name: FELIX_DIR, value: /data/felixresp}

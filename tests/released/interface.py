@@ -7,6 +7,7 @@ A release saves its own, which the tests then require of every later one:
 from __future__ import annotations
 
 import inspect
+import json
 import re
 import tempfile
 from collections.abc import Iterator
@@ -29,6 +30,8 @@ _TOOLS = (
     *("dead discard", "dead list", "dead redrive", "dead show", "web"),
     *("jobs cancel", "jobs enqueue", "jobs list", "jobs run", "jobs show", "pause"),
     *("resume", "shards grow", "shards list", "worker"),
+    *("cron list", "cron run", "find", "jobs dead-letter", "jobs summary", "tasks"),
+    "workers",
 )
 
 
@@ -52,6 +55,9 @@ def interface(directory: Path) -> set[str]:
             *_keys("json queues", call.json("queues")),
             *_keys("json dead-list", call.json("dead", "list", "s")),
             *_keys("json explain", call.json("explain", "s", "g")),
+            *_keys("json find", call.json("find", "1-0")),
+            *_keys("json jobs-list", _json_lines(call, "jobs", "list", "s")),
+            *_keys("json workers", call.json("workers")),
             *_metrics(server),
             *_python(),
         }
@@ -72,6 +78,10 @@ def _connect(server: ServerProcess) -> redis.Redis:
 
 def _flags(call: Calls, tool: str = "") -> list[str]:
     return re.findall(r"(?<!\S)--[a-z][a-z-]+", call(*tool.split(), "--help").stdout)
+
+
+def _json_lines(call: Calls, *words: str) -> list[Any]:
+    return [json.loads(line) for line in call(*words, "--json").stdout.splitlines()]
 
 
 def _keys(place: str, value: Any) -> Iterator[str]:
@@ -100,7 +110,8 @@ def _python() -> Iterator[str]:
     for name in tasks.__all__:
         yield f"python tasks.{name}"
         value = getattr(tasks, name)
-        for member, found in vars(value).items() if inspect.isclass(value) else ():
+        members = inspect.getmembers_static(value) if inspect.isclass(value) else ()
+        for member, found in members:
             if member == "__init__" or not member.startswith("_"):
                 place = f"python tasks.{name}.{member}"
                 yield place

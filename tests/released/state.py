@@ -29,6 +29,8 @@ def state(wire: Wire, release: Path) -> Iterator[str]:
     if wire.call("EXISTS", "later-jobs"):  # Since 0.3.0.
         yield from _collections(wire, release)
         yield from _scripts_and_schedules(wire)
+    for key in ("visitors-few", "visitors-many"):  # Since 0.4.0.
+        yield from ask(wire, f"PFCOUNT {key}")
     for command in _commands():
         yield from ask(wire, command)
 

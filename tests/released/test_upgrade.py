@@ -35,7 +35,8 @@ from tests.support.server_process import (
 )
 from tests.support.waiting import until
 
-LAST_RELEASE = "ff5d7148b669812ea2ff1eca8b1a0e0d618f1056"  # 0.3.0
+LAST_RELEASE = "e06baec64e351abade676db7a79678ff44333c87"  # 0.4.0
+FORMAT_2_RELEASE = "ff5d7148b669812ea2ff1eca8b1a0e0d618f1056"  # 0.3.0
 FORMAT_1_RELEASE = "fbdb3e1934ca429b25f64cb1857f998a9551872b"  # 0.2.0
 NEW = ()  # no wrapper: the code under test
 ANSWERS = 200  # that the clients get between two steps
@@ -47,6 +48,12 @@ select xact_rollback from pg_stat_database where datname = current_database()
 @pytest.fixture(scope="module")
 def last(tmp_path_factory):
     return wrapper_for(LAST_RELEASE, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module")
+def earlier(tmp_path_factory):
+    """The first release with today's tables."""
+    return wrapper_for(FORMAT_2_RELEASE, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture(scope="module")
@@ -129,8 +136,10 @@ def stored_format(url: str) -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kill", [False, True], ids=["stopped", "killed"])
-@pytest.mark.parametrize("release", ["last", "old"])
+@pytest.mark.parametrize(
+    ("release", "kill"),
+    [("last", False), ("last", True), ("earlier", False), ("old", True)],
+)
 def test_a_rolling_upgrade_loses_nothing(request, release, servers, database, kill):
     first, second = servers.ports
     servers.begin(*[request.getfixturevalue(release)] * 2)

@@ -102,9 +102,7 @@ def test_a_wait_is_no_idle_time(cluster):
     assert SystemClock().now_ms() - shard.look(unblock) < TIMEOUT_S * 1000
 
 
-def test_a_link_of_the_last_release_has_its_report_and_its_timeout(
-    cluster, monkeypatch
-):
+def test_a_link_of_version_1_has_its_report_and_its_timeout(cluster, monkeypatch):
     preamble = dialer.Dialer._preamble
     monkeypatch.setattr(
         dialer.Dialer,
