@@ -28,7 +28,8 @@ _HEAD: Final = re.compile(
 class SentinelSubscribers:
     """One client's subscriptions; true if it should get +switch-master now."""
 
-    def __init__(self) -> None:
+    def __init__(self, known_primary: tuple[str, int] | None = None) -> None:
+        self.known_primary = known_primary  # When it connected, or was last told.
         self._unread = b""  # The start of an incomplete reply.
         self._gave_up = False
         self._protocols: dict[tuple[bytes, bytes], int] = {}  # By kind and name.
