@@ -61,7 +61,7 @@ class Link(Peer):
         self.asked_s = 0.0  # Since when a prompt answer is due; 0 if none is.
         # All requests under way, if another shard could answer them as well.
         self.repeatable: list[list[bytes]] | None = None
-        self._stale_reports = 0  # They follow requests that were taken back.
+        self._stale_reports = 0  # Their requests were taken back, or others followed.
         self._out: list[bytes] = []
         self._frames = Frames()
         self._cut = b""
@@ -114,6 +114,14 @@ class Link(Peer):
     def ask_for_report(self) -> None:
         self.send_control(REPORT)
         self.report_due, self.unreported = True, False
+
+    def put_unawaited(self, request: list[bytes]) -> None:
+        """Queue a request whose reply will wait behind unread output, which is no sign
+        of a late shard. Its report replaces one that is due."""
+        self._stale_reports += self.report_due
+        self.asked_s, self.repeatable = 0.0, None
+        self.put(request)
+        self.ask_for_report()
 
     def adopt(self, session: Session) -> None:
         """Give the shard this session, before the requests that are not sent yet."""

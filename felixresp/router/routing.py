@@ -46,6 +46,8 @@ class Routing:
         self._scripts = SentScripts()
         self._unsubscribing: list[int] = []  # Shards that SUNSUBSCRIBE is yet to reach.
         self._publishes_at = -1  # The shard that has replaced the database's.
+        # The link of the last subscription, until a request may change the session.
+        self.subscribing: Link | None = None
         # A transaction lasts from WATCH or MULTI until its end, on one link.
         self.transaction: Link | None = None
         self._in_multi = False
@@ -131,6 +133,7 @@ class Routing:
         pops = route is not None and route.pops
         if reported or not self._regular or (pops and not self._counts):
             link.ask_for_report()
+            self._note_reported(link, route)
         elif self._counts:
             link.replies_due += 1
         else:
@@ -142,6 +145,26 @@ class Routing:
                 link.may_block = link.may_block or route.may_block(request)
         if pops:
             client.popping = link
+        return True
+
+    def _note_reported(self, link: Link, route: Route | None) -> None:
+        name = b"" if route is None else route.name
+        if name != b"ping":
+            self.subscribing = link if name in SUBSCRIPTIONS else None
+
+    def keep_subscribing(self, link: Link, request: list[bytes]) -> bool:
+        """Send a subscription or a PING ahead of the last one's report, which cannot
+        change where it goes."""
+        route = find_route(request)
+        if route is None or self._in_multi:
+            return False
+        if route.name == b"ping":
+            others = [each for each in self._client.links.values() if each is not link]
+            if self._is_probe(request) or any(each.subscribes for each in others):
+                return False
+        elif route.name not in SUBSCRIPTIONS:
+            return False
+        link.put_unawaited(request)
         return True
 
     def _expect_answer(self, link: Link, route: Route, request: list[bytes]) -> None:
