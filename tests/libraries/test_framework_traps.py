@@ -36,6 +36,7 @@ def test_replies_before_a_blocking_pop_are_not_held_back(running):
     [
         ("BRPOP q 0", "LPUSH q a", "LLEN"),
         ("BLMOVE q active LEFT LEFT 0", "LPUSH q a", "LLEN"),
+        ("BLMOVEM q active LEFT LEFT 0", "LPUSH q a", "LLEN"),
         ("BZPOPMIN q 0", "ZADD q 1 a", "ZCARD"),
     ],
 )

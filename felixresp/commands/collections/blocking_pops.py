@@ -51,6 +51,13 @@ def pop_timeout(ctx: Context, word: bytes) -> int:
     return timeout_ms
 
 
+def pop_count(word: bytes) -> int:
+    count = integer(word, _BAD_COUNT)
+    if count < 1:
+        raise CommandError(_BAD_COUNT)
+    return count
+
+
 def wait(
     ctx: Context,
     keys: Sequence[bytes],
@@ -98,9 +105,7 @@ def multi_pop(
     if options:
         if len(options) < 2 or options[0].upper() != b"COUNT":
             raise CommandError(SYNTAX)
-        count = integer(options[1], _BAD_COUNT)
-        if count < 1:
-            raise CommandError(_BAD_COUNT)
+        count = pop_count(options[1])
         if len(options) > 2:
             raise CommandError(SYNTAX)
     return argv[at + 1 : end], argv[end].upper() == first, count

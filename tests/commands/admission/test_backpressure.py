@@ -12,7 +12,7 @@ KiB = 1024
 BLOCKING = (
     "BLPOP none jobs 0", "BRPOP jobs 0", "BLMPOP 0 1 jobs LEFT", "BZPOPMIN due 0",
     "BZPOPMAX due 0", "BZMPOP 0 1 due MIN", "BLMOVE jobs taken LEFT LEFT 0",
-    "BRPOPLPUSH jobs taken 0",
+    "BRPOPLPUSH jobs taken 0", "BLMOVEM jobs taken LEFT LEFT 0 COUNT 2 OBO",
 )  # fmt: skip
 TAKE = "redis.call('zrem', 'due', 'a')"
 PROGRESS = "return redis.call('hset', 'job', 'progress', 50)"
@@ -84,7 +84,7 @@ def test_what_adds_is_refused_and_what_removes_goes_on(driver):
     for line in (
         "SET a 1", "SET lock 1 NX PX 9000", "XADD s * a 1", "HSET job a 1",
         "ZADD due 6 x", "LMOVE jobs taken LEFT LEFT", "RPOPLPUSH jobs taken",
-        "XGROUP CREATE s new 0",
+        "XGROUP CREATE s new 0", "LMOVEM jobs taken LEFT LEFT",
     ):  # fmt: skip
         assert is_refused(run(driver, line)), line
     assert is_refused(transaction(driver, "DEL x", "HSET job a 1", "RPUSH jobs x"))
@@ -225,6 +225,15 @@ def test_without_a_reserve_a_backlog_is_popped_but_not_moved(driver):
 
     assert isinstance(driver.run("BLMOVE jobs taken LEFT LEFT 0"), Block)
     assert driver.show("BLPOP jobs 0") == ["jobs", "b"]
+
+
+def test_a_backlog_that_fills_the_memory_moves_in_the_smallest_batches(driver):
+    driver.script("RPUSH jobs a b c d\nCONFIG SET maxmemory 200kb")
+    accepted_kib(driver, "LPUSH %s %s")
+
+    assert driver.show("BLMOVEM jobs taken LEFT LEFT 0 COUNT 9 BULK") == ["a"]
+    assert driver.show("BLMOVEM jobs taken LEFT LEFT 0 EXACTLY 2 BULK") == ["b", "c"]
+    assert is_refused(run(driver, "LMOVEM jobs taken LEFT LEFT"))
 
 
 def test_a_sorted_set_that_fills_the_memory_drains(driver):

@@ -100,6 +100,8 @@ both  | RPUSH $ a b c                        | LREM $ 0 b                       
 both  | RPUSH $ a b c                        | LTRIM $ 1 1                               | LRANGE $ 0 -1
 both  | RPUSH $ a b c                        | LMOVE $ $2 LEFT LEFT                      | LRANGE $ 0 -1 ; LRANGE $2 0 -1
 both  | RPUSH $ a b c                        | BLMOVE $ $2 LEFT LEFT 0                   | LRANGE $ 0 -1 ; LRANGE $2 0 -1
+both  | RPUSH $ a b c                        | LMOVEM $ $2 LEFT LEFT COUNT 2 OBO         | LRANGE $ 0 -1 ; LRANGE $2 0 -1
+both  | RPUSH $ a b c                        | BLMOVEM $ $2 LEFT LEFT 0 EXACTLY 2 BULK   | LRANGE $ 0 -1 ; LRANGE $2 0 -1
 both  | RPUSH $ a b c                        | RPOPLPUSH $ $2                            | LRANGE $ 0 -1 ; LRANGE $2 0 -1
 both  | RPUSH $ a b c                        | BRPOPLPUSH $ $2 0                         | LRANGE $ 0 -1 ; LRANGE $2 0 -1
 

@@ -213,3 +213,22 @@ def test_a_long_list_is_released_in_slices_and_its_reply_still_sent(stored):
         ledger.maintenance.free_part()
     assert ledger.cache.bytes == 0
     assert stored.send(reply) == encode(JOBS[100:111], 2)
+
+
+def test_a_moved_batch_is_loaded_and_survives_a_crash(stored):
+    stored.call("LMOVEM", "q", "taken", "RIGHT", "LEFT", "COUNT", 100, "BULK")
+    stored.call("BLMOVEM", "q", "q", "LEFT", "LEFT", 0, "EXACTLY", 300, "OBO")
+    stored.harness.crash()
+
+    assert stored.call("LRANGE", "taken", 0, -1) == encode(JOBS[300:], 2)
+    assert stored.call("LRANGE", "q", 0, -1) == encode(JOBS[:300][::-1], 2)
+
+
+@pytest.mark.parametrize("end", ["LEFT", "RIGHT"])
+def test_too_large_a_batch_is_refused_before_it_is_loaded(stored, end):
+    stored.settings.proto_max_bulk_len = 2**20
+    move = "LMOVEM", "q", "taken", end, end, "COUNT"
+
+    assert b"exceed proto-max-bulk-len" in stored.call(*move, 300, "BULK")
+    assert resident(stored) == []
+    assert stored.call(*move, 200, "BULK").startswith(b"*200\r\n")
