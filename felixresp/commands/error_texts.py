@@ -10,6 +10,9 @@ import os
 from collections.abc import Sequence
 
 _SHOWN_MAX = 128
+# A replica sends these, and so does redis-cli --rdb.
+_REPLICATION = (b"sync", b"psync", b"replconf")
+_NO_RDB = b"there are no RDB files or replicas; for a backup, run felixresp backup"
 
 
 class CommandError(Exception):
@@ -91,6 +94,8 @@ def escaped(arg: bytes) -> bytes:
 
 def unknown_command(request: Sequence[bytes]) -> CommandError:
     text = b"ERR unknown command '%b'" % shown(request[0])
+    if request[0].lower() in _REPLICATION:
+        return CommandError(b"%b: %b" % (text, _NO_RDB))
     if len(request) == 1:
         return CommandError(text)
     args = b""

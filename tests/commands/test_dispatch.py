@@ -37,6 +37,14 @@ def test_an_unknown_command_is_shown_in_part(
     assert driver.error(request_) == f"ERR unknown command {shown}"
 
 
+@pytest.mark.parametrize("line", ["SYNC", "psync ? -1", "REPLCONF rdb-only 1"])
+def test_a_request_for_an_rdb_file_names_the_backup(driver: Driver, line: str) -> None:
+    error = driver.error(line)
+
+    assert error.startswith(f"ERR unknown command '{line.split(maxsplit=1)[0]}'")
+    assert error.endswith("felixresp backup")
+
+
 @pytest.mark.parametrize("word", ["POST", "post", "Host:"])
 def test_a_http_request_gets_no_answer(driver: Driver, word: str) -> None:
     answer = driver.run(f"{word} / HTTP/1.1")
