@@ -58,15 +58,15 @@ class Thinned:
 
 @dataclass(slots=True)
 class Lost:
-    """The node that starts at ``first`` was dropped: it was empty or unreadable."""
+    """The nodes that start at ``firsts`` were dropped: empty, unreadable or trimmed."""
     target: Stream
-    first: EntryID
+    firsts: tuple[EntryID, ...]
+    event: bytes = b""
     DURABLE: ClassVar[bool] = True
-    MUST_WAIT: ClassVar[bool] = False
+    MUST_WAIT: ClassVar[bool] = True
     WAKES: ClassVar[bool] = False
     WATCHED: ClassVar[bool] = True
     KIND: ClassVar[int] = 40
-    event: ClassVar[bytes] = b""
 
 
 @dataclass(slots=True)

@@ -93,12 +93,19 @@ def _read_trimmed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
 
 
 def _write_lost(c: Lost) -> bytes:
-    return _ONE_ID.pack(c.KIND, c.target.number, pack_id(c.first))
+    """One record for each node."""
+    head = TARGET.pack(c.KIND, c.target.number)
+    return head + head.join([pack_id(first) for first in c.firsts])
 
 
 def _read_lost(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
-    _, number, first = _ONE_ID.unpack_from(data, at)
-    return Lost(targets.stream(number), unpack_id(first)), at + _ONE_ID.size
+    """Consecutive records of a stream become one change, which is faster to apply."""
+    _, number = TARGET.unpack_from(data, at)
+    head, firsts = data[at : at + TARGET.size], []
+    while data.startswith(head, at):
+        firsts.append(unpack_id(_ONE_ID.unpack_from(data, at)[2]))
+        at += _ONE_ID.size
+    return Lost(targets.stream(number), tuple(firsts)), at
 
 
 # Fields: kind, stream, last id, entries added and max deleted id.

@@ -109,7 +109,7 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     changes.Deleted: {"ids": id_tuples},
     changes.Trimmed: {"before": ids},
     changes.Thinned: {"ids": id_tuples},
-    changes.Lost: {"first": ids},
+    changes.Lost: {"firsts": st.tuples(ids)},
     changes.StreamSet: {
         "last_id": ids,
         "entries_added": counts,
@@ -309,6 +309,16 @@ def test_an_emptied_database_is_written_as_its_values_dropped_one_by_one() -> No
     written = encode_changes([changes.Flushed(targets.keyspace, 0, gone)])
 
     assert written == encode_changes([changes.Dropped(v) for v in gone.values()])
+
+
+def test_dropped_nodes_are_written_one_by_one_and_read_together() -> None:
+    targets = Targets()
+    together = changes.Lost(targets.stream, (1, 5))
+
+    written = encode_changes([changes.Lost(targets.stream, (id_,)) for id_ in (1, 5)])
+
+    assert written == encode_changes([together])
+    assert list(Decoder(targets.keyspace).changes(written)) == [together]
 
 
 def test_a_string_is_created_as_a_string() -> None:
