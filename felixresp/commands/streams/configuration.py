@@ -14,13 +14,13 @@ from felixresp.config import FIELD_NAME_BYTES_MAX, RETENTIONS
 from felixresp.engine.changes import COUNT_MAX
 from felixresp.engine.streams.producers import History, configure
 from felixresp.engine.streams.stream import Stream
-from felixresp.engine.streams.stream_settings import StreamSettings
+from felixresp.engine.streams.stream_settings import AUTO, chosen_settings
 from felixresp.protocol.reply import OK, Map, Reply
 
 _NOTHING_TO_SET = b"ERR At least one parameter must be specified"
 _IDMP_DURATION_OUT_OF_RANGE = b"ERR IDMP-DURATION must be between 1 and 86400 seconds"
 _IDMP_MAXSIZE_OUT_OF_RANGE = b"ERR IDMP-MAXSIZE must be between 1 and 10000 entries"
-_RETENTION_UNKNOWN = b"ERR RETENTION must be LIMITS, ACKED or QUEUE"
+_RETENTION_UNKNOWN = b"ERR RETENTION must be AUTO, LIMITS, ACKED or QUEUE"
 _MAX_BACKLOG_NEGATIVE = b"ERR MAX-BACKLOG must be >= 0"
 _FIELD_NAME_TOO_LONG = b"ERR A field name must have at most 128 bytes"
 
@@ -43,7 +43,7 @@ def xcfgset(ctx: Context, args: Args) -> Reply:
         raise CommandError(_NOTHING_TO_SET)
     duration_s, iids_max, *own = (_current(stream) | given).values()
     configure(stream, duration_s, iids_max)
-    stream.configure(StreamSettings(*own))
+    stream.configure(chosen_settings(*own))
     return OK
 
 
@@ -58,7 +58,9 @@ def xcfgget(ctx: Context, args: Args) -> Reply:
 def _current(stream: Stream) -> dict[bytes, Any]:
     """The stream's value for each option."""
     idmp = stream.producers or History()
-    values = idmp.duration_s, idmp.iids_max, *stream.settings
+    own = stream.settings
+    chosen = own.due_field, own.unique_field, own.chosen_retention, own.max_backlog
+    values = idmp.duration_s, idmp.iids_max, *chosen
     return dict(zip(_OPTIONS, values, strict=True))
 
 
@@ -76,7 +78,7 @@ def _field_name(name: bytes) -> bytes:
 
 def _retention(word: bytes) -> str:
     retention = word.lower().decode("latin-1")
-    if retention not in RETENTIONS:
+    if retention not in (AUTO, *RETENTIONS):
         raise CommandError(_RETENTION_UNKNOWN)
     return retention
 
@@ -106,7 +108,8 @@ ROWS: tuple[Row, ...] = (
         xcfgget, 2, "readonly fast @stream", one_key("RO access"),
         "stream", "0.3.0", "O(1)", "Returns a stream's settings."),
     Row("XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count] [DUE-FIELD name]"
-        " [UNIQUE-FIELD name] [RETENTION <LIMITS | ACKED | QUEUE>] [MAX-BACKLOG count]",
+        " [UNIQUE-FIELD name] [RETENTION <AUTO | LIMITS | ACKED | QUEUE>]"
+        " [MAX-BACKLOG count]",
         xcfgset, -2, "write fast @stream", one_key("RW update"),
         "stream", "8.6.0", "O(1)",
         "Sets a stream's deduplication, special fields, retention and backlog limit."),

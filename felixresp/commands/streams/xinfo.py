@@ -70,7 +70,7 @@ def groups(ctx: Context, args: Args) -> Reply:
                 (b"consumers", len(group.consumers)),
                 (b"pending", len(group.pending)),
                 (b"last-delivered-id", format_id(last_delivered(group))),
-                (b"entries-read", shown_entries_read(group)),
+                (b"entries-read", _entries_read(group)),
                 (b"lag", lag(group)),
             )
         )
@@ -118,7 +118,25 @@ def _sorted_consumers(group: Group) -> list[Consumer]:
 
 def lag(group: Group) -> int | None:
     """The lag: as Redis computes it in mode redis, otherwise Group.lag."""
-    return group.lag if group.mode.leases else redis_lag(group)
+    if group.mode.leases:
+        return group.lag
+    stream, known = group.stream, redis_lag(group)
+    if known is None and _has_only_trimmed_gaps(stream):
+        return stream.length - group.passed + group.passed_over.count
+    return known
+
+
+def _entries_read(group: Group) -> int | None:
+    stream, known = group.stream, shown_entries_read(group)
+    if known is None and group.head and _has_only_trimmed_gaps(stream):
+        unread = stream.length - group.passed + group.passed_over.count
+        return stream.entries_added - unread
+    return known
+
+
+def _has_only_trimmed_gaps(stream: Stream) -> bool:
+    """Gaps make Redis's counters unknown, but its trim would have left none."""
+    return bool(stream.spared_until) and stream.max_deleted_id <= stream.spared_until
 
 
 def _since(active_ms: int, now_ms: int) -> int:
@@ -171,7 +189,7 @@ def _full_group(group: Group, count: int | None, resp: int) -> Reply:
         (
             (b"name", group.name),
             (b"last-delivered-id", format_id(last_delivered(group))),
-            (b"entries-read", shown_entries_read(group)),
+            (b"entries-read", _entries_read(group)),
             (b"lag", lag(group)),
             (b"pel-count", len(group.pending)),
             (b"nacked-count", len(group.pending) - sum(held.values())),

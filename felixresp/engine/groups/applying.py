@@ -362,6 +362,7 @@ def _switch_to_redis(group: Group) -> None:
     for handout in set(group.pending.values()):
         handout.deadline_ms, handout.member_left = 0, False
     group.dirty.dead.update(group.dead_letters.redriven)
+    group.release(group.dead_letters.redriven)  # XTRIM no longer spares them.
     group.dead_letters.redriven.clear()
     group.dirty.pending.update(group.pending)
 

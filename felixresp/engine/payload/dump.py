@@ -70,6 +70,9 @@ HEAD_BYTES = _HEAD.struct.size
 _ALWAYS_WRITTEN = 4
 _SECTION = Layout("BQ")  # Tag, length in bytes.
 _COUNTERS = Layout("16sQ16s")  # Last ID, entries added, max deleted ID.
+# Explicit LIMITS, and how far XTRIM has spared. This optional trailer is in the
+# counters' section, because 0.4.0 ignores it there and would refuse a new section.
+_COUNTERS_END = Layout("?16s")
 # First ID, last ID, listpack bytes, mask of deleted entries, index, raw entries.
 _NODE = Layout("16s16sQ", 3)
 # _PRODUCERS: duration in seconds, most IDs per producer, added, duplicates. _TRACKED:
@@ -205,12 +208,20 @@ def check_entries(stream: Stream) -> None:
 def _write_counters(stream: Stream, _now_ms: int) -> Iterable[bytes]:
     last, deleted = pack_id(stream.last_id), pack_id(stream.max_deleted_id)
     yield _COUNTERS.pack(last, min(stream.entries_added, COUNT_MAX), deleted)
+    explicit = stream.settings.explicit_limits
+    if explicit or stream.spared_until:
+        yield _COUNTERS_END.pack(explicit, pack_id(stream.spared_until))
 
 
 def _read_counters(stream: Stream, reader: Reader, _now_ms: int) -> None:
     last, stream.entries_added, deleted = reader.read(_COUNTERS)
     stream.last_id, stream.max_deleted_id = unpack_id(last), unpack_id(deleted)
-    if stream.max_deleted_id > stream.last_id or stream.entries_added > COUNT_MAX:
+    if reader:
+        explicit, until = reader.read(_COUNTERS_END)
+        stream.adopt(StreamSettings(explicit_limits=explicit))
+        stream.spared_until = unpack_id(until)
+    highest = max(stream.max_deleted_id, stream.spared_until)
+    if highest > stream.last_id or stream.entries_added > COUNT_MAX:
         raise BadPayload
 
 
@@ -288,13 +299,14 @@ def _read_producers(stream: Stream, reader: Reader, _now_ms: int) -> None:
 
 def _write_settings(stream: Stream, _now_ms: int) -> Iterator[bytes]:
     if stream.settings != PLAIN:
-        due, unique, retention, backlog = stream.settings
+        due, unique, retention, backlog, _ = stream.settings
         yield _SETTINGS.pack(RETENTIONS.index(retention), backlog, due, unique)
 
 
 def _read_settings(stream: Stream, reader: Reader, _now_ms: int) -> None:
     retention, backlog, due, unique = reader.read(_SETTINGS)
-    settings = StreamSettings(due, unique, RETENTIONS[retention], backlog)
+    explicit = stream.settings.explicit_limits
+    settings = StreamSettings(due, unique, RETENTIONS[retention], backlog, explicit)
     if reader or not settings.is_valid:
         raise BadPayload
     stream.adopt(settings)

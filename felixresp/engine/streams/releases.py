@@ -24,7 +24,15 @@ _REST_MS: Final = 250  # Between two sweeps, as each may cost a commit.
 class Releases:
     """Groups need all entries below ``checked_until``, except perhaps ``ids``."""
 
-    __slots__ = ("_rested_ms", "checked_until", "ids", "stream", "sweep_ms", "widest")
+    __slots__ = (
+        "_rested_ms",
+        "checked_until",
+        "ids",
+        "spared",
+        "stream",
+        "sweep_ms",
+        "widest",
+    )
 
     def __init__(self, stream: Stream) -> None:
         self.stream = stream
@@ -33,6 +41,7 @@ class Releases:
         self.widest = 0  # No checked node has more live entries.
         self.sweep_ms: int | None = None  # When retention QUEUE looks next.
         self._rested_ms = 1  # Long ago.
+        self.spared: Spared | None = None  # It hears of each release too.
 
     @property
     def exists(self) -> bool:
@@ -41,6 +50,9 @@ class Releases:
 
     def add(self, ids: Iterable[EntryID]) -> None:
         """Note that a group no longer needs these entries."""
+        if self.spared is not None:
+            ids = list(ids)
+            self.spared.add(ids)
         for id_ in ids:
             if id_ < self.checked_until:
                 heappush(self.ids, id_)
@@ -51,6 +63,8 @@ class Releases:
 
     def add_from(self, id_: EntryID) -> None:
         """Note that a group may no longer need any of the entries from ``id_`` on."""
+        if self.spared is not None:
+            self.spared.add_from(id_)
         self.checked_until = min(self.checked_until, id_)
         self.wake()
 
@@ -81,3 +95,15 @@ class Releases:
     def _drop_below(self, id_: EntryID) -> None:
         while self.ids and self.ids[0] < id_:
             heappop(self.ids)
+
+
+class Spared(Releases):
+    """The same for XTRIM without a policy, which keeps less: all entries below
+    ``checked_until`` are dead letters to spare, except perhaps ``ids``."""
+
+    __slots__ = ("has_news", "quiet_until_ms")
+
+    def __init__(self, stream: Stream) -> None:
+        super().__init__(stream)
+        self.has_news = False  # More was spared since the last line in the log.
+        self.quiet_until_ms = 0

@@ -173,4 +173,5 @@ class StreamSnapshot:
     cron: dict[bytes, CronJob | None] | None  # By name; None for a deleted one.
     producers: ProducersSnapshot | None  # None means no change.
     settings: StreamSettings
+    spared_until: EntryID
     unique: UniqueSnapshot | None

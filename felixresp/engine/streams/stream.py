@@ -143,6 +143,7 @@ class Stream(Value):
         "releases",
         "schedule",
         "settings",
+        "spared_until",
         "unique",
     )  # fmt: skip
 
@@ -163,6 +164,8 @@ class Stream(Value):
         self.schedule: Schedule | None = None  # The scheduled entries.
         self.cron: Cron | None = None
         self.releases: Releases | None = None  # Made by the first trim that needs it.
+        # XTRIM has passed the entries up to here: see groups/sparing.py.
+        self.spared_until: EntryID = 0
         # Cached for XOVERVIEW: see groups/stats/task_queues.py.
         self.holds_tasks: tuple[tuple[int, int], bool] | None = None
         # Cached views of the sealed node read last, and of the node sealed last.
@@ -233,6 +236,8 @@ class Stream(Value):
     def _append(self, newest: IDParts, fields: list[bytes]) -> bytes:
         id_, ms, seq, ms_text = newest
         node = self.nodes[-1] if self.nodes else None
+        if self.spared_until and node is not None and node.last <= self.spared_until:
+            node = None  # Redis has dropped it, and ``~`` shows where nodes begin.
         if node is None or is_full(node, fields, self.ledger.settings):
             opens, size = True, opening_size(fields)
         else:
@@ -268,10 +273,10 @@ class Stream(Value):
         self.remove(present)
         return tickets
 
-    def remove(self, present: tuple[EntryID, ...]) -> None:
+    def remove(self, present: tuple[EntryID, ...], event: bytes = b"xdel") -> None:
         """Delete entries that are all known to exist."""
         if present:
-            change = Deleted(self, present)
+            change = Deleted(self, present, event)
             self.apply_deleted(change)
             self.ledger.changes.append(change)
 
@@ -564,6 +569,7 @@ class Stream(Value):
         if self.unique is not None and change.last_id < self.last_id:
             self.unique.forget_above(change.last_id)
         self.last_id = change.last_id
+        self.spared_until = min(self.spared_until, change.last_id)
         # Keep the counter's jump out of this minute's rate.
         moved = self.ledger.rates.moved
         moved[self] = moved.get(self, 0) + change.entries_added - self.entries_added
@@ -629,6 +635,7 @@ class Stream(Value):
             cron=self.cron.snapshot() if self.cron else None,
             producers=self.producers.snapshot() if self.producers else None,
             settings=self.settings,
+            spared_until=self.spared_until,
             unique=self.unique.snapshot() if self.unique else None,
         )
         self.changed_nodes.clear()

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from felixresp.config import FIELD_NAME_BYTES_MAX, RETENTIONS, Settings
 from felixresp.engine.changes import COUNT_MAX
 
+AUTO: Final = "auto"  # No retention was chosen: LIMITS, but XTRIM spares dead letters.
 LIMITS: Final = RETENTIONS[0]
 QUEUE: Final = RETENTIONS[2]
 
@@ -19,6 +20,12 @@ class StreamSettings(NamedTuple):
     unique_field: bytes = b""
     retention: str = LIMITS
     max_backlog: int = 0
+    explicit_limits: bool = False  # LIMITS was chosen, rather than AUTO.
+
+    @property
+    def chosen_retention(self) -> str:
+        is_auto = self.retention == LIMITS and not self.explicit_limits
+        return AUTO if is_auto else self.retention
 
     @property
     def has_admission_rules(self) -> bool:
@@ -34,9 +41,19 @@ class StreamSettings(NamedTuple):
 PLAIN: Final = StreamSettings()
 
 
+def chosen_settings(
+    due_field: bytes, unique_field: bytes, retention: str, max_backlog: int
+) -> StreamSettings:
+    """Return the settings for a user's values, whose retention may be AUTO."""
+    kind = LIMITS if retention == AUTO else retention
+    return StreamSettings(
+        due_field, unique_field, kind, max_backlog, retention == LIMITS
+    )
+
+
 def server_defaults(settings: Settings) -> StreamSettings:
     """Return the settings that a new stream gets."""
-    return StreamSettings(
+    return chosen_settings(
         settings.stream_due_field.encode("utf-8", "surrogateescape"),
         settings.stream_unique_field.encode("utf-8", "surrogateescape"),
         settings.stream_retention,

@@ -25,6 +25,7 @@ from felixresp.engine.changes import (
 from felixresp.engine.ids import EntryID
 from felixresp.engine.payload.packing import pack_id, unpack_id
 from felixresp.engine.streams.producers import History, Tracked
+from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.stream_settings import StreamSettings
 from felixresp.engine.streams.unique import DIGEST_BYTES
 from felixresp.storage.formats.fields import (
@@ -133,7 +134,7 @@ _UNIQUE_SET: Final = Struct("<BQ16s16sB")
 
 
 def encode_stream_settings(settings: StreamSettings) -> bytes:
-    due, unique, retention, backlog = settings
+    due, unique, retention, backlog, _ = settings
     fixed = _SETTINGS.pack(RETENTIONS.index(retention), backlog, len(due), len(unique))
     return fixed + due + unique
 
@@ -146,13 +147,24 @@ def decode_stream_settings(data: bytes, at: int) -> tuple[StreamSettings, int]:
 
 
 def _write_configured(c: StreamConfigured) -> bytes:
-    return TARGET.pack(c.KIND, c.target.number) + encode_stream_settings(c.settings)
+    data = TARGET.pack(c.KIND, c.target.number) + encode_stream_settings(c.settings)
+    return data + _explicit_mark(c.target) if c.settings.explicit_limits else data
+
+
+def _explicit_mark(stream: Stream) -> bytes:
+    """Follows settings with an explicit LIMITS. No trim writes a Thinned without IDs,
+    and to 0.4.0 it is a change without effect."""
+    return write_ids(Thinned(stream, ()))
 
 
 def _read_configured(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     _, number = TARGET.unpack_from(data, at)
     settings, end = decode_stream_settings(data, at + TARGET.size)
-    return StreamConfigured(targets.stream(number), settings), end
+    stream = targets.stream(number)
+    mark = _explicit_mark(stream)
+    if data.startswith(mark, end):
+        settings, end = settings._replace(explicit_limits=True), end + len(mark)
+    return StreamConfigured(stream, settings), end
 
 
 def _write_unique_set(c: UniqueSet) -> bytes:

@@ -35,7 +35,7 @@ def test_each_option_changes_only_its_setting(driver):
 @pytest.mark.parametrize(
     ("option", "error"),
     [
-        ("RETENTION work", "RETENTION must be LIMITS, ACKED or QUEUE"),
+        ("RETENTION work", "RETENTION must be AUTO, LIMITS, ACKED or QUEUE"),
         ("MAX-BACKLOG -1", "MAX-BACKLOG must be >= 0"),
         ("MAX-BACKLOG x", "value is not an integer or out of range"),
         ("UNIQUE-FIELD " + "n" * 129, "A field name must have at most 128 bytes"),

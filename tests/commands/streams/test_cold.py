@@ -17,6 +17,7 @@ XADD s <new> f v
 XADD t <new> f v
 XADD s <policy> <trim> <new> f v
 XTRIM s <trim> <policy>
+XTRIM s <trim>
 XDEL s <id> <id> <id>
 XDELEX s <policy> IDS 3 <id> <id> <id>
 XACKDEL s <group> <policy> IDS 3 <id> <id> <id>

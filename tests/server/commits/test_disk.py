@@ -95,6 +95,23 @@ def test_on_a_full_disk_work_is_finished_and_none_is_taken(
     assert "there is room again" in said
 
 
+def test_on_a_full_disk_a_trim_gets_past_a_dead_letter(tmp_path: Path) -> None:
+    disk = Bad()
+    journal = store(tmp_path, disk)
+    with RunningServer(journal) as running, running.connect() as client:
+        client.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+        client.call("XGROUP", "CONFIG", "SET", "s", "g", "max-attempts", 1)
+        ids = client.call_many([("XADD", "s", "*", "f", "v")] * 300)
+        client.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
+        client.call("XNACK", "s", "g", "FAIL", "IDS", 1, ids[0])
+        fill(disk, running, journal)
+
+        client.call("XTRIM", "s", "MAXLEN", 0)
+
+        assert client.call("XLEN", "s") == 1
+        disk.failing = ""
+
+
 def test_a_disk_without_any_room_does_not_end_the_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -44,7 +44,12 @@ def trimmed(
         ids = [id_ for id_ in ids if not is_needed(model, id_)]
     if length_max is None:
         ids = [id_ for id_ in ids if id_ < min_id]
-    return ids[:surplus]
+    return [id_ for id_ in ids[:surplus] if policy or not _is_spared(model, id_)]
+
+
+def _is_spared(model: Model, id_: int) -> bool:
+    letters = (g.dead.get(id_) or g.redriven.get(id_) for g in model.groups.values())
+    return any(letter and letter.cause == b"attempts" for letter in letters)
 
 
 def _needs(group: Group, id_: int) -> bool:

@@ -69,7 +69,7 @@ class DeletionRules(SettleRules):
         needed = self._needed()
         trimming = Trimming(Trim(length, min_id, whole, limit), policy)
 
-        gone = self.run(lambda: trimming.apply(self._context(), self.stream))
+        gone = self.run(lambda: trimming.apply_xtrim(self._context(), self.stream))
 
         most = min(len(wanted), limit) if whole and limit else len(wanted)
         # how many are in nodes that may go depends on the nodes, which it has not
@@ -88,6 +88,16 @@ class DeletionRules(SettleRules):
         self.note()  # what comes now is another command
         self._ack(*self._pending_marks(data, how))
         self.trim_by_policy(length, 0, whole, 0, b"ACKED")
+
+    @precondition(
+        lambda self: (
+            any(g.dead or g.redriven for g in self.model.groups.values())
+            or self.stream.spared_until
+        )
+    )
+    @rule(length=st.one_of(st.none(), st.integers(0, 9)), back=st.integers(0, 9))
+    def trim_without_policy(self, length: int | None, back: int) -> None:
+        self.trim_by_policy(length, back, False, 0, b"")
 
     def _ack_and_delete(
         self, name: bytes, marks: Sequence[Mark], policy: bytes

@@ -57,6 +57,7 @@ COMMANDS = """
 2 XDEL {stream} {id}
 3 XGROUP CREATE {stream} {group} 0 MKSTREAM
 1 XGROUP CONFIG SET {stream} {group} key-field key
+2 XGROUP CONFIG SET {stream} {group} max-attempts 1
 1 XGROUP DELCONSUMER {stream} {group} c{few}
 8 XREADGROUP GROUP {group} c{few} COUNT {few} STREAMS {stream} >
 4 XACK {stream} {group} {id} {id} {id}

@@ -1,0 +1,179 @@
+"""XTRIM without a policy: spare the dead letters that ran out of attempts.
+
+On Redis these jobs would still be pending, so a client that trims below the oldest
+pending entry does not mean to remove them. A redriven one is spared until it is done.
+
+The trim ends where it would if nothing had ever been spared, and removes all other
+entries below that. The next one continues above ``Stream.spared_until``. Up to there it
+looks only at what groups have released since.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import accumulate, takewhile
+from operator import attrgetter
+from typing import Any
+
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import EntryID
+from felixresp.engine.rates import MINUTE_MS
+from felixresp.engine.streams.cache import need
+from felixresp.engine.streams.nodes import Node
+from felixresp.engine.streams.releases import Releases, Spared
+from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.trimming import (
+    Trim,
+    count_spared,
+    drop_nodes,
+    has_spared,
+    mark_passed,
+    reach_beyond_spared,
+)
+
+_READ_AHEAD = 256  # The nodes of so many dead letters are loaded together.
+_last, _live = attrgetter("last"), attrgetter("live")
+
+AtOnce = Callable[[Callable[[], Any]], Any]  # Runs a step, and loads what it misses.
+
+
+def may_spare(stream: Stream) -> bool:
+    """False if a plain trim does the same."""
+    return bool(stream.spared_until) or any(
+        map(_may_have_letters, stream.groups.values())
+    )
+
+
+class SparingTrim:
+    """One XTRIM. It reads only the nodes of which it keeps a part."""
+
+    def __init__(self, stream: Stream, trim: Trim, at_once: AtOnce) -> None:
+        """Raises NotResident; run() does not."""
+        self._stream, self._at_once = stream, at_once
+        self._groups = list(filter(_may_have_letters, stream.groups.values()))
+        if missing := [group for group in self._groups if not group.resident]:
+            raise NotResident(stream, (), missing)
+        self._continues = has_spared(stream)
+        self._start = stream.spared_until + 1 if self._continues else stream.first_id()
+        self._before = min(reach_beyond_spared(stream, trim), stream.last_id + 1)
+        self._limit = trim.limit if trim.whole and trim.limit else stream.length
+        self._gone = 0
+
+    def run(self, now_ms: int) -> int:
+        """Trim, and return the number removed."""
+        stream, start, before = self._stream, self._start, self._before
+        letters = self._letters(start, before)
+        first = next(filter(self._exists, letters), before)
+        if not self._continues:
+            self._gone = int(self._at_once(partial(stream.trim_below, first)))
+            if first == before:
+                return self._gone
+        releases = stream.releases = stream.releases or Releases(stream)
+        spared = releases.spared = releases.spared or Spared(stream)
+        self._remove(start, before, letters)
+        mark_passed(stream, before)
+        self._remove_released(spared, min(start, before))
+        if spared.checked_until >= start:
+            spared.checked_until = stream.spared_until + 1
+        spared.has_news |= first < before
+        if spared.has_news and now_ms >= spared.quiet_until_ms:
+            spared.has_news, spared.quiet_until_ms = False, now_ms + MINUTE_MS
+            self._log()
+        return self._gone
+
+    def _letters(self, start: EntryID, before: EntryID) -> list[EntryID]:
+        """The IDs to spare in [start, before), ascending. Some may have no entry."""
+        found: set[EntryID] = set()
+        for group in self._groups:
+            letters = list(group.dead_letters.between(start, before - 1))
+            if redriven := group.dead_letters.redriven:
+                pending = takewhile(before.__gt__, group.pending_from(start))
+                letters += [redriven[id_] for id_ in pending if id_ in redriven]
+            found.update([one.id for one in letters if one.cause == b"attempts"])
+        return sorted(found)
+
+    def _exists(self, id_: EntryID) -> bool:
+        return bool(self._at_once(partial(self._stream.contains, id_)))
+
+    def _remove_released(self, spared: Spared, before: EntryID) -> None:
+        """Remove what earlier trims spared, and is no dead letter any more."""
+        nodes = self._stream.nodes
+        while (start := spared.first_from(0)) < before and self._gone < self._limit:
+            stop, at = before, bisect_left(nodes, start, key=_last)
+            if start < spared.checked_until and at < len(nodes):  # Only its node.
+                start, stop = nodes[at].first, min(nodes[at].last + 1, before)
+            reached = self._remove(start, stop, self._letters(start, stop))
+            spared.check_off(reached - 1, 0)
+
+    def _remove(
+        self, start: EntryID, before: EntryID, letters: Sequence[EntryID]
+    ) -> EntryID:
+        """Remove [start, before) but for ``letters``; return how far LIMIT allowed."""
+        while start < before and self._gone < self._limit:
+            start = self._at_once(partial(self._step, start, before, letters))
+        return min(start, before)
+
+    def _step(
+        self, start: EntryID, before: EntryID, letters: Sequence[EntryID]
+    ) -> EntryID:
+        """Drop the nodes up to the next letter, or else thin out one node. Returns
+        where to continue. Raises NotResident."""
+        stream, nodes = self._stream, self._stream.nodes
+        at = bisect_left(nodes, start, key=_last)
+        if at == len(nodes) or nodes[at].first >= before:
+            return before
+        node = nodes[at]
+        low, high = bisect_left(letters, node.first), bisect_right(letters, node.last)
+        if start <= node.first:
+            stop = letters[low] if low < len(letters) else before
+            if run := self._drop(nodes[at : bisect_left(nodes, stop, at, key=_last)]):
+                return run[-1].last + 1
+        reached = node.last + 1
+        if high - low != node.count:  # After an outage most nodes have only letters.
+            if not node.resident:
+                need(stream, [node.first, *letters[high : high + _READ_AHEAD]])
+            reached = self._thin(node, start, before, set(letters[low:high]))
+        if at and node.last < before:  # The cache does not shrink during a command.
+            stream.ledger.cache.evict(node)
+        return reached
+
+    def _drop(self, run: list[Node]) -> list[Node]:
+        """Drop and return as many of these nodes as LIMIT allows."""
+        totals = list(accumulate(map(_live, run)))
+        run = run[: bisect_right(totals, self._limit - self._gone)]
+        if run:
+            drop_nodes(self._stream, run, self._count(totals[len(run) - 1]))
+        return run
+
+    def _thin(
+        self, node: Node, start: EntryID, before: EntryID, letters: set[EntryID]
+    ) -> EntryID:
+        view, room = self._stream.view(node), self._limit - self._gone
+        positions = range(view.position(start), view.position(before))
+        ids = [view.ids[at] for at in positions if not node.dead >> at & 1]
+        free = [id_ for id_ in ids if id_ not in letters]
+        self._stream.remove(tuple(free[:room]), self._count(min(len(free), room)))
+        return free[room] if len(free) > room else node.last + 1
+
+    def _count(self, removed: int) -> bytes:
+        """Count removed entries, and return their event: the whole trim has one."""
+        event = b"xtrim" if removed and not self._gone else b""
+        self._gone += removed
+        return event
+
+    def _log(self) -> None:
+        stream = self._stream
+        if count := self._at_once(partial(count_spared, stream)):
+            stream.ledger.notices.append(
+                f"XTRIM has spared {count} dead letters in stream"
+                f" {repr(stream.key)[1:]}; XDLQ REDRIVE or XDLQ DISCARD them"
+            )
+
+
+def _may_have_letters(group: Group) -> bool:
+    if (counts := group.evicted_counts) is not None:
+        return bool(counts.letters or counts.owed)  # A redriven letter is owed.
+    return bool(group.dead_letters.listed or group.dead_letters.redriven)
