@@ -10,6 +10,7 @@ has state that no other command can copy.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from felixresp.cli.copy.group_copy import GroupCopy
@@ -153,6 +154,10 @@ class StreamCopy:
                 options += name.replace("_", "-"), value
         if options:
             self._target.ask("XCFGSET", key, *options)
+        if wanted.retention == b"limits" != present.retention:
+            # XCFGGET says limits for the default too, which spares dead letters.
+            with suppress(ReplyError):  # 0.4.0 has no AUTO.
+                self._target.ask("XCFGSET", key, "RETENTION", "AUTO")
 
     def _report_missing(
         self, key: bytes, old: StreamFacts, *, has_settings: bool

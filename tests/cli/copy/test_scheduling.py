@@ -192,3 +192,17 @@ def test_a_copy_in_steps_does_not_continue_after_the_targets_own_ids(
     copy()
 
     assert (copy.status, describe(target)) == (0, describe(source))
+
+
+@pytest.mark.usefixtures("in_steps")
+def test_in_steps_a_lifted_retention_does_not_become_explicit_limits(pair, tmp_path):
+    source, target = pair(FELIXRESP, FELIXRESP)
+    copy, ask, there = Copier(tmp_path, source, target), Raw(source), Raw(target)
+    hand_out(ask, "jobs", "1-0", "2-0")
+    for retention in ("ACKED", "AUTO"):
+        ask("XCFGSET", "jobs", "RETENTION", retention)
+        copy()
+    there("XGROUP", "CONFIG", "SET", *GROUP, "max-attempts", 1)
+    there("XNACK", *GROUP, "FAIL", "IDS", 1, "1-0")
+
+    assert there("XTRIM", "jobs", "MAXLEN", 0) == 1
