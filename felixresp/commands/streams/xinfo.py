@@ -17,6 +17,11 @@ from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, one_key
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.consumers.handouts import Consumer
+from felixresp.engine.groups.consumers.ownership import (
+    count_owned,
+    name_of_unowned,
+    owner_of,
+)
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.reports import last_delivered, shown_entries_read
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, format_id
@@ -88,7 +93,7 @@ def consumers(ctx: Context, args: Args) -> Reply:
         Map(
             (
                 (b"name", consumer.name),
-                (b"pending", consumer.pending),
+                (b"pending", count_owned(group, consumer)),
                 (b"idle", max(now_ms - consumer.seen_ms, 0)),
                 (b"inactive", _since(consumer.active_ms, now_ms)),
             )
@@ -180,7 +185,7 @@ def _entry(found: Stream, id_: EntryID) -> Reply:
 def _full_group(group: Group, count: int | None, resp: int) -> Reply:
     """One group of XINFO STREAM FULL. ``count`` limits each PEL; None shows all."""
     members = _sorted_consumers(group)
-    held = {member: member.pending for member in members}
+    held = {member: count_owned(group, member) for member in members}
     first = _first_held(group, held, count)
     encoded = [
         _full_consumer(group, m, held[m], first.get(m, ()), resp) for m in members
@@ -211,9 +216,10 @@ def _first_held(
             searched.add(consumer)
             found[consumer] = []
         elif pending:
-            found[consumer] = group.held_by(consumer)[:count]
+            ids = group.held_by(consumer)
+            found[consumer] = [id_ for id_ in ids if owner_of(group, id_)][:count]
     for id_ in group.pending_from() if searched else ():
-        holder = group.pending[id_].consumer
+        holder = owner_of(group, id_)
         if holder in searched:
             found[holder].append(id_)
             if len(found[holder]) == count:
@@ -224,12 +230,12 @@ def _first_held(
 
 
 def _full_pending(group: Group, ids: Iterable[EntryID]) -> Reply:
-    """The rows of a group's PEL. Unowned entries have no consumer or delivery time."""
+    """The rows of a group's PEL. Unowned entries have no delivery time."""
     rows: list[Reply] = []
     for id_ in ids:
-        handout = group.pending[id_]
-        name = handout.consumer.name if handout.consumer else b""
-        handed_ms = handout.handed_ms if handout.consumer else 0
+        owner = owner_of(group, id_)
+        name = owner.name if owner else name_of_unowned(group, id_)
+        handed_ms = group.pending[id_].handed_ms if owner else 0
         rows.append([format_id(id_), name, handed_ms, group.tally(id_).deliveries])
     return rows
 

@@ -12,6 +12,7 @@ from collections.abc import Container, Iterable, Sequence, Set
 from operator import attrgetter
 
 from felixresp.engine.changes import Discarded, Thinned
+from felixresp.engine.groups.consumers.progress import note_deletion
 from felixresp.engine.groups.dlq.dead_letters import record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.settle import acked
@@ -43,6 +44,7 @@ def delete(stream: Stream, ids: Sequence[EntryID], policy: bytes) -> Sequence[in
     unneeded = (id_ for id_ in dict.fromkeys(ids) if id_ not in kept)
     deleted = {id_: DELETED for id_ in unneeded if stream.contains(id_)}
     tickets = stream.remove_and_cancel(tuple(deleted), ids)
+    note_deletion(stream, list(deleted))
     if tickets:
         deleted.update(dict.fromkeys(tickets, DELETED))
         kept -= set(tickets)

@@ -15,6 +15,7 @@ from felixresp.engine.ids import EntryID
 if TYPE_CHECKING:
     from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.streams.stream import Stream
 
 _SLACK: Final = 64
 _GROWTH: Final = 4  # Acks are compacted at this many times the work of doing so.
@@ -145,6 +146,13 @@ def note_settled(
                 note_entry(handout, id_)
                 noted = handout
     return found
+
+
+def note_deletion(stream: Stream, ids: list[EntryID]) -> None:
+    """For entries that are deleted by ID: a trim is not a worker's doing."""
+    for group in stream.groups.values():
+        if group.pending:
+            note_settled(group, ids)
 
 
 def note_entry(handout: HandOut, id_: EntryID) -> None:
