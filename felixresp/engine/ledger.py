@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from felixresp.config import Settings
 from felixresp.engine.due import NEVER, DeadlineQueue
 from felixresp.engine.due_queues import DueQueues
+from felixresp.engine.group_log import GroupLog
 from felixresp.engine.maintenance import CollectionMaintenance
 from felixresp.engine.outages import Outages
 from felixresp.engine.rates import Rates
@@ -60,6 +61,7 @@ class Ledger:
         # Deliveries of the last command that were charged an attempt, and its pops.
         self.handed: list[HandOut | UnconfirmedPop] = []
         self.notices: list[str] = []  # Lines for the log.
+        self.group_log = GroupLog(self.notices, now)
         self.counts: Counter[str] = Counter()  # Counters for INFO.
         # Estimate of released objects in reference cycles, which only the garbage
         # collector can free.

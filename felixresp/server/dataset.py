@@ -227,6 +227,7 @@ class Dataset:
         """Commit and close the store."""
         self.committer.pop_grace.end_all()
         self.finish_undo()
+        self.keyspace.ledger.group_log.flush_all()
         self._store_deadlines()
         self.follow_clock()
         self.committer.commit()
@@ -244,8 +245,8 @@ class Dataset:
         lost them at once: then no reply that saw them may be sent."""
         keyspace = self.keyspace
         changes = keyspace.take()
-        while keyspace.ledger.notices:
-            log_line(keyspace.ledger.notices.pop(0))
+        if keyspace.ledger.notices:
+            self.log_notices()
         if not changes or keyspace.ledger.abandoned:
             return True
         if ahead_ms := keyspace.ledger.wall_ahead_ms:
@@ -262,6 +263,11 @@ class Dataset:
         foreign = keyspace.foreign
         self.on_changes(changes if foreign is None else foreign.screen(changes))
         return True
+
+    def log_notices(self) -> None:
+        notices = self.keyspace.ledger.notices
+        while notices:
+            log_line(notices.pop(0))
 
     def end_turn(self) -> None:
         """Commit all changes of the turn together."""

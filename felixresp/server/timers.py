@@ -109,7 +109,15 @@ class Timers:
         )
         if not dataset.store.saving:
             self._maintenance_ms = min(self._maintenance_ms, self._heap.check(now_ms))
+        self._flush_group_log(now_ms)
         self._scheduler.run()
+
+    def _flush_group_log(self, now_ms: int) -> None:
+        """It needs no deadline: the outage watch has the timer fire every second."""
+        dataset = self._server.dataset
+        if not dataset.keyspace.ledger.group_log.flush(now_ms):
+            self._maintenance_ms = now_ms
+        dataset.log_notices()
 
     def _empty_trash(self) -> None:
         """Free a slice of the collections that were dropped."""

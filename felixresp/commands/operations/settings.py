@@ -97,7 +97,7 @@ def set_(ctx: Context, args: Args) -> Reply:
     ctx.settings.changed.update(
         name for name, text in before.items() if ctx.settings.get(name) != text
     )
-    if any(name.startswith("group-") for name in values):
+    if any(name.startswith(("group-", "lookahead-")) for name in values):
         ctx.keyspace.follow_settings(ctx.now_ms)
     if "requirepass" in values:
         ctx.server.users.require_password()

@@ -15,6 +15,7 @@ from felixresp.engine.groups.claims import is_spent
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
 from felixresp.engine.groups.lanes.passed_over import Bits
+from felixresp.engine.groups.stats.limit_warnings import warn_acked_ahead
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
 from felixresp.engine.streams.gaps import entries_read_after, may_be_gone
@@ -159,4 +160,5 @@ def ranges_full(group: Group) -> bool:
     if not group.is_acked_ahead:
         return False
     group.refuse_poll("polls_blocked_by_acked_ahead")
+    warn_acked_ahead(group)
     return True

@@ -43,6 +43,7 @@ from felixresp.engine.groups.plans import (
     ranges_full,
     redelivery_candidates,
 )
+from felixresp.engine.groups.stats.limit_warnings import warn_in_flight
 from felixresp.engine.groups.stats.task_runs import note_delivery
 from felixresp.engine.ids import EntryID
 
@@ -279,7 +280,7 @@ def _poll_limit(group: Group, count: int) -> int:
         return 0
     if is_dlq_full(group):
         group.refuse_poll("polls_blocked_by_dead_letters")
-        warn_if_filling(group)  # Not logged yet after a restart.
+        warn_if_filling(group)
         return 0
     return min(count, settings.group_max_poll_entries)
 
@@ -292,6 +293,7 @@ def _under_cap(group: Group, limit: int) -> int:
         if left <= 0:
             group.activity.polls_capped += 1
             group.refuse_poll("polls_capped")
+            warn_in_flight(group)
     return limit
 
 

@@ -273,14 +273,14 @@ def test_the_operator_hears_that_a_list_of_dead_letters_fills(driver: Driver) ->
         driver.run(f"XNACK s g FATAL IDS 1 1-{number}")
         told.append(len(notices))
 
-    assert told == [0, 1, 1, 2]
-    assert "has 2 dead letters: with 4 it will hand out no more" in notices[0]
-    assert "hands out nothing: its list of dead letters is full" in notices[1]
+    assert told == [1, 2, 2, 3]
+    assert "has 2 dead letters: with 4 it will hand out no more" in notices[1]
+    assert "hands out nothing: its list of dead letters is full" in notices[2]
 
     driver.script("XREADGROUP GROUP g c STREAMS s >\n XDLQ REDRIVE s g 1-4")
     driver.script("XREADGROUP GROUP g c STREAMS s >\n XNACK s g FATAL IDS 1 1-4")
 
-    assert notices[2:] == notices[1:2]
+    assert len(notices) == 3  # A group that hovers at its limit does not flood the log.
 
 
 def test_every_reason_to_hand_out_nothing_is_told(pending: Driver) -> None:

@@ -111,6 +111,7 @@ class Jobs(Driver):
     def wait(self, ms: int = 10) -> bool:
         """Let time pass and run the timers. Returns whether readers were woken."""
         self.now_ms += ms
+        self.keyspace.now_ms = self.now_ms
         self._commit()
         ledger = self.keyspace.ledger
         while (due_ms := ledger.next_deadline()) is not None and due_ms <= self.now_ms:
@@ -118,4 +119,19 @@ class Jobs(Driver):
                 self.keyspace.run_due_timers(self.now_ms)
             except NotResident as missing:
                 self.server.load(missing)
+        while not ledger.group_log.flush(self.now_ms):
+            pass
         return any(change.WAKES for change in ledger.changes)
+
+    def dead_letter(self, count: int) -> None:
+        """Add so many entries, and reject them."""
+        self.fill([b""] * count)
+        while ids := self.poll(1000):
+            self.script(f"XNACK s g FATAL IDS {len(ids)} {' '.join(map(str, ids))}")
+
+    def logged(self, word: str = "") -> list[str]:
+        """The lines with this word since the last call."""
+        notices = self.keyspace.ledger.notices
+        lines = [line for line in notices if word in line]
+        notices.clear()
+        return lines

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.changes import Died, Discarded, Finished, Redriven, Tally
 from felixresp.engine.groups.dlq.dead_letter_index import DeadLetterIndex
 from felixresp.engine.groups.dlq.dead_letter_rate import NO_RATE, DeadLetterRate
+from felixresp.engine.groups.stats.limit_warnings import config_command
 from felixresp.engine.groups.stats.task_runs import note_dead, note_lost
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
 TOO_LATE_MS: Final = 2**64  # Later than any letter's dead_ms.
 _HOUR_MS: Final = MINUTES * MINUTE_MS
+_DIED: Final = "new dead letters; XDLQ LIST says why they died"
 _INTERNED_MAX: Final = 1000
 _interned: Final[dict[bytes, bytes]] = {}
 _id = attrgetter("id")
@@ -64,15 +66,7 @@ def intern_reason(text: bytes) -> bytes:
 class DeadLetters:
     """One group's dead letters, both listed and redriven."""
 
-    __slots__ = (
-        "by_death",
-        "by_id",
-        "listed",
-        "rate",
-        "redriven",
-        "warned_half",
-        "warned_limit"
-    )  # fmt: skip
+    __slots__ = ("by_death", "by_id", "listed", "rate", "redriven", "warned_half")
 
     def __init__(self) -> None:
         self.listed: dict[EntryID, DeadLetter] = {}
@@ -80,9 +74,7 @@ class DeadLetters:
         # Indexes of ``listed``, keyed by ID and by (dead_ms, ID).
         self.by_id = self.by_death = _NO_LETTERS
         self.rate = NO_RATE
-        # Warnings already logged: half full, and full at this limit.
-        self.warned_half = False
-        self.warned_limit = 0
+        self.warned_half = False  # The log has said that the DLQ is half full.
 
     def add(self, *letters: DeadLetter) -> None:
         self._unlist(ids_of(letters))
@@ -121,7 +113,6 @@ class DeadLetters:
     def remove(self, ids: Iterable[EntryID]) -> list[DeadLetter]:
         """Remove letters from the DLQ, and return those that were in it."""
         removed = self._unlist(ids)
-        self.warned_limit = 0
         if not self.listed:
             self.warned_half = False
         return removed
@@ -199,6 +190,7 @@ def record_losses(
             note_lost(group, ids_of(letters), how, letters[0].dead_ms)
             note_dead(group, ids_of(letters), letters[0].dead_ms)
         group.record(Died(group, tuple(letters), how))
+        group.ledger.group_log.count(group, _DIED, died)
         warn_if_filling(group)
     if group.starved and (gone or letters):
         group.ready()
@@ -238,19 +230,22 @@ def is_dlq_full(group: Group) -> bool:
 
 
 def warn_if_filling(group: Group) -> None:
-    """Log once when the DLQ is half full, and once when it is full."""
+    """Log once when the DLQ is half full, and once a minute while it is full."""
     letters, limit = group.dead_letters, group.settings.group_max_dead_letters
-    count = len(letters.listed)
+    count, ledger = len(letters.listed), group.ledger
     if count >= limit:
-        if letters.warned_limit != limit:
-            letters.warned_half, letters.warned_limit = True, limit
-            group.ledger.notices.append(
+        letters.warned_half = True
+        if ledger.group_log.admits(group, "held back by max-dead-letters"):
+            command = config_command(group, "max-dead-letters NUMBER")
+            ledger.notices.append(
                 f"{group} hands out nothing: its list of dead letters is full;"
-                f" XDLQ REDRIVE or XDLQ DISCARD some"
+                f" XDLQ REDRIVE or XDLQ DISCARD some, or raise the limit of {limit}"
+                f" with {command}"
             )
     elif 2 * count >= limit and not letters.warned_half:
         letters.warned_half = True
-        group.ledger.notices.append(
-            f"{group} has {count} dead letters: with {limit} it will hand out no more;"
-            f" XDLQ LIST says why they died"
-        )
+        if ledger.group_log.admits(group, "at half of max-dead-letters"):
+            ledger.notices.append(
+                f"{group} has {count} dead letters: with {limit} it will hand out no"
+                f" more; XDLQ LIST says why they died"
+            )

@@ -13,6 +13,7 @@ from felixresp.config import Settings
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.lanes import DroppedLanes, Lanes
 from felixresp.engine.groups.lanes.rate_limits import Breaker, KeyRate, Rate
+from felixresp.engine.groups.stats.limit_warnings import warn_lookahead
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
 
 if TYPE_CHECKING:
@@ -332,8 +333,11 @@ class DeliveryLimits:
             self.count_memory()
             if not self.unseen:
                 group.stream.heads_max = MAX_ID  # The next XADD calls look_soon().
-            elif group.starved and self.waits_for_memory():
-                # run_due() wakes the readers, and only one that is left asks again.
-                due_ms = min(due_ms, self.now_ms + _RETRY_MS)
+            else:
+                is_shared = self.waits_for_memory()
+                warn_lookahead(group, is_shared=is_shared)
+                if group.starved and is_shared:
+                    # run_due() wakes the readers, and only one that is left asks again.
+                    due_ms = min(due_ms, self.now_ms + _RETRY_MS)
         if due_ms != NEVER:
             group.arm_at(due_ms)

@@ -1,0 +1,112 @@
+"""Rate-limit the log's lines about groups.
+
+Each topic has at most one line a minute for a group, and names only a few groups a
+minute. One more line then counts the others.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.rates import MINUTE_MS
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+NAMED_MAX: Final = 20
+_SLICE: Final = 500
+
+
+class _Quiet:
+    """The minute after a group's line. It must not keep a deleted group in memory."""
+
+    __slots__ = ("count", "name", "number", "topic", "until_ms")
+
+    def __init__(self, topic: str, number: int, name: str, now_ms: int) -> None:
+        self.topic, self.number, self.name = topic, number, name
+        self.until_ms = now_ms + MINUTE_MS
+        self.count = 0  # Of events since the line.
+
+
+class _Budget:
+    """One minute of a topic."""
+
+    __slots__ = ("groups", "unnamed_count", "until_ms")
+
+    def __init__(self, now_ms: int) -> None:
+        self.until_ms = now_ms + MINUTE_MS
+        self.groups = self.unnamed_count = 0
+
+
+class GroupLog:
+    """The server calls flush() about once a second."""
+
+    def __init__(self, notices: list[str], now: Callable[[], int]) -> None:
+        self._notices = notices
+        self._now = now
+        self._quiet: dict[tuple[str, int], _Quiet] = {}
+        self._ending: deque[_Quiet] = deque()
+        self._budgets: dict[str, _Budget] = {}
+
+    def admits(self, group: Group, topic: str) -> bool:
+        """Whether the caller may log a line about a state of the group now."""
+        if (topic, group.number) in self._quiet:
+            return False
+        return self._begin(topic, group.number, "", self._now())
+
+    def count(self, group: Group, topic: str, count: int) -> None:
+        """Log a number of events, now or when the group's quiet minute ends."""
+        quiet = self._quiet.get((topic, group.number))
+        if quiet is None:
+            self._report(topic, group.number, str(group), count, self._now())
+        else:
+            quiet.count += count
+
+    def flush(self, now_ms: int) -> bool:
+        """End a slice of the minutes that are over. Returns whether that was all."""
+        self._end_budgets(now_ms)
+        ending = self._ending
+        for _ in range(_SLICE):
+            if not ending or ending[0].until_ms > now_ms:
+                return True
+            quiet = ending.popleft()
+            del self._quiet[quiet.topic, quiet.number]
+            if quiet.count:
+                self._report(quiet.topic, quiet.number, quiet.name, quiet.count, now_ms)
+        return False
+
+    def flush_all(self) -> None:
+        """Report what is left, as the server stops."""
+        while self._ending:
+            self.flush(self._ending[0].until_ms)
+
+    def _report(
+        self, topic: str, number: int, name: str, count: int, now_ms: int
+    ) -> None:
+        if self._begin(topic, number, name, now_ms):
+            self._notices.append(f"{name}: {count} {topic}")
+        else:
+            self._budgets[topic].unnamed_count += count
+
+    def _begin(self, topic: str, number: int, name: str, now_ms: int) -> bool:
+        """Begin a group's quiet minute. Returns whether the budget has a line left."""
+        quiet = _Quiet(topic, number, name, now_ms)
+        self._quiet[topic, number] = quiet
+        self._ending.append(quiet)
+        budget = self._budgets.setdefault(topic, _Budget(now_ms))
+        budget.groups += 1
+        return budget.groups <= NAMED_MAX
+
+    def _end_budgets(self, now_ms: int) -> None:
+        for topic, budget in list(self._budgets.items()):
+            if budget.until_ms > now_ms:
+                continue
+            del self._budgets[topic]
+            more, count = budget.groups - NAMED_MAX, budget.unnamed_count
+            if more > 0:
+                what = f"{count} {topic}" if count else topic
+                self._notices.append(
+                    f"{more} more groups, which felixresp queues shows: {what}"
+                )
