@@ -75,6 +75,13 @@ groups:
         annotations:
           summary: "Groups on {{ $labels.instance }} have been paused for an hour"
           description: "felixresp queues lists them. Resume them with XGROUP RESUME."
+      - alert: DeadLettersPileUp
+        expr: felixresp_streams{state="overfull"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queues on {{ $labels.instance }} that go on beyond max-dead-letters: {{ $value }}"
+          description: "felixresp queues lists them. Redrive or discard dead letters: these queues stop when memory is short."
       - alert: JobsDie
         expr: sum by (instance, cause) (increase(felixresp_dead_entries_total[15m])) > 10
         labels: {severity: warning}

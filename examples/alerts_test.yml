@@ -70,6 +70,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="PausedAndForgotten", instance="a"}', value: 1}
 
+  - name: a queue beyond its limit of dead letters fires
+    interval: 1m
+    input_series:
+      - {series: 'felixresp_streams{instance="a", state="overfull"}', values: "1x120"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="DeadLettersPileUp"}', value: 1}
+
   - name: no alert fires on a healthy server
     interval: 1m
     input_series:

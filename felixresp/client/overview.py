@@ -36,7 +36,7 @@ class Group:
     dead_hour: int = 0
     workers: int = 0
     last_poll: int = 0
-    blocked_by: Sequence[str] = ()  # Of keys, rate, breaker and lookahead.
+    blocked_by: Sequence[str] = ()  # Of memory, keys, rate, breaker and lookahead.
     keys: int = 0
     keys_blocked: int = 0
     rate: str = "none"  # Or "COUNT MS".

@@ -79,6 +79,7 @@ BADGES: Mapping[str, Badge] = {
     "overdue": Badge(Severity.WARN, "Job overdue", NextStep.WORKERS),
     "behind": Badge(Severity.WARN, "Falling behind", NextStep.WHY),
     "cap": Badge(Severity.WARN, "At limit", NextStep.WORKERS),
+    "overfull": Badge(Severity.WARN, "DLQ over limit", NextStep.LETTERS),
     "dying": Badge(Severity.WARN, "New dead letters", NextStep.LETTERS),
     "failing": Badge(Severity.WARN, "Jobs failing", NextStep.WHY),
     "paused": Badge(Severity.HOLD, "Paused", NextStep.RESUME),
@@ -156,7 +157,8 @@ def _harm(found: Finding) -> int:
     """The jobs that are dead, retrying or held up."""
     if found.badge is _OLD_LETTERS:
         return 0
-    held_up = 0 if found.group.state in ("dying", "failing") else found.group.waiting
+    delivers = found.group.state in ("overfull", "dying", "failing")
+    held_up = 0 if delivers else found.group.waiting
     return held_up + sum(map(_failed_jobs, found.stream.groups))
 
 
@@ -247,7 +249,9 @@ def _untold(stream: Stream, group: Group) -> Iterator[str]:
     """Yield the trouble that the sentence of the group's state leaves out."""
     state = group.state
     retrying = 0 if state in ("cap", "failing", "runs", "idle") else group.delayed
-    told = {"full": group.dead_letters, "dying": group.dead_hour}.get(state, 0)
+    told = group.dead_hour if state == "dying" else 0
+    if state in ("full", "overfull"):
+        told = group.dead_letters
     if failed := failures(
         0 if told == group.dead_letters else group.dead_letters, retrying
     ):
@@ -260,9 +264,22 @@ def _untold(stream: Stream, group: Group) -> Iterator[str]:
 
 def _full(_stream: Stream, group: Group, _now: int) -> str:
     letters = counted(group.dead_letters, "dead letter")
+    if "memory" in group.blocked_by:
+        return (
+            f"{letters}, and the server's memory is short. Delivery stops until there"
+            f" is room: discard some, or raise maxmemory.{_and_waiting(group)}"
+        )
     return (
         f"{letters}, the limit. Delivery stops until some are redriven or discarded."
         f"{_and_waiting(group)}"
+    )
+
+
+def _overfull(_stream: Stream, group: Group, _now: int) -> str:
+    letters = counted(group.dead_letters, "dead letter")
+    return (
+        f"{letters}, {number(group.dead_hour)} from the last hour. Delivery goes on"
+        " beyond max-dead-letters until memory is short: redrive or discard some."
     )
 
 
@@ -340,6 +357,7 @@ _SENTENCES: Mapping[str, Callable[[Stream, Group, int], str]] = {
     "failing": _retrying,
     "behind": _behind,
     "cap": _cap,
+    "overfull": _overfull,
     "dying": _dying,
     "paused": _paused,
 }

@@ -25,6 +25,7 @@ from felixresp.engine.value_set import ValueSet
 if TYPE_CHECKING:
     from felixresp.engine.changes import Change, UnconfirmedPop
     from felixresp.engine.groups.consumers.handouts import Connections, HandOut
+    from felixresp.engine.groups.dlq.limit import DlqSweep
     from felixresp.engine.groups.group import Group
     from felixresp.engine.groups.lanes.lanes import DroppedLanes
     from felixresp.engine.streams.cache import NodeCache
@@ -56,6 +57,7 @@ class Ledger:
         self.connections = connections
         self.holds = holds
         self.now_ms = 0  # Of the current command; only for what is not stored.
+        self.is_memory_short: Callable[[], bool] = lambda: False  # See Footprint.
         self.changes: list[Change] = []
         self.commands_done = 0  # Recovery counts each replayed change as one.
         # Deliveries of the last command that were charged an attempt, and its pops.
@@ -70,11 +72,11 @@ class Ledger:
         # To be counted again; see keys/footprint.py. Each change notes its target.
         self.resized: dict[Stream | Group, None] = {}
         # Deadlines end claims and delays. Sweeps drop idle consumers, expired
-        # idempotent IDs and, under retention QUEUE, finished entries.
+        # idempotent IDs, old dead letters and, under retention QUEUE, finished entries.
         self.deadlines: DeadlineQueue[Group] = DeadlineQueue(_is_armed)
-        self.sweeps: DeadlineQueue[Group | Producers | Releases | DroppedLanes] = (
-            DeadlineQueue(_is_swept)
-        )
+        self.sweeps: DeadlineQueue[
+            Group | Producers | Releases | DroppedLanes | DlqSweep
+        ] = DeadlineQueue(_is_swept)
         self.due_queues = DueQueues()
         # Claims due after this time do not expire yet: an earlier ack may still be
         # unread in a socket. The server advances it.
@@ -236,5 +238,7 @@ def _is_armed(deadline_ms: int, group: Group) -> bool:
     return group.armed_ms == deadline_ms and group.exists
 
 
-def _is_swept(due_ms: int, swept: Group | Producers | Releases | DroppedLanes) -> bool:
+def _is_swept(
+    due_ms: int, swept: Group | Producers | Releases | DroppedLanes | DlqSweep
+) -> bool:
     return swept.sweep_ms == due_ms and swept.exists

@@ -54,6 +54,7 @@ from felixresp.storage.base import (
 )
 from felixresp.storage.formats.stored_times import shift_change
 from felixresp.storage.shared import SharedStore
+from felixresp.system.memory import usable_bytes
 from felixresp.system.systemd import watchdog_relaxed
 
 TICK_MS: Final = 10  # Delay before the store's next tick once it has work.
@@ -121,6 +122,7 @@ class Dataset:
         keyspace = self._loaded_ahead() or new_keyspace(self._settings)
         keyspace.now_ms = self._clock.now_ms()
         keyspace.ledger.wall_ahead_ms = self._clock.wall_ahead_ms()
+        keyspace.footprint.usable_bytes = usable_bytes()
         recovered = self.store.open(keyspace)
         keyspace.take()
         if undo is None:

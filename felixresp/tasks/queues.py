@@ -17,6 +17,7 @@ GROUP = "workers"
 DUE_MS_MAX = 10**13 - 1  # The server takes 13 digits: up to the year 2286.
 DUE_MS_MIN = 10**11
 _FIELDS = "DUE-FIELD", "run_after", "UNIQUE-FIELD", "unique"
+# By these the server knows a task queue: see engine/groups/dlq/rule.py.
 FIXED_SETTINGS: dict[str, str | int] = {
     "mode": "lease",
     "key-field": "key",

@@ -63,6 +63,7 @@ _COUNTERS: Sequence[_Spec] = (
     ),
     ("skipped_entries", "entries_skipped", 1, "Entries that were deleted unfinished."),
     ("expired_entries", "entries_expired", 1, "Entries that max-age-ms finished."),
+    ("expired_dead_letters", "dead_letters_expired", 1, "Removed by discard-old."),
     ("unreadable_entries", "unreadable_entries", 1, "Entries lost on a damaged disk."),
 )
 # Label values, and the INFO fields behind them.
@@ -318,7 +319,7 @@ def _of_limits(groups: Mapping[tuple[str, str], Group]) -> Iterable[Metric]:
     labels = ["stream", "group"]
     blocked = GaugeMetricFamily(
         "felixresp_group_blocked_by",
-        "1 for each limit that holds entries back: keys, rate, breaker or lookahead.",
+        "1 for each limit that holds entries back, such as keys, rate or breaker.",
         labels=[*labels, "limit"],
     )
     rates = GaugeMetricFamily(

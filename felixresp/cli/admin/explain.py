@@ -89,6 +89,11 @@ _ADVICE: Mapping[str, Sequence[tuple[str, str]]] = {
             "redis-cli XGROUP CONFIG SET {1} max-in-flight NUMBER",
         ),
     ),
+    "overfull": (
+        ("See why jobs failed", "felixresp dead list {0}"),
+        ("Redrive the dead letters", "felixresp dead redrive {0} --all"),
+        ("Or discard them", "felixresp dead discard {0} --all"),
+    ),
     "dying": (("See why jobs failed", "felixresp dead list {0} --since 1h"),),
     "paused": (("Resume delivery", "felixresp resume {0}"),),
 }

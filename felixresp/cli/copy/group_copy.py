@@ -197,10 +197,20 @@ class GroupCopy:
             self._report.count("pending without an entry", gone)
 
     def _configure(self, key: bytes, name: bytes, old: GroupFacts) -> None:
+        # The rule's default depends on the other settings, and should stay a default.
+        others = dict(old.settings)
+        rule = others.pop(b"dead-letters-full", None)
+        self._set_differing(key, name, others)
+        if rule is not None:
+            self._set_differing(key, name, {b"dead-letters-full": rule})
+
+    def _set_differing(
+        self, key: bytes, name: bytes, settings: dict[bytes, bytes]
+    ) -> None:
         new = pairs(self._target.ask("XGROUP", "CONFIG", "GET", key, name))
         changes = [
             arg
-            for setting, value in old.settings.items()
+            for setting, value in settings.items()
             if setting in new and new[setting] != value
             for arg in (setting, value)
         ]

@@ -20,7 +20,7 @@ from felixresp.engine.rates import DIGITS
 STREAMS_MAX = 1024  # Four times the partitions that a queue can have at once.
 STATES = (
     "full", "stuck", "breaker", "unread", "nogroup", "overdue", "behind", "cap",
-    "dying", "failing", "paused", "runs", "idle",
+    "overfull", "dying", "failing", "paused", "runs", "idle",
 )  # fmt: skip
 _GROUP_SUMS = (
     "waiting", "in_work", "delayed", "owed", "finished", "finished_rate",

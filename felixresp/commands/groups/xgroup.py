@@ -34,6 +34,7 @@ from felixresp.engine.groups.admin import (
 )
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.consumers.members import consumer_named, remove_consumer
+from felixresp.engine.groups.dlq.rule import RULE
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.lookahead import run_due
 from felixresp.engine.groups.lanes.reports import (
@@ -42,6 +43,7 @@ from felixresp.engine.groups.lanes.reports import (
     last_delivered,
     shown_cursor,
 )
+from felixresp.engine.groups.modes import AUTO
 from felixresp.engine.groups.stats.overview import GroupStatus, blocked_since
 from felixresp.engine.ids import MIN_ID, EntryID, format_id
 from felixresp.engine.rates import DIGITS
@@ -204,7 +206,8 @@ def config(ctx: Context, args: Args) -> Reply:
         setting = _SETTINGS.get(name)
         if setting is None:
             raise _unknown_group_setting(arg)
-        values[name] = _checked(arg, setting, value)
+        unsets = name == RULE and value.lower() == AUTO.encode()
+        values[name] = AUTO if unsets else _checked(arg, setting, value)
     admin.configure(group, values, ctx.now_ms)
     return OK
 

@@ -14,6 +14,7 @@ from felixresp.commands.context import Context
 from felixresp.commands.error_texts import EXHAUSTED, CommandError
 from felixresp.commands.groups.action_log import log_action
 from felixresp.engine.groups import intervention
+from felixresp.engine.groups.dlq.limit import blocks_at_limit
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.references import DELREF, delete
 from felixresp.engine.ids import MAX_ID, EntryID, format_id
@@ -91,7 +92,8 @@ class Batch:
             raise CommandError(_SHARED)
         listed = group.dead_letters.listed
         # The last place stays free: a full dead-letter queue stops all deliveries.
-        self._keep(group.settings.group_max_dead_letters - len(listed) - 1, _FULL)
+        if blocks_at_limit(group):
+            self._keep(group.settings.group_max_dead_letters - len(listed) - 1, _FULL)
         if self._scheduled and group.passed < self._stream.length:
             self._keep(_AHEAD_MAX - len(group.ahead), _BEHIND)
         ids = self._append()

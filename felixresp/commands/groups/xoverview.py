@@ -66,7 +66,13 @@ _PACKED_MAX = 1000  # A short list is measured by counting its elements.
 _LOOKS = 50  # Looking at this many consumers or retries costs as much as a group.
 _LOADS_MAX = 20  # Most entries that one call reads from disk.
 # Released fields keep their positions, so these come last.
-_LATER_STATES = State.BREAKER, State.NOGROUP, State.OVERDUE, State.FAILING
+_LATER_STATES = (
+    State.BREAKER,
+    State.NOGROUP,
+    State.OVERDUE,
+    State.FAILING,
+    State.OVERFULL,
+)
 
 _Pair = tuple[bytes, Reply]
 

@@ -58,7 +58,7 @@ class StreamRow:
         self.state = min(self.state, group.state)
         self.needs_attention |= group.needs_attention
         self.waiting = max(self.waiting, group.waiting)
-        if group.state < State.DYING or group.state == State.PAUSED:
+        if group.state < State.OVERFULL or group.state == State.PAUSED:
             self.held_up = max(self.held_up, group.waiting)
         self.in_progress += group.in_progress
         self.retrying += group.delayed

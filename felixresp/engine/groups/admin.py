@@ -14,10 +14,12 @@ from felixresp.engine.groups.consumers.liveness import is_being_renewed
 from felixresp.engine.groups.consumers.members import sweep_soon
 from felixresp.engine.groups.consumers.prefetch import deadline_of, update_deadlines
 from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
+from felixresp.engine.groups.dlq.limit import plan_sweep
+from felixresp.engine.groups.dlq.rule import RULE
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.reports import held_back_by, shown_entries_read
 from felixresp.engine.groups.lapses import expire
-from felixresp.engine.groups.modes import MODES
+from felixresp.engine.groups.modes import AUTO, MODES
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import estimate
 from felixresp.engine.streams.stream import Stream
@@ -59,7 +61,10 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
     """
     own = dict(group.own_settings)
     for name, text in settings.items():
-        own[name] = str(SETTINGS[f"group-{name}"].parse(text))
+        if (name, text) == (RULE, AUTO):
+            own.pop(name, None)
+        else:
+            own[name] = str(SETTINGS[f"group-{name}"].parse(text))
     learned_ms = group.learned_visibility_ms
     if "learn-visibility" in settings and own["learn-visibility"] == "no":
         learned_ms = 0
@@ -67,6 +72,7 @@ def configure(group: Group, settings: Mapping[str, str], now_ms: int) -> None:
     _record(group, own, now_ms, learned_ms, paused=group.paused)
     if "visibility-timeout-ms" in settings:
         forget(group)
+    plan_sweep(group, now_ms)
     sweep_soon(group, now_ms)
 
 
@@ -77,6 +83,7 @@ def follow_settings(group: Group, now_ms: int) -> None:
     group.look_ahead()
     if group.starved:
         group.ready()
+    plan_sweep(group, now_ms)
     sweep_soon(group, now_ms)
 
 

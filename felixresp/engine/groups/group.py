@@ -35,6 +35,7 @@ from felixresp.engine.groups.consumers.handouts import (
     with_brief_reasons,
 )
 from felixresp.engine.groups.dlq.dead_letters import DeadLetters
+from felixresp.engine.groups.dlq.rule import with_default_rule
 from felixresp.engine.groups.lanes.limits import DeliveryLimits, needs_limits
 from felixresp.engine.groups.lanes.passed_over import (
     NOTHING_PASSED_OVER,
@@ -53,6 +54,7 @@ from felixresp.engine.streams.snapshots import (
 )
 
 if TYPE_CHECKING:
+    from felixresp.engine.groups.dlq.limit import DlqSweep
     from felixresp.engine.groups.idle import IdleOrder
     from felixresp.engine.groups.stats.overview import EvictedCounts
     from felixresp.engine.streams.nodes import Node
@@ -88,6 +90,7 @@ class Group:
         "delays",
         "departures",
         "dirty",
+        "dlq_sweep",
         "entries_read",
         "evicted_counts",
         "head",
@@ -171,6 +174,7 @@ class Group:
         self.lapsing: tuple[HandOut, int] | None = None  # How far an expiry got.
         self.armed_ms: int | None = None  # Timer that expires claims and delays.
         self.sweep_ms: int | None = None  # Timer that drops unused consumers.
+        self.dlq_sweep: DlqSweep | None = None  # Only from max-dead-letters on.
         # Client ID that RECLAIM reserved each entry for.
         self.reserved: dict[EntryID, int] = {}
         self.starved = False  # A poll was refused because of a limit.
@@ -517,7 +521,8 @@ class Group:
         """Set the group's own settings. The caller handles a change of mode."""
         self.own_settings = own
         self.mode = MODES[own.get("mode", LEASE.name)]
-        self.settings = settings_for(self.ledger.settings, own, self.mode)
+        overrides = with_default_rule(self.name, own, self.ledger.settings)
+        self.settings = settings_for(self.ledger.settings, overrides, self.mode)
         if self.limits is None and needs_limits(self.settings):
             self.limits = DeliveryLimits(self)
         if self.limits is not None:

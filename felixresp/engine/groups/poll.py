@@ -26,8 +26,8 @@ from felixresp.engine.groups.dlq.dead_letters import (
     is_dlq_full,
     letters_for,
     record_losses,
-    warn_if_filling,
 )
+from felixresp.engine.groups.dlq.limit import watch_limit
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.idle import longest_idle
 from felixresp.engine.groups.lanes.expiry import aged_before, note_expired
@@ -280,7 +280,7 @@ def _poll_limit(group: Group, count: int) -> int:
         return 0
     if is_dlq_full(group):
         group.refuse_poll("polls_blocked_by_dead_letters")
-        warn_if_filling(group)
+        watch_limit(group)
         return 0
     return min(count, settings.group_max_poll_entries)
 

@@ -42,6 +42,7 @@ class Footprint:
         self._scripts = scripts
         self.keys_bytes = _EMPTY_BYTES  # With the sum of the databases' sizes.
         self._uncounted_bytes = 0  # A guess at what the noted changes have added.
+        self.usable_bytes = 0  # Of the machine or container; 0 if unknown.
 
     def total_bytes(self) -> int:
         if self._ledger.resized:
@@ -52,6 +53,13 @@ class Footprint:
         """Compare with a limit, counting only if that could change the answer."""
         is_near = self._counted_bytes() + self._uncounted_bytes > limit
         return is_near and self.total_bytes() > limit
+
+    def is_memory_short(self) -> bool:
+        """Whether the data is within an eighth of maxmemory. Without one, whether it
+        takes half of the usable memory: the process may need twice what is counted."""
+        limit = self._ledger.settings.maxmemory
+        threshold = limit - limit // 8 if limit else self.usable_bytes // 2
+        return threshold > 0 and self.exceeds(threshold)
 
     def _counted_bytes(self) -> int:
         size, scripts = self.keys_bytes + self._ledger.lookahead_bytes, self._scripts

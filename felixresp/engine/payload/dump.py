@@ -23,6 +23,7 @@ from felixresp.engine.collections.collection import Collection
 from felixresp.engine.collections.types import COLLECTION_TYPES
 from felixresp.engine.errors import BadPayload, NotResident, TooLarge
 from felixresp.engine.groups.consumers.members import begin_sweeps
+from felixresp.engine.groups.dlq.limit import plan_sweep
 from felixresp.engine.ids import format_id
 from felixresp.engine.payload.groups import (
     GROUPS_MAX,
@@ -446,3 +447,4 @@ def _put(
         for group in value.groups.values():
             group.activity.positioned_ms = now_ms
             begin_sweeps(group, now_ms)
+            plan_sweep(group, now_ms)

@@ -25,6 +25,7 @@ _MARK = "max-visibility-ms"
 UNMARKED = str(FIXED_SETTINGS[_MARK])
 MARKED = str(int(UNMARKED) + 1)
 _BACKLOG = "max-backlog"
+_UNSET = {"dead-letters-full": "auto"}  # Its default depends on the other settings.
 
 
 def declared(queue: Queue) -> Settings:
@@ -72,7 +73,7 @@ def revert(
         return
     defaults, shown = yield from _probe(queue, ended)
     library = {name: str(value) for name, value in DEFAULT_SETTINGS.items()}
-    values = defaults | library | wanted
+    values = defaults | library | _UNSET | wanted
     for stream in streams:
         now = yield from read(stream)
         names = [name for name in ended if name in now and now[name] == shown[name]]
@@ -80,8 +81,8 @@ def revert(
 
 
 def _probe(queue: Queue, settings: Settings) -> RoundTrips[tuple[Settings, Settings]]:
-    """Return the server's defaults, and how it shows these values. No command unsets a
-    setting, and a worker may not use CONFIG; so a stream is made for a moment."""
+    """Return the server's defaults, and how it shows these values. Most cannot be
+    unset, and a worker may not use CONFIG; so a stream is made for a moment."""
     key = side_key(queue.name, "defaults")
     changes = (change(key, {name: value}) for name, value in settings.items())
     create = "XGROUP", "CREATE", key, GROUP, 0, "MKSTREAM"

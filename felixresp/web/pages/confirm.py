@@ -98,7 +98,10 @@ def _redrive_effect(plan: Plan, group: Description) -> str:
     if plan.amount == 1:
         text = f"The job is redelivered before new ones of its priority{fresh}."
         text = text.replace(" each", "")
-    if "dead-letters" in group.blocked_by and list(plan.target.keys) == [plan.key]:
+    letters_max = int(group.settings.get("max-dead-letters", 0))
+    is_enough = group.dead_letters - plan.amount < letters_max
+    resumes = "dead-letters" in group.blocked_by and is_enough
+    if resumes and list(plan.target.keys) == [plan.key]:
         left = counted(group.dead_letters - plan.amount, "dead letter")
         text += (
             f" Delivery to {printable(plan.group)} resumes at once, with {left} left."

@@ -155,6 +155,7 @@ def settings(group: Description) -> Sequence[tuple[str, str]]:
         ("Backoff", _backoff(values.get("backoff", "auto").split())),
         ("Max in flight", number(int(values.get("max-in-flight", 0)))),
         ("Max dead letters", number(int(values.get("max-dead-letters", 0)))),
+        ("When the DLQ is full", values.get("dead-letters-full", "block")),
         *group_limits(group.settings),
     ]
 

@@ -32,6 +32,7 @@ NEEDS_LOOK = (
     "nogroup",
     "overdue",
     "failing",
+    "overfull",
 )
 
 

@@ -122,7 +122,8 @@ class Group:
 
     @property
     def is_full(self) -> bool:
-        return len(self.dead) >= self.number("max-dead-letters")
+        blocks = self.own.get("dead-letters-full", "block") == "block"
+        return blocks and len(self.dead) >= self.number("max-dead-letters")
 
     def next_deadline(self) -> int | None:
         times = [item.deadline_ms for item in self.claimed() if item.deadline_ms]

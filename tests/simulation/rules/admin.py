@@ -28,6 +28,7 @@ _VALUES: dict[str, list[int | str]] = {
     "follow-max-ms": [250, 100_000],
     "durable-claims": ["no", "yes"],
     "max-dead-letters": [1, 2, 1000],
+    "dead-letters-full": ["block", "keep"],
 }
 OWN_SETTINGS = st.lists(
     st.sampled_from(sorted(_VALUES)).flatmap(

@@ -364,3 +364,18 @@ def test_an_expired_list_of_workers_causes_no_rollback(fleet, client):
     first.leave()
 
     assert limits(fleet) == NEW
+
+
+@pytest.mark.parametrize(
+    "own", [{"max_dead_letters": 7}, {"dead_letters_full": "block"}]
+)
+def test_dead_letters_stop_a_queue_only_while_a_release_says_so(fleet, own):
+    strict = fleet.start(partitions=2, **own)
+    streams = strict.reconcile_loop.queue.streams
+    assert {fleet.setting("dead-letters-full", one) for one in streams} == {"block"}
+
+    fleet.start(partitions=2)
+    fleet.kill(strict)
+    fleet.wait()
+
+    assert {fleet.setting("dead-letters-full", one) for one in streams} == {"keep"}

@@ -288,6 +288,16 @@ def test_a_dead_letter_queue_is_not_filled(call, redis):
 
 
 @pytest.mark.usefixtures("shop")
+def test_a_dead_letter_queue_that_may_grow_takes_all(call, redis):
+    settings = "max-dead-letters", 4, "dead-letters-full", "keep"
+    redis.execute_command("XGROUP", "CONFIG", "SET", KEYS[1], "workers", *settings)
+
+    call("jobs dead-letter shop --all --yes")
+
+    assert counts(redis, "dead-letters") == [10, 10, 10, 10]
+
+
+@pytest.mark.usefixtures("shop")
 def test_refused_permissions_are_in_the_account(reader, redis):
     rules = "on", ">pw", "~*", "+@consume"
     redis.execute_command("ACL SETUSER", "bob", "reset", *rules)

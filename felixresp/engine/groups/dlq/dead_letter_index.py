@@ -87,6 +87,10 @@ class DeadLetterIndex:
                 return found[::-1]
         return ()
 
+    def first(self, count: int) -> Sequence[DeadLetter]:
+        """Up to ``count`` of the lowest letters, from a single run."""
+        return self._runs[0][:count] if self._runs else ()
+
     def sample(self, count: int) -> Sequence[DeadLetter]:
         """About ``count`` letters from across the index. The offset varies by run, so
         that periodic patterns are not missed."""

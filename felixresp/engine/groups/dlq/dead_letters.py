@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from felixresp.engine.changes import Died, Discarded, Finished, Redriven, Tally
 from felixresp.engine.groups.dlq.dead_letter_index import DeadLetterIndex
 from felixresp.engine.groups.dlq.dead_letter_rate import NO_RATE, DeadLetterRate
-from felixresp.engine.groups.stats.limit_warnings import config_command
+from felixresp.engine.groups.dlq.limit import blocks_at_limit, watch_limit
 from felixresp.engine.groups.stats.task_runs import note_dead, note_lost
 from felixresp.engine.ids import MIN_ID, EntryID
 from felixresp.engine.rates import MINUTE_MS, MINUTES
@@ -191,7 +191,7 @@ def record_losses(
             note_dead(group, ids_of(letters), letters[0].dead_ms)
         group.record(Died(group, tuple(letters), how))
         group.ledger.group_log.count(group, _DIED, died)
-        warn_if_filling(group)
+        watch_limit(group)
     if group.starved and (gone or letters):
         group.ready()
 
@@ -226,26 +226,7 @@ def letters_for(
 
 
 def is_dlq_full(group: Group) -> bool:
-    return len(group.dead_letters.listed) >= group.settings.group_max_dead_letters
-
-
-def warn_if_filling(group: Group) -> None:
-    """Log once when the DLQ is half full, and once a minute while it is full."""
-    letters, limit = group.dead_letters, group.settings.group_max_dead_letters
-    count, ledger = len(letters.listed), group.ledger
-    if count >= limit:
-        letters.warned_half = True
-        if ledger.group_log.admits(group, "held back by max-dead-letters"):
-            command = config_command(group, "max-dead-letters NUMBER")
-            ledger.notices.append(
-                f"{group} hands out nothing: its list of dead letters is full;"
-                f" XDLQ REDRIVE or XDLQ DISCARD some, or raise the limit of {limit}"
-                f" with {command}"
-            )
-    elif 2 * count >= limit and not letters.warned_half:
-        letters.warned_half = True
-        if ledger.group_log.admits(group, "at half of max-dead-letters"):
-            ledger.notices.append(
-                f"{group} has {count} dead letters: with {limit} it will hand out no"
-                f" more; XDLQ LIST says why they died"
-            )
+    """Whether the DLQ stops all deliveries."""
+    if len(group.dead_letters.listed) < group.settings.group_max_dead_letters:
+        return False
+    return blocks_at_limit(group)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from felixresp.engine.groups.dlq.limit import waits_for_memory
 from felixresp.engine.groups.lanes.fields import key_of, value_of
 from felixresp.engine.groups.lanes.passed_over import NOTHING_PASSED_OVER, lowest_bit
 from felixresp.engine.ids import MIN_ID, EntryID
@@ -32,8 +33,9 @@ def count_lanes(group: Group) -> LaneCounts:
 def held_back_by(group: Group) -> list[bytes]:
     """The limits that make polls return fewer entries than wait."""
     limits = group.limits
+    memory = [b"memory"] if waits_for_memory(group) else []
     if limits is None:
-        return []
+        return memory
     lanes = limits.lanes
     is_full = lanes is not None and limits.free_bytes(lanes) <= 0
     reasons = (
@@ -42,7 +44,7 @@ def held_back_by(group: Group) -> list[bytes]:
         (b"breaker", limits.breaker.is_open),
         (b"lookahead", is_full and limits.unseen),
     )
-    return [reason for reason, applies in reasons if applies]
+    return memory + [reason for reason, applies in reasons if applies]
 
 
 def last_delivered(group: Group) -> EntryID:

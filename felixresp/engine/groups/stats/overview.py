@@ -11,6 +11,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, Final
 
 from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.dlq.limit import blocks_at_limit, is_overfull
 from felixresp.engine.groups.lanes.reports import first_passed_over
 from felixresp.engine.groups.stats.trouble import failing, longest_run, oldest_pending
 from felixresp.engine.ids import MAX_ID, EntryID
@@ -33,11 +34,12 @@ class State(IntEnum):
     OVERDUE = 5  # A job has run for overdue-ms, and others wait.
     BEHIND = 6  # Entries are added faster than they are finished.
     CAP = 7  # At max-in-flight, with entries waiting.
-    DYING = 8  # Entries were dead-lettered within the last hour.
-    FAILING = 9  # An entry keeps failing, and is still being retried.
-    PAUSED = 10
-    RUNS = 11
-    IDLE = 12
+    OVERFULL = 8  # The group goes on beyond max-dead-letters.
+    DYING = 9  # Entries were dead-lettered within the last hour.
+    FAILING = 10  # An entry keeps failing, and is still being retried.
+    PAUSED = 11
+    RUNS = 12
+    IDLE = 13
 
 
 STATES: Final = {state: state.name.lower().encode() for state in State}
@@ -179,6 +181,8 @@ class GroupStatus:
         problem = self._problem(now_ms)
         if problem is not None:
             return problem
+        if self.dead_letters and is_overfull(self.group):
+            return State.OVERFULL
         if self.dead_hour:
             return State.DYING
         if self.group.paused:
@@ -193,7 +197,8 @@ class GroupStatus:
         group = self.group
         is_full, is_ahead = is_capped(group), is_acked_ahead(group)
         group.activity.note_limit(now_ms, is_reached=is_full or is_ahead)
-        if self.dead_letters >= group.settings.group_max_dead_letters:
+        letters_max = group.settings.group_max_dead_letters
+        if self.dead_letters >= letters_max and blocks_at_limit(group):
             return State.FULL
         # A probe in progress or in backoff must not make the state flap.
         is_open = group.limits is not None and group.limits.breaker.is_open

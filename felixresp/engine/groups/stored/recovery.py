@@ -17,6 +17,7 @@ from felixresp.engine.groups.claims import extend_to, still_claimed
 from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.engine.groups.consumers.liveness import renewable_until
 from felixresp.engine.groups.consumers.members import begin_sweeps
+from felixresp.engine.groups.dlq.limit import plan_sweep
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import EntryID
 from felixresp.engine.ledger import Ledger
@@ -30,7 +31,7 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
     """Restart the group's timers, and redeliver the entries of lost claims."""
     group.deadlines.clear()
     group.delays.clear()
-    group.armed_ms = group.sweep_ms = None
+    group.armed_ms = group.sweep_ms = group.dlq_sweep = None
     claims_survive = group.durable_claims or not crashed
     # A crash may have lost deliveries, so accept acks up to the last ID. Not with a
     # unique field: a new entry may have absorbed a newer job by then.
@@ -39,6 +40,7 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
     if group.pending:  # Most groups of many have none, and clients wait meanwhile.
         _resume_pending(group, now_ms, claims_survive=claims_survive)
     begin_sweeps(group, now_ms)
+    plan_sweep(group, now_ms)
 
 
 def _resume_pending(group: Group, now_ms: int, *, claims_survive: bool) -> None:

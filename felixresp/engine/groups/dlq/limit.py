@@ -1,0 +1,166 @@
+"""A dead-letter queue at max-dead-letters: when it stops the group, what the log says,
+and the sweep that discards old letters."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.changes import Discarded
+from felixresp.engine.due import NEVER
+from felixresp.engine.errors import NotResident
+from felixresp.engine.groups.dlq.rule import BLOCK, DISCARD_OLD, KEEP
+from felixresp.engine.groups.stats.limit_warnings import config_command
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.group import Group
+
+KEPT_MS: Final = 7 * 86_400_000
+SLICE: Final = 500  # Letters discarded at once.
+_SOON_MS: Final = 1000
+_DISCARDED: Final = (
+    "dead letters were discarded: they were beyond max-dead-letters and over 7 days old"
+)
+
+
+def _excess(group: Group) -> int:
+    """The letters beyond the limit; negative below it."""
+    counts = group.evicted_counts
+    count = len(group.dead_letters.listed) if counts is None else counts.letters
+    return count - group.settings.group_max_dead_letters
+
+
+def blocks_at_limit(group: Group) -> bool:
+    rule = group.settings.group_dead_letters_full
+    return rule == BLOCK or group.ledger.is_memory_short()
+
+
+def is_overfull(group: Group) -> bool:
+    """Whether the group goes on with too many letters. With discard-old, to be exactly
+    at the limit is the steady state."""
+    rule, excess = group.settings.group_dead_letters_full, _excess(group)
+    return excess >= 0 if rule == KEEP else rule == DISCARD_OLD and excess > 0
+
+
+def waits_for_memory(group: Group) -> bool:
+    """Whether the DLQ stops the group only because memory is short."""
+    rule = group.settings.group_dead_letters_full
+    return rule != BLOCK and _excess(group) >= 0 and group.ledger.is_memory_short()
+
+
+def watch_limit(group: Group) -> None:
+    """Call after entries have died, or the DLQ has refused a poll."""
+    if group.settings.group_dead_letters_full == BLOCK:
+        _warn_if_filling(group)
+    else:
+        plan_sweep(group, group.ledger.now_ms)
+
+
+def plan_sweep(group: Group, now_ms: int) -> None:
+    """Have the timer look at a DLQ that may exceed its limit, if it has reached it."""
+    sweep = group.dlq_sweep
+    if group.settings.group_dead_letters_full == BLOCK or _excess(group) < 0:
+        group.dlq_sweep = None
+        return
+    if sweep is None:
+        sweep = DlqSweep(group)
+        group.dlq_sweep = sweep
+    sweep.run_by(now_ms + _SOON_MS)
+
+
+class DlqSweep:
+    """The timer's work for a group at its limit. It outlasts the group's eviction."""
+
+    __slots__ = ("_group", "_has_warned", "sweep_ms")
+
+    def __init__(self, group: Group) -> None:
+        self._group = group
+        self._has_warned = False
+        self.sweep_ms = NEVER
+
+    @property
+    def exists(self) -> bool:
+        return self._group.dlq_sweep is self and self._group.exists
+
+    def run_by(self, due_ms: int) -> None:
+        if due_ms < self.sweep_ms:
+            self.sweep_ms = due_ms
+            self._group.ledger.sweeps.push(due_ms, self)
+
+    def run(self, now_ms: int) -> bool:
+        """Returns whether it has discarded letters. Raises NotResident."""
+        group = self._group
+        self.sweep_ms = NEVER
+        discards = group.settings.group_dead_letters_full == DISCARD_OLD
+        if discards and _excess(group) > 0 and self._discard_old(now_ms):
+            self.run_by(now_ms)
+            return True
+        if waits_for_memory(group):
+            _warn_of_memory(group)
+            self.run_by(now_ms + _SOON_MS)  # No event tells that memory is back.
+            return False
+        if group.starved:
+            group.ready()
+        if is_overfull(group) and not self._has_warned:
+            self._has_warned = True
+            _warn_of_excess(group)
+        return False
+
+    def _discard_old(self, now_ms: int) -> bool:
+        """Discard a slice, or else plan when to try again."""
+        group, ledger = self._group, self._group.ledger
+        if ledger.sweeps_keep_entries:
+            self.run_by(now_ms + _SOON_MS)
+            return False
+        if not group.resident:
+            self.run_by(now_ms)
+            raise NotResident(group.stream, (), (group,))
+        oldest = group.dead_letters.by_death.first(min(_excess(group), SLICE))
+        ids = tuple([one.id for one in oldest if one.dead_ms < now_ms - KEPT_MS])
+        if not ids:
+            self.run_by(oldest[0].dead_ms + KEPT_MS + _SOON_MS)
+            return False
+        group.record(Discarded(group, ids))
+        ledger.counts["dead_letters_expired"] += len(ids)
+        ledger.group_log.count(group, _DISCARDED, len(ids))
+        return True
+
+
+def _warn_of_excess(group: Group) -> None:
+    ledger, limit = group.ledger, group.settings.group_max_dead_letters
+    if ledger.group_log.admits(group, "going on beyond max-dead-letters"):
+        ledger.notices.append(
+            f"{group} has reached max-dead-letters {limit}, and goes on until memory is"
+            f" short; XDLQ REDRIVE or XDLQ DISCARD some"
+        )
+
+
+def _warn_of_memory(group: Group) -> None:
+    ledger, limit = group.ledger, group.settings.group_max_dead_letters
+    if ledger.group_log.admits(group, "held back by dead letters, as memory is short"):
+        ledger.notices.append(
+            f"{group} hands out nothing: it has reached max-dead-letters {limit}, and"
+            f" memory is short; XDLQ DISCARD some, or allow more memory with"
+            f" CONFIG SET maxmemory BYTES"
+        )
+
+
+def _warn_if_filling(group: Group) -> None:
+    """Log once when the DLQ is half full, and once a minute while it is full."""
+    letters, limit = group.dead_letters, group.settings.group_max_dead_letters
+    count, ledger = len(letters.listed), group.ledger
+    if count >= limit:
+        letters.warned_half = True
+        if ledger.group_log.admits(group, "held back by max-dead-letters"):
+            command = config_command(group, "max-dead-letters NUMBER")
+            ledger.notices.append(
+                f"{group} hands out nothing: its list of dead letters is full;"
+                f" XDLQ REDRIVE or XDLQ DISCARD some, or raise the limit of {limit}"
+                f" with {command}"
+            )
+    elif 2 * count >= limit and not letters.warned_half:
+        letters.warned_half = True
+        if ledger.group_log.admits(group, "at half of max-dead-letters"):
+            ledger.notices.append(
+                f"{group} has {count} dead letters: with {limit} it will hand out no"
+                f" more; XDLQ LIST says why they died"
+            )
