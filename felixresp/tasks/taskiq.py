@@ -30,6 +30,7 @@ _GROUP_SETTINGS: dict[str, str | int] = {
     "mode": "lease",
     "backoff": "exponential 1000 2 3600000 0.2",
     "max-in-flight": 2**31 - 1,  # Jobs in backoff count as in flight.
+    "max-acked-ahead-ranges": 2**31 - 1,  # Other jobs finish ahead of them.
     "claims-follow": "connection",  # taskiq has no hook for a heartbeat.
 }
 # taskiq runs and acknowledges a job in one asyncio task of its own.

@@ -124,3 +124,16 @@ def test_a_job_that_taskiqs_middleware_retries_is_not_retried_twice(broker, clie
     assert asyncio.run(main()) == 2
     group = client.xinfo_groups("taskiq")[0]
     assert (group["entries-read"], group["pending"]) == (2, 0)
+
+
+def test_neither_retries_nor_dead_letters_stop_the_queue(broker, client):
+    async def main():
+        await failing_task(broker).kiq("fine", 0)
+        await broker.shutdown()
+
+    asyncio.run(main())
+
+    reply = client.execute_command("XGROUP", "CONFIG", "GET", "taskiq", "taskiq")
+    shown = reply if isinstance(reply, dict) else as_dict(reply)
+    assert shown["max-in-flight"] == shown["max-acked-ahead-ranges"] == str(2**31 - 1)
+    assert shown["dead-letters-full"] == "keep"
