@@ -49,6 +49,8 @@ class Group:
     failing_since: int = 0  # Of a job that keeps failing.
     failing_id: bytes = b""
     suspended: int = 0
+    ran_twice: int = 0  # Jobs that outlasted the visibility timeout.
+    advised_timeout: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from heapq import merge
 from felixresp.client.overview import Group, ListQueue, Overview, Stream
 from felixresp.client.queues import affected, as_group
 from felixresp.client.reports.task_stats import NO_TASKS, Tasks
-from felixresp.display.escaping import printable
+from felixresp.display.escaping import printable, shell_quoted
 from felixresp.display.formatting import age, counted, number, rate, timestamp
 from felixresp.display.scheduling import limit_notes
 from felixresp.display.task_stats import tasks_headline
@@ -102,7 +102,7 @@ def badge(state: str) -> Badge:
 def stream_badge(stream: Stream) -> Badge:
     if stream.state == "idle" and not stream.groups:
         return Badge(Severity.IDLE, "No group")
-    if stream.state == "paused" and stream.groups:
+    if stream.state in ("paused", "failing") and stream.groups:
         return group_badge(stream, stream.groups[0])
     return badge(stream.state)
 
@@ -111,6 +111,8 @@ def group_badge(stream: Stream, group: Group) -> Badge:
     found = badge(group.state)
     if group.state == "paused" and _share(stream, group):
         return replace(found, label="Partly paused")
+    if group.state == "failing" and group.ran_twice:
+        return replace(found, label="Jobs run twice")
     if group.state == "failing" and group.delayed:
         return replace(found, step=NextStep.RETRIES)
     return found
@@ -242,7 +244,25 @@ def sentence(stream: Stream, group: Group, now: int, reason: str = "") -> str:
         text = f"{text} {_failing(group, now)}".lstrip()
         if reason and group.state != "dying":
             text += f" Its last reason: “{reason}”."
-    return " ".join((text, *_untold(stream, group), *limit_notes(group))).strip()
+    notes = *_untold(stream, group), *limit_notes(group), _ran_twice(group)
+    return " ".join((text, *notes)).strip()
+
+
+def _ran_twice(group: Group) -> str:
+    if not group.ran_twice:
+        return ""
+    jobs = counted(group.ran_twice, "job")
+    return f"At least {jobs} outlasted the visibility timeout and ran twice."
+
+
+def timeout_command(stream: Stream, group: Group) -> str:
+    """The command that keeps the group's jobs from running twice; empty if none do."""
+    for key, member in stream.members(group.name).items():
+        if member.ran_twice:
+            names = f"{shell_quoted(key)} {shell_quoted(group.name)}"
+            setting = f"visibility-timeout-ms {group.advised_timeout}"
+            return f"redis-cli XGROUP CONFIG SET {names} {setting}"
+    return ""
 
 
 def _untold(stream: Stream, group: Group) -> Iterator[str]:

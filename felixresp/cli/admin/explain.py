@@ -274,6 +274,8 @@ def _advice(explained: Explained) -> Iterator[str]:
     group, entry = explained.group, explained.position.waits_for
     target = f"{shell_quoted(explained.stream.key)} {shell_quoted(group.name)}"
     advice = _ADVICE.get(group.state, ())
+    if group.state == "failing" and not (group.failing_id or group.delayed):
+        advice = ()  # Its jobs run twice, and the finding has the command.
     if group.state == "cap" and group.failing_id:  # A higher limit would fill up too.
         advice = *_ADVICE["failing"], *advice
     if advice:

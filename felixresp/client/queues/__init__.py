@@ -25,8 +25,10 @@ STATES = (
 _GROUP_SUMS = (
     "waiting", "in_work", "delayed", "owed", "finished", "finished_rate",
     "dead_letters", "dead_hour", "keys", "keys_blocked", "expired", "suspended",
+    "ran_twice",
 )  # fmt: skip
-_GROUP_HIGHEST = "oldest", "last_poll", "workers", "consumers"  # Workers serve all.
+# Workers serve all partitions.
+_GROUP_HIGHEST = "oldest", "last_poll", "workers", "consumers", "advised_timeout"
 _STREAM_SUMS = (
     "length", "added", "added_rate", "waiting", "in_work", "finished_rate",
     "dead_letters", "scheduled", "cron_schedules",

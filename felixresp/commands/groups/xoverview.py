@@ -455,6 +455,8 @@ class _Overview:
         yield b"failing-since", status.failing_ms and ctx.on_the_wall(status.failing_ms)
         yield b"failing-id", format_id(failing) if failing else None
         yield b"suspended", status.suspended
+        yield b"ran-twice", status.ran_twice
+        yield b"advised-timeout", status.advised_timeout_ms
 
 
 ROWS: tuple[Row, ...] = (

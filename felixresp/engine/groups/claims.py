@@ -97,6 +97,8 @@ def count_retries(group: Group, ids: Iterable[EntryID]) -> None:
     """Count entries that were just redelivered, except those that resume."""
     retried = [id_ for id_ in ids if not group.ended_suspended(id_)]
     group.ledger.counts["entries_retried"] += len(retried)
+    if group.activity.duplicates is not None:
+        group.activity.duplicates.note_redelivery(group, retried)
 
 
 def force(group: Group, ids: Sequence[EntryID]) -> None:

@@ -778,8 +778,9 @@ class Group:
 
     def _finish_each(self, ids: list[EntryID]) -> None:
         for id_ in ids:
-            handout = self.pending.pop(id_, None)
+            handout = self.pending.get(id_)  # Compiled, pop() is a slow method call.
             if handout is not None:
+                del self.pending[id_]
                 handout.drop_entry()
         highest = max(ids) if len(ids) > 1 else ids[0]
         if highest > self.head:

@@ -26,6 +26,7 @@ from felixresp.engine.groups.consumers.liveness import end_departed, renewable_u
 from felixresp.engine.groups.consumers.prefetch import deadline_of, restart_timeouts
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
+from felixresp.engine.groups.stats.duplicates import watch_expiries
 from felixresp.engine.groups.stats.task_runs import note_lost
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.gaps import gone_among
@@ -72,6 +73,7 @@ def expire(group: Group, now_ms: int) -> None:
             (h.member, h.handed_ms, h.nonce) for h in failed if limits.unexpired(due[h])
         }
         limits.note_failures(len(replies), now_ms)
+    watch_expiries(group, {handout: due[handout] for handout in expired})
     _end(group, lapsed, now_ms, b"lapse")
     _end(group, left, now_ms, b"disconnect")
     if connected:

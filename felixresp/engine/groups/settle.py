@@ -83,6 +83,8 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
         found, late = _not_pending(group, ids)
         masks = group.passed_over.among(group.stream, found)
         done += found
+        if group.activity.duplicates is not None:
+            group.activity.duplicates.note_acks(group, ids)
     limits = group.limits
     if limits is not None and (limits.unexpired(done) or late):
         limits.close_breaker()

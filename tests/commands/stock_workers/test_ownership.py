@@ -36,6 +36,16 @@ def test_only_xnack_leaves_a_row_without_a_name(lines, name):
     assert group["pending"][0][1] == name
 
 
+def test_a_redriven_row_has_no_name_only_beside_one_that_was_nacked():
+    jobs = Jobs(2)
+    jobs.read("a")
+
+    jobs.send(f"XNACK s g FAIL IDS 1 2 DELAY 9000\n {REDRIVE}")
+    assert [row[1] for row in jobs.show("XPENDING s g - + 9")] == ["", ""]
+    jobs.send("XACK s g 2")
+    assert [row[1] for row in jobs.show("XPENDING s g - + 9")] == ["unclaimed"]
+
+
 @pytest.mark.parametrize(
     ("line", "own"),
     [

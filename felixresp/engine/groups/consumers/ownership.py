@@ -12,7 +12,7 @@ from typing import Final
 from felixresp.engine.groups.claims import is_held_back, still_claimed
 from felixresp.engine.groups.consumers.handouts import SUSPEND, Consumer
 from felixresp.engine.groups.group import Group
-from felixresp.engine.ids import EntryID
+from felixresp.engine.ids import MIN_ID, EntryID
 
 _UNCLAIMED: Final = b"unclaimed"
 _NACKS: Final = (b"silent", b"fail", b"fatal", SUSPEND)  # How such attempts end.
@@ -41,9 +41,16 @@ def count_owned(group: Group, consumer: Consumer) -> int:
 def name_of_unowned(group: Group, id_: EntryID) -> bytes:
     """Redis shows an empty name only after XNACK, and clients that are older than that
     command refuse one."""
+    if group.tally(id_).first_ms or id_ in group.suspended:
+        is_empty = _was_nacked(group, id_)
+    elif id_ in group.dead_letters.redriven:
+        # Clients that meet empty names anyway get the reply of earlier releases.
+        is_empty = _was_nacked(group, next(reversed(group.delayed), MIN_ID))
+    else:
+        is_empty = id_ not in group.histories  # XNACK FORCE made it pending.
+    return b"" if is_empty else _UNCLAIMED
+
+
+def _was_nacked(group: Group, id_: EntryID) -> bool:
     history = group.histories.get(id_)
-    if group.tally(id_).first_ms:
-        is_nacked = history is not None and history[-1].how in _NACKS
-    else:  # Put back, by XNACK FORCE or a redrive.
-        is_nacked = not history and id_ not in group.dead_letters.redriven
-    return b"" if is_nacked or id_ in group.suspended else _UNCLAIMED
+    return history[-1].how in _NACKS if history else False

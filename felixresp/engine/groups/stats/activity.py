@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from felixresp.engine.groups.stats.duplicates import Duplicates
     from felixresp.engine.task_stats import Task
 
 _LOG_INTERVAL_MS: Final = 60_000
@@ -14,9 +15,19 @@ class Activity:
     """Counts since the server started, and times in unix ms (0 for never)."""
 
     __slots__ = (
-        "_finished_at_sample", "_lapses_logged_ms", "at_limit_since_ms", "expired",
-        "finished", "lapsed_connected", "last_poll_ms", "polls_capped", "positioned_ms",
-        "skipped", "tasks", "unchecked_reads",
+        "_finished_at_sample",
+        "_lapses_logged_ms",
+        "at_limit_since_ms",
+        "duplicates",
+        "expired",
+        "finished",
+        "lapsed_connected",
+        "last_poll_ms",
+        "polls_capped",
+        "positioned_ms",
+        "skipped",
+        "tasks",
+        "unchecked_reads",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -25,6 +36,7 @@ class Activity:
         self.expired = 0  # Entries finished because of max-age-ms.
         self.polls_capped = 0  # Polls refused at max-in-flight.
         self.lapsed_connected = 0  # Claims that expired with their worker connected.
+        self.duplicates: Duplicates | None = None  # None until a claim has expired.
         self.last_poll_ms = 0  # Empty polls count too.
         # When the group was created, restored or moved: its backlog waits since then.
         self.positioned_ms = 0

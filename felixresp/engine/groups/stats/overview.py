@@ -36,7 +36,7 @@ class State(IntEnum):
     CAP = 7  # At max-in-flight, with entries waiting.
     OVERFULL = 8  # The group goes on beyond max-dead-letters.
     DYING = 9  # Entries were dead-lettered within the last hour.
-    FAILING = 10  # An entry keeps failing, and is still being retried.
+    FAILING = 10  # An entry keeps failing and is still retried, or jobs run twice.
     PAUSED = 11
     RUNS = 12
     IDLE = 13
@@ -77,9 +77,25 @@ class GroupStatus:
     is ``ahead_ms`` ahead of that."""
 
     __slots__ = (
-        "consumers", "dead_hour", "dead_letters", "delayed", "failing_id", "failing_ms",
-        "finished_rate", "group", "in_progress", "longest_id", "longest_ms", "new_ms",
-        "oldest_ms", "owed", "state", "suspended", "unread", "waiting",
+        "consumers",
+        "dead_hour",
+        "dead_letters",
+        "delayed",
+        "failing_id",
+        "failing_ms",
+        "finished_rate",
+        "group",
+        "in_progress",
+        "longest_id",
+        "longest_ms",
+        "new_ms",
+        "oldest_ms",
+        "owed",
+        "ran_twice",
+        "state",
+        "suspended",
+        "unread",
+        "waiting",
     )  # fmt: skip
 
     def __init__(self, group: Group, now_ms: int, ahead_ms: int = 0) -> None:
@@ -116,6 +132,8 @@ class GroupStatus:
         longest = longest_run(group) if self.in_progress else (0, 0)
         self.longest_id, self.longest_ms = longest
         self.failing_id, self.failing_ms = failing(group, now_ms)
+        duplicates = group.activity.duplicates
+        self.ran_twice = 0 if duplicates is None else duplicates.count(group, now_ms)
         self.state = self._find_state(now_ms)
 
     @property
@@ -127,6 +145,11 @@ class GroupStatus:
         if self.state == State.PAUSED:
             return self.waiting > 0
         return self.state < State.PAUSED
+
+    @property
+    def advised_timeout_ms(self) -> int:
+        duplicates = self.group.activity.duplicates
+        return duplicates.advised_ms if duplicates is not None and self.ran_twice else 0
 
     def count_workers(self) -> int:
         """Count the connected consumers. A dead worker's consumer stays for a day."""
@@ -187,7 +210,7 @@ class GroupStatus:
             return State.DYING
         if self.group.paused:
             return State.PAUSED
-        if self.failing_id:
+        if self.failing_id or self.ran_twice:
             return State.FAILING
         is_active = self.in_progress or self.delayed or self.finished_rate
         return State.RUNS if is_active or self.waiting > 0 else State.IDLE

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from felixresp.engine.groups.consumers.prefetch import started_ms
 from felixresp.engine.ids import EntryID
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ LOOKS_MAX: Final = 1000
 
 
 def longest_run(group: Group) -> tuple[EntryID, int]:
-    """The entry that has been claimed longest, and since when; zeros if none is."""
+    """The entry that has been running longest, and since when; zeros if none is."""
     longest, since_ms, looks = 0, 0, LOOKS_MAX
     for consumer in group.consumers.values():
         for handout in consumer.oldest_handouts(looks):
@@ -32,7 +33,9 @@ def longest_run(group: Group) -> tuple[EntryID, int]:
                 continue
             for id_ in handout.ids:
                 if group.pending.get(id_) is handout and group.is_claimed(id_):
-                    longest, since_ms = id_, handout.began_ms
+                    began_ms = started_ms(group, handout, id_)
+                    if not since_ms or began_ms < since_ms:
+                        longest, since_ms = id_, began_ms
                     break
             looks -= len(handout.ids) // 10
             if looks <= 0:

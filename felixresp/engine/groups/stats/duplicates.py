@@ -1,0 +1,119 @@
+"""Notice jobs that run twice because they outlast the visibility timeout.
+
+An expired claim alone proves nothing: its worker may have died, or have skipped the ack
+of a failed job. It counts if the job is redelivered while that worker is still busy, or
+is acknowledged twice.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from felixresp.engine.groups.consumers.learning import has_default_timeout
+from felixresp.engine.ids import EntryID
+from felixresp.engine.rates import MINUTE_MS
+
+if TYPE_CHECKING:
+    from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
+    from felixresp.engine.groups.group import Group
+
+_EXPIRIES_MAX: Final = 500
+_SHOWN_MS: Final = 60 * MINUTE_MS
+_ADVISED_MIN_MS: Final = 10 * MINUTE_MS
+_PREFETCH_MS: Final = 1000  # A worker has filled its buffer by then.
+
+
+@dataclass(slots=True)
+class _Expiry:
+    consumer: bytes
+    started_ms: int
+    batch: int  # The jobs that a timeout must cover once it is set.
+    is_redelivered: bool
+
+
+class Duplicates:
+    """One group's recent expiries, and how many of them made a job run twice."""
+
+    __slots__ = ("_count", "_expiries", "_last_ms", "_rules", "advised_ms")
+
+    def __init__(self, group: Group) -> None:
+        self._rules = _rules_of(group)
+        self._expiries: dict[EntryID, _Expiry] = {}
+        self._count = self._last_ms = 0
+        self.advised_ms = 0  # A visibility timeout that would have sufficed.
+
+    def is_current(self, group: Group) -> bool:
+        """False once the group's timeout has changed, which may have mended it."""
+        return self._rules == _rules_of(group)
+
+    def count(self, group: Group, now_ms: int) -> int:
+        """Since the last hour without one."""
+        is_recent = now_ms < self._last_ms + _SHOWN_MS
+        return self._count if is_recent and self.is_current(group) else 0
+
+    def note_expiry(self, id_: EntryID, name: bytes, since_ms: int, batch: int) -> None:
+        expiries = self._expiries
+        is_again = expiries.pop(id_, None) is not None
+        expiries[id_] = _Expiry(name, since_ms, batch, is_again)
+        if len(expiries) > _EXPIRIES_MAX:
+            del expiries[next(iter(expiries))]
+
+    def note_redelivery(self, group: Group, ids: list[EntryID]) -> None:
+        for id_ in ids:
+            expiry = self._expiries.get(id_)
+            if expiry is not None:
+                expiry.is_redelivered = True
+                if _is_still_busy(group, expiry):
+                    self._add(group, self._expiries.pop(id_))
+
+    def note_acks(self, group: Group, ids: list[EntryID]) -> None:
+        """Call before an ack of which some IDs are no longer pending."""
+        for id_ in ids:
+            expiry = None if id_ in group.pending else self._expiries.pop(id_, None)
+            if expiry is not None and expiry.is_redelivered:
+                self._add(group, expiry)
+
+    def _add(self, group: Group, expiry: _Expiry) -> None:
+        now_ms = group.ledger.now_ms
+        before = self.count(group, now_ms)
+        self._count, self._last_ms = before + 1, now_ms
+        minutes = 2 * (now_ms - expiry.started_ms) * expiry.batch // MINUTE_MS + 1
+        at_least_ms = self.advised_ms if before else _ADVISED_MIN_MS
+        self.advised_ms = max(minutes * MINUTE_MS, at_least_ms)
+
+
+def watch_expiries(group: Group, expired: dict[HandOut, list[EntryID]]) -> None:
+    """Of each expiring claim, watch the first job: its worker has got to that one."""
+    prefetched: Counter[Consumer | None] = Counter()
+    for handout in expired if has_default_timeout(group) else ():
+        prefetched[handout.consumer] += len(handout.ids)
+    for handout, ids in expired.items():
+        consumer = handout.consumer
+        # Otherwise the group's timeout is not the cause.
+        if ids and consumer and not (handout.chosen or handout.member_left):
+            batch, since_ms = max(prefetched[consumer], 1), handout.timed_from_ms
+            _duplicates_of(group).note_expiry(ids[0], consumer.name, since_ms, batch)
+
+
+def _duplicates_of(group: Group) -> Duplicates:
+    duplicates = group.activity.duplicates
+    if duplicates is None or not duplicates.is_current(group):
+        duplicates = group.activity.duplicates = Duplicates(group)
+    return duplicates
+
+
+def _is_still_busy(group: Group, expiry: _Expiry) -> bool:
+    """Whether the worker is connected, and has not gone on since it began the job."""
+    consumer = group.consumers.get(expiry.consumer)
+    if consumer is None or not consumer.is_connected:
+        return False
+    waits_for_jobs = consumer.seen_ms > consumer.active_ms
+    last_ms = max(consumer.seen_ms, consumer.last_ack_ms)
+    return not waits_for_jobs and last_ms <= expiry.started_ms + _PREFETCH_MS
+
+
+def _rules_of(group: Group) -> tuple[int, str, str]:
+    timeout_ms = max(group.visibility_ms, group.learned_visibility_ms)
+    return timeout_ms, group.settings.group_claims_follow, group.mode.name
