@@ -777,12 +777,15 @@ class Group:
             self._low = low
 
     def _finish_each(self, ids: list[EntryID]) -> None:
+        before = len(self.pending)
         for id_ in ids:
             handout = self.pending.get(id_)  # Compiled, pop() is a slow method call.
             if handout is not None:
                 del self.pending[id_]
                 handout.drop_entry()
-        highest = max(ids) if len(ids) > 1 else ids[0]
+        if before - len(self.pending) == len(ids) and self.head >= self.out_of_turn:
+            return  # Fast path: none is above the head.
+        highest = max(ids)
         if highest > self.head:
             self.ahead.update(id_ for id_ in ids if id_ > self.head)
             self.out_of_turn = max(self.out_of_turn, highest)

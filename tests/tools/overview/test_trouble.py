@@ -239,3 +239,27 @@ def test_only_a_task_queue_needs_a_group(tools):
     assert tools.metrics()["waiting_entries"] == 2
     tools.ask("XGROUP CREATE mail workers 0")
     assert "No consumer group" not in tools.call("queues")
+
+
+def test_the_tools_say_that_jobs_run_twice_and_how_to_stop_it(tools):
+    tools.ask(
+        "XADD 'my mail' 1 f v",
+        "XGROUP CREATE 'my mail' g 0",
+        "XGROUP CONFIG SET 'my mail' g visibility-timeout-ms 1 max-attempts 0",
+        "XREADGROUP GROUP g a STREAMS 'my mail' >",
+        "XREADGROUP GROUP g b BLOCK 4000 STREAMS 'my mail' >",
+        "XACK 'my mail' g 1",
+    )
+    command = "XGROUP CONFIG SET 'my mail' g visibility-timeout-ms 600000"
+
+    for text in (
+        tools.call("queues", 3),
+        tools.call("explain 'my mail'"),
+        tools.page("/").text,
+        tools.page("/queue?key=my+mail").text,
+    ):
+        assert "Jobs run twice" in text
+        assert command in text
+
+    tools.ask(command)
+    assert "twice" not in tools.call("queues")

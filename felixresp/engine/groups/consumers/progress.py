@@ -80,6 +80,14 @@ class Progress:
     def last_ms(self) -> int:
         return self._acks[-1].at_ms if self._acks else 0
 
+    @property
+    def is_shared(self) -> bool:
+        return len(self.consumers) > 1
+
+    def clear(self) -> None:
+        if self._acks:
+            self._acks = []
+
     def last_before_ms(self, rank: int, place: int) -> int:
         count = self._count_before(rank, place)
         return self._acks[count - 1].at_ms if count else 0
@@ -168,7 +176,8 @@ def note_whole(handout: HandOut) -> None:
     consumer = handout.consumer
     if consumer is None:
         return
-    if consumer.progress is None and not consumer.holds_several:
+    progress = consumer.progress
+    if not consumer.holds_several and (progress is None or not progress.is_shared):
         return  # Fast path: nothing waits behind them.
     if handout.order is None:
         note_entry(handout, handout.ids[0])
