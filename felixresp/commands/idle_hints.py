@@ -50,7 +50,8 @@ def note_claim(
     """Symfony runs the job that its search found before it ever polls."""
     last, hints = ctx.client.attachment, ctx.client.idle_hints or {}
     has_searched = last is not None and last.member is member and last.read_history
-    if took_any and has_searched and hints.get(group.number) == _SYMFONY_IDLE_MS:
+    is_abandoned = took_any and min_idle_ms > group.visibility_ms
+    if is_abandoned and has_searched and hints.get(group.number) == _SYMFONY_IDLE_MS:
         apply_hint(ctx, group, member)
     note_hint(ctx, group, min_idle_ms)
 

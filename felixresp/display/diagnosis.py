@@ -255,14 +255,20 @@ def _ran_twice(group: Group) -> str:
     return f"At least {jobs} outlasted the visibility timeout and ran twice."
 
 
-def timeout_command(stream: Stream, group: Group) -> str:
-    """The command that keeps the group's jobs from running twice; empty if none do."""
-    for key, member in stream.members(group.name).items():
-        if member.ran_twice:
-            names = f"{shell_quoted(key)} {shell_quoted(group.name)}"
-            setting = f"visibility-timeout-ms {group.advised_timeout}"
-            return f"redis-cli XGROUP CONFIG SET {names} {setting}"
-    return ""
+def timeout_advice(stream: Stream, group: Group) -> Sequence[tuple[str, str]]:
+    """How to keep the group's jobs from running twice, as texts with their commands."""
+    keys = [key for key, one in stream.members(group.name).items() if one.ran_twice]
+    if not keys:
+        return ()
+    names = f"{shell_quoted(keys[0])} {shell_quoted(group.name)}"
+    command = f"redis-cli XGROUP CONFIG SET {names}"
+    return (
+        ("If workers stay connected", f"{command} claims-follow connection"),
+        (
+            "Or set a time for a whole batch; a dead worker's jobs wait as long",
+            f"{command} visibility-timeout-ms {group.advised_timeout}",
+        ),
+    )
 
 
 def _untold(stream: Stream, group: Group) -> Iterator[str]:

@@ -77,7 +77,7 @@ class Rendering:
             "tasks": task_stats,
             "stream_notes": scheduling.stream_notes,
             "sentence": diagnosis.sentence,
-            "timeout_command": diagnosis.timeout_command,
+            "timeout_advice": diagnosis.timeout_advice,
             "child_of": steps.child_of,
             "join_summary": steps.join_summary,
             "step_kind": steps.step_kind,

@@ -19,7 +19,7 @@ from felixresp.display.diagnosis import (
     group_badge,
     headline,
     stream_badge,
-    timeout_command,
+    timeout_advice,
 )
 from felixresp.display.escaping import printable, shell_quoted, wrapped
 from felixresp.display.formatting import age, counted, number, rate, timestamp
@@ -101,8 +101,8 @@ def group_lines(terminal: Terminal, found: Finding, since: str = "") -> Iterator
     name = f"{printable(found.stream.key)} {printable(found.group.name)}".rstrip()
     yield f"{state}  {terminal.paint(name, BOLD)}{terminal.paint(since, GREY)}"
     yield from terminal.paragraph(found.sentence)
-    if command := timeout_command(found.stream, found.group):
-        yield f"Raise the timeout: {command}"
+    for text, command in timeout_advice(found.stream, found.group):
+        yield f"{text}: {command}"
 
 
 def _next_commands(first: Finding, more: int) -> Iterator[str]:

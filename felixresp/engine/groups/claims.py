@@ -19,6 +19,8 @@ from felixresp.engine.changes import (
 )
 from felixresp.engine.groups.applying import apply_claimed, apply_extended
 from felixresp.engine.groups.consumers.handouts import HandOut
+from felixresp.engine.groups.consumers.learning import has_default_timeout
+from felixresp.engine.groups.consumers.redeliveries import keep_holders
 from felixresp.engine.groups.dlq.dead_letters import is_dlq_full
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.task_runs import note_lost
@@ -85,6 +87,8 @@ def hand_over(group: Group, change: Claimed, client_id: int) -> HandOut:
     """Record a Claimed change and schedule the claim's expiry."""
     if group.activity.tasks is not None:
         note_lost(group, list(change.tallies), change.how, change.began_ms)
+    if not change.nonce and has_default_timeout(group):
+        keep_holders(group, change.tallies)
     handout = apply_claimed(group, change)
     group.ledger.changes.append(change)
     handout.client_id = client_id

@@ -54,6 +54,7 @@ from felixresp.engine.streams.snapshots import (
 )
 
 if TYPE_CHECKING:
+    from felixresp.engine.groups.consumers.redeliveries import Redeliveries
     from felixresp.engine.groups.dlq.limit import DlqSweep
     from felixresp.engine.groups.idle import IdleOrder
     from felixresp.engine.groups.stats.overview import EvictedCounts
@@ -116,6 +117,7 @@ class Group:
         "paused_ms",
         "pending",
         "recovered_tail",
+        "redeliveries",
         "reserved",
         "resident",
         "settings",
@@ -190,6 +192,7 @@ class Group:
         self.used = True  # Accessed since the last check for idle groups.
         self.idle_order: IdleOrder | None = None  # Built on demand, for CLAIM.
         self.vanished: Vanished | None = None  # Built on demand, for the lag.
+        self.redeliveries: Redeliveries | None = None
         self.starting = False  # Just restored with owed entries; see lag.
         # With ``behind``, the sorted index of ``pending``; stale IDs go lazily.
         # Everything before ``_low`` and ``_behind_low`` is finished.

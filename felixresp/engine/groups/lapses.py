@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from typing import Final
 
+from felixresp.config import SETTINGS
 from felixresp.engine.changes import Claimed, Due, Extended, HandedBack, Lapsed
 from felixresp.engine.errors import NotResident
 from felixresp.engine.groups.applying import apply_extended
@@ -23,7 +24,11 @@ from felixresp.engine.groups.claims import (
 )
 from felixresp.engine.groups.consumers.handouts import HandOut, is_armed
 from felixresp.engine.groups.consumers.liveness import end_departed, renewable_until
-from felixresp.engine.groups.consumers.prefetch import deadline_of, restart_timeouts
+from felixresp.engine.groups.consumers.prefetch import (
+    deadline_of,
+    restart_timeouts,
+    unstarted,
+)
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.stats.duplicates import watch_expiries
@@ -34,6 +39,7 @@ from felixresp.engine.streams.gaps import gone_among
 _LAPSES_MAX: Final = 1000
 # In an outage no claim is renewed more often. The time between two outages is longer.
 _OUTAGE_STEP_MS: Final = 500
+_DEFAULT_ATTEMPTS: Final = SETTINGS["group-max-attempts"].default
 _DOUBLINGS_MAX = 1024  # The largest exponent of a float.
 
 
@@ -74,8 +80,10 @@ def expire(group: Group, now_ms: int) -> None:
         }
         limits.note_failures(len(replies), now_ms)
     watch_expiries(group, {handout: due[handout] for handout in expired})
-    _end(group, lapsed, now_ms, b"lapse")
-    _end(group, left, now_ms, b"disconnect")
+    waited = {id_ for handout in expired for id_ in unstarted(handout, due[handout])}
+    for ended, how in (lapsed, b"lapse"), (left, b"disconnect"):
+        _spare_unstarted(group, ended, waited, now_ms, how)
+        _end(group, ended, now_ms, how)
     if connected:
         _report_lapses(group, connected, now_ms)
     for handout in due:
@@ -177,6 +185,20 @@ def _plan_end(group: Group, ids: Sequence[EntryID], *, as_failure: bool) -> _End
         else:
             ended.owed.append(id_)
     return ended
+
+
+def _spare_unstarted(
+    group: Group, ended: _Ended, waited: set[EntryID], now_ms: int, how: bytes
+) -> None:
+    """Give their last attempt back to jobs that only waited in a buffer: a deploy
+    passes a batch from worker to worker. A limit that was set stays exact."""
+    spared = [id_ for id_ in ended.spent if id_ in waited]
+    if not spared or group.settings.group_max_attempts != _DEFAULT_ATTEMPTS:
+        return
+    ended.spent = [id_ for id_ in ended.spent if id_ not in waited]
+    attempts = group.settings.group_max_attempts - 1
+    tallies = {id_: group.tally(id_)._replace(attempts=attempts) for id_ in spared}
+    group.record(HandedBack(group, dict.fromkeys(spared, 0), tallies, now_ms, how, b""))
 
 
 def _end(group: Group, ended: _Ended, now_ms: int, how: bytes) -> None:

@@ -23,10 +23,12 @@ from felixresp.engine.groups.consumers.progress import (
     note_settled,
     note_whole,
 )
+from felixresp.engine.groups.consumers.redeliveries import credit_holders
 from felixresp.engine.groups.dlq.dead_letters import letters_for, record_losses
 from felixresp.engine.groups.group import Group
 from felixresp.engine.groups.lanes.passed_over import Bits
 from felixresp.engine.groups.lapses import backoff_until, expire, is_over
+from felixresp.engine.groups.stats.duplicates import note_late_acks
 from felixresp.engine.groups.stats.task_runs import note_done, note_runs
 from felixresp.engine.ids import EntryID
 from felixresp.engine.streams.cache import need
@@ -83,8 +85,9 @@ def acked(group: Group, ids: list[EntryID]) -> list[EntryID]:
         found, late = _not_pending(group, ids)
         masks = group.passed_over.among(group.stream, found)
         done += found
-        if group.activity.duplicates is not None:
-            group.activity.duplicates.note_acks(group, ids)
+        note_late_acks(group, ids)
+    if group.redeliveries is not None:
+        credit_holders(group, ids)
     limits = group.limits
     if limits is not None and (limits.unexpired(done) or late):
         limits.close_breaker()
@@ -161,6 +164,8 @@ def nack(group: Group, ids: Sequence[EntryID], options: Nack, now_ms: int) -> in
     times = _occurrences(group, ids)
     wanted, gone, forced = _plan_nack(group, times, options, now_ms)
     note_settled(group, wanted + gone)
+    if group.redeliveries is not None:
+        credit_holders(group, ids)
     limits = group.limits
     ended: list[EntryID] = []
     if limits is not None:

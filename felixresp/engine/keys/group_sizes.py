@@ -29,6 +29,7 @@ _TALLY_BYTES: Final = SLOT_BYTES + 64
 _DELAY_BYTES: Final = SLOT_BYTES + 96
 _LETTER_BYTES: Final = ID_BYTES + SLOT_BYTES + 180
 _ATTEMPT_BYTES: Final = 160
+_HOLDERS_BYTES: Final = ID_BYTES + 2 * SLOT_BYTES + 240
 _TUPLE_BYTES: Final = 56
 
 _SAMPLES: Final = 16  # At each end of a table.
@@ -76,6 +77,8 @@ class GroupSize:
         size += (len(group.owed) + len(group.skips)) * SLOT_BYTES
         size += (len(group.ahead) + len(group.holes)) * (ID_BYTES + SLOT_BYTES)
         size += len(group.passed_over.masks) * _MASK_BYTES
+        if group.redeliveries is not None:
+            size += len(group.redeliveries.holders) * _HOLDERS_BYTES
         grown, self.size_bytes = size - self.size_bytes, size
         return grown
 

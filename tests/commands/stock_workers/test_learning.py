@@ -71,6 +71,7 @@ def test_a_hint_counts_for_the_running_job(line: str) -> None:
         CLAIM,
         f"{IDLE}\n {HISTORY}",
         f"XREADGROUP GROUP g me STREAMS s 0\n {SEARCH}",
+        f"XREADGROUP GROUP g me STREAMS s 0\n {SEARCH}\n XCLAIM s g me 0 1",
         f"XREADGROUP GROUP g me STREAMS s >\n {IDLE}",
         f"XREADGROUP GROUP g a STREAMS t >\n {IDLE}",
     ],

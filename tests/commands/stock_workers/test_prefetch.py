@@ -102,9 +102,16 @@ def test_the_order_is_that_of_the_reply(delivery):
 
 
 @pytest.mark.parametrize(
-    "heartbeat", ["XCLAIM s g a 0 1 JUSTID", "XEXTEND s g 60000 IDS 1 1 CONSUMER a"]
+    "heartbeat",
+    [
+        "XCLAIM s g a 0 1 JUSTID",
+        "XCLAIM s g a 10000 1",
+        "XCLAIM s g b 10000 1\n XREADGROUP GROUP g a STREAMS s >",
+        "XREADGROUP GROUP g a COUNT 1 STREAMS s 0",
+        "XEXTEND s g 60000 IDS 1 1 CONSUMER a",
+    ],
 )
-def test_a_heartbeat_leaves_a_job_in_its_place(heartbeat):
+def test_a_heartbeat_or_takeover_leaves_a_job_in_its_place(heartbeat):
     jobs = Jobs(2)
     jobs.read("a")
     jobs.at(20_000)
@@ -194,7 +201,7 @@ def test_a_prefetched_job_does_not_count_as_running_for_long():
 @pytest.mark.parametrize("number", range(rounds(6)))
 def test_deadlines_are_those_of_a_naive_model(number):
     dice, jobs = random.Random(f"{SEED} {number}"), Jobs(200, "st")
-    jobs.send("CONFIG SET group-max-attempts 0")
+    jobs.send("CONFIG SET group-max-attempts 1")  # The model has no earlier holders.
     buffers = {"a": {}, "b": {}}  # Each job's deadline, in the order of delivery.
     for _ in range(400):
         name, buffer = dice.choice(list(buffers.items()))
@@ -215,3 +222,31 @@ def test_deadlines_are_those_of_a_naive_model(number):
         assert sum(jobs.group(key).in_flight for key in "st") == len(held)
         for job in dice.sample(list(held), min(len(held), 2)):
             assert jobs.deadline(*job) == held[job]
+
+
+def test_one_slow_job_repeats_only_its_own_batch():
+    jobs, buffers, runs = Jobs(100), {"a": [], "b": []}, 0
+    for turn in range(120):
+        for name, buffer in buffers.items():
+            jobs.advance(10_000)
+            if buffer and (name, turn) != ("a", 3):
+                jobs.send(f"XACK s g {buffer.pop(0)}")
+                runs += 1
+            if len(buffer) < 3:
+                buffer.extend(jobs.read(name, f"COUNT {3 - len(buffer)}"))
+
+    assert 100 < runs <= 103
+
+
+@pytest.mark.parametrize(("acks", "dead"), [(2, 1), (0, 50)])
+def test_a_deploy_buries_no_job_that_only_waited(acks, dead):
+    jobs = Jobs(50)
+    for name in "abcde":
+        for number in jobs.read(name)[:acks]:
+            jobs.advance(1000)
+            jobs.send(f"XACK s g {number}")
+        jobs.disconnect()
+        jobs.advance(TIMEOUT_MS)
+
+    assert len(jobs.read("f")) == 50 - 5 * acks - dead
+    assert jobs.show("XDLQ LEN s g") == dead

@@ -12,8 +12,8 @@ from tests.server.running import RunningServer, journal_store
 @pytest.mark.parametrize(
     ("keys", "expected"),
     [
-        ("s", {"s 2": 50_000, "s 4": 75_000}),
-        ("ts", {"t 4": 75_000, "s 1": 75_000}),
+        ("s", {"s 2": 50_000, "s 4": 62_000}),
+        ("ts", {"t 4": 62_000, "s 1": 62_000}),
     ],
 )
 def test_timeouts_restart_before_and_after_it(tmp_path, keys, expected):
@@ -32,7 +32,7 @@ def test_timeouts_restart_before_and_after_it(tmp_path, keys, expected):
         now_ms = 20_000
         call("XACK", keys[0], "g", 1)
 
-    now_ms = 45_000
+    now_ms = 32_000
     with RunningServer(journal_store(tmp_path), clock) as running:
         call = running.connect().call
         call("XACK", keys[0], "g", 3)
@@ -41,3 +41,22 @@ def test_timeouts_restart_before_and_after_it(tmp_path, keys, expected):
             key, number = job.split()
             reply = call("XEXPLAIN", key, "g", number)
             assert reply[reply.index(b"until") + 1] == WALL_MS + deadline_ms
+
+
+@pytest.mark.parametrize(("idle_ms", "deadline_ms"), [(1, 130_000), (600_000, 600_000)])
+def test_a_claim_outlasts_the_downtime(tmp_path, idle_ms, deadline_ms):
+    def server_at(ms):
+        clock = SystemClock(*[lambda: (WALL_MS + ms) * 10**6] * 2)
+        return RunningServer(journal_store(tmp_path), clock)
+
+    with server_at(0) as running:
+        call = running.connect().call
+        call("XADD", "s", 1, "f", "v")
+        call("XGROUP", "CREATE", "s", "g", 0)
+        call("XREADGROUP", "GROUP", "g", "a", "STREAMS", "s", ">")
+        call("XPENDING", "s", "g", "IDLE", idle_ms, "-", "+", 9)
+
+    with server_at(100_000) as running:
+        reply = running.connect().call("XEXPLAIN", "s", "g", 1)
+
+    assert reply[reply.index(b"until") + 1] == WALL_MS + deadline_ms

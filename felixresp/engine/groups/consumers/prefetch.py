@@ -14,6 +14,7 @@ from felixresp.engine.groups.consumers.handouts import Consumer, HandOut
 from felixresp.engine.groups.consumers.learning import has_default_timeout
 from felixresp.engine.groups.consumers.progress import (
     UNKNOWN_ORDER,
+    is_skipped,
     last_ack_before_ms,
     share_progress,
 )
@@ -49,6 +50,15 @@ def restart_timeouts(
         for part in extend_to(group, tuple(restarted), handout.handed_ms, deadline_ms):
             part.restarted_ms = at_ms
     return unchanged
+
+
+def unstarted(handout: HandOut, ids: list[EntryID]) -> list[EntryID]:
+    """Those of these expiring claims that waited behind the first one, in the buffer of
+    a worker that made progress and is gone now."""
+    member = handout.member
+    if not handout.restarted_ms or member is None or member.connections:
+        return []
+    return [id_ for id_ in ids[1:] if not is_skipped(handout, id_)]
 
 
 def update_deadlines(group: Group, consumers: Iterable[Consumer]) -> None:

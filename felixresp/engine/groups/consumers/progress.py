@@ -165,10 +165,16 @@ def note_deletion(stream: Stream, ids: list[EntryID]) -> None:
 
 def note_entry(handout: HandOut, id_: EntryID) -> None:
     """Like note_settled(), for one pending entry."""
-    consumer, order = handout.consumer, handout.order
+    consumer, now_ms = handout.consumer, handout.group.ledger.now_ms
     if consumer is not None and not handout.nonce:
-        place = id_ if order is None else order.place_of(id_, _SETTLED_PLACE)
-        _progress_of(consumer).note(handout.rank, place, handout.group.ledger.now_ms)
+        note_position(consumer, handout.rank, handout.order, id_, now_ms)
+
+
+def note_position(
+    consumer: Consumer, rank: int, order: ReplyOrder | None, id_: EntryID, now_ms: int
+) -> None:
+    place = id_ if order is None else order.place_of(id_, _SETTLED_PLACE)
+    _progress_of(consumer).note(rank, place, now_ms)
 
 
 def note_whole(handout: HandOut) -> None:
@@ -193,6 +199,13 @@ def last_ack_before_ms(handout: HandOut, id_: EntryID) -> int:
         return 0
     place = id_ if order is None else order.place_of(id_, _WAITING_PLACE)
     return consumer.progress.last_before_ms(handout.rank, place)
+
+
+def is_skipped(handout: HandOut, id_: EntryID) -> bool:
+    """Whether the worker's last ack was of an entry that it got after this one."""
+    consumer = handout.consumer
+    last_ms = 0 if consumer is None else consumer.last_ack_ms
+    return last_ms > last_ack_before_ms(handout, id_)
 
 
 def note_reply(group: Group, ids: Sequence[EntryID]) -> None:

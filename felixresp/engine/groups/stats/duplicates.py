@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 _EXPIRIES_MAX: Final = 500
 _SHOWN_MS: Final = 60 * MINUTE_MS
 _ADVISED_MIN_MS: Final = 10 * MINUTE_MS
+_RAN_TWICE: Final = "jobs outlasted the timeout and ran twice; see felixresp queues"
 _PREFETCH_MS: Final = 1000  # A worker has filled its buffer by then.
 
 
@@ -69,7 +70,6 @@ class Duplicates:
                     self._add(group, self._expiries.pop(id_))
 
     def note_acks(self, group: Group, ids: list[EntryID]) -> None:
-        """Call before an ack of which some IDs are no longer pending."""
         for id_ in ids:
             expiry = None if id_ in group.pending else self._expiries.pop(id_, None)
             if expiry is not None and expiry.is_redelivered:
@@ -79,6 +79,7 @@ class Duplicates:
         now_ms = group.ledger.now_ms
         before = self.count(group, now_ms)
         self._count, self._last_ms = before + 1, now_ms
+        group.ledger.group_log.count(group, _RAN_TWICE, 1)
         minutes = 2 * (now_ms - expiry.started_ms) * expiry.batch // MINUTE_MS + 1
         at_least_ms = self.advised_ms if before else _ADVISED_MIN_MS
         self.advised_ms = max(minutes * MINUTE_MS, at_least_ms)
@@ -95,6 +96,12 @@ def watch_expiries(group: Group, expired: dict[HandOut, list[EntryID]]) -> None:
         if ids and consumer and not (handout.chosen or handout.member_left):
             batch, since_ms = max(prefetched[consumer], 1), handout.timed_from_ms
             _duplicates_of(group).note_expiry(ids[0], consumer.name, since_ms, batch)
+
+
+def note_late_acks(group: Group, ids: list[EntryID]) -> None:
+    """Call before an ack of which some IDs are no longer pending."""
+    if group.activity.duplicates is not None:
+        group.activity.duplicates.note_acks(group, ids)
 
 
 def _duplicates_of(group: Group) -> Duplicates:

@@ -60,7 +60,7 @@ def evict(group: Group) -> None:
     group.pending, group.tallies, group.histories = {}, {}, {}
     group.dead_letters = DeadLetters()
     group.skips = {}
-    group.idle_order = group.vanished = None
+    group.idle_order = group.vanished = group.redeliveries = None
     group.clear_all_owed()
     group.deadlines, group.delays = [], []
     group.dirty = DirtyRecords(set())

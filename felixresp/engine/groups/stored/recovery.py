@@ -15,6 +15,7 @@ from __future__ import annotations
 from felixresp.engine.changes import Extended, HandedBack, Lapsed
 from felixresp.engine.groups.claims import extend_to, still_claimed
 from felixresp.engine.groups.consumers.handouts import HandOut
+from felixresp.engine.groups.consumers.learning import has_default_timeout
 from felixresp.engine.groups.consumers.liveness import renewable_until
 from felixresp.engine.groups.consumers.members import begin_sweeps
 from felixresp.engine.groups.dlq.limit import plan_sweep
@@ -79,7 +80,16 @@ def _survives(group: Group, handout: HandOut, now_ms: int) -> bool:
         return False
     if group.durable_claims or group.settings.group_claims_follow == "connection":
         return True
-    return max(handout.deadline_ms, renewable_until(group, handout)) > now_ms
+    latest_ms = max(handout.deadline_ms, renewable_until(group, handout))
+    return latest_ms > now_ms or _outlasts_downtime(group, handout)
+
+
+def _outlasts_downtime(group: Group, handout: HandOut) -> bool:
+    """Whether the claim has the default timeout, which only a worker's silence may use
+    up. Durable claims have their grace period instead."""
+    is_whole = handout.deadline_ms >= handout.handed_ms + group.visibility_ms
+    is_plain = not (handout.nonce or group.durable_claims)
+    return is_whole and is_plain and has_default_timeout(group)
 
 
 def _restore(
@@ -99,6 +109,12 @@ def _restore(
     grace_ms = min(deadline_ms - handed_ms, GRACE_MS, group.visibility_max_ms)
     if group.settings.group_claims_follow == "connection":
         deadline_ms = reconnect_ms
+    elif _outlasts_downtime(group, handout):
+        # A busy worker reconnects only after its job, so it gets all the learned time.
+        learned_ms = min(latest_ms, now_ms + group.learned_visibility_ms)
+        deadline_ms = max(deadline_ms, learned_ms)
+        if deadline_ms < now_ms + GRACE_MS:
+            deadline_ms = reconnect_ms
     else:
         deadline_ms = max(deadline_ms, min(reconnect_ms, latest_ms))
     is_graced = group.durable_claims and deadline_ms < now_ms + grace_ms
