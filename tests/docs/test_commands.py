@@ -41,7 +41,7 @@ FIELDS = {
         delayed owed oldest finished finished-rate dead-letters dead-hour workers
         last-poll blocked-by keys keys-blocked rate key-rate expired deliverable
         consumers longest-run longest-run-id failing-since failing-id suspended
-        group-count
+        ran-twice advised-timeout group-count
         scheduled next-due cron-schedules retention held-by group id state due-field
         unique-field max-backlog scheduled""",
     "XGROUP DESCRIBE jobs workers": """

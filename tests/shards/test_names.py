@@ -13,7 +13,7 @@ from felixresp.storage.base import StoreError
 from felixresp.storage.postgresql.shards import map_copies
 from felixresp.storage.stores import open_map
 from felixresp.storage.survey import Machine, NameTaken
-from tests.released.test_upgrade import LAST_RELEASE, wrapper_for
+from tests.released.test_upgrade import FORMAT_2_RELEASE, wrapper_for
 from tests.shards.nodes import Node, key_in, shards_list
 from tests.support.postgresql import ALONE, execute, query
 from tests.support.waiting import until
@@ -144,9 +144,9 @@ def test_shards_follow_a_name_to_its_new_address(tmp_path, database):
 
 
 @pytest.mark.slow
-def test_nodes_of_the_last_release_are_replaced_by_named_ones(tmp_path, database):
+def test_nodes_of_release_0_3_are_replaced_by_named_ones(tmp_path, database):
     (tree := tmp_path / "release").mkdir()
-    wrapper = wrapper_for(LAST_RELEASE, tree)
+    wrapper = wrapper_for(FORMAT_2_RELEASE, tree)
     keys = [key_in(shard, 2) for shard in (0, 1)]
 
     def settled():

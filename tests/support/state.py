@@ -14,6 +14,7 @@ from typing import Any
 from felixresp.engine.collections.list_value import ListValue
 from felixresp.engine.collections.member_collection import MemberCollection
 from felixresp.engine.groups.consumers.handouts import Attempt
+from felixresp.engine.groups.consumers.prefetch import deadline_of
 from felixresp.engine.groups.group import Group
 from felixresp.engine.ids import MAX_ID
 from felixresp.engine.keys.keyspace import Keyspace
@@ -158,7 +159,9 @@ def _describe_pending(group: Group, id_: int, now_ms: int) -> tuple[object, ...]
         )
     if until_ms or id_ in group.owed:
         return "owed", holder, times
-    deadline_ms = handout.returns_ms if handout.member_left else handout.deadline_ms
+    deadline_ms = (
+        handout.returns_ms if handout.member_left else deadline_of(group, handout, id_)
+    )
     if group.settings.group_claims_follow == "connection":
         deadline_ms = 0  # it begins anew with a start
     return "claimed", holder, times, deadline_ms, handout.nonce

@@ -8,7 +8,6 @@ import pytest
 
 from felixresp.engine.groups.stored.eviction import evict_idle_groups
 from tests.storage.harness import JournalHarness, small
-from tests.support.replies import as_dict
 from tests.support.waiting import Deadline
 
 from .jobs import Jobs, numbers
@@ -66,7 +65,7 @@ def test_entries_taken_during_a_checkpoint_are_not_in_it(jobs) -> None:
     jobs.restart(crash=True)
 
     assert (jobs.info()["pending"], jobs.explain(91)["state"]) == (91, "finished")
-    assert as_dict(jobs.show("XINFO CONSUMERS s g")[0])["pending"] == 90
+    assert [consumer.pending for consumer in jobs.group.consumers.values()] == [90]
 
 
 def test_an_evicted_group_keeps_its_masks_and_frees_its_lanes(jobs) -> None:

@@ -92,7 +92,7 @@ def test_what_nobody_holds_is_counted_as_nacked(grouped: Driver) -> None:
 
     group = as_dict(row)
     assert group["nacked-count"] == 2
-    assert group["pending"] == [["1-1", "", 0, 1], ["2-1", "", 0, 1]]
+    assert group["pending"] == [["1-1", "unclaimed", 0, 1], ["2-1", "unclaimed", 0, 1]]
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import redis
 
 from felixresp.tasks import JobFailed, JobStatus
 from felixresp.tasks.testing import InlineWorker
-from tests.released.test_upgrade import LAST_RELEASE, wrapper_for
+from tests.released.test_upgrade import FORMAT_2_RELEASE, wrapper_for
 from tests.support.replies import as_dict
 from tests.support.server_process import ServerProcess
 from tests.support.waiting import WAIT_S, until
@@ -68,9 +68,9 @@ def test_it_fails_with_the_worker_for_tests_too(server):
 
 
 @pytest.mark.slow
-def test_the_last_release_drops_the_job_and_serves_the_rest(start, tmp_path_factory):
+def test_release_0_3_drops_the_job_and_serves_the_rest(start, tmp_path_factory):
     tree = tmp_path_factory.mktemp("release")
-    wrapper = wrapper_for(LAST_RELEASE, tree)
+    wrapper = wrapper_for(FORMAT_2_RELEASE, tree)
     with ServerProcess.start(tree / "data", wrapper=wrapper) as last:
         (old,) = enqueue_long_ago(last.url, [{}])
         worker = start(app=APP, url=last.url)
