@@ -23,7 +23,6 @@ HOMES = {
     "cronsim": ("scheduling",),
     "hiredis": ("protocol",),
     "jinja2": ("web",),
-    "lmdb": ("local",),
     "lupa": ("lua",),
     "prometheus_client": ("web",),
     "redis": ("web",),
@@ -234,7 +233,6 @@ def test_the_oldest_environment_pins_the_bounds_of_setup_cfg() -> None:
     del extras["test"]
 
     bounds = " ".join([setup["options"]["install_requires"], *extras.values()])
-    bounds = re.sub('.*"darwin"', "", bounds)  # That environment is on Linux.
 
     pins = {pin.replace(">=", "==") for pin in re.findall(r"[\w-]+>=[\d.]+", bounds)}
     for name in ("oldest", "oldest-celery"):
@@ -266,3 +264,10 @@ def test_every_module_says_what_it_is_for() -> None:
         text = path.read_text()
         if text.strip() and path.name != "__init__.py":
             assert ast.get_docstring(parsed(path)), path
+
+
+def test_only_the_local_store_imports_lmdb() -> None:
+    users = [path for path in SOURCES if "import lmdb\n" in path.read_text()]
+
+    assert users
+    assert all(PACKAGE / "storage" / "local" in path.parents for path in users)

@@ -351,7 +351,7 @@ def test_a_reply_on_its_way_can_still_read_what_was_deleted(
 def test_a_large_deletion_is_spread_over_checkpoints(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("felixresp.storage.local.lmdb_file._GARBAGE_MAX", 10)
+    monkeypatch.setattr("felixresp.storage.local.lmdb_writer._GARBAGE_MAX", 10)
     harness = JournalHarness(tmp_path, small(checkpoint_bytes=2**30))
     harness.open()
     harness.append(120)
@@ -379,7 +379,7 @@ def test_a_large_deletion_is_spread_over_checkpoints(
 def test_nothing_of_a_dropped_stream_is_found_by_the_next_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("felixresp.storage.local.lmdb_file._GARBAGE_MAX", 1)
+    monkeypatch.setattr("felixresp.storage.local.lmdb_writer._GARBAGE_MAX", 1)
     harness = JournalHarness(tmp_path, small())
     harness.open()
     harness.append(30)

@@ -24,13 +24,14 @@ _PREFIX = "rewriting-"
 # fsync of the journal waits behind a large one.
 _COPY = """
 import os, sys, lmdb
+from felixresp.storage.local.lmdb_tables import ENGINE
 from felixresp.system.files import fsync
 source, target, server = sys.argv[1], sys.argv[2], int(sys.argv[3])
 os.nice(5)
 size = os.path.getsize(source)
 options = dict(subdir=False, lock=False, max_dbs=256)
 old = lmdb.open(source, size, readonly=True, **options)
-new = lmdb.open(target, 2 * size + 2**24, **options)
+new = lmdb.open(target, 2 * size + 2**24, lib_version=ENGINE, **options)
 
 def batches(db):
     batch, left = [], 2**22

@@ -1,9 +1,8 @@
 """The local checkpoint database: all records in one LMDB environment.
 
-No other module imports lmdb. A checkpoint is written on its own thread, and sees only
-immutable snapshots. It is one transaction, or if it is large, several that are rolled
-back together: see lmdb_rollback.py. Reads use short transactions, so that the pages of
-old versions are soon reusable.
+A checkpoint is written on its own thread, and sees only immutable snapshots: see
+lmdb_writer.py. Reads use short transactions, so that the pages of old versions are soon
+reusable.
 """
 
 from __future__ import annotations
@@ -31,8 +30,10 @@ from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.disk import Disk, is_full
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
-from felixresp.storage.local.lmdb_rollback import is_save_point, roll_back, save_point
+from felixresp.storage.local.lmdb_rollback import is_save_point, roll_back
+from felixresp.storage.local.lmdb_tables import ENGINE, PAYLOADS, SLICES, STATE
 from felixresp.storage.local.lmdb_truncation import pad_file, refuse_truncated
+from felixresp.storage.local.lmdb_writer import Pause, RowWriter
 from felixresp.system.files import allocate, has_record_lock
 from felixresp.system.out_of_memory import describe_error, lacks_memory
 
@@ -41,13 +42,7 @@ _MAP_BYTES = 2**40  # An upper limit; the file grows as needed.
 _MAP_BYTES_MIN = 64 * MiB
 _LOCK_BYTES = 8192  # The lock file's size with LMDB's default number of readers.
 _NEXT_STEP = "free some space, or pass another --dir"
-_BATCH = 64  # Records written between pauses.
-_DIRTY_BYTES = 16 * MiB  # Changed pages that LMDB may keep in memory, by estimate.
-_CHANGE_BYTES = 128  # What a put or delete adds to them, besides its data.
-_GARBAGE_MAX = 20_000  # Garbage records deleted per checkpoint.
-_STATE = b"state"
-_PAYLOADS, _SLICES = "payloads", "slices"  # A payload may continue in slices.
-_NAMES = (*image.NAMES, _SLICES)
+_NAMES = (*image.NAMES, SLICES)
 
 # LMDB's errors for a file that is foreign, damaged, or holds other records.
 _NOT_OURS = (
@@ -59,8 +54,6 @@ _NOT_OURS = (
 
 # LMDB's errors for a corrupt page.
 _DAMAGED = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.BadTxnError)
-
-Pause = Callable[[], None]
 
 
 def database_path(directory: Path) -> Path:
@@ -98,12 +91,14 @@ def _leave_lock(folder: Path) -> None:
 
 def _open_environment(folder: Path) -> lmdb.Environment:
     """Open LMDB with the largest map, or with half of a limited address space."""
+    file = folder / "data.mdb"
+    # An existing file selects the engine that wrote it.
+    engine = None if file.exists() and file.stat().st_size else ENGINE
+    open_map = partial(lmdb.open, str(folder), max_dbs=len(_NAMES), lib_version=engine)
     map_bytes = _MAP_BYTES
     while True:
         try:
-            environment = lmdb.open(
-                str(folder), map_size=map_bytes, max_dbs=len(_NAMES)
-            )
+            environment = open_map(map_size=map_bytes)
         except lmdb.MemoryError:
             if map_bytes <= _MAP_BYTES_MIN:
                 raise
@@ -112,7 +107,7 @@ def _open_environment(folder: Path) -> lmdb.Environment:
         if map_bytes == _MAP_BYTES:
             return environment
         environment.close()
-        return lmdb.open(str(folder), map_size=map_bytes // 2, max_dbs=len(_NAMES))
+        return open_map(map_size=map_bytes // 2)
 
 
 def _explain(error: Exception, next_step: str) -> str:
@@ -144,15 +139,16 @@ class CheckpointFile:
         """Open LMDB, and roll back a checkpoint that was not completed."""
         self._is_open = False
         try:
-            self._open_env()
-            with self._env.begin() as txn:
-                state = txn.get(_STATE, db=self._dbs["state"])
-            if state is not None and is_save_point(_STATE, state):
+            _preallocate_lock(self._path)
+            self._env = _open_environment(self._path)
+            try:
+                # First, as any commit may overwrite the pages that a rollback needs.
+                self._roll_back()
+                pad_file(self._file, self._full_bytes)
+                self._dbs = {name: self._env.open_db(name.encode()) for name in _NAMES}
+            except Exception:
                 self._env.close()
-                _leave_lock(self._path)
-                roll_back(self._file, state)
-                self._open_env()
-                os.truncate(self._file, self._full_bytes)
+                raise
         except _NOT_OURS as exc:
             raise self._not_ours(str(exc)) from None
         except (lmdb.Error, OSError) as exc:
@@ -160,14 +156,30 @@ class CheckpointFile:
             raise StoreError(msg) from None
         self._is_open = True
 
-    def _open_env(self) -> None:
-        _preallocate_lock(self._path)
-        self._env = _open_environment(self._path)
-        try:
-            self._dbs = self._open_databases()
-        except Exception:
+    def _roll_back(self) -> None:
+        """Go back to the save point, if there is one."""
+        state = self._stored_state()
+        if state is not None and is_save_point(STATE, state):
             self._env.close()
-            raise
+            _leave_lock(self._path)
+            roll_back(self._file, state)
+            _preallocate_lock(self._path)
+            self._env = _open_environment(self._path)
+            refuse_truncated(self._file, self._full_bytes, len(_NAMES))
+            os.truncate(self._file, self._full_bytes)
+
+    def _stored_state(self) -> bytes | None:
+        """Read the state's record without a commit. Raises Corrupt."""
+        self._env.reader_check()
+        refuse_truncated(self._file, self._full_bytes, len(_NAMES))
+        with self._env.begin() as txn, txn.cursor() as tables:
+            if not tables.first():
+                return None
+            if not tables.set_key(STATE):  # The first table that felixresp creates.
+                why = "it has no records of felixresp"
+                raise self._not_ours(why)
+        with self._env.begin(db=self._env.open_db(STATE, create=False)) as txn:
+            return txn.get(STATE)
 
     def renew(self) -> None:
         """Reopen LMDB after a failed write, and truncate the space that it took.
@@ -222,8 +234,8 @@ class CheckpointFile:
     def _release_freed_pages(self) -> None:
         """Commit a no-op: LMDB reuses freed pages only two transactions later."""
         with self._env.begin(write=True, db=self._dbs["state"]) as txn:
-            if (state := txn.get(_STATE)) is not None:
-                txn.put(_STATE, state)
+            if (state := txn.get(STATE)) is not None:
+                txn.put(STATE, state)
 
     def _begin(self, *, buffers: bool = False) -> lmdb.Transaction[Any]:
         """Begin a read transaction. Raises StoreError.
@@ -238,18 +250,6 @@ class CheckpointFile:
         except lmdb.PanicError:
             self.renew()
             return self._begin(buffers=buffers)
-
-    def _open_databases(self) -> dict[str, lmdb._Database]:
-        self._env.reader_check()
-        refuse_truncated(self._file, self._full_bytes, len(_NAMES))
-        with self._env.begin() as txn, txn.cursor() as cursor:
-            # "state" is the first database that felixresp creates.
-            is_foreign = cursor.first() and not cursor.set_key(_STATE)
-        if is_foreign:
-            why = "it has no records of felixresp"
-            raise self._not_ours(why)
-        pad_file(self._file, self._full_bytes)
-        return {name: self._env.open_db(name.encode()) for name in _NAMES}
 
     def _not_ours(self, why: str) -> Corrupt:
         msg = (
@@ -313,16 +313,16 @@ class CheckpointFile:
     def read_state(self) -> State | None:
         """Return the state, None if new. Raises StoreError for an unknown version."""
         with self._begin() as txn:
-            data = txn.get(_STATE, db=self._dbs["state"])
+            data = txn.get(STATE, db=self._dbs["state"])
         if data is None:
             return None
-        return records.decode_state(open_record(str(self._path), _STATE, data))
+        return records.decode_state(open_record(str(self._path), STATE, data))
 
     def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:
         """Load the nodes' payloads and indexes. Raises Unreadable."""
         try:
             with self._begin(buffers=True) as txn:
-                db = self._dbs[_PAYLOADS]  # After _begin(), which may reopen LMDB.
+                db = self._dbs[PAYLOADS]  # After _begin(), which may reopen LMDB.
                 fetch = self._slice_reader(txn)
                 for node in nodes:
                     key = records.node_key(stream, node.first)
@@ -336,7 +336,7 @@ class CheckpointFile:
 
     def _slice_reader(self, txn: lmdb.Transaction[Any]) -> Callable[[bytes], Any]:
         """Return a function that fetches a slice, or b"" if it is missing."""
-        db = self._dbs[_SLICES]
+        db = self._dbs[SLICES]
         return lambda key: txn.get(key, b"", db)
 
     # --- reading records
@@ -346,7 +346,7 @@ class CheckpointFile:
         """Open a consistent view of all records. Raises NoAnswer in the middle of a
         large checkpoint."""
         txn = self._begin()
-        if is_save_point(_STATE, txn.get(_STATE, db=self._dbs["state"])):
+        if is_save_point(STATE, txn.get(STATE, db=self._dbs["state"])):
             txn.abort()
             msg = f"{self._path} is in the middle of a checkpoint"
             raise NoAnswer(msg)
@@ -355,7 +355,7 @@ class CheckpointFile:
             yield self._reader(txn)
         finally:
             self._readers -= 1
-            txn.abort()  # In lmdb 1.4, `with` raises if the file was closed meanwhile.
+            txn.abort()
 
     def load(self, keyspace: Keyspace) -> None:
         """Load the keyspace. Raises Corrupt, or StoreError for an unknown version."""
@@ -383,13 +383,13 @@ class CheckpointFile:
         with txn.cursor(self._dbs[name]) as cursor:
             if prefix and not cursor.set_range(prefix):
                 return
-            if not prefix and name != _PAYLOADS:
+            if not prefix and name != PAYLOADS:
                 yield from cursor.iternext()
                 return
             for key, data in cursor.iternext():
                 if not key.startswith(prefix):
                     return
-                yield key, lmdb_chunks.join(data, fetch) if name == _PAYLOADS else data
+                yield key, lmdb_chunks.join(data, fetch) if name == PAYLOADS else data
 
     # --- writing
 
@@ -407,7 +407,7 @@ class CheckpointFile:
         with self._writer(pause) as rows:
             image.write(rows, values, dropped)
             left = rows.sweep()
-            rows.put("state", _STATE, records.encode_state(state))
+            rows.put("state", STATE, records.encode_state(state))
         self.written_bytes = rows.put_bytes
         return left
 
@@ -417,14 +417,16 @@ class CheckpointFile:
             image.copy(reader, rows)
 
     @contextmanager
-    def _writer(self, pause: Pause) -> Iterator[_Rows]:
+    def _writer(self, pause: Pause) -> Iterator[RowWriter]:
         """Write all of the block's records, or none. Raises WriteFailed."""
         try:
             with self._writing:
                 if not self._name_is_durable:
                     self._disk.sync_directory(self._file.parent)
                     self._name_is_durable = True
-                with closing(_Rows(self._env, self._dbs, self._file, pause)) as rows:
+                with closing(
+                    RowWriter(self._env, self._dbs, self._file, pause)
+                ) as rows:
                     yield rows
                     rows.commit()
         except Exception as exc:
@@ -439,138 +441,3 @@ class CheckpointFile:
                 with self._writing:
                     self._release_freed_pages()
             pad_file(self._file, self._full_bytes)
-
-
-class _Rows:
-    """The puts and deletes of one checkpoint, with regular pauses and commits."""
-
-    def __init__(
-        self,
-        env: lmdb.Environment,
-        dbs: dict[str, lmdb._Database],
-        file: Path,
-        pause: Pause,
-    ) -> None:
-        self.put_bytes = 0
-        self._env = env
-        self._dbs = dbs
-        self._file = file
-        self._pause = pause
-        self._page_bytes: int = env.stat()["psize"]
-        self._changes = 0
-        # From the first commit on: keeps the last complete checkpoint's pages.
-        self._before: lmdb.Transaction[bytes] | None = None
-        self._begin()
-        if is_save_point(_STATE, self._cursors["state"].get(_STATE)):
-            self.close()
-            msg = "the last checkpoint is not rolled back yet"
-            raise StoreError(msg)
-        self._slices.last()
-        number = lmdb_chunks.next_number(self._slices.key())
-        self._splitter = lmdb_chunks.Splitter(self._page_bytes, number)
-
-    def _begin(self) -> None:
-        self._txn = txn = self._env.begin(write=True)
-        self._cursors = {name: txn.cursor(db) for name, db in self._dbs.items()}
-        self._slices = self._cursors[_SLICES]
-        self._dirty_bytes = 0
-        self._places: set[tuple[str, bytes, int]] = set()
-        values = txn.stat(self._dbs["values"])
-        self._values_per_page: int = values["entries"] // (values["leaf_pages"] or 1)
-
-    def _make_room(self, name: str, key: bytes, size_bytes: int) -> None:
-        """Before a change: commit if LMDB holds too many changed pages."""
-        if self._dirty_bytes >= _DIRTY_BYTES and name != "state":
-            if self._before is None:
-                self._before = self._env.begin()
-                record = records.seal(_STATE, save_point(self._file, self._page_bytes))
-                self._cursors["state"].put(_STATE, record)
-            self._txn.commit()
-            self._begin()
-        # Pages may be half empty, and only neighbouring keys share one.
-        self._dirty_bytes += 2 * size_bytes + _CHANGE_BYTES
-        part = key[-1] // (self._values_per_page or 256) if name == "values" else 0
-        if (place := (name, key[:-1], part)) not in self._places:
-            self._places.add(place)
-            self._dirty_bytes += self._page_bytes
-
-    def commit(self) -> None:
-        db = self._dbs["state"]
-        if self._before and is_save_point(_STATE, self._txn.get(_STATE, db=db)):
-            self._txn.delete(_STATE, db=db)  # A fill leaves the state as it was.
-            if (state := self._before.get(_STATE, db=db)) is not None:
-                self._txn.put(_STATE, state, db=db)
-        self._txn.commit()
-
-    def close(self) -> None:
-        self._txn.abort()
-        if self._before is not None:
-            self._before.abort()
-
-    def put(self, name: str, key: bytes, data: bytes, *, grows: bool = False) -> None:
-        self._make_room(name, key, len(data))
-        self.put_bytes += len(data)
-        data = records.seal(key, data)
-        if name == _PAYLOADS:
-            self._put_payload(key, data, grows=grows)
-        else:
-            self._cursors[name].put(key, data)
-        self._count()
-
-    def _put_payload(self, key: bytes, data: bytes, *, grows: bool) -> None:
-        if not grows:
-            data, rest = self._splitter.split(key, data)
-            if rest:
-                self._slices.putmulti(rest, append=True)
-        cursor = self._cursors[_PAYLOADS]
-        if not cursor.put(key, data, overwrite=False):  # The old one may have slices.
-            self._delete_slices(key, cursor.get(key, b""))
-            cursor.put(key, data)
-
-    def _delete_slices(self, key: bytes, payload: bytes) -> None:
-        for number in lmdb_chunks.keys_of(key, payload):
-            self._txn.delete(number, b"", self._dbs[_SLICES])
-
-    def delete(self, name: str, key: bytes) -> None:
-        self._make_room(name, key, 0)
-        if name != _PAYLOADS:
-            self._txn.delete(key, b"", self._dbs[name])
-        elif (payload := self._cursors[name].pop(key)) is not None:
-            self._delete_slices(key, payload)
-        self._count()
-
-    def mark_garbage(self, prefix: bytes) -> None:
-        """Queue all records of this stream or group for incremental deletion."""
-        self.put("garbage", prefix, bytes((records.RECORD_VERSION,)))
-
-    def sweep(self) -> bool:
-        """Delete a batch of garbage; return True if more remains."""
-        left = _GARBAGE_MAX
-        with self._txn.cursor(self._dbs["garbage"]) as garbage:
-            while garbage.first():
-                prefix = bytes(garbage.key())
-                for name in image.names_under(prefix):
-                    left -= self._sweep_one(name, prefix, left)
-                    if left <= 0:
-                        return True
-                garbage.delete()
-        return False
-
-    def _sweep_one(self, name: str, prefix: bytes, limit: int) -> int:
-        deleted = 0
-        with self._txn.cursor(self._dbs[name]) as cursor:
-            found = cursor.set_range(prefix)
-            while found and deleted < limit and bytes(cursor.key()).startswith(prefix):
-                if name == _PAYLOADS:
-                    self._delete_slices(*cursor.item())
-                cursor.delete()
-                deleted += 1
-                self._count()
-                # delete() advanced the cursor; its key is empty at the end.
-                found = bool(cursor.key())
-        return deleted
-
-    def _count(self) -> None:
-        self._changes += 1
-        if self._changes % _BATCH == 0:
-            self._pause()

@@ -17,7 +17,7 @@ from felixresp.storage.checkpoint import checkpoint
 from felixresp.storage.checkpoint import image as images
 from felixresp.storage.checkpoint.image import NAMES, Reader
 from felixresp.storage.formats import records
-from felixresp.storage.local import lmdb_file
+from felixresp.storage.local import lmdb_writer
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
 from tests.storage.harness import JournalHarness, small
 from tests.storage.local.test_journal import overwrite, reopened
@@ -30,17 +30,17 @@ Hook = Callable[[Callable[[], object]], None]
 @pytest.fixture
 def after_each_commit(monkeypatch: pytest.MonkeyPatch) -> Hook:
     """Makes every checkpoint large, and sets what happens between its commits."""
-    monkeypatch.setattr(lmdb_file, "_DIRTY_BYTES", 4 * PAGE)
+    monkeypatch.setattr(lmdb_writer, "_DIRTY_BYTES", 4 * PAGE)
     monkeypatch.setattr(checkpoint, "_SLICE", 3)
     monkeypatch.setattr(checkpoint, "_AHEAD", 1)
-    begin, calls = lmdb_file._Rows._begin, []
+    begin, calls = lmdb_writer.RowWriter._begin, []
 
-    def begin_again(rows: lmdb_file._Rows) -> None:
+    def begin_again(rows: lmdb_writer.RowWriter) -> None:
         begin(rows)
         if calls and rows._before is not None:
             calls[-1]()
 
-    monkeypatch.setattr(lmdb_file._Rows, "_begin", begin_again)
+    monkeypatch.setattr(lmdb_writer.RowWriter, "_begin", begin_again)
     return calls.append
 
 
@@ -290,7 +290,7 @@ def test_changes_in_any_order_copy_a_page_about_once(
         harness.open()
         change(harness)
         harness.commit()
-        monkeypatch.setattr(lmdb_file, "_DIRTY_BYTES", 64 * PAGE)
+        monkeypatch.setattr(lmdb_writer, "_DIRTY_BYTES", 64 * PAGE)
         monkeypatch.setattr(images, "_RUN", 100)
         image = harness.store.image
         before = image.size_bytes
@@ -327,7 +327,7 @@ def test_scattered_deletions_keep_few_pages_in_memory(
 ) -> None:
     with closing(JournalHarness(tmp_path, small(checkpoint_bytes=2**30))) as harness:
         harness.open()
-        monkeypatch.setattr(lmdb_file, "_DIRTY_BYTES", 32 * PAGE)
+        monkeypatch.setattr(lmdb_writer, "_DIRTY_BYTES", 32 * PAGE)
         keys = harness.keyspace
         values = [keys.set_string(0, b"%d" % n, bytes(900)) for n in range(1500)]
         harness.commit()

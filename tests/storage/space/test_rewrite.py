@@ -15,7 +15,7 @@ import pytest
 from felixresp.config import MiB
 from felixresp.engine.collections.deltas import PUT, REMOVE
 from felixresp.engine.collections.hash_value import Hash
-from felixresp.storage.local import lmdb_copy, lmdb_file, rewrite
+from felixresp.storage.local import lmdb_copy, lmdb_writer, rewrite
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.segments import READY_MIN
 from tests.storage.harness import JournalHarness, small
@@ -163,7 +163,7 @@ def test_the_space_of_a_backlog_comes_back(
     fill: Callable[[JournalHarness], Callable[[], object]],
     asked: bool,
 ) -> None:
-    monkeypatch.setattr(lmdb_file, "_GARBAGE_MAX", 200)
+    monkeypatch.setattr(lmdb_writer, "_GARBAGE_MAX", 200)
     drain = fill(harness)
     full = size(harness)
     drain()

@@ -1,0 +1,162 @@
+"""Write one checkpoint into LMDB.
+
+It is one transaction, or if it is large, several that are rolled back together: see
+lmdb_rollback.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import lmdb
+
+from felixresp.config import MiB
+from felixresp.storage.base import StoreError
+from felixresp.storage.checkpoint import image
+from felixresp.storage.formats import records
+from felixresp.storage.local import lmdb_chunks
+from felixresp.storage.local.lmdb_rollback import is_save_point, save_point
+from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES, STATE
+
+_BATCH = 64  # Records written between pauses.
+_DIRTY_BYTES = 16 * MiB  # Changed pages that LMDB may keep in memory, by estimate.
+_CHANGE_BYTES = 128  # What a put or delete adds to them, besides its data.
+_GARBAGE_MAX = 20_000  # Garbage records deleted per checkpoint.
+
+Pause = Callable[[], None]
+
+
+class RowWriter:
+    """The puts and deletes of one checkpoint, with regular pauses and commits."""
+
+    def __init__(
+        self,
+        env: lmdb.Environment,
+        dbs: dict[str, lmdb._Database],
+        file: Path,
+        pause: Pause,
+    ) -> None:
+        self.put_bytes = 0
+        self._env = env
+        self._dbs = dbs
+        self._file = file
+        self._pause = pause
+        self._page_bytes: int = env.stat()["psize"]
+        self._changes = 0
+        # From the first commit on: keeps the last complete checkpoint's pages.
+        self._before: lmdb.Transaction[bytes] | None = None
+        self._begin()
+        if is_save_point(STATE, self._cursors["state"].get(STATE)):
+            self.close()
+            msg = "the last checkpoint is not rolled back yet"
+            raise StoreError(msg)
+        self._slices.last()
+        number = lmdb_chunks.next_number(self._slices.key())
+        self._splitter = lmdb_chunks.Splitter(self._page_bytes, number)
+
+    def _begin(self) -> None:
+        self._txn = txn = self._env.begin(write=True)
+        self._cursors = {name: txn.cursor(db) for name, db in self._dbs.items()}
+        self._slices = self._cursors[SLICES]
+        self._dirty_bytes = 0
+        self._places: set[tuple[str, bytes, int]] = set()
+        values = txn.stat(self._dbs["values"])
+        self._values_per_page: int = values["entries"] // (values["leaf_pages"] or 1)
+
+    def _make_room(self, name: str, key: bytes, size_bytes: int) -> None:
+        """Before a change: commit if LMDB holds too many changed pages."""
+        if self._dirty_bytes >= _DIRTY_BYTES and name != "state":
+            if self._before is None:
+                self._before = self._env.begin()
+                record = records.seal(STATE, save_point(self._file, self._page_bytes))
+                self._cursors["state"].put(STATE, record)
+            self._txn.commit()
+            self._begin()
+        # Pages may be half empty, and only neighbouring keys share one.
+        self._dirty_bytes += 2 * size_bytes + _CHANGE_BYTES
+        part = key[-1] // (self._values_per_page or 256) if name == "values" else 0
+        if (place := (name, key[:-1], part)) not in self._places:
+            self._places.add(place)
+            self._dirty_bytes += self._page_bytes
+
+    def commit(self) -> None:
+        db = self._dbs["state"]
+        if self._before and is_save_point(STATE, self._txn.get(STATE, db=db)):
+            self._txn.delete(STATE, db=db)  # A fill leaves the state as it was.
+            if (state := self._before.get(STATE, db=db)) is not None:
+                self._txn.put(STATE, state, db=db)
+        self._txn.commit()
+
+    def close(self) -> None:
+        self._txn.abort()
+        if self._before is not None:
+            self._before.abort()
+
+    def put(self, name: str, key: bytes, data: bytes, *, grows: bool = False) -> None:
+        self._make_room(name, key, len(data))
+        self.put_bytes += len(data)
+        data = records.seal(key, data)
+        if name == PAYLOADS:
+            self._put_payload(key, data, grows=grows)
+        else:
+            self._cursors[name].put(key, data)
+        self._count()
+
+    def _put_payload(self, key: bytes, data: bytes, *, grows: bool) -> None:
+        if not grows:
+            data, rest = self._splitter.split(key, data)
+            if rest:
+                self._slices.putmulti(rest, append=True)
+        cursor = self._cursors[PAYLOADS]
+        if not cursor.put(key, data, overwrite=False):  # The old one may have slices.
+            self._delete_slices(key, cursor.get(key, b""))
+            cursor.put(key, data)
+
+    def _delete_slices(self, key: bytes, payload: bytes) -> None:
+        for number in lmdb_chunks.keys_of(key, payload):
+            self._txn.delete(number, b"", self._dbs[SLICES])
+
+    def delete(self, name: str, key: bytes) -> None:
+        self._make_room(name, key, 0)
+        if name != PAYLOADS:
+            self._txn.delete(key, b"", self._dbs[name])
+        elif (payload := self._cursors[name].pop(key)) is not None:
+            self._delete_slices(key, payload)
+        self._count()
+
+    def mark_garbage(self, prefix: bytes) -> None:
+        """Queue all records of this stream or group for incremental deletion."""
+        self.put("garbage", prefix, bytes((records.RECORD_VERSION,)))
+
+    def sweep(self) -> bool:
+        """Delete a batch of garbage; return True if more remains."""
+        left = _GARBAGE_MAX
+        with self._txn.cursor(self._dbs["garbage"]) as garbage:
+            while garbage.first():
+                prefix = bytes(garbage.key())
+                for name in image.names_under(prefix):
+                    left -= self._sweep_one(name, prefix, left)
+                    if left <= 0:
+                        return True
+                garbage.delete()
+        return False
+
+    def _sweep_one(self, name: str, prefix: bytes, limit: int) -> int:
+        deleted = 0
+        with self._txn.cursor(self._dbs[name]) as cursor:
+            found = cursor.set_range(prefix)
+            while found and deleted < limit and bytes(cursor.key()).startswith(prefix):
+                if name == PAYLOADS:
+                    self._delete_slices(*cursor.item())
+                cursor.delete()
+                deleted += 1
+                self._count()
+                # delete() advanced the cursor; its key is empty at the end.
+                found = bool(cursor.key())
+        return deleted
+
+    def _count(self) -> None:
+        self._changes += 1
+        if self._changes % _BATCH == 0:
+            self._pause()
