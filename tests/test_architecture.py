@@ -42,7 +42,7 @@ ASYNC_ROOMS = (
     "tasks/",
     "storage/postgresql",
     "storage/survey.py",
-    "storage/local/shard_file.py",
+    "storage/local/shards/shard_file.py",
     "cli/shards/",
     "client/round_trips.py",
 )
@@ -267,7 +267,7 @@ def test_every_module_says_what_it_is_for() -> None:
 
 
 def test_only_the_local_store_imports_lmdb() -> None:
-    users = [path for path in SOURCES if "import lmdb\n" in path.read_text()]
+    users = [path for path in SOURCES if "lmdb" in imported(path)]
 
     assert users
     assert all(PACKAGE / "storage" / "local" in path.parents for path in users)

@@ -22,8 +22,12 @@ from felixresp.server.server import Server
 from felixresp.shard_map import OwnShard
 from felixresp.shards.child import DATA_UNUSABLE, SAVED, Child
 from felixresp.storage.base import Misplaced
-from felixresp.storage.local.shard_file import has_map, shard_directory
-from felixresp.storage.local.shard_identity import has_data, read_identity, set_narrowed
+from felixresp.storage.local.shards.shard_file import has_map, shard_directory
+from felixresp.storage.local.shards.shard_identity import (
+    has_data,
+    read_identity,
+    set_narrowed,
+)
 from felixresp.storage.survey import Report
 
 _REPORT_S: Final = 2.0

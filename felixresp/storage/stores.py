@@ -12,7 +12,7 @@ from felixresp.redaction import has_misplaced_password
 from felixresp.shard_map import Shard
 from felixresp.storage.base import Sharded, Store, StoreError
 from felixresp.storage.checkpoint.checkpoint import Image
-from felixresp.storage.local.shard_file import (
+from felixresp.storage.local.shards.shard_file import (
     ShardFile,
     check_folder,
     check_unmapped,

@@ -18,7 +18,7 @@ from felixresp.config import InvalidSetting, Settings
 from felixresp.server.config_files.atomic_write import replace_file
 from felixresp.shards.start_checks import check_ports
 from felixresp.storage.base import StoreError
-from felixresp.storage.local.shard_file import ShardFile, read_shards
+from felixresp.storage.local.shards.shard_file import ShardFile, read_shards
 from felixresp.storage.stores import choose_store
 from tests.released.test_data import unpack
 from tests.shards.nodes import Node, is_open, shards_list

@@ -18,8 +18,8 @@ from felixresp.shard_map import Shard, key_slot
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile
 from felixresp.storage.checkpoint.backup_folder import read_index
-from felixresp.storage.local.shard_file import shard_directory
-from felixresp.storage.local.shard_identity import set_narrowed
+from felixresp.storage.local.shards.shard_file import shard_directory
+from felixresp.storage.local.shards.shard_identity import set_narrowed
 from felixresp.storage.shared import SharedStore
 from felixresp.storage.stores import is_url, open_map
 from felixresp.storage.survey import StoredMap

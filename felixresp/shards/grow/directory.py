@@ -22,7 +22,7 @@ from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed
 from felixresp.storage.formats.records import stream_key
 from felixresp.storage.local.disk import Disk, Lock
 from felixresp.storage.local.lmdb_file import database_path
-from felixresp.storage.local.shard_file import (
+from felixresp.storage.local.shards.shard_file import (
     NEW_FOLDER,
     SPLIT,
     MapFile,
@@ -37,7 +37,7 @@ from felixresp.storage.local.shard_file import (
     write_barrier,
     write_map,
 )
-from felixresp.storage.local.shard_identity import IDENTITY_FILE, write_identity
+from felixresp.storage.local.shards.shard_identity import IDENTITY_FILE, write_identity
 from felixresp.storage.local.store import JournalStore
 
 _JOURNAL: Final = ("journal-[0-9]*[0-9]", "filling-[0-9]*[0-9]", "reached")

@@ -18,7 +18,7 @@ from felixresp.shard_map import OwnShard, ShardMap
 from felixresp.storage.base import StoreError
 from felixresp.storage.checkpoint.backup_file import write_chunks
 from felixresp.storage.checkpoint.backup_folder import INDEX, encode_index, new_files
-from felixresp.storage.local.shard_file import read_shards, shard_directory
+from felixresp.storage.local.shards.shard_file import read_shards, shard_directory
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.stores import choose_store, open_map
 from tests.shards.grow.data import TAGS

@@ -15,10 +15,10 @@ from redis.exceptions import RedisError
 from felixresp.cli import main
 from felixresp.config import Settings
 from felixresp.storage.base import StoreError
-from felixresp.storage.local import shard_file
-from felixresp.storage.local.shard_contents import opened as keyspace_in
-from felixresp.storage.local.shard_file import read_shards
-from felixresp.storage.local.shard_identity import read_identity
+from felixresp.storage.local.shards import shard_file
+from felixresp.storage.local.shards.shard_contents import opened as keyspace_in
+from felixresp.storage.local.shards.shard_file import read_shards
+from felixresp.storage.local.shards.shard_identity import read_identity
 from felixresp.storage.stores import choose_store, open_map
 from tests.shards.grow.test_directory import Killed, grow, opened, shards_of
 from tests.shards.nodes import Node, key_in, swap
@@ -190,7 +190,7 @@ def test_a_change_that_is_killed_is_finished_later(
     if change == "adopt":
         forget_identities(tmp_path)
     for module in ("shard_file", "shard_identity"):
-        name = f"felixresp.storage.local.{module}.write_durably"
+        name = f"felixresp.storage.local.shards.{module}.write_durably"
         monkeypatch.setattr(name, write_then_die)
     with suppress(Killed):
         grow(tmp_path, 4) if change == "split" else start(tmp_path)

@@ -26,8 +26,8 @@ from felixresp.storage.base import Corrupt, Misplaced, StoreError, Unfinished
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
 from felixresp.storage.local.lmdb_file import database_path
-from felixresp.storage.local.shard_contents import check_contents, opened
-from felixresp.storage.local.shard_identity import (
+from felixresp.storage.local.shards.shard_contents import check_contents, opened
+from felixresp.storage.local.shards.shard_identity import (
     START_EMPTY,
     Identity,
     has_data,
