@@ -11,9 +11,9 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
-from felixresp.cli.failures import Parser, fail
+from felixresp.cli.failures import Parser, fail, warn
 from felixresp.cli.output.progress import Report
 from felixresp.cli.server_argument import add_server_argument, is_server_url, server_url
 from felixresp.client.connection import Client, checked
@@ -23,7 +23,7 @@ from felixresp.clock import SystemClock, seconds
 from felixresp.redaction import may_hold_password
 from felixresp.server.config_files.atomic_write import replacing
 from felixresp.storage.base import StoreError
-from felixresp.storage.checkpoint.backup_file import BackupFile
+from felixresp.storage.checkpoint.backup_file import BackupFile, ChunkReader
 from felixresp.storage.checkpoint.backup_folder import (
     INDEX,
     backup_files,
@@ -31,6 +31,11 @@ from felixresp.storage.checkpoint.backup_folder import (
     new_files,
     read_index,
 )
+from felixresp.storage.checkpoint.missing_payloads import (
+    MissingPayload,
+    describe_missing,
+)
+from felixresp.storage.checkpoint.older_backup import keep_older
 from felixresp.system.files import fdatasync, fsync, locked_directory, sync_directory
 from felixresp.system.gradual_delete import freed_in_steps
 
@@ -46,11 +51,18 @@ _UNFINISHED = ".unfinished"
 _POLL_S = 0.02  # The longest polling interval, as while a checkpoint is written.
 _START_S = 30.0  # How long a shard that answers TRYAGAIN is asked.
 _ENDED = re.compile(r"The backup was ended \((.*)\): ")
+_DAMAGE = "restore a backup"  # In each report of damage, which a retry would meet too.
 _EACH_SHARD = "each shard has a BACKUP"  # A router's refusal.
 _UPGRADE = (
     "a node runs an earlier release, which cannot back up shards in PostgreSQL:"
     " upgrade all nodes, or use pg_dump --schema='felixresp*'"
 )
+
+
+class _Written(NamedTuple):
+    size: int
+    missing: Sequence[MissingPayload]
+    older: Path | None = None  # Where the backup that it replaced was kept.
 
 
 def parser() -> argparse.ArgumentParser:
@@ -78,7 +90,7 @@ def run(argv: Sequence[str]) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with closing(Endpoint(url, _PASSWORD)) as server:
-            size, is_streamed = _back_up(server, args.file)
+            (size, missing, older), is_streamed = _back_up(server, args.file)
     except (FatalError, ReplyError, StoreError) as error:
         return fail(error)
     except OSError as error:
@@ -87,11 +99,15 @@ def run(argv: Sequence[str]) -> int:
         return fail("interrupted; the backup was not completed")
     output = sys.stderr if is_streamed else sys.stdout
     print(f"wrote a backup of {size} bytes to {args.file}", file=output)
+    if missing:
+        warn(describe_missing("the backup", missing))
+    if older is not None:
+        warn(f"the older backup may have what is missing, and is kept as {older}")
     return 0
 
 
-def _back_up(server: Endpoint, name: str) -> tuple[int, bool]:
-    """Write the backup; return its size and whether it went to a pipe or device."""
+def _back_up(server: Endpoint, name: str) -> tuple[_Written, bool]:
+    """Write the backup; also return whether it went to a pipe or device."""
     if not server.is_felixresp:
         msg = f"{server.name} is not a felixresp server: use its own backup tools"
         raise FatalError(msg)
@@ -99,11 +115,11 @@ def _back_up(server: Endpoint, name: str) -> tuple[int, bool]:
         return _replace_folder(server, ports, name), False
     stream = _open_stream(name)
     if stream is None:
-        size = _replace(server, Path(name))
+        written = _replace(server, Path(name))
     else:
         with stream:
-            size = _send(server, stream)
-    return size, stream is not None
+            written = _send(server, stream)
+    return written, stream is not None
 
 
 def _shard_ports(server: Client) -> list[int]:
@@ -113,7 +129,7 @@ def _shard_ports(server: Client) -> list[int]:
     return list(checked([reply])[0])
 
 
-def _replace_folder(server: Client, ports: list[int], name: str) -> int:
+def _replace_folder(server: Client, ports: list[int], name: str) -> _Written:
     folder = Path(name)
     if name == "-" or (folder.exists() and not folder.is_dir()):
         msg = f"{server.name} has {len(ports)} shards, each with a file: name a folder"
@@ -124,10 +140,12 @@ def _replace_folder(server: Client, ports: list[int], name: str) -> int:
         with suppress(StoreError):
             kept = read_index(folder)
         try:
-            size = sum(
+            shards = [
                 _back_up_shard(server, ports, id_, file)
                 for id_, file in enumerate(files)
-            )
+            ]
+            missing = [each for shard in shards for each in shard.missing]
+            older = keep_older(folder, missing)
             kept = [*kept, *files]  # The index may name either, if replacing it fails.
             with replacing(
                 folder / INDEX, _UNFINISHED, 0o666, follow_hard_links=False
@@ -139,7 +157,7 @@ def _replace_folder(server: Client, ports: list[int], name: str) -> int:
             for path in set(backup_files(folder)).difference(kept):
                 with freed_in_steps(path):
                     path.unlink()
-    return size
+    return _Written(sum(shard.size for shard in shards), missing, older)
 
 
 @contextmanager
@@ -153,7 +171,7 @@ def _locked(folder: Path) -> Iterator[None]:
         yield
 
 
-def _back_up_shard(server: Client, ports: list[int], id_: int, file: Path) -> int:
+def _back_up_shard(server: Client, ports: list[int], id_: int, file: Path) -> _Written:
     """A router passes the request on, and a shard redirects it."""
     start = f"{id_}/{len(ports)}"
     try:
@@ -206,20 +224,23 @@ def _is_same(one: os.stat_result, other: os.stat_result) -> bool:
     return one.st_ino != 0 and os.path.samestat(one, other)
 
 
-def _send(server: Client, stream: BinaryIO) -> int:
+def _send(server: Client, stream: BinaryIO) -> _Written:
     if stream.isatty():
         msg = "a backup is not written to a terminal: name a file, or use a pipe"
         raise FatalError(msg)
     _start(server, "START")
-    size = sum(map(stream.write, _chunks(server)))
+    size, reader = 0, ChunkReader()
+    for chunk in _chunks(server):
+        size += stream.write(chunk)
+        reader.add(chunk)
     stream.flush()
     mode = os.fstat(stream.fileno()).st_mode
     if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
         fsync(stream.fileno())
-    return size
+    return _Written(size, reader.inventory.missing())
 
 
-def _replace(server: Client, path: Path, start: str = "START") -> int:
+def _replace(server: Client, path: Path, start: str = "START") -> _Written:
     # Start first, so that a concurrent run is refused before it touches our file.
     _start(server, start)
     stale = Path(os.path.realpath(path) + _UNFINISHED)
@@ -238,8 +259,8 @@ def _replace(server: Client, path: Path, start: str = "START") -> int:
                 fdatasync(file.fileno())
                 synced = file.tell()
         file.flush()
-        BackupFile(Path(file.name))  # Verifies the file; raises StoreError.
-        return file.tell()
+        missing = BackupFile(Path(file.name)).missing  # Verifies; raises StoreError.
+        return _Written(file.tell(), missing, keep_older(path, missing))
 
 
 def _start(server: Client, start: str) -> None:
@@ -282,6 +303,8 @@ def _read(server: Client) -> bytes | None:
             reason = "the server has restarted or failed over"
         elif reason.startswith(_EACH_SHARD):
             reason = _UPGRADE
-        msg = f"the backup was not completed: {reason}; run it again"
+        msg = f"the backup was not completed: {reason}"
+        if _DAMAGE not in reason:
+            msg += "; run it again"
         raise FatalError(msg) from None
     return chunk

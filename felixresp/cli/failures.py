@@ -46,11 +46,16 @@ class Parser(ArgumentParser):
 
 
 def fail(reason: object) -> int:
-    """Print the reason and return exit status 1. Passwords are masked, because a URL
-    may have been typed in place of a file or a key."""
+    """Print the reason and return exit status 1."""
+    warn(reason)
+    return 1
+
+
+def warn(reason: object) -> None:
+    """Print to standard error. Passwords are masked, because a URL may have been typed
+    in place of a file or a key."""
     with suppress(OSError):
         print(f"felixresp: {_SECRET.sub('***', str(reason))}", file=sys.stderr)
-    return 1
 
 
 def guarded(run: Callable[[], int]) -> int:

@@ -10,7 +10,6 @@ from felixresp.cli.failures import Parser
 from felixresp.cli.offline_store import (
     STORE_FORMS,
     add_target_arguments,
-    checkpoint,
     fill,
     has_data,
     open_store,
@@ -21,6 +20,7 @@ from felixresp.cli.offline_store import (
 from felixresp.cli.shards import transfer
 from felixresp.commands.error_texts import escaped
 from felixresp.storage.base import Sharded, StoreError
+from felixresp.storage.filling import checkpoint
 from felixresp.storage.shared import SAVED_VALUES, USERS_VERSION, SharedStore
 from felixresp.system.support import require_posix
 

@@ -7,12 +7,14 @@ from argparse import ArgumentParser
 from collections.abc import Coroutine
 from pathlib import Path
 
-from felixresp.cli.failures import fail
+from felixresp.cli.failures import fail, warn
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.shard_map import Shard
 from felixresp.storage.base import Sharded, StoreError, TakenOver
-from felixresp.storage.checkpoint.image import Reader, WriteFailed
+from felixresp.storage.checkpoint.image import Reader
+from felixresp.storage.checkpoint.missing_payloads import describe_missing
+from felixresp.storage.filling import checkpoint, fill_store
 from felixresp.storage.stores import CheckpointedStore, choose_store, is_url
 
 STORE_FORMS = "a data directory, or postgresql://USER@HOST/DATABASE"
@@ -109,16 +111,8 @@ def fill(
     checkpoint(store)
     while _has_garbage(store):
         checkpoint(store)
-    try:
-        store.image.fill(records)
-    except WriteFailed as failure:
-        raise StoreError(str(failure)) from None
-    checkpoint(store)
-
-
-def checkpoint(store: CheckpointedStore) -> None:
-    if not store.checkpoint(wait=True):
-        raise StoreError(store.write_error())
+    if missing := fill_store(store, keys.ledger.settings, records):
+        warn(describe_missing(store.place, missing))
 
 
 def _has_garbage(store: CheckpointedStore) -> bool:

@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
 from felixresp.cli.offline_store import (
-    checkpoint,
     fill,
     open_store,
     require_empty,
@@ -18,6 +17,7 @@ from felixresp.shard_map import Shard, key_slot
 from felixresp.storage.base import Sharded, StoreError
 from felixresp.storage.checkpoint.backup_file import BackupFile
 from felixresp.storage.checkpoint.backup_folder import read_index
+from felixresp.storage.filling import checkpoint
 from felixresp.storage.local.shards.shard_file import shard_directory
 from felixresp.storage.local.shards.shard_identity import set_narrowed
 from felixresp.storage.shared import SharedStore

@@ -18,7 +18,9 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.shard_map import Shard, ShardMap, even_shards, key_slot
 from felixresp.shards.grow.refusals import check_growth
 from felixresp.storage.base import StoreError
-from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed
+from felixresp.storage.checkpoint.image import Reader, Rows
+from felixresp.storage.checkpoint.missing_payloads import describe_missing
+from felixresp.storage.filling import fill_store
 from felixresp.storage.formats.records import stream_key
 from felixresp.storage.local.disk import Disk, Lock
 from felixresp.storage.local.lmdb_file import database_path
@@ -99,12 +101,9 @@ def _copy_keys(
         store, empty = _open(_new_folder(directory, dest.id))
         with closing(store), source.image.reader() as records:
             empty.ledger.know_number(keys.ledger.next_number - 1)
-            try:
-                store.image.fill(_only(records, own))
-            except WriteFailed as failure:
-                raise StoreError(str(failure)) from None
-            if not store.checkpoint(wait=True):
-                raise StoreError(store.write_error())
+            missing = fill_store(store, empty.ledger.settings, _only(records, own))
+        if missing:
+            say(describe_missing(f"shard {dest.id}", missing))
         say(
             f"copied {len(own)} keys of the slots {dest.first_slot}-{dest.last_slot} to"
             f" shard {dest.id}"

@@ -3,7 +3,7 @@
 A header is followed by items that each begin with a tag byte. The records of a table
 are contiguous, in the database's order, and keep their own checksums. The end item has
 the number of records and the crc32 of everything before it; a file without it is
-incomplete.
+incomplete. Damaged payloads are left out: see missing_payloads.py.
 """
 
 from __future__ import annotations
@@ -15,8 +15,19 @@ from struct import Struct
 from typing import BinaryIO, NamedTuple
 from zlib import crc32
 
+from felixresp.log import log_line
 from felixresp.storage.base import Corrupt, StoreError
-from felixresp.storage.checkpoint.image import NAMES, Reader, Rows, open_record
+from felixresp.storage.checkpoint.image import (
+    NAMES,
+    Reader,
+    Rows,
+    open_for_copy,
+    open_record,
+)
+from felixresp.storage.checkpoint.missing_payloads import (
+    MissingPayload,
+    PayloadInventory,
+)
 from felixresp.storage.formats import records
 from felixresp.storage.formats.frames import refuse_unknown
 
@@ -37,21 +48,28 @@ _CHUNK_RECORDS = 250
 class ChunkWriter:
     """Makes the chunks of a backup file from the tables, in the order of NAMES."""
 
-    def __init__(self) -> None:
+    def __init__(self, place: str) -> None:
+        self._place = place
         self._chunk = bytearray(_HEAD.pack(_MAGIC, VERSION))
         self._table = ""
-        self._check = self._count = 0
+        self._check = self._count = self._skipped = 0
 
-    def add(self, table: str, rows: Rows) -> Iterator[bytes]:
-        """Add a table's next records, and yield the chunks that they fill."""
+    def add(self, table: str, rows: Rows) -> Iterator[bytes | None]:
+        """Add a table's next raw rows, and yield the chunks that they fill, or None to
+        let other clients run. Raises Corrupt."""
         chunk = self._chunk
         if table != self._table:
             self._table = table
             chunk += _TABLE.pack(_IS_TABLE, len(table)) + table.encode()
         for key, data in rows:
-            chunk += _RECORD.pack(_IS_RECORD, len(key), len(data) + records.CHECK_BYTES)
+            if open_for_copy(self._place, table, key, data) is None:
+                self._skipped += 1
+                if self._skipped % _CHUNK_RECORDS == 0:
+                    yield None
+                continue
+            chunk += _RECORD.pack(_IS_RECORD, len(key), len(data))
             chunk += key
-            chunk += records.seal(key, data)
+            chunk += data
             self._count += 1
             if len(chunk) >= _CHUNK_BYTES or self._count % _CHUNK_RECORDS == 0:
                 self._check = crc32(chunk, self._check)
@@ -59,16 +77,49 @@ class ChunkWriter:
                 chunk.clear()
 
     def end(self) -> bytes:
+        if self._skipped:
+            log_line(
+                f"{self._place}: a backup leaves out {self._skipped} damaged records",
+                "error",
+            )
         check = crc32(self._chunk, self._check)
         return bytes(self._chunk) + _END.pack(_IS_END, self._count, check)
 
 
-def write_chunks(reader: Reader) -> Iterator[bytes]:
+def write_chunks(reader: Reader) -> Iterator[bytes | None]:
     """Yield the backup file in chunks."""
-    writer = ChunkWriter()
+    writer = ChunkWriter(reader.place)
     for name in NAMES:
-        yield from writer.add(name, reader.rows(name))
+        yield from writer.add(name, reader.fetch(name, b""))
     yield writer.end()
+
+
+class ChunkReader:
+    """Takes the inventory of a backup that passes by, as it cannot be read again."""
+
+    def __init__(self) -> None:
+        self.inventory = PayloadInventory()
+        self._table = ""
+        self._start = _HEAD.size
+
+    def add(self, chunk: bytes) -> None:
+        """Read the next chunk of a ChunkWriter, which has whole items."""
+        at, self._start = self._start, 0
+        while at < len(chunk) and chunk[at] in (_IS_TABLE, _IS_RECORD):
+            if chunk[at] == _IS_TABLE:
+                name_at = at + _TABLE.size
+                at = name_at + _TABLE.unpack_from(chunk, at)[1]
+                self._table = chunk[name_at:at].decode("latin-1")
+                continue
+            _, key_bytes, data_bytes = _RECORD.unpack_from(chunk, at)
+            data_at = at + _RECORD.size + key_bytes
+            key, at = chunk[at + _RECORD.size : data_at], data_at + data_bytes
+            if records.is_known(
+                chunk[data_at]
+            ):  # The server may be of a later release.
+                self.inventory.add(
+                    self._table, key, chunk[data_at : at - records.CHECK_BYTES]
+                )
 
 
 class _Record(NamedTuple):
@@ -84,6 +135,7 @@ class BackupFile:
         self._path = path
         self._table_offsets: dict[str, int] = {}  # File offset of each table.
         self.next_number = 0  # The lowest number that no record uses.
+        self.missing: list[MissingPayload] = []
         try:
             with path.open("rb") as file:
                 if not file.seekable():
@@ -115,13 +167,14 @@ class BackupFile:
             msg = f"{self._path} is no backup of felixresp"
             raise StoreError(msg)
         refuse_unknown(head[-1], VERSION, str(self._path))
-        count = 0
+        count, inventory = 0, PayloadInventory()
         for record in self._records(file, ""):
             count += 1
             if record.table == "state":
                 location = str(self._path)
                 state = open_record(location, record.key, record.data)
                 self.next_number = records.decode_state(state).next_number
+            inventory.add(record.table, record.key, record.data[: -records.CHECK_BYTES])
         end_at = file.tell() - _END.size
         file.seek(end_at)
         _, counted, check = _END.unpack(file.read(_END.size))
@@ -129,6 +182,7 @@ class BackupFile:
             raise self._damaged(end_at)
         if file.read(1):
             raise self._damaged(end_at + _END.size)
+        self.missing = inventory.missing()
 
     def _records(self, file: BinaryIO, table: str) -> Iterator[_Record]:
         """Yield the records from the current offset; stop just after the end item."""

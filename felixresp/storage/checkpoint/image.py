@@ -42,7 +42,7 @@ from felixresp.engine.streams.snapshots import (
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.unique import UniqueValues
 from felixresp.engine.unconfirmed_pops import PopsSnapshot
-from felixresp.storage.base import Unreadable
+from felixresp.storage.base import Corrupt, Unreadable
 from felixresp.storage.checkpoint.value_rows import load_values
 from felixresp.storage.formats import records, schedule_codec
 from felixresp.storage.formats.frames import refuse_unknown
@@ -145,12 +145,24 @@ def open_record(place: str, key: bytes, data: bytes) -> bytes:
 
     Raises Corrupt, or StoreError for an unknown version.
     """
-    if data and not records.is_known(data[0]):
+    # First, as the version may be what is damaged.
+    if not data or not records.checksum_ok(key, data):
+        raise records.damaged(place, key)
+    if not records.is_known(data[0]):
         where = f"{place}, key {key.hex()}"
         refuse_unknown(data[0], records.RECORD_VERSION, where, records.OLDEST_VERSION)
-    if not records.checksum_ok(key, data):
-        raise records.damaged(place, key)
     return data[: -records.CHECK_BYTES]
+
+
+def open_for_copy(place: str, name: str, key: bytes, data: bytes) -> bytes | None:
+    """Open a record of the table ``name``, or return None for a damaged payload: see
+    missing_payloads.py."""
+    try:
+        return open_record(place, key, data)
+    except Corrupt:
+        if name != "payloads":
+            raise
+        return None
 
 
 # --- reading
@@ -191,12 +203,27 @@ def read_groups(reader: Reader, groups: Iterable[Group]) -> None:
     for group in groups:
         key = records.group_key(group.stream.number, group.number)
         rows = reader.prefetch(_EVICTED_TABLES, key)
+        _require_whole(rows, group)
         try:
             _fill_groups(rows, {key: group}, key, -group.ledger.wall_ahead_ms)
             mark_resident(group)
             group.ledger.resized[group] = None
         except (struct.error, LookupError, TypeError, ValueError) as exc:
             raise records.damaged(rows.place, rows.key) from exc
+
+
+def _require_whole(reader: Reader, group: Group) -> None:
+    """Raise Corrupt unless an evicted group has all the records that it left."""
+    if (counts := group.evicted_counts) is None:
+        return
+    left = counts.consumers, counts.owed, counts.letters
+    for name, expected in zip(_EVICTED_TABLES, left, strict=True):
+        if (found := sum(1 for _ in reader.rows(name))) < expected:
+            msg = (
+                f"{reader.place} is damaged: a group has {found} of its {expected}"
+                f" records in the table {name}: restore a backup"
+            )
+            raise Corrupt(msg)
 
 
 def load_node(

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from felixresp.storage.base import NoAnswer
 from felixresp.storage.checkpoint.backup_file import ChunkWriter
-from felixresp.storage.checkpoint.image import NAMES, open_record
+from felixresp.storage.checkpoint.image import NAMES
 from felixresp.storage.postgresql.checkpoint.record_reads import FETCH, Page
 from felixresp.storage.postgresql.checkpoint.record_table import (
     LOST_CHECKPOINT,
@@ -41,7 +41,8 @@ class BackupReader:
 
     def chunks(self, loop: asyncio.AbstractEventLoop) -> Generator[bytes | None]:
         """Yield the file, and None while a page is on its way. Raises StoreError."""
-        writer, place = ChunkWriter(), self._table.place
+        place = self._table.place
+        writer = ChunkWriter(place)
         reading = loop.create_task(self._begin())
         try:
             while True:
@@ -51,9 +52,7 @@ class BackupReader:
                     break
                 reading = loop.create_task(self._read())
                 for name, rows in pages:
-                    yield from writer.add(
-                        name, ((key, open_record(place, key, row)) for key, row in rows)
-                    )
+                    yield from writer.add(name, iter(rows))
             yield writer.end()
         except PG_ERRORS as error:
             msg = f"{place} does not answer: {str(error) or repr(error)}"

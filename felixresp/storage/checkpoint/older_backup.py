@@ -1,0 +1,73 @@
+"""Keep a backup that an incomplete one is about to replace.
+
+It may have the only copy of the damaged entries, and a nightly job would overwrite it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Sequence
+from itertools import chain, count
+from pathlib import Path
+
+from felixresp.storage.base import StoreError
+from felixresp.storage.checkpoint.backup_file import BackupFile
+from felixresp.storage.checkpoint.backup_folder import INDEX, read_index
+from felixresp.storage.checkpoint.missing_payloads import MissingPayload
+from felixresp.system.files import fsync, sync_directory
+
+_NAME = "before-damage"
+
+
+def keep_older(path: Path, missing: Sequence[MissingPayload]) -> Path | None:
+    """Copy the backup at ``path`` aside, unless it lacks all of ``missing`` too, and
+    return where to. Raises OSError."""
+    if not missing:
+        return None
+    try:
+        files = read_index(path) if path.is_dir() else [path]
+        before = [each for file in files for each in BackupFile(file).missing]
+    except StoreError:  # There is none that could be restored.
+        return None
+    if _identities(missing) <= _identities(before):
+        return None
+    name = str(path / _NAME) if path.is_dir() else f"{path}.{_NAME}"
+    names = chain([name], (f"{name}-{number}" for number in count(2)))
+    kept = Path(next(each for each in names if not os.path.lexists(each)))
+    unfinished = Path(f"{name}.unfinished")
+    _remove(unfinished)
+    try:
+        if path.is_dir():
+            unfinished.mkdir()
+            for file in [*files, path / INDEX]:
+                _copy(file, unfinished / file.name)
+            sync_directory(unfinished)
+        else:
+            _copy(path, unfinished)
+        unfinished.rename(kept)
+    finally:
+        _remove(unfinished)
+    sync_directory(kept.absolute().parent)
+    return kept
+
+
+def _identities(missing: Sequence[MissingPayload]) -> set[tuple[int, bytes, int]]:
+    return {(each.db, each.key, each.first) for each in missing}
+
+
+def _copy(source: Path, target: Path) -> None:
+    """Copy a file durably. A link would not do: some files are replaced in place."""
+    target.touch(0o600, exist_ok=False)
+    with source.open("rb") as old, target.open("wb") as new:
+        shutil.copyfileobj(old, new)
+        new.flush()
+        fsync(new.fileno())
+    shutil.copystat(source, target)
+
+
+def _remove(path: Path) -> None:
+    if path.is_dir():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
