@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING
 
 from felixresp.commands.error_texts import CommandError, save_failed
 from felixresp.config import MiB
-from felixresp.storage.base import NoAnswer
+from felixresp.log import log_line
+from felixresp.storage.base import Corrupt, NoAnswer
 from felixresp.storage.checkpoint.backup_file import write_chunks
+from felixresp.storage.checkpoint.image import Reader
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.shared import SharedStore
 from felixresp.system.out_of_memory import describe_error
@@ -72,6 +74,8 @@ class Backups:
         try:
             piece = next(self._pieces, b"")
         except Exception as failure:  # Any failure ends only the backup.
+            if isinstance(failure, Corrupt):
+                log_line(str(failure), "error")
             self._abort(describe_error(failure))
             raise CommandError(self._abort_error) from None
         if piece == b"":
@@ -99,7 +103,7 @@ class Backups:
         if isinstance(store, SharedStore):
             return keep(closing(store.backup_chunks()))
         assert isinstance(store, JournalStore)
-        return write_chunks(keep(store.image.reader()))
+        return _local_chunks(store, keep(store.image.reader()))
 
     def _stored_bytes(self) -> int:
         store = self._dataset.store
@@ -110,6 +114,11 @@ class Backups:
     def _abort(self, reason: str) -> None:
         self.end(self._client_id)
         self._abort_error = _backup_ended(reason)
+
+
+def _local_chunks(store: JournalStore, reader: Reader) -> Iterator[bytes | None]:
+    with store.image.reporting_damage():
+        yield from write_chunks(reader)
 
 
 def _backup_ended(reason: str) -> bytes:

@@ -42,6 +42,7 @@ from felixresp.server.pruning import FIRST_SLICE_MS, SLICE_MS, Pruning
 from felixresp.server.turn import Turn
 from felixresp.shard_map import OwnShard
 from felixresp.storage.base import (
+    Corrupt,
     Failure,
     Misplaced,
     NoAnswer,
@@ -360,7 +361,7 @@ class Dataset:
         """Read a deferred part of a reply and release it, even on Unreadable."""
         try:
             if ahead := [node for node in part.ahead if not node.resident]:
-                with suppress(Unreadable):  # Its own slice reports a damaged node.
+                with suppress(Corrupt):  # Its own slice reports a damaged node.
                     self._read(part.value, ahead)
             if not part.node.resident:
                 self._read(part.value, [part.node])
@@ -368,6 +369,9 @@ class Dataset:
         except Unreadable as damage:
             self._drop_damaged(part.value, damage)
             self.take_changes(self._clock.now_ms())
+            raise
+        except Corrupt as damage:
+            log_line(str(damage), "error")
             raise
         finally:
             part.release()

@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from threading import Lock
 from typing import Any
@@ -22,12 +23,13 @@ from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.group import Group
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.cache import NodeCache
-from felixresp.storage.base import Corrupt, NoAnswer, StoreError
+from felixresp.storage.base import Corrupt, NoAnswer, StoreError, Unreadable
 from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks
+from felixresp.storage.local.damage.advice import advise_repair, with_repair
 from felixresp.storage.local.disk import Disk, is_full
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
 from felixresp.storage.local.lmdb_rollback import is_save_point, roll_back
@@ -53,7 +55,12 @@ _NOT_OURS = (
 )
 
 # LMDB's errors for a corrupt page.
-_DAMAGED = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.BadTxnError)
+_DAMAGED = (
+    lmdb.CorruptedError,
+    lmdb.PageNotFoundError,
+    lmdb.BadTxnError,
+    lmdb.CursorFullError,
+)
 
 
 def database_path(directory: Path) -> Path:
@@ -118,6 +125,7 @@ class CheckpointFile:
     """The LMDB database. Raises StoreError if it cannot be opened."""
 
     def __init__(self, directory: Path, disk: Disk | None = None) -> None:
+        self._directory = directory
         self._path = directory / _FOLDER
         self._file = database_path(directory).resolve()  # It may be a link.
         self._disk = disk or Disk()
@@ -310,9 +318,29 @@ class CheckpointFile:
     def close(self) -> None:
         self._env.close()
 
+    @contextmanager
+    def reporting_damage(self) -> Iterator[None]:
+        """Raise a read's errors as StoreError, and damage as Corrupt with advice."""
+        try:
+            yield
+        except Unreadable:  # The server drops that node, and needs no repair.
+            raise
+        except Corrupt as damage:
+            advise_repair(damage, self._directory)
+            raise
+        except _DAMAGED as exc:
+            raise self._damaged(str(exc)) from exc
+        except lmdb.Error as exc:
+            msg = f"cannot read {self._path}: {describe_error(exc)}"
+            raise StoreError(msg) from exc
+
+    def _damaged(self, why: str) -> Corrupt:
+        msg = f"{self._file} is damaged ({why}): restore a backup"
+        return Corrupt(with_repair(msg, self._directory))
+
     def read_state(self) -> State | None:
         """Return the state, None if new. Raises StoreError for an unknown version."""
-        with self._begin() as txn:
+        with self.reporting_damage(), self._begin() as txn:
             data = txn.get(STATE, db=self._dbs["state"])
         if data is None:
             return None
@@ -320,19 +348,15 @@ class CheckpointFile:
 
     def read(self, stream: int, nodes: Iterable[Evictable], cache: NodeCache) -> None:
         """Load the nodes' payloads and indexes. Raises Unreadable."""
-        try:
-            with self._begin(buffers=True) as txn:
-                db = self._dbs[PAYLOADS]  # After _begin(), which may reopen LMDB.
-                fetch = self._slice_reader(txn)
-                for node in nodes:
-                    key = records.node_key(stream, node.first)
-                    data = txn.get(key, db=db)
-                    if data is not None:
-                        data = lmdb_chunks.join(data, fetch)
-                    image.load_node(str(self._path), key, data, node, cache)
-        except lmdb.Error as exc:
-            msg = f"cannot read {self._path}: {exc}"
-            raise StoreError(msg) from exc
+        with self.reporting_damage(), self._begin(buffers=True) as txn:
+            db = self._dbs[PAYLOADS]  # After _begin(), which may reopen LMDB.
+            fetch = self._slice_reader(txn)
+            for node in nodes:
+                key = records.node_key(stream, node.first)
+                data = txn.get(key, db=db)
+                if data is not None:
+                    data = lmdb_chunks.join(data, fetch)
+                image.load_node(str(self._path), key, data, node, cache)
 
     def _slice_reader(self, txn: lmdb.Transaction[Any]) -> Callable[[bytes], Any]:
         """Return a function that fetches a slice, or b"" if it is missing."""
@@ -359,37 +383,50 @@ class CheckpointFile:
 
     def load(self, keyspace: Keyspace) -> None:
         """Load the keyspace. Raises Corrupt, or StoreError for an unknown version."""
-        try:
-            with self._begin() as txn:
-                image.load(self._reader(txn), keyspace)
-        except lmdb.Error as exc:
-            msg = f"cannot read {self._path}: {_explain(exc, 'restore a backup')}"
-            raise StoreError(msg) from exc
+        with self.reporting_damage(), self._begin() as txn:
+            reader = self._reader(txn)
+            image.load(reader, keyspace)
+            # With a damaged key here, a checkpoint would delete a live value's records.
+            for key, data in reader.fetch("garbage", b""):
+                reader.verify(key, data)
 
     def read_groups(self, groups: Iterable[Group]) -> None:
         """Reload evicted groups. Raises Corrupt, StoreError."""
-        try:
-            with self._begin() as txn:
-                image.read_groups(self._reader(txn), groups)
-        except lmdb.Error as exc:
-            msg = f"cannot read {self._path}: {exc}"
-            raise StoreError(msg) from exc
+        with self.reporting_damage(), self._begin() as txn:
+            image.read_groups(self._reader(txn), groups)
 
     def _reader(self, txn: lmdb.Transaction[bytes]) -> Reader:
         return Reader(partial(self._rows, txn), str(self._path))
 
     def _rows(self, txn: lmdb.Transaction[bytes], name: str, prefix: bytes) -> Rows:
+        rows = self._rows_under(txn, name, prefix) if prefix else self._table(txn, name)
+        return self._joined(txn, rows) if name == PAYLOADS else rows
+
+    def _rows_under(
+        self, txn: lmdb.Transaction[bytes], name: str, prefix: bytes
+    ) -> Rows:
+        with self.reporting_damage(), txn.cursor(self._dbs[name]) as cursor:
+            if cursor.set_range(prefix):
+                yield from takewhile(
+                    lambda row: row[0].startswith(prefix), cursor.iternext()
+                )
+
+    def _table(self, txn: lmdb.Transaction[bytes], name: str) -> Rows:
+        """Yield all rows, and raise Corrupt unless they are as many as LMDB counts."""
+        with self.reporting_damage(), txn.cursor(self._dbs[name]) as cursor:
+            found, expected = 0, txn.stat(self._dbs[name])["entries"]
+            for row in cursor.iternext():
+                found += 1
+                yield row
+        if found != expected:
+            why = f"the table {name} has {found} records instead of {expected}"
+            raise self._damaged(why)
+
+    def _joined(self, txn: lmdb.Transaction[bytes], payloads: Rows) -> Rows:
         fetch = self._slice_reader(txn)
-        with txn.cursor(self._dbs[name]) as cursor:
-            if prefix and not cursor.set_range(prefix):
-                return
-            if not prefix and name != PAYLOADS:
-                yield from cursor.iternext()
-                return
-            for key, data in cursor.iternext():
-                if not key.startswith(prefix):
-                    return
-                yield key, lmdb_chunks.join(data, fetch) if name == PAYLOADS else data
+        with self.reporting_damage():
+            for key, data in payloads:
+                yield key, lmdb_chunks.join(data, fetch)
 
     # --- writing
 
@@ -432,7 +469,8 @@ class CheckpointFile:
         except Exception as exc:
             failure = WriteFailed(f"cannot write {self._file}: {describe_error(exc)}")
             if isinstance(exc, _DAMAGED):
-                failure.next_step = "restore a backup"
+                failure = WriteFailed(str(self._damaged(str(exc))))
+                failure.next_step = ""
             elif lacks_memory(exc):
                 failure.next_step = ""
             raise failure from exc

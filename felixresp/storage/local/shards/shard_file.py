@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import re
 import secrets
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -24,6 +23,7 @@ from felixresp.engine.slots import SLOT_COUNT
 from felixresp.shard_map import Process, Shard, even_shards
 from felixresp.storage.base import Corrupt, Misplaced, StoreError, Unfinished
 from felixresp.storage.formats.frames import refuse_unknown, segment_numbers
+from felixresp.storage.local.damage import advice
 from felixresp.storage.local.disk import Disk, Lock, lock_holder
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.storage.local.shards.shard_contents import check_contents, opened
@@ -39,14 +39,14 @@ from felixresp.storage.local.shards.shard_identity import (
 )
 from felixresp.storage.survey import Homes, Machine, Report, Running, Survey
 
-MAP_FILE: Final = "shards.json"
+MAP_FILE: Final = advice.MAP_FILE
 NEW_FOLDER: Final = "unfinished"  # A file that marks a folder as not in the map yet.
 # Pending changes: the folders are new, are those of release 0.3.0, or have been split.
 CREATE, ADOPT, SPLIT = "create", "adopt", "split"
 _REPORTS_FILE: Final = "shard-reports.json"
 _UNFINISHED: Final = "shards-unfinished"
 _FORMAT: Final = 1
-_FOLDER: Final = re.compile(r"shard-([0-9]+)")
+_FOLDER: Final = advice.SHARD_FOLDER
 _BARRIER: Final = "This directory has several shards: start felixresp with --shards.\n"
 
 
