@@ -21,7 +21,7 @@ from felixresp.engine.streams.nodes import Slice
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.trimming import Trim
 from felixresp.storage.base import Corrupt, StoreError, Unreadable
-from felixresp.storage.formats.records import RECORD_VERSION
+from felixresp.storage.formats.records import RECORD_VERSION, seal
 from felixresp.storage.local.lmdb_file import CheckpointFile, database_path
 from tests.storage.harness import JournalHarness, small
 from tests.support.waiting import Deadline, until
@@ -669,7 +669,7 @@ def test_a_record_of_another_version_is_refused_by_name(
     database = CheckpointFile(harness.directory)
     key, data = read_all(database, "values")[0]
 
-    put(database, "values", key, bytes((version, *data[1:])))
+    put(database, "values", key, seal(key, bytes((version, *data[1:-4]))))
 
     with pytest.raises(StoreError, match=f"version {version} is unknown"):
         load(database)

@@ -30,11 +30,11 @@ from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.damage.advice import advise_repair, with_repair
+from felixresp.storage.local.damage.structure import check_structure, damaged, not_ours
 from felixresp.storage.local.disk import Disk, is_full
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
 from felixresp.storage.local.lmdb_rollback import is_save_point, roll_back
 from felixresp.storage.local.lmdb_tables import ENGINE, PAYLOADS, SLICES, STATE
-from felixresp.storage.local.lmdb_truncation import pad_file, refuse_truncated
 from felixresp.storage.local.lmdb_writer import Pause, RowWriter
 from felixresp.system.files import allocate, has_record_lock
 from felixresp.system.out_of_memory import describe_error, lacks_memory
@@ -117,6 +117,12 @@ def _open_environment(folder: Path) -> lmdb.Environment:
         return open_map(map_size=map_bytes // 2)
 
 
+def pad_file(database: Path, full_bytes: int) -> None:
+    """Extend the file over the free pages at its end, which LMDB may not write."""
+    if database.stat().st_size < full_bytes:
+        os.truncate(database, full_bytes)
+
+
 def _explain(error: Exception, next_step: str) -> str:
     return describe_error(error) if lacks_memory(error) else f"{error}; {next_step}"
 
@@ -141,14 +147,15 @@ class CheckpointFile:
         self._name_is_durable = False
         with suppress(OSError):
             remove_copies(self._file, self._disk)
+        self._is_checked = False  # Clients would wait for a second check of all trees.
         self._open_file()
+        self._is_checked = True
 
     def _open_file(self) -> None:
         """Open LMDB, and roll back a checkpoint that was not completed."""
         self._is_open = False
         try:
-            _preallocate_lock(self._path)
-            self._env = _open_environment(self._path)
+            self._check_and_open()
             try:
                 # First, as any commit may overwrite the pages that a rollback needs.
                 self._roll_back()
@@ -158,11 +165,18 @@ class CheckpointFile:
                 self._env.close()
                 raise
         except _NOT_OURS as exc:
-            raise self._not_ours(str(exc)) from None
+            raise not_ours(self._file, str(exc)) from None
+        except _DAMAGED as exc:
+            raise damaged(self._file, str(exc)) from None
         except (lmdb.Error, OSError) as exc:
             msg = f"cannot open {self._path}: {_explain(exc, _NEXT_STEP)}"
             raise StoreError(msg) from None
         self._is_open = True
+
+    def _check_and_open(self) -> None:
+        _preallocate_lock(self._path)
+        check_structure(self._file, _NAMES, whole=not self._is_checked)
+        self._env = _open_environment(self._path)
 
     def _roll_back(self) -> None:
         """Go back to the save point, if there is one."""
@@ -171,21 +185,18 @@ class CheckpointFile:
             self._env.close()
             _leave_lock(self._path)
             roll_back(self._file, state)
-            _preallocate_lock(self._path)
-            self._env = _open_environment(self._path)
-            refuse_truncated(self._file, self._full_bytes, len(_NAMES))
+            self._check_and_open()
             os.truncate(self._file, self._full_bytes)
 
     def _stored_state(self) -> bytes | None:
         """Read the state's record without a commit. Raises Corrupt."""
         self._env.reader_check()
-        refuse_truncated(self._file, self._full_bytes, len(_NAMES))
         with self._env.begin() as txn, txn.cursor() as tables:
             if not tables.first():
                 return None
             if not tables.set_key(STATE):  # The first table that felixresp creates.
                 why = "it has no records of felixresp"
-                raise self._not_ours(why)
+                raise not_ours(self._file, why)
         with self._env.begin(db=self._env.open_db(STATE, create=False)) as txn:
             return txn.get(STATE)
 
@@ -259,13 +270,6 @@ class CheckpointFile:
             self.renew()
             return self._begin(buffers=buffers)
 
-    def _not_ours(self, why: str) -> Corrupt:
-        msg = (
-            f"{self._file} is damaged or another program's ({why}): restore a backup,"
-            " or pass another --dir"
-        )
-        return Corrupt(msg)
-
     def describe_limit(self) -> str:
         """Return a log line if the address space limits the file's size."""
         map_bytes = self._env.info()["map_size"]
@@ -335,8 +339,7 @@ class CheckpointFile:
             raise StoreError(msg) from exc
 
     def _damaged(self, why: str) -> Corrupt:
-        msg = f"{self._file} is damaged ({why}): restore a backup"
-        return Corrupt(with_repair(msg, self._directory))
+        return Corrupt(with_repair(str(damaged(self._file, why)), self._directory))
 
     def read_state(self) -> State | None:
         """Return the state, None if new. Raises StoreError for an unknown version."""
@@ -419,7 +422,7 @@ class CheckpointFile:
                 found += 1
                 yield row
         if found != expected:
-            why = f"the table {name} has {found} records instead of {expected}"
+            why = f"the table {name!r} has {found} records instead of {expected}"
             raise self._damaged(why)
 
     def _joined(self, txn: lmdb.Transaction[bytes], payloads: Rows) -> Rows:

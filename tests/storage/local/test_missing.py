@@ -150,7 +150,7 @@ def test_what_is_left_opens_without_the_note(
     path, offset, _ = written(harness)[-1]
     copy = reopened(harness, tmp_path / "copy")
     cut(copy.directory / path.name, offset)
-    assert refusal(copy).endswith(f"remove {note(copy)}")
+    assert f"remove {note(copy)};" in refusal(copy)
 
     note(copy).unlink()
     copy.open()

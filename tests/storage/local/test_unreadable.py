@@ -12,7 +12,6 @@ import pytest
 
 from felixresp.storage.base import Corrupt
 from felixresp.storage.local.lmdb_file import database_path
-from felixresp.storage.local.lmdb_truncation import refuse_truncated
 from tests.storage.harness import JournalHarness, small
 from tests.storage.local.test_journal import commit, overwrite, reopened
 
@@ -51,23 +50,9 @@ def test_a_database_that_is_cut_off_is_refused(
 
     assert start(copy) == (
         f"{database} is cut off: it has {whole_bytes - lost_bytes} bytes of"
-        f" {whole_bytes}: restore a backup"
+        f" {whole_bytes}: restore a backup; or keep all that is readable with"
+        f" `felixresp repair {copy.directory}`"
     )
-
-
-def test_a_module_named_lmdb_does_not_hide_a_cut(
-    harness: JournalHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    commit(harness, 300)
-    harness.store.close()
-    database = database_path(reopened(harness, tmp_path / "copy").directory)
-    whole_bytes = database.stat().st_size
-    os.truncate(database, whole_bytes - 4096)
-    (tmp_path / "lmdb.py").touch()
-    monkeypatch.chdir(tmp_path)
-
-    with pytest.raises(Corrupt, match="is cut off"):
-        refuse_truncated(database, whole_bytes, 20)
 
 
 @pytest.mark.slow
