@@ -45,7 +45,7 @@ def admit(
     ``own_id`` says that the client chose the ID. Raises BadDueTime, DueWithID,
     BacklogFull, NotResident.
     """
-    due_ms = _due_ms(field_value(fields, settings.due_field), wall_ms)
+    due_ms = parse_due(field_value(fields, settings.due_field), wall_ms)
     if due_ms and own_id:
         raise DueWithID
     digest = b"" if own_id else unique.digest_of(settings, fields)
@@ -78,7 +78,7 @@ def enter(
     return text
 
 
-def _due_ms(value: bytes, wall_ms: int) -> int:
+def parse_due(value: bytes, wall_ms: int) -> int:
     """Parse a due field; return 0 unless the time is in the future."""
     if not value:
         return 0

@@ -26,7 +26,7 @@ BLOCK_BYTES: Final = 512
 _NAME = re.compile(r"journal-(\d{16})")
 _SEGMENT_MAGIC: Final = b"felixjnl"
 # Fields: magic, version, number, salt and the checksum of these.
-_SEGMENT: Final = Struct("<8sIQ16sI")
+SEGMENT_HEAD: Final = Struct("<8sIQ16sI")
 _MAGIC: Final = b"\xf5fxJ"
 # Fields: magic, version, flags, checksum, seq and payload length.
 _FRAME: Final = Struct("<4sBBIQQ")
@@ -68,7 +68,7 @@ def segment_numbers(directory: Path) -> list[int]:
 
 def encode_segment(number: int, salt: bytes) -> bytes:
     """Encode a segment's header block."""
-    fixed = _SEGMENT.pack(_SEGMENT_MAGIC, SEGMENT_VERSION, number, salt, 0)[:-4]
+    fixed = SEGMENT_HEAD.pack(_SEGMENT_MAGIC, SEGMENT_VERSION, number, salt, 0)[:-4]
     return (fixed + crc32(fixed).to_bytes(4, "little")).ljust(BLOCK_BYTES, b"\0")
 
 
@@ -78,8 +78,8 @@ def read_salt(data: mmap, path: Path, number: int) -> bytes:
     Raises Corrupt, or StoreError for an unknown version.
     """
     if len(data) >= BLOCK_BYTES:
-        magic, version, stored_number, salt, check = _SEGMENT.unpack_from(data)
-        if crc32(data[: _SEGMENT.size - 4]) == check and magic == _SEGMENT_MAGIC:
+        magic, version, stored_number, salt, check = SEGMENT_HEAD.unpack_from(data)
+        if crc32(data[: SEGMENT_HEAD.size - 4]) == check and magic == _SEGMENT_MAGIC:
             refuse_unknown(version, SEGMENT_VERSION, str(path))
             if stored_number == number:
                 return bytes(salt)
@@ -143,6 +143,22 @@ def read_frame(data: mmap, offset: int, salt: bytes, seq_min: int) -> Frame | No
     location = f"frame {seq} at offset {offset}"
     refuse_unknown(version, FRAME_VERSION, location, _OLDEST_FRAME_VERSION)
     return Frame(seq, length, align(start + length), not flags & _UNSYNCED)
+
+
+def frame_syndrome(
+    data: mmap, offset: int, salt: bytes, seq_min: int
+) -> tuple[int, int, int] | None:
+    """For a repair: return the xor of a frame's stored and computed checksum, how many
+    bytes that covers, and the payload's length. None if no frame begins there."""
+    start = offset + FRAME_BYTES
+    if start > len(data):
+        return None
+    magic, version, flags, check, seq, length = _FRAME.unpack_from(data, offset)
+    if magic != _MAGIC or seq < seq_min or length > len(data) - start:
+        return None
+    sealed = salt + _SEALED.pack(version, flags, seq, length)
+    computed = crc32(memoryview(data)[start : start + length], crc32(sealed))
+    return computed ^ check, len(sealed) + length, length
 
 
 def find_frame(

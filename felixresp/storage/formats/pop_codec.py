@@ -19,7 +19,7 @@ _pack_pop: Final = _POP.pack
 _POP_START: Final = Struct("<BQQ")
 _CLEARED: Final = Struct("<BI")  # Fields: kind and how many numbers follow.
 # Fields: type, db, whether the key expires, when, operation and key length.
-_RECORD: Final = Struct("<BI?qBI")
+POP_RECORD: Final = Struct("<BI?qBI")
 _TYPES: Final = {cls.TAG: cls for cls in COLLECTION_TYPES}
 
 
@@ -60,13 +60,13 @@ def encode_pop(db: int, pop: UnconfirmedPop) -> bytes:
     """Return a record without its version."""
     expires, expire_ms = pop.expire_ms is not None, clamp_time(pop.expire_ms or 0)
     tag, key = pop.target.TAG, pop.key
-    fixed = _RECORD.pack(tag, db, expires, expire_ms, pop.op, len(key))
+    fixed = POP_RECORD.pack(tag, db, expires, expire_ms, pop.op, len(key))
     return fixed + key + pack_words(pop.words)
 
 
 def decode_pop(ledger: Ledger, number: int, data: bytes) -> UnconfirmedPop:
-    tag, db, expires, expire_ms, op, length = _RECORD.unpack_from(data)
-    key_end = _RECORD.size + length
-    target = _TYPES[tag](ledger, 0, db, data[_RECORD.size : key_end])
+    tag, db, expires, expire_ms, op, length = POP_RECORD.unpack_from(data)
+    key_end = POP_RECORD.size + length
+    target = _TYPES[tag](ledger, 0, db, data[POP_RECORD.size : key_end])
     target.expire_ms = expire_ms if expires else None
     return UnconfirmedPop(target, number, op, unpack_words(data[key_end:]))

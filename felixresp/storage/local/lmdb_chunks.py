@@ -25,7 +25,7 @@ _Data = TypeVar("_Data", bytes, memoryview)
 _MARK: Final = 0xFF  # An unsplit payload begins with its record version instead.
 _NUMBER_BYTES: Final = 7
 _HEAD: Final = Struct(f"B{_NUMBER_BYTES}sB")
-_HEAD_BYTES: Final = _HEAD.size + CHECK_BYTES
+HEAD_BYTES: Final = _HEAD.size + CHECK_BYTES
 
 _PAGE_HEAD_BYTES: Final = 16  # Only the first of consecutive overflow pages has it.
 _SLICE_HEAD_BYTES: Final = 18  # LMDB's overhead per slice.
@@ -60,7 +60,7 @@ class Splitter:
         overhang = (size + _PAGE_HEAD_BYTES) % self._page_bytes  # On the last page.
         if size <= self._shared_bytes or not overhang:
             return payload, ()
-        start = size - overhang - _HEAD_BYTES
+        start = size - overhang - HEAD_BYTES
         if start > 0:  # More than one slice would not save enough for its time.
             if size - start > self._limits[0]:
                 return payload, ()
@@ -81,9 +81,9 @@ class Splitter:
 
 def join(data: _Data, fetch: Callable[[bytes], _Data]) -> _Data | bytes:
     """Reassemble a payload. Its checksum reveals a missing or damaged slice."""
-    if len(data) < _HEAD_BYTES or data[0] != _MARK:
+    if len(data) < HEAD_BYTES or data[0] != _MARK:
         return data
-    parts = [data[_HEAD_BYTES:]]
+    parts = [data[HEAD_BYTES:]]
     for key in _keys(data):
         parts.append(fetch(key))
     return b"".join(parts)
@@ -94,7 +94,7 @@ def keys_of(key: bytes, data: bytes) -> Sequence[bytes]:
 
     A damaged header gives none, as it might point to another payload's slices.
     """
-    if not data or data[0] != _MARK or not checksum_ok(key, data[:_HEAD_BYTES]):
+    if not data or data[0] != _MARK or not checksum_ok(key, data[:HEAD_BYTES]):
         return ()
     return _keys(data)
 
