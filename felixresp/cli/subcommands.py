@@ -45,6 +45,7 @@ SUBCOMMANDS = {
     "copy": Subcommand("copy.command", "copy keys from one running server to another"),
     "backup": Subcommand("backup", "back up a running server to a file"),
     "restore": Subcommand("restore", "restore a backup into an empty store"),
+    "repair": Subcommand("repair", "keep what is readable in a damaged data directory"),
     "move": Subcommand("move", "copy a stopped server's data to another store"),
     "shards": Subcommand("shards.command", "list or split the shards of a store"),
     "completion": Subcommand("completion", "print a shell completion script"),

@@ -25,7 +25,7 @@ NODE_HEAD: Final = Struct("=IHH")  # Fields: size of the data, flags, size of th
 TREE: Final = Struct("=IHHQQQQQ")
 # Fields: magic, version, free list, main table, last page and commit.
 _META: Final = Struct("=II16x48s48sQQ")
-_MAGIC, _VERSION = 0xBEEFC0DE, 1
+MAGIC, _VERSION = 0xBEEFC0DE, 1
 PAGE_SIZES: Final = (4096, 8192, 16384, 32768)
 
 
@@ -79,7 +79,7 @@ def parse_meta(page: bytes) -> Meta:
     page = page.ljust(PAGE_HEAD.size + _META.size, b"\0")
     magic, version, free, main, last, commit = _META.unpack_from(page, PAGE_HEAD.size)
     is_meta = bool(PAGE_HEAD.unpack_from(page)[1] & META)
-    is_valid = is_meta and (magic, version) == (_MAGIC, _VERSION)
+    is_valid = is_meta and (magic, version) == (MAGIC, _VERSION)
     return Meta(parse_tree(free), parse_tree(main), last, commit, is_valid)
 
 

@@ -103,9 +103,12 @@ def read_map(directory: Path) -> MapFile:
 
 def write_map(directory: Path, new: MapFile) -> None:
     """Replace the map durably. Raises OSError."""
+    write_durably(directory / MAP_FILE, encode_map(new))
+
+
+def encode_map(new: MapFile) -> str:
     rows = [shard[:3] for shard in new.shards]
-    text = json.dumps({"format": _FORMAT, **new._asdict(), "shards": rows})
-    write_durably(directory / MAP_FILE, text + "\n")
+    return json.dumps({"format": _FORMAT, **new._asdict(), "shards": rows}) + "\n"
 
 
 def write_barrier(directory: Path) -> None:
@@ -125,7 +128,7 @@ def check_unmapped(directory: Path) -> None:
     barrier = database_path(directory).parent
     with suppress(OSError):  # Opening the store says what is wrong with it.
         is_barred = barrier.is_file() and barrier.read_bytes() == _BARRIER.encode()
-        if is_barred or (not _has_own_data(directory) and _used_folders(directory)):
+        if is_barred or (not has_own_data(directory) and used_folders(directory)):
             msg = f"{directory / MAP_FILE} is missing; put the file back"
             raise Misplaced(msg)
 
@@ -147,13 +150,7 @@ def finish_map_change(directory: Path) -> MapFile:
     """Finish a pending change, and check all folders against the map. The caller has
     locked the directory. Raises StoreError, OSError."""
     found = read_map(directory)
-    for id_, folder in sorted(_used_folders(directory).items()):
-        if id_ >= len(found.shards) and not (folder / NEW_FOLDER).exists():
-            msg = (
-                f"{folder} has data that is not in the map; put the current"
-                f" {directory / MAP_FILE} back, or move the folder away"
-            )
-            raise Misplaced(msg)
+    refuse_unmapped_folders(directory, found)
     if found.pending == SPLIT:
         _narrow(directory, found)
     elif found.pending or not found.store:
@@ -163,6 +160,21 @@ def finish_map_change(directory: Path) -> MapFile:
     if found.pending:
         write_map(directory, found := found._replace(pending=""))
     return found
+
+
+def refuse_unmapped_folders(directory: Path, found: MapFile) -> None:
+    for id_, folder in sorted(used_folders(directory).items()):
+        if id_ >= len(found.shards) and not (folder / NEW_FOLDER).exists():
+            msg = (
+                f"{folder} has data that is not in the map; put the current"
+                f" {directory / MAP_FILE} back, or move the folder away"
+            )
+            raise Misplaced(msg)
+
+
+def refuse_unfinished(directory: Path) -> None:
+    if (directory / _UNFINISHED).exists():
+        raise Unfinished(str(directory), "empty the directory")
 
 
 def _narrow(directory: Path, found: MapFile) -> None:
@@ -206,12 +218,12 @@ def _starts_empty(folder: Path) -> bool:
         return True
 
 
-def _used_folders(directory: Path) -> dict[int, Path]:
+def used_folders(directory: Path) -> dict[int, Path]:
     named = ((_FOLDER.fullmatch(path.name), path) for path in directory.glob("shard-*"))
     return {int(name[1]): path for name, path in named if name and has_data(path)}
 
 
-def _has_own_data(directory: Path) -> bool:
+def has_own_data(directory: Path) -> bool:
     return database_path(directory).parent.is_dir() or bool(segment_numbers(directory))
 
 
@@ -236,12 +248,11 @@ class ShardFile:
     async def create(self, count: int) -> None:
         directory = self._directory
         self._lock = Lock(directory, Disk())
-        if (directory / _UNFINISHED).exists():
-            raise Unfinished(self.place, "empty the directory")
+        refuse_unfinished(directory)
         try:
             if not has_map(directory):
                 check_unmapped(directory)
-                if count == 1 or _has_own_data(directory):
+                if count == 1 or has_own_data(directory):
                     self.close()  # The only shard locks the directory itself.
                     return
                 write_map(

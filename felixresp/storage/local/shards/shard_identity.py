@@ -41,7 +41,11 @@ def read_identity(folder: Path) -> Identity | None:
 
 def write_identity(folder: Path, identity: Identity) -> None:
     """Raises OSError."""
-    write_durably(folder / IDENTITY_FILE, json.dumps(identity._asdict()) + "\n")
+    write_durably(folder / IDENTITY_FILE, encode_identity(identity))
+
+
+def encode_identity(identity: Identity) -> str:
+    return json.dumps(identity._asdict()) + "\n"
 
 
 def set_narrowed(folder: Path, *, narrowed: bool) -> None:

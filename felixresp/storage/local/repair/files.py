@@ -1,0 +1,123 @@
+"""The files of one store's repair: room for the new ones, and their way into place.
+
+Renaming the new ``data.mdb`` over the old one is the repair. Until then the old store is
+unchanged, but for one more empty segment; from then on, only that segment is read.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+import stat
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+
+from felixresp.config import MiB
+from felixresp.storage.base import StoreError
+from felixresp.storage.formats.frames import (
+    encode_segment,
+    segment_numbers,
+    segment_path,
+)
+from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.lmdb_file import database_path
+from felixresp.system.files import fsync, sync_directory
+
+REPORT_FILE = "report.txt"
+_SCRATCH = "repairing"
+_SPARE_BYTES = 8 * MiB
+_SALT_BYTES = 16
+
+
+def scratch_folder(folder: Path) -> Path:
+    """Return where the new store is built: on the file system of the database."""
+    beside = database_path(folder).resolve().parent
+    return (beside if beside.is_dir() else folder) / _SCRATCH
+
+
+def require_space(scratch: Path, data_bytes: int) -> None:
+    needed = data_bytes + data_bytes // 8 + _SPARE_BYTES
+    if (free := Disk().free_bytes(scratch)) < needed:
+        msg = (
+            f"a repair needs about {needed // MiB + 1} MiB for its copy, and"
+            f" {scratch.parent} has {free // MiB} MiB free; free some space, or copy the"
+            " directory to a larger disk and repair it there"
+        )
+        raise StoreError(msg)
+
+
+def install(folder: Path, database: Path, segment: int, report: str) -> Path:
+    """Put a repaired database in place; return the folder with the damaged files."""
+    target = database_path(folder).resolve()
+    segments = [segment_path(folder, number) for number in segment_numbers(folder)]
+    old = [path for path in (target, *segments) if path.exists()]
+    model = old[0] if old else folder
+    aside = keep_aside(folder, old, report)
+    header = encode_segment(segment, secrets.token_bytes(_SALT_BYTES))
+    write_file(
+        segment_path(folder, segment), header, segments[0] if segments else model
+    )
+    if not target.parent.exists():
+        _make_folder(target.parent, model)
+    _replace(database, target, model)
+    for path in segments:  # A server would recycle them, and so the kept ones.
+        path.unlink()
+    sync_directory(folder)
+    return aside
+
+
+def keep_aside(folder: Path, paths: list[Path], report: str) -> Path:
+    """Link or copy the files into a new folder, with the report, and return it."""
+    names = (folder / f"damaged-{number}" for number in count(1))
+    aside = next(path for path in names if not os.path.lexists(path))
+    model = paths[0] if paths else folder
+    _make_folder(aside, model)
+    for path in paths:
+        try:
+            os.link(path, aside / path.name)
+        except OSError:  # Another file system, or one without links.
+            copy = aside / f"{path.name}.new"
+            with path.open("rb") as old, open(copy, "xb", opener=_open_private) as new:
+                shutil.copyfileobj(old, new)
+            _replace(copy, aside / path.name, path)
+    write_file(aside / REPORT_FILE, report.encode(errors="backslashreplace"), model)
+    return aside
+
+
+def write_file(path: Path, data: bytes, model: Path) -> None:
+    """Replace a file durably, by one with the owner and mode of ``model``."""
+    new = path.with_name(f"{path.name}.new")
+    new.unlink(missing_ok=True)
+    with open(new, "xb", opener=_open_private) as file:
+        file.write(data)
+    _replace(new, path, model)
+
+
+def take_owner(path: Path, model: Path) -> None:
+    """Raises OSError if the owner cannot be kept. The group is kept if possible."""
+    wanted = model.stat()
+    if path.stat().st_uid != wanted.st_uid:
+        os.lchown(path, wanted.st_uid, -1)
+    with suppress(PermissionError):
+        os.lchown(path, -1, wanted.st_gid)
+
+
+def _open_private(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)
+
+
+def _replace(new: Path, target: Path, model: Path) -> None:
+    new.chmod(model.stat().st_mode & 0o666)
+    take_owner(new, model)
+    with new.open("rb") as file:
+        fsync(file.fileno())
+    new.replace(target)
+    sync_directory(target.parent)
+
+
+def _make_folder(path: Path, owner: Path) -> None:
+    path.mkdir(stat.S_IMODE(path.parent.stat().st_mode))
+    take_owner(path, owner)
+    sync_directory(path.parent)

@@ -1,0 +1,213 @@
+"""Repair one database and its journal: build a new store beside them, and verify it."""
+
+from __future__ import annotations
+
+import gc
+import os
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+from felixresp.config import MiB, Settings
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.shard_map import Shard
+from felixresp.storage.base import Corrupt
+from felixresp.storage.formats import records
+from felixresp.storage.formats.frames import (
+    BLOCK_BYTES,
+    Position,
+    segment_path,
+)
+from felixresp.storage.formats.records import State
+from felixresp.storage.local.damage.structure import check_structure
+from felixresp.storage.local.lmdb_file import database_path
+from felixresp.storage.local.lmdb_tables import STATE
+from felixresp.storage.local.repair import files
+from felixresp.storage.local.repair.origin import (
+    refuse_foreign,
+    refuse_other_layout,
+    was_used,
+)
+from felixresp.storage.local.repair.owners import Owners
+from felixresp.storage.local.repair.pages.commits import (
+    Commit,
+    ReadablePages,
+    last_commits,
+)
+from felixresp.storage.local.repair.pages.salvage import Salvage
+from felixresp.storage.local.repair.parts import Parts
+from felixresp.storage.local.repair.replay.dataset import Dataset
+from felixresp.storage.local.repair.replay.journal import Journal
+from felixresp.storage.local.repair.replay.lenient import LenientReplay
+from felixresp.storage.local.repair.report import (
+    DAMAGED,
+    DROPPED,
+    REPEATED,
+    Progress,
+    Report,
+    is_in,
+)
+from felixresp.storage.local.repair.tables import NAMES, Tables
+from felixresp.storage.local.store import JournalStore
+
+
+class FolderRepair:
+    """Its methods raise StoreError, WriteFailed and OSError. The caller has the lock."""
+
+    def __init__(self, folder: Path, shard: Shard, progress: Progress) -> None:
+        self.folder = folder
+        self.report = Report()
+        self.kept = ""  # What the new store has, in words.
+        self.has_foreign_keys = False  # Keys of other shards' slots.
+        self._shard = shard
+        self._progress = progress
+        self._scratch = files.scratch_folder(folder)
+        self._copy = database_path(self._scratch)
+        self._state = State(Position(1, 0, 0), 1, 0, clean=False)  # Of the new store.
+
+    def prepare(self) -> None:
+        """Fill the report, and build the new store. The old one is only read."""
+        path = database_path(self.folder)
+        with open(path if path.exists() else os.devnull, "rb") as file:
+            pages = ReadablePages(file.fileno())
+            refuse_other_layout(path, pages)
+            last, before = last_commits(pages, self.report)
+            refuse_foreign(self.folder, last)
+            if not (last.state() or before.state() or was_used(self.folder)):
+                self.report = Report()  # The first start was interrupted.
+                return
+            self._build(last, before, self.report)
+            if not self.report.is_lossless and self._may_go_back(last, before):
+                self._try_earlier(last, before)
+        if self.report.is_empty:
+            try:  # Whatever a start refuses, a repair must replace.
+                check_structure(path, NAMES, whole=True)
+            except Corrupt:
+                self.report.add(DAMAGED, "data.mdb: the structure of its pages")
+        if self.report.is_empty:
+            self.discard()
+        else:
+            self._verify()
+
+    def install(self) -> Path:
+        """Replace the old store; return the folder in which its files are kept."""
+        text = "".join(f"{line}\n" for line in [*self.report.lines(), self.kept])
+        return files.install(
+            self.folder, self._copy, self._state.position.segment, text
+        )
+
+    def discard(self) -> None:
+        shutil.rmtree(self._scratch, ignore_errors=True)
+
+    def _may_go_back(self, last: Commit, before: Commit) -> bool:
+        """Whether the checkpoint before the last one still has its journal."""
+        state, newer = _state_of(before), _state_of(last)
+        if state is None or before.meta.main.root == last.meta.main.root:
+            return False
+        has_journal = segment_path(self.folder, state.position.segment).exists()
+        return (
+            has_journal
+            and (newer is None or newer.epoch == state.epoch)
+            and before.is_whole()
+        )
+
+    def _try_earlier(self, last: Commit, before: Commit) -> None:
+        """Use the earlier checkpoint and the journal since, if that loses nothing."""
+        seq, report = self._state.position.seq, Report()
+        report.add(DAMAGED, "data.mdb: its last checkpoint, which the journal replaces")
+        self._build(before, before, report)
+        if report.is_lossless and self._state.position.seq >= seq:
+            self.report = report
+        else:
+            self._build(last, before, Report())
+
+    def _build(self, commit: Commit, before: Commit, report: Report) -> None:
+        self.discard()
+        gc.collect()  # The last keyspace has cycles, and two may not fit in memory.
+        self._scratch.mkdir(0o700)
+        pages, state = commit.pages, _state_of(commit)
+        used_bytes = commit.free_map().count(0) * pages.page_bytes
+        journal_bytes = sum(
+            len(each or b"") for each in Journal(self.folder, state, Report()).batches()
+        )
+        files.require_space(self._scratch, used_bytes + 2 * journal_bytes)
+        with Tables(self._copy, pages.size_bytes) as tables:
+            salvage = Salvage(commit, tables, report, self._progress)
+            if pages.count:
+                salvage.copy(before)
+            owners, parts = Owners(salvage, self._shard, report), Parts(salvage, report)
+            owners.mend()
+            parts.mend(self._progress)
+            record = tables.get("state", STATE)
+            state = records.decode_state(record) if record else None
+            highest = _highest_number(tables)
+        if state is None:
+            _report_lost_state(report, has_keys=highest > 0)
+        journal = Journal(self.folder, state, report)
+        with closing(Dataset(self._scratch)) as data:
+            data.load()
+            ledger = data.keyspace.ledger
+            ledger.know_number(max(highest, state.next_number - 1 if state else 0))
+            replay = LenientReplay(
+                data, self._shard, report, overlaps=not state and highest > 0
+            )
+            replay.begin(salvage, parts, owners.rebuilt)
+            for batch in journal.batches():
+                self._progress("commits replayed")
+                if batch is None:
+                    replay.note_gap()
+                else:
+                    replay.apply(batch)
+            replay.end()
+            data.save()
+            self._count(data.keyspace)
+        position = Position(journal.seq, journal.last_segment + 1, BLOCK_BYTES)
+        clean = state is not None and state.clean and state.position.seq == journal.seq
+        self._state = State(
+            position, ledger.next_number, state.epoch if state else 0, clean
+        )
+
+    def _count(self, keyspace: Keyspace) -> None:
+        databases = keyspace.databases
+        entries = sum(stream.length for stream in keyspace.streams())
+        self.kept = f"kept: keys: {sum(map(len, databases))}, stream entries: {entries}"
+        places = ((db, key) for db, keys in enumerate(databases) for key in keys)
+        self.has_foreign_keys = not all(is_in(self._shard, *place) for place in places)
+
+    def _verify(self) -> None:
+        """Open the new store as a server does, and then point it to its real journal."""
+        gc.collect()
+        settings = Settings(dir=str(self._scratch), journal_segment_bytes=MiB)
+        store, keyspace = JournalStore(self._scratch, settings), Keyspace(settings)
+        store.open(keyspace)
+        store.discard()
+        with Tables(self._copy, self._copy.stat().st_size) as tables:
+            tables.put("state", STATE, records.encode_state(self._state))
+
+
+def _state_of(commit: Commit) -> State | None:
+    record = commit.state()
+    if not record or not records.is_known(record[0]):
+        return None
+    return records.decode_state(record[: -records.CHECK_BYTES])
+
+
+def _highest_number(tables: Tables) -> int:
+    """Return the highest number of a value, a group or a pop."""
+    keys = [tables.key_below("values", b"\xff"), *tables.under("transit")]
+    keys += [*tables.under("groups"), *tables.under("garbage")]
+    return max(int.from_bytes(key[-8:], "big") for key in keys)
+
+
+def _report_lost_state(report: Report, *, has_keys: bool) -> None:
+    if has_keys:
+        report.add(DAMAGED, "data.mdb: its position in the journal")
+        report.add(
+            REPEATED, "the whole journal is replayed, so lists may have elements twice"
+        )
+    else:
+        report.add(DAMAGED, "data.mdb is missing, or has nothing readable")
+        report.add(
+            DROPPED,
+            "all that only data.mdb had; if the file exists elsewhere, put it back instead",
+        )

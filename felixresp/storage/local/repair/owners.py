@@ -1,0 +1,253 @@
+"""Give a record again to each value and group whose own is lost, but not its parts.
+
+Name and settings come from an earlier version of the record, if a free page has one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from felixresp.config import Settings
+from felixresp.engine.collections import deltas
+from felixresp.engine.collections.hash_value import Hash
+from felixresp.engine.collections.list_value import CHUNKED, CHUNKED_BODY, ListValue
+from felixresp.engine.collections.set_value import SetValue
+from felixresp.engine.collections.sorted_set import SortedSet
+from felixresp.engine.collections.words import unpack_edit
+from felixresp.engine.groups.group import Group
+from felixresp.engine.keys.keyspace import Keyspace
+from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
+from felixresp.shard_map import Shard
+from felixresp.storage.checkpoint.image import names_under
+from felixresp.storage.formats import records
+from felixresp.storage.formats.records import RECORD_FORMATS, RECORD_VERSION, VALUE_HEAD
+from felixresp.storage.local.repair.pages.salvage import Salvage, Span
+from felixresp.storage.local.repair.pages.shapes import is_value
+from felixresp.storage.local.repair.report import (
+    DAMAGED,
+    DROPPED,
+    REBUILT,
+    Report,
+    name_key,
+    quote,
+    substitute_key,
+    substitute_name,
+)
+
+_TYPES = {row.tag: cls for cls, row in RECORD_FORMATS.items()}
+_VALUE_BYTES, _GROUP_BYTES = 8, 16  # The sizes of their keys.
+_SCORE_BYTES = 8
+
+
+def type_of(record: bytes) -> type[Value]:
+    return _TYPES[record[1]]
+
+
+def describe(record: bytes) -> str:
+    return f"{type_of(record).TYPE.decode()} {name_key(*_place(record))}"
+
+
+def _place(record: bytes) -> tuple[int, bytes]:
+    _, _, db, _, _, length = VALUE_HEAD.unpack_from(record)
+    return db, record[VALUE_HEAD.size : VALUE_HEAD.size + length]
+
+
+def _record(cls: type[Value], db: int, key: bytes, body: bytes) -> bytes:
+    """Encode a value that does not expire."""
+    tag = RECORD_FORMATS[cls].tag
+    return VALUE_HEAD.pack(RECORD_VERSION, tag, db, False, 0, len(key)) + key + body
+
+
+class Owners:
+    """Mends ``values``, ``groups`` and ``garbage``."""
+
+    def __init__(self, salvage: Salvage, shard: Shard, report: Report) -> None:
+        self.rebuilt: set[bytes] = set()  # Values with such a record, or such a group.
+        self._salvage = salvage
+        self._tables = salvage.tables
+        self._shard = shard
+        self._report = report
+        self._places: set[tuple[int, bytes]] = set()
+        self._blank = Stream(Keyspace(Settings()).ledger, 0, 0, b"")
+
+    def mend(self) -> None:
+        self._mend_values()
+        self._mend_groups()
+
+    def _ownerless(self, table: str, length: int) -> set[bytes]:
+        """Return the keys that the table has lost, and that other records lie under."""
+        tables, lost = self._tables, set()
+        for name in names_under(bytes(length)):
+            for key in tables.prefixes(name, length):
+                if tables.get(table, key) or self._is_garbage(key):
+                    continue
+                # Unless their mark as garbage is lost, these records had an owner.
+                if self._salvage.may_lack(table, key) or not self._may_be_garbage(key):
+                    lost.add(key)
+                else:
+                    tables.put("garbage", key, bytes([RECORD_VERSION]))
+        return lost
+
+    def _may_be_garbage(self, key: bytes) -> bool:
+        salvage = self._salvage
+        return (
+            salvage.may_lack("garbage", key) or key[:_VALUE_BYTES] in salvage.outdated
+        )
+
+    def _is_garbage(self, key: bytes) -> bool:
+        return any(
+            self._tables.get("garbage", own) for own in (key, key[:_VALUE_BYTES])
+        )
+
+    def _mend_values(self) -> None:
+        salvage, tables = self._salvage, self._tables
+        self._drop_superseded()
+        lost = self._ownerless("values", _VALUE_BYTES)
+        earlier = {}
+        for key, record in salvage.earlier("values"):
+            if not self._is_garbage(key):
+                size = (
+                    None
+                    if type_of(record) is Stream
+                    else len(record) - len(records.value_body(record))
+                )
+                earlier[key] = record[:size]
+        for key in sorted(lost):
+            self._rebuild_value(key, earlier.pop(key, b""))
+        if salvage.missing("values") == 0:
+            return
+        for key, record in salvage.remains.items():
+            if (
+                not tables.get("values", key)
+                and key not in earlier
+                and is_value(key, record)
+            ):
+                self._report.add(
+                    DROPPED, f"{describe(record)}, as far as its name is readable"
+                )
+        for _, record in sorted(earlier.items()):
+            if _place(record) not in self._places:
+                self._report.add(DROPPED, f"{describe(record)}, if it still existed")
+        for hole in salvage.holes["values"]:
+            self._report.add(DROPPED, self._describe_hole(hole))
+        if (missing := salvage.missing("values") or 0) > 0 and salvage.holes["values"]:
+            self._report.add(DROPPED, f"keys in all: {missing}")
+
+    def _drop_superseded(self) -> None:
+        """Leave each name to the newest value. Outdated pages may have others."""
+        tables = self._tables
+        owners: dict[tuple[int, bytes], bytes] = {}
+        for key in tables.under("values"):
+            if self._is_garbage(key):
+                tables.delete("values", key)
+                continue
+            record = tables.get("values", key)
+            if older := owners.get(_place(record)):
+                self._report.add(
+                    DAMAGED, f"data.mdb: two values are {describe(record)}"
+                )
+                tables.delete("values", older)
+            owners[_place(record)] = key
+        self._places = set(owners)
+
+    def _describe_hole(self, hole: Span) -> str:
+        """Values are numbered as they are created, so the neighbours tell when."""
+        tables = self._tables
+        sides = {
+            "after": tables.key_below("values", hole.low or b"\0"),
+            "before": tables.key_from("values", hole.high),
+        }
+        known = [
+            f"{side} {describe(tables.get('values', key))}"
+            for side, key in sides.items()
+            if key
+        ]
+        return f"the unreadable keys that were created {' and '.join(known) or 'at any time'}"
+
+    def _rebuild_value(self, key: bytes, earlier: bytes) -> None:
+        cls = type_of(earlier) if earlier else self._guess_type(key)
+        if cls is Stream:
+            body = records.value_body(
+                earlier or records.encode_value(self._blank.snapshot())
+            )
+        elif cls is ListValue:
+            body = CHUNKED_BODY.pack(CHUNKED, 0, 0, 0)
+        else:
+            body = deltas.BODY.pack(deltas.LOGGED, 0, 0)
+        if earlier and _place(earlier) not in self._places:
+            place, how = (
+                _place(earlier),
+                "has an earlier name and settings, and no expiry",
+            )
+        else:
+            number = int.from_bytes(key, "big")
+            place = (
+                0,
+                substitute_key(
+                    number, self._shard, lambda name: (0, name) in self._places
+                ),
+            )
+            how = "has lost its name and settings"
+            if is_value(key, hint := earlier or self._salvage.remains.get(key, b"")):
+                how += f"; it may be {describe(hint)}"
+        record = _record(cls, *place, body)
+        self._tables.put("values", key, record)
+        self._places.add(place)
+        self.rebuilt.add(key)
+        self._report.add(REBUILT, f"{describe(record)} {how}")
+        if cls is ListValue:
+            self._report.add(
+                DROPPED, f"{describe(record)}: up to 256 elements at each end"
+            )
+
+    def _guess_type(self, key: bytes) -> type[Value]:
+        tables = self._tables
+        if any(tables.under("chunks", key)):
+            return ListValue
+        if not any(tables.under("deltas", key)):
+            return Stream
+        has_scores = True
+        for words in self._puts(key):
+            if len(words) % 2:
+                return SetValue
+            has_scores &= all(len(word) == _SCORE_BYTES for word in words[1::2])
+        return SortedSet if has_scores else Hash
+
+    def _puts(self, key: bytes) -> Iterable[list[bytes]]:
+        for own in self._tables.under("deltas", key):
+            data, at = self._tables.get("deltas", own), 1
+            while at < len(data):
+                op, words, at = unpack_edit(data, at)
+                if op == deltas.PUT:
+                    yield words
+
+    def _mend_groups(self) -> None:
+        tables = self._tables
+        earlier: dict[bytes, bytes] = {}
+        for key, record in self._salvage.earlier("groups"):
+            if tables.get("values", key[:_VALUE_BYTES]) and not self._is_garbage(key):
+                earlier[key] = max(record, earlier.get(key, b""))  # By its head.
+        for key in sorted(self._ownerless("groups", _GROUP_BYTES), reverse=True):
+            self._rebuild_group(key, earlier.pop(key, b""))
+        if self._salvage.missing("groups") == 0:
+            self._salvage.holes["groups"].clear()
+            return
+        for key in sorted(earlier, reverse=True):
+            self._rebuild_group(key, earlier[key])
+
+    def _rebuild_group(self, key: bytes, earlier: bytes) -> None:
+        tables, stream = self._tables, key[:_VALUE_BYTES]
+        others = (tables.get("groups", own) for own in tables.under("groups", stream))
+        taken = {records.decode_group(self._blank, 0, other).name for other in others}
+        name = earlier and records.decode_group(self._blank, 0, earlier).name
+        if earlier and name not in taken:
+            record, how = earlier, "has its earlier position and settings"
+        else:
+            name = substitute_name(int.from_bytes(key[_VALUE_BYTES:], "big"))
+            record = records.encode_group(Group(self._blank, 0, name).snapshot())
+            how = "has lost its name and settings, and begins again"
+        tables.put("groups", key, record)
+        self.rebuilt.add(stream)
+        owner = describe(tables.get("values", stream))
+        self._report.add(REBUILT, f"group {quote(name)} of {owner} {how}")

@@ -1,0 +1,163 @@
+"""Keep a group's jobs unfinished, unless a record or a change says that they are done.
+
+An entry up to the head counts as finished when nothing else is known of it, so a lost
+record looks like an ack. Such entries become pending again. And the journal's deliveries
+do not move the head of a group in doubt: only how its entries ended is replayed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from felixresp.engine import changes as c
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import MAX_ID, EntryID
+from felixresp.engine.payload.packing import ID_BYTES, unpack_id
+from felixresp.engine.streams.stream import Stream
+from felixresp.engine.streams.stream_settings import LIMITS
+from felixresp.storage.formats import records
+from felixresp.storage.local.repair.pages.salvage import Salvage
+from felixresp.storage.local.repair.replay.dataset import Dataset
+from felixresp.storage.local.repair.report import (
+    REBUILT,
+    REPEATED,
+    Report,
+    name_range,
+    name_value,
+    quote,
+    substitute_name,
+)
+
+Range = tuple[EntryID, EntryID]  # Both ends belong to it.
+
+
+def _name(group: Group) -> str:
+    return f"group {quote(group.name)} of {name_value(group.stream)}"
+
+
+def lost_ranges(group: Group, salvage: Salvage) -> Iterator[Range]:
+    """Yield the IDs for which the group may have lost a record."""
+    prefix = records.group_key(group.stream.number, group.number)
+    for name in ("pending", "masks", "dead"):
+        for low, high in salvage.holes_under(name, prefix):
+            first, last = 0, MAX_ID
+            if low.startswith(prefix):
+                first = unpack_id(low[len(prefix) :][:ID_BYTES])
+            if high.startswith(prefix):
+                last = unpack_id(high[len(prefix) :][:ID_BYTES]) - 1
+            if name == "dead":
+                if group.mode.leases:
+                    yield first, last
+                continue
+            yield max(first, group.cursor + 1), last
+            # Only these are pending below the cursor without having been finished.
+            redriven = group.dead_letters.redriven
+            yield from ((id_, id_) for id_ in redriven if first <= id_ <= last)
+
+
+class DoubtfulGroups:
+    """Changes the groups of streams that have lost a record or a change."""
+
+    def __init__(self, data: Dataset, report: Report) -> None:
+        self._data = data
+        self._report = report
+        self._repeated: dict[Group, list[EntryID]] = {}
+
+    def begin(self, group: Group, lost: Iterable[Range] = ()) -> None:
+        """Redeliver these ranges, and the passed-over entries: later masks may not fit
+        the nodes."""
+        data, stream, waiting = self._data, group.stream, []
+        for mask in group.passed_over.masks:
+            ids = data.view(stream, mask.node).ids
+            waiting += [id_ for at, id_ in enumerate(ids) if mask.bits >> at & 1]
+        self._make_pending(group, [id_ for id_ in waiting if id_ <= group.head])
+        for first, last in list(lost):
+            self._repeat(group, first, min(last, group.head))
+        self._move(group, group.head)
+
+    def apply(self, group: Group, change: c.Change) -> None:
+        """Apply what a change says for sure."""
+        apply, listed = self._data.apply, group.dead_letters.listed
+        match change:
+            case c.Finished():
+                if letters := tuple(id_ for id_ in change.ids if id_ in listed):
+                    apply(c.Discarded(group, letters))  # Their redrive was lost.
+                apply(change)
+            case c.Died():
+                self._make_pending(group, [letter.id for letter in change.letters])
+                apply(change)
+            case c.HandedBack():
+                self._make_pending(group, change.untils)
+                self._release(group, change.untils)
+                apply(change)
+            case c.Forced() | c.Redriven():
+                self._make_pending(group, change.ids)
+            case c.Claimed():
+                self._make_pending(group, change.tallies)
+                self._release(group, change.tallies)
+            case c.Lapsed():
+                self._release(group, change.ids)
+            case c.Discarded():
+                apply(c.Finished(group, list(change.ids)))
+                apply(change)
+            case c.GroupMoved():
+                self._repeat(group, group.head + 1, change.head)
+                self._move(group, change.head)
+            case c.Sought() | c.GroupCreated():
+                apply(
+                    replace(
+                        change, passed=self._data.count_until(group.stream, change.head)
+                    )
+                )
+            case c.Configured() | c.GroupDestroyed():
+                apply(change)
+
+    def end(self, group: Group) -> None:
+        """Move the head over the finished entries, and report what is redelivered."""
+        head = max(group.head, max(group.ahead, default=0))
+        self._repeat(group, group.head + 1, head)
+        self._move(group, head)
+        if ids := group.owed.intersection(self._repeated.pop(group, ())):
+            how = "" if group.mode.redelivers else "; they wait for XAUTOCLAIM"
+            text = f"entries {name_range(min(ids), max(ids))} ({len(ids)}){how}"
+            self._report.add(REPEATED, f"{_name(group)}: {text}")
+
+    def wake(self, group: Group) -> None:
+        """Redeliver suspended jobs, as what they wait for may be lost."""
+        if count := len(group.suspended):
+            self._release(group, list(group.suspended))
+            self._report.add(
+                REPEATED, f"{_name(group)}: suspended jobs are woken ({count})"
+            )
+
+    def hold(self, stream: Stream) -> None:
+        """Keep retention from deleting entries that a lost group may need."""
+        if stream.groups and stream.settings.retention != LIMITS:
+            number = stream.ledger.number()
+            group = Group(stream, number, substitute_name(number))
+            self._data.apply(c.GroupCreated(group, 0, None, 0))
+            text = (
+                "keeps all entries for a group that may be lost, until XGROUP DESTROY"
+            )
+            self._report.add(REBUILT, f"{_name(group)} {text}")
+
+    def _repeat(self, group: Group, first: EntryID, last: EntryID) -> None:
+        known = group.pending, group.dead_letters.listed, group.ahead
+        entries = self._data.ids(group.stream, first, last)
+        ids = [id_ for id_ in entries if not any(id_ in each for each in known)]
+        self._make_pending(group, ids)
+        self._repeated.setdefault(group, []).extend(ids)
+
+    def _make_pending(self, group: Group, ids: Iterable[EntryID]) -> None:
+        if new := tuple(id_ for id_ in ids if id_ not in group.pending):
+            self._data.apply(c.Forced(group, new))
+
+    def _release(self, group: Group, ids: Iterable[EntryID]) -> None:
+        pending = tuple(id_ for id_ in ids if id_ in group.pending)
+        self._data.apply(c.Lapsed(group, pending, 0, b""))
+
+    def _move(self, group: Group, head: EntryID) -> None:
+        read = group.entries_read if head == group.head else None
+        passed = self._data.count_until(group.stream, head)
+        self._data.apply(c.GroupMoved(group, head, read, passed))

@@ -1,0 +1,321 @@
+"""Replay a journal with gaps over a database with holes.
+
+A value is *in doubt* once it may differ from what the next change was made for. Others
+are replayed as at any start. For one in doubt, whatever adds a job is applied, and what
+removes a job only if it names that job.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import groupby
+
+from felixresp.engine import changes as c
+from felixresp.engine.collections import hash_value, list_value
+from felixresp.engine.collections.collection import Collection
+from felixresp.engine.collections.hash_value import Hash
+from felixresp.engine.collections.list_value import ListValue, lose_chunk
+from felixresp.engine.groups.group import Group
+from felixresp.engine.ids import MAX_ID, EntryID
+from felixresp.engine.streams.stream import Stream
+from felixresp.engine.value import Value
+from felixresp.shard_map import Shard
+from felixresp.storage.base import Unreadable
+from felixresp.storage.formats import records
+from felixresp.storage.local.repair.pages.salvage import Salvage
+from felixresp.storage.local.repair.pages.shapes import MISFITS
+from felixresp.storage.local.repair.parts import Parts
+from felixresp.storage.local.repair.replay.dataset import Dataset
+from felixresp.storage.local.repair.replay.decoding import LenientDecoder
+from felixresp.storage.local.repair.replay.groups import (
+    DoubtfulGroups,
+    Range,
+    lost_ranges,
+)
+from felixresp.storage.local.repair.replay.streams import DoubtfulStream
+from felixresp.storage.local.repair.report import (
+    DAMAGED,
+    DROPPED,
+    REBUILT,
+    REPEATED,
+    Report,
+    name_key,
+    name_value,
+    substitute_key,
+)
+
+_BRING_DATA = (
+    c.Appended,
+    c.Scheduled,
+    c.CronSet,
+    c.GroupCreated,
+    c.StringSet,
+    c.Edited,
+)
+
+
+class LenientReplay:
+    """With ``overlaps``, it is unknown which of the changes the database has."""
+
+    def __init__(
+        self, data: Dataset, shard: Shard, report: Report, *, overlaps: bool
+    ) -> None:
+        self._data = data
+        self._keyspace = data.keyspace
+        self._holds = data.keyspace.ledger.holds
+        self._shard = shard
+        self._report = report
+        self._overlaps = overlaps
+        self._decoder = LenientDecoder(data.keyspace)
+        self._groups = DoubtfulGroups(data, report)
+        self._doubtful: set[int] = set()
+        self._before_gap = 0  # The values with lower numbers are in doubt too.
+        self._streams: dict[Stream, DoubtfulStream] = {}
+        self._altered: dict[Value, None] = {}  # Those in doubt that were changed.
+        self._substitutes: dict[Value, str] = {}  # With what the report says of each.
+        self._lost_chunks: dict[int, set[int]] = {}
+        self._lack_groups: set[Stream] = set()
+        self._lost_groups: set[int] = set()
+
+    def begin(self, salvage: Salvage, parts: Parts, rebuilt: set[bytes]) -> None:
+        """Take over what the database has lost."""
+        self._lost_chunks = parts.lost_chunks
+        self._doubtful = {int.from_bytes(key, "big") for key in parts.changed | rebuilt}
+        if self._overlaps:
+            self._before_gap = self._keyspace.ledger.next_number
+        for stream in self._keyspace.streams():
+            ranges = {
+                group: [*lost_ranges(group, salvage)]
+                for group in stream.groups.values()
+            }
+            for group, lost in ranges.items():
+                lost += parts.undelivered.get(stream.number, ())
+                if self._overlaps:  # The checkpoint may be incomplete.
+                    lost.append((group.cursor + 1, MAX_ID))
+            if any(ranges.values()) or stream.number in self._doubtful:
+                self._doubt_stream(stream, ranges)
+            if any(salvage.holes_under("groups", records.stream_key(stream.number))):
+                self._lack_groups.add(stream)
+
+    def note_gap(self) -> None:
+        self._before_gap = self._keyspace.ledger.next_number
+        self._streams.clear()
+
+    def apply(self, batch: bytes) -> None:
+        edited = None
+        for change in self._decoder.changes(batch):
+            target = change.target
+            value = target.stream if isinstance(target, Group) else target
+            if not isinstance(value, Value) or isinstance(change, c.PopsCleared):
+                if not (self._overlaps and isinstance(change, c.Swapped)):
+                    self._data.apply(change)
+            elif isinstance(change, c.Created | c.Restored):
+                self._create(change)
+            elif (
+                isinstance(change, c.Dropped)
+                and value is edited
+                and self._has_more(value)
+            ):
+                self._report.add(
+                    REPEATED, f"{name_value(value)} stays, though it was emptied"
+                )
+            elif self._holds(value) or self._adopt(value, change):
+                self._change(value, change)
+            edited = value if isinstance(change, c.Edited) else None
+        self._data.tidy()
+
+    def _is_doubtful(self, value: Value) -> bool:
+        return value.number < self._before_gap or value.number in self._doubtful
+
+    def _has_more(self, value: Value) -> bool:
+        """Whether an emptied collection has elements that a lost change may have moved."""
+        is_kept = (
+            self._holds(value)
+            and self._is_doubtful(value)
+            and value not in self._substitutes
+        )
+        return is_kept and isinstance(value, Collection) and value.length() > 0
+
+    def _doubt_stream(
+        self, stream: Stream, ranges: dict[Group, list[Range]] | None = None
+    ) -> DoubtfulStream:
+        if stream not in self._streams:
+            self._doubtful.add(stream.number)
+            self._altered[stream] = None
+            own = DoubtfulStream(
+                stream, self._data, self._report, overlaps=self._overlaps
+            )
+            own.follows_gap = ranges is None and self._before_gap > 0
+            self._streams[stream] = own
+            for group in stream.groups.values():
+                self._groups.begin(group, ranges[group] if ranges else ())
+        return self._streams[stream]
+
+    # --- names
+
+    def _substitute(self, value: Value, why: str) -> bytes:
+        self._substitutes[value] = why
+        keyspace = self._keyspace
+        return substitute_key(
+            value.number, self._shard, lambda key: keyspace.get(0, key) is not None
+        )
+
+    def _free_name(self, value: Value, db: int, key: bytes) -> tuple[int, bytes]:
+        """Return where a value goes. Of two with one name, the older one steps aside."""
+        other = self._keyspace.get(db, key)
+        if other is None or other is value:
+            return db, key
+        why = f"was {name_key(db, key)}, which has another value now"
+        if self._overlaps and other.number > value.number:
+            return 0, self._substitute(value, why)
+        self._data.apply(c.Renamed(other, db, key, 0, self._substitute(other, why)))
+        return db, key
+
+    def _create(self, change: c.Created | c.Restored) -> None:
+        value = change.target
+        value.db, value.key = self._free_name(value, value.db, value.key)
+        self._data.apply(change)
+
+    def _adopt(self, value: Value, change: c.Change) -> bool:
+        """Create a lost value under a substitute key, if the change has data for it."""
+        if self._report.is_empty:
+            self._report.add(DAMAGED, "the journal does not fit data.mdb")
+        if isinstance(change, c.Delivered):
+            self._note_lost_group(change.target.number, change.ids[0])
+        elif isinstance(change, c.Renamed):
+            self._report.add(
+                DROPPED, f"the key that became {name_key(change.db, change.key)}"
+            )
+        if not isinstance(change, _BRING_DATA):
+            return False
+        value.key = self._substitute(
+            value, "has what was added to a key whose name is lost"
+        )
+        self._keyspace.add(value)
+        self._doubtful.add(value.number)
+        return True
+
+    def _note_lost_group(self, number: int, delivered: EntryID) -> None:
+        if number not in self._lost_groups:
+            self._lost_groups.add(number)
+            for stream in self._keyspace.streams():
+                if stream.number < number and self._data.contains(stream, delivered):
+                    self._lack_groups.add(stream)
+                    self._report.add(DROPPED, f"{name_value(stream)}: perhaps a group")
+
+    # --- changes of a value
+
+    def _change(self, value: Value, change: c.Change) -> None:
+        if isinstance(change, c.Renamed):
+            self._substitutes.pop(value, None)
+            change.db, change.key = self._free_name(value, change.db, change.key)
+        if not self._is_doubtful(value):
+            try:
+                self._data.apply(change)
+            except (Unreadable, *MISFITS):
+                self._report.add(
+                    DAMAGED, f"the journal does not fit {name_value(value)}"
+                )
+                self._doubtful.add(value.number)
+            else:
+                return
+        self._altered[value] = None
+        try:
+            self._change_doubtful(value, change)
+        except MISFITS:
+            what = f"a change that does not fit ({type(change).__name__})"
+            self._report.add(DROPPED, f"{name_value(value)}: {what}")
+
+    def _change_doubtful(self, value: Value, change: c.Change) -> None:
+        if isinstance(value, Stream):
+            own, group = self._doubt_stream(value), change.target
+            if not isinstance(group, Group):
+                own.apply(change)
+            elif isinstance(change, c.GroupCreated):
+                self._create_group(change)
+            elif group.exists:
+                self._groups.apply(group, change)
+        elif isinstance(change, c.Edited):
+            self._edit(change.target, change.op, change.words)
+        else:
+            if isinstance(change, c.StringWritten):
+                self._report.add(
+                    REBUILT, f"{name_value(value)} may lack an earlier write"
+                )
+            self._data.apply(change)
+
+    def _create_group(self, change: c.GroupCreated) -> None:
+        group = change.target
+        if other := group.stream.groups.get(group.name):
+            if other.number > group.number:
+                return
+            self._data.apply(c.GroupDestroyed(other))
+        self._groups.apply(group, change)
+
+    def _edit(self, value: Collection, op: int, words: list[bytes]) -> None:
+        if isinstance(value, ListValue):
+            if op in (list_value.SET, list_value.INSERT):
+                op, words = list_value.PUSH_RIGHT, words[1:]
+            elif op not in (list_value.PUSH_LEFT, list_value.PUSH_RIGHT):
+                # It goes by position, and so might remove another job.
+                self._report.add(
+                    REPEATED, f"{name_value(value)}: a pop or removal is undone"
+                )
+                return
+        elif isinstance(value, Hash) and op == hash_value.EXPIRE:
+            pairs = zip(words[::2], words[1::2], strict=True)
+            words = [
+                word
+                for pair in pairs
+                if value.get(pair[0], 0) is not None
+                for word in pair
+            ]
+        self._data.apply(c.Edited(value, op, words))
+
+    # --- the end
+
+    def end(self) -> None:
+        values = [value for keys in self._keyspace.databases for value in keys.values()]
+        for value in values:
+            if isinstance(value, ListValue) and value.number in self._lost_chunks:
+                self._drop_chunks(value, self._lost_chunks[value.number])
+        for value in self._existing(values):
+            if value in self._altered or value.number in self._doubtful:
+                self._end_value(value)
+        for value in self._existing(self._substitutes):
+            self._report.add(REBUILT, f"{name_value(value)} {self._substitutes[value]}")
+        for stream in self._keyspace.streams() if not self._report.is_lossless else ():
+            for group in stream.groups.values():
+                self._groups.wake(group)
+            if stream in self._lack_groups:
+                self._groups.hold(stream)
+
+    def _existing(self, values: Iterable[Value]) -> Iterable[Value]:
+        return filter(self._holds, values)
+
+    def _end_value(self, value: Value) -> None:
+        if isinstance(value, Stream):
+            own = self._doubt_stream(value)
+            for group in value.groups.values():
+                # A new entry must not get the ID of a lost one that was delivered.
+                known = *group.ahead, *group.pending, *group.dead_letters.listed
+                own.raise_last_id(max(known, default=0))
+                self._groups.end(group)
+        elif isinstance(value, Collection) and not value.length():
+            self._keyspace.drop(value)
+
+    def _drop_chunks(self, value: ListValue, lost: set[int]) -> None:
+        """Remove the elements without a payload. Until now they kept the positions."""
+        elements = value.elements()
+        start = len(elements.head)
+        for is_lost, run in groupby(
+            list(elements.chunks), lambda one: one.first in lost
+        ):
+            chunks = list(run)
+            count = sum(chunk.live for chunk in chunks)
+            if is_lost:
+                text = f"elements {start} to {start + count - 1} ({count})"
+                self._report.add(DROPPED, f"{name_value(value)}: {text}")
+                for chunk in chunks:
+                    lose_chunk(self._keyspace, value, chunk)
+            start += count
