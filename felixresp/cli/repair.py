@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
@@ -41,6 +42,8 @@ def run(argv: Sequence[str]) -> int:
     require_posix("`felixresp repair`")
     if is_url(args.directory):
         return fail(_NO_URL)
+    for number in (signal.SIGINT, signal.SIGTERM):  # So that the copy is removed.
+        signal.signal(number, signal.default_int_handler)
     progress = Report()
     try:
         with prepared(Path(args.directory), progress.count) as repair:

@@ -1,7 +1,7 @@
 """The files of one store's repair: room for the new ones, and their way into place.
 
-Renaming the new ``data.mdb`` over the old one is the repair. Until then the old store is
-unchanged, but for one more empty segment; from then on, only that segment is read.
+Renaming the new ``data.mdb`` over the old one is the repair. Until then the old store
+is unchanged, but for one more empty segment; from then on, only that segment is read.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ from felixresp.storage.local.store import JournalStore
 
 
 class FolderRepair:
-    """Its methods raise StoreError, WriteFailed and OSError. The caller has the lock."""
+    """Raises StoreError, WriteFailed, OSError. The caller has the lock."""
 
     def __init__(self, folder: Path, shard: Shard, progress: Progress) -> None:
         self.folder = folder
@@ -73,9 +73,10 @@ class FolderRepair:
             refuse_other_layout(path, pages)
             last, before = last_commits(pages, self.report)
             refuse_foreign(self.folder, last)
-            if not (last.state() or before.state() or was_used(self.folder)):
-                self.report = Report()  # The first start was interrupted.
-                return
+            has_records = any(tree.entries for tree in (last.tables or {}).values())
+            is_new = not (has_records or was_used(self.folder))
+            if is_new and self.report.is_empty and (not pages.count or last.is_whole()):
+                return  # The first start was interrupted, and the next one goes on.
             self._build(last, before, self.report)
             if not self.report.is_lossless and self._may_go_back(last, before):
                 self._try_earlier(last, before)
@@ -175,7 +176,7 @@ class FolderRepair:
         self.has_foreign_keys = not all(is_in(self._shard, *place) for place in places)
 
     def _verify(self) -> None:
-        """Open the new store as a server does, and then point it to its real journal."""
+        """Open the new store as a server does, then point it to its real journal."""
         gc.collect()
         settings = Settings(dir=str(self._scratch), journal_segment_bytes=MiB)
         store, keyspace = JournalStore(self._scratch, settings), Keyspace(settings)

@@ -45,15 +45,24 @@ def refuse_foreign(folder: Path, commit: Commit) -> None:
     if names > _OURS:
         msg = f"{path} has tables that this felixresp does not know; use the release that wrote it"
         raise StoreError(msg)
-    if len(names & _OURS) > len(names) // 2:
+    if len(names & _OURS) > len(names) // 2 and (len(names) > 2 or commit.tables):
         return
-    has_journal = was_used(folder) or segment_numbers(folder)
-    is_sound = commit.meta.is_valid and _has_counts(commit)
-    if (names and is_sound) or (
-        commit.pages.count and not is_sound and not has_journal
-    ):
-        msg = f"{path} is another program's: it has no records of felixresp; name the server's --dir"
+    if commit.meta.is_valid and _has_counts(commit):
+        is_ours = not names
+    else:
+        has_journal = was_used(folder) or bool(segment_numbers(folder))
+        is_ours = has_journal or _is_blank(commit.pages)
+    if not is_ours:
+        msg = (
+            f"{path} is another program's: it has no records of felixresp; name the"
+            " server's --dir"
+        )
         raise StoreError(msg)
+
+
+def _is_blank(pages: Pages) -> bool:
+    """Whether the file has only zeros, as after a power cut in the first start."""
+    return not any(any(pages.page(number)) for number in range(pages.count))
 
 
 def _has_counts(commit: Commit) -> bool:

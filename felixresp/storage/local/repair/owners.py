@@ -22,6 +22,7 @@ from felixresp.shard_map import Shard
 from felixresp.storage.checkpoint.image import names_under
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import RECORD_FORMATS, RECORD_VERSION, VALUE_HEAD
+from felixresp.storage.local.repair.pages.payloads import entry_count, node_bytes
 from felixresp.storage.local.repair.pages.salvage import Salvage, Span
 from felixresp.storage.local.repair.pages.shapes import is_value
 from felixresp.storage.local.repair.report import (
@@ -82,18 +83,15 @@ class Owners:
             for key in tables.prefixes(name, length):
                 if tables.get(table, key) or self._is_garbage(key):
                     continue
-                # Unless their mark as garbage is lost, these records had an owner.
-                if self._salvage.may_lack(table, key) or not self._may_be_garbage(key):
+                if self._salvage.may_lack(table, key) or self._is_short(table):
                     lost.add(key)
-                else:
+                else:  # Only their mark as garbage is lost.
                     tables.put("garbage", key, bytes([RECORD_VERSION]))
         return lost
 
-    def _may_be_garbage(self, key: bytes) -> bool:
-        salvage = self._salvage
-        return (
-            salvage.may_lack("garbage", key) or key[:_VALUE_BYTES] in salvage.outdated
-        )
+    def _is_short(self, table: str) -> bool:
+        """Whether only the table's count says that it lacks records."""
+        return bool(self._salvage.missing(table)) and not self._salvage.holes[table]
 
     def _is_garbage(self, key: bytes) -> bool:
         return any(
@@ -163,7 +161,8 @@ class Owners:
             for side, key in sides.items()
             if key
         ]
-        return f"the unreadable keys that were created {' and '.join(known) or 'at any time'}"
+        when = " and ".join(known) or "at any time"
+        return f"the unreadable keys that were created {when}"
 
     def _rebuild_value(self, key: bytes, earlier: bytes) -> None:
         cls = type_of(earlier) if earlier else self._guess_type(key)
@@ -205,6 +204,10 @@ class Owners:
         tables = self._tables
         if any(tables.under("chunks", key)):
             return ListValue
+        for own in tables.under("payloads", key):
+            payload = tables.get("payloads", own)
+            is_node = node_bytes(payload, entry_count(payload)) == len(payload)
+            return Stream if is_node else ListValue
         if not any(tables.under("deltas", key)):
             return Stream
         has_scores = True

@@ -33,6 +33,11 @@ from felixresp.storage.checkpoint.value_rows import decode_value
 from felixresp.storage.formats import records, schedule_codec
 from felixresp.storage.local.lmdb_tables import PAYLOADS
 from felixresp.storage.local.repair.owners import describe, type_of
+from felixresp.storage.local.repair.pages.payloads import (
+    element_sizes,
+    entry_count,
+    node_bytes,
+)
 from felixresp.storage.local.repair.pages.salvage import Salvage
 from felixresp.storage.local.repair.report import (
     DROPPED,
@@ -53,7 +58,7 @@ _STREAM_LOSSES = {
 }
 _STORE_LOSSES = {
     "scripts": "the unreadable scripts and function libraries",
-    "transit": "the unreadable elements that were popped in the last moment before a checkpoint",
+    "transit": "the unreadable elements of pops whose reply may not have arrived",
 }
 
 
@@ -124,7 +129,7 @@ class Parts:
                 node = records.decode_node(key[8:], data)
             else:
                 node = schedule_codec.decode_page(key[8:], data).node
-            if _has_entries(payload, node.count):
+            if node_bytes(payload, node.count) == len(payload):
                 yield None
                 continue
             tables.delete(name, key)
@@ -165,7 +170,7 @@ class Parts:
         )
 
     def _due_times(self, prefix: bytes, node: Node) -> list[int]:
-        """Return the entries' times by their due field; 0 for one that was due at once."""
+        """Return the entries' times by their due field; 0 for those due at once."""
         sealed = records.seal(prefix, self._tables.get("values", prefix))
         field = cast(
             "Stream", decode_value(self._keyspace, prefix, sealed)
@@ -223,7 +228,7 @@ class Parts:
         adopted = 0
         for key in tables.under(PAYLOADS, prefix):
             if not tables.get("chunks", key):
-                sizes = _element_sizes(tables.get(PAYLOADS, key))
+                sizes = element_sizes(tables.get(PAYLOADS, key))
                 adopted += len(sizes)
                 row = CHUNK_RECORD.pack(position + adopted, len(sizes), sum(sizes))
                 tables.put("chunks", key, records.encode_row(row))
@@ -274,34 +279,17 @@ def _runs(nodes: Iterator[Node | None]) -> Iterator[str]:
     for _, group in groupby(nodes, lambda node: node is None):
         run = [(node.first, node.last, node.live) for node in group if node is not None]
         if run:
-            yield f"{name_range(run[0][0], run[-1][1])} ({sum(live for *_, live in run)})"
-
-
-def _has_entries(payload: bytes, count: int) -> bool:
-    """Whether an index of so many entries ends with the size of the rest."""
-    split = 1 + count * INDEX_BYTES
-    return int.from_bytes(payload[split - 4 : split], "little") == len(payload) - split
+            count = sum(live for *_, live in run)
+            yield f"{name_range(run[0][0], run[-1][1])} ({count})"
 
 
 def _node_of(key: bytes, payload: bytes) -> Node | None:
-    for count in range(1, len(payload) // INDEX_BYTES + 1):
-        split = 1 + count * INDEX_BYTES
-        if payload.startswith(b"*2\r\n$", split) and _has_entries(payload, count):
-            node = Node(unpack_id(key[8:]))
-            node.ids = node.entries = None
-            node.index, node.payload = payload[1:split], payload[split:]
-            node.count = node.live = count
-            node.last, node.listpack_bytes = node.id_at(count - 1), len(node.payload)
-            return node
-    return None
-
-
-def _element_sizes(payload: bytes) -> list[int]:
-    """Read a chunk's index, which ends where it accounts for the whole payload."""
-    sizes: list[int] = []
-    left = len(payload) - 1
-    while left > 0:
-        at = 1 + 4 * len(sizes)
-        sizes.append(size := int.from_bytes(payload[at : at + 4], "little"))
-        left -= 4 + len(b"$%d\r\n\r\n" % size) + size
-    return sizes
+    count = entry_count(payload)
+    if node_bytes(payload, count) != len(payload):
+        return None
+    node, split = Node(unpack_id(key[8:])), 1 + count * INDEX_BYTES
+    node.ids = node.entries = None
+    node.index, node.payload = payload[1:split], payload[split:]
+    node.count = node.live = count
+    node.last, node.listpack_bytes = node.id_at(count - 1), len(node.payload)
+    return node

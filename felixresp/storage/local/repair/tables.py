@@ -82,12 +82,14 @@ class Tables:
 
     def get(self, name: str, key: bytes) -> bytes:
         """Return a record without its checksum; empty if there is none."""
-        data = self._txn.get(key, b"", self._dbs[name])
+        data = self.raw(name, key)
         return (self.joined(data) if name == PAYLOADS else data)[: -records.CHECK_BYTES]
 
+    def raw(self, name: str, key: bytes) -> bytes:
+        return self._txn.get(key, b"", self._dbs[name])
+
     def joined(self, payload: bytes) -> bytes:
-        slices = self._dbs[SLICES]
-        return lmdb_chunks.join(payload, lambda key: self._txn.get(key, b"", slices))
+        return lmdb_chunks.join(payload, lambda key: self.raw(SLICES, key))
 
     def under(self, name: str, prefix: bytes = b"") -> Iterator[bytes]:
         """Yield the keys with this prefix. The table may change meanwhile."""

@@ -58,7 +58,7 @@ def nodes_of(page: bytes, number: int, flags: int) -> list[Node]:
 
 
 def overflow_of(pages: Pages, page: bytes, node: Node) -> range:
-    """Return a node's overflow pages, which may be more than it needs. Raises BadPage."""
+    """Return a node's overflow pages, maybe more than it needs. Raises BadPage."""
     if not (needed := pages.overflow(page, node)):
         return needed
     own, flags, count = OVERFLOW_HEAD.unpack_from(pages.page(needed.start))

@@ -101,11 +101,11 @@ class LeafReader:
             if at >= upper and at in places and (row := self.corrected(page, at)):
                 found[at] = row
 
-        # Deleted records may lie before the live ones. Three things say where that ends.
+        # Deleted records may precede the live ones. Three things say where those begin.
         def votes(start: int) -> int:
             live = {at for at in found if at >= start}
             are_listed = bool(live) and live == set(offsets[: len(live)])
-            return (start == upper) + (start == min(listed, default=0)) + are_listed
+            return sum([start == upper, start == min(listed, default=0), are_listed])
 
         starts = {*found, upper} if upper in places else found.keys()
         start = max(sorted(starts), key=votes, default=0)

@@ -1,7 +1,7 @@
 """Copy the readable records of one commit, and note where records are missing.
 
-A leaf to which no tree leads is an *orphan*. If the free list is intact, the orphans are
-exactly the live pages below a damaged one. Otherwise they may be outdated.
+A leaf to which no tree leads is an *orphan*. If the free list is intact, the orphans
+are exactly the live pages below a damaged one. Otherwise they may be outdated.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from felixresp.storage.local.lmdb_rollback import is_save_point
 from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES
 from felixresp.storage.local.repair.pages.commits import Commit, nodes_of, overflow_of
 from felixresp.storage.local.repair.pages.leaves import LeafReader, Row
+from felixresp.storage.local.repair.pages.payloads import find_payloads
 from felixresp.storage.local.repair.pages.shapes import table_of
 from felixresp.storage.local.repair.report import DAMAGED, Progress, Report
 from felixresp.storage.local.repair.tables import NAMES, Tables
@@ -58,6 +59,8 @@ class Salvage:
         self.holes: dict[str, list[Span]] = {name: [] for name in NAMES}
         self.remains: dict[bytes, bytes] = {}  # Damaged records of values, unverified.
         self.outdated: set[bytes] = set()  # Values with records that may be.
+        # Those with records in this table's pages that have lost their header.
+        self._unlisted: set[bytes] = set()
         self._commit = commit
         self._pages = commit.pages
         self._report = report
@@ -120,6 +123,10 @@ class Salvage:
                 self.holes[name] = [hole for hole in self.holes[name] if hole != Span()]
         for name, holes in self.holes.items():
             self.holes[name] = _merged(holes)
+        if self.holes[PAYLOADS]:
+            numbers = range(self._pages.count)
+            unused = (n for n in numbers if not (self._is_read[n] or self._is_free[n]))
+            find_payloads(self._pages, unused, self.tables, self._progress)
 
     def _leaves(self, tree: Tree) -> Iterator[tuple[int, Span, int]]:
         """Yield each page of a tree that is no sound branch, its keys and its depth."""
@@ -204,8 +211,11 @@ class Salvage:
             return  # Another page was written in its place.
         rows = LeafReader(self._pages, name, self.tables.joined).search(page)
         for key, data in rows:
-            if span.has(key):
+            # The unused middle of a page may have old records, also of other tables.
+            if span.has(key) and table_of([(key, data)]) == name:
                 self._add(name, key, data)
+                if own != number and name != SLICES:
+                    self._unlisted.add(key[:8])
 
     def _copy_leaf(self, name: str, number: int, span: Span, nodes: list[Node]) -> None:
         reader = LeafReader(self._pages, name, self.tables.joined)
@@ -220,6 +230,8 @@ class Salvage:
                 self._report.add(
                     DAMAGED, f"data.mdb: {what}a record of the table {name}"
                 )
+            elif node.flags:
+                self._is_read[self._pages.overflow(page, node).start] = 1
             if row:
                 if is_lost:
                     self.holes[name].append(Span(low, row[0]))
@@ -259,6 +271,9 @@ class Salvage:
                 self._copy_outdated(name, number, nodes)
         if is_current and tree and tree.entries == self.tables.count(name):
             holes.clear()
+        else:
+            self.outdated |= self._unlisted
+        self._unlisted.clear()
 
     def _copy_outdated(self, name: str, number: int, nodes: list[Node]) -> None:
         reader = LeafReader(self._pages, name, self.tables.joined)

@@ -1,8 +1,8 @@
 """Keep a group's jobs unfinished, unless a record or a change says that they are done.
 
 An entry up to the head counts as finished when nothing else is known of it, so a lost
-record looks like an ack. Such entries become pending again. And the journal's deliveries
-do not move the head of a group in doubt: only how its entries ended is replayed.
+record looks like an ack. Such entries become pending again. For the same reason, the
+journal's deliveries do not move the head of a group in doubt.
 """
 
 from __future__ import annotations
@@ -93,9 +93,8 @@ class DoubtfulGroups:
                 apply(change)
             case c.Forced() | c.Redriven():
                 self._make_pending(group, change.ids)
-            case c.Claimed():
-                self._make_pending(group, change.tallies)
-                self._release(group, change.tallies)
+            case c.Delivered() | c.Claimed():
+                self._claim(group, change)
             case c.Lapsed():
                 self._release(group, change.ids)
             case c.Discarded():
@@ -110,12 +109,29 @@ class DoubtfulGroups:
                         change, passed=self._data.count_until(group.stream, change.head)
                     )
                 )
+            case c.ConsumerCreated() if change.consumer.name not in group.consumers:
+                apply(change)
             case c.Configured() | c.GroupDestroyed():
                 apply(change)
+            case _:
+                pass
+
+    def _claim(self, group: Group, change: c.Delivered | c.Claimed) -> None:
+        """Give the entries to their consumer, or if that is lost, to the next one."""
+        if isinstance(change, c.Delivered):
+            tallies = dict.fromkeys(change.ids, c.Tally(1, 1, change.now_ms))
+            times = change.now_ms, change.now_ms, change.deadline_ms
+            change = c.Claimed(group, change.member, tallies, *times, change.nonce, b"")
+        self._make_pending(group, change.tallies)
+        consumer = change.member.consumer
+        if group.consumers.get(consumer.name) is consumer:
+            self._data.apply(change)
+        else:
+            self._release(group, change.tallies)
 
     def end(self, group: Group) -> None:
         """Move the head over the finished entries, and report what is redelivered."""
-        head = max(group.head, max(group.ahead, default=0))
+        head = max([group.head, *group.ahead])
         self._repeat(group, group.head + 1, head)
         self._move(group, head)
         if ids := group.owed.intersection(self._repeated.pop(group, ())):

@@ -69,7 +69,7 @@ class Journal:
                         if not frame.synced and self._may_end(number):
                             return
                         self._report.add(
-                            DAMAGED, f"{path.name}: before offset {offset}"
+                            DAMAGED, f"the journal before {path.name}, offset {offset}"
                         )
                         self._skip_to(frame.seq)
                         yield None
@@ -143,7 +143,7 @@ class Journal:
         for offset, mask in chain(in_payload, each_bit(at, at + FRAME_BYTES)):
             data[offset] ^= mask
             if frame := read_frame(data, at, salt, self.seq):
-                text = f"{path.name}: a flipped bit, which is corrected, at offset {offset}"
+                text = f"{path.name}: a flipped bit, which is corrected, in a frame"
                 self._report.add(DAMAGED, text)
                 return at, frame
             data[offset] ^= mask

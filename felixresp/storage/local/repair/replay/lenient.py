@@ -89,7 +89,7 @@ class LenientReplay:
                 for group in stream.groups.values()
             }
             for group, lost in ranges.items():
-                lost += parts.undelivered.get(stream.number, ())
+                lost.extend(parts.undelivered.get(stream.number, ()))
                 if self._overlaps:  # The checkpoint may be incomplete.
                     lost.append((group.cursor + 1, MAX_ID))
             if any(ranges.values()) or stream.number in self._doubtful:
@@ -128,7 +128,7 @@ class LenientReplay:
         return value.number < self._before_gap or value.number in self._doubtful
 
     def _has_more(self, value: Value) -> bool:
-        """Whether an emptied collection has elements that a lost change may have moved."""
+        """Whether an emptied collection has elements here; a move may be lost."""
         is_kept = (
             self._holds(value)
             and self._is_doubtful(value)
@@ -161,7 +161,7 @@ class LenientReplay:
         )
 
     def _free_name(self, value: Value, db: int, key: bytes) -> tuple[int, bytes]:
-        """Return where a value goes. Of two with one name, the older one steps aside."""
+        """Return where a value goes. Of two with one name, the older gives way."""
         other = self._keyspace.get(db, key)
         if other is None or other is value:
             return db, key

@@ -15,8 +15,8 @@ from felixresp.storage.local.repair.report import DROPPED, REPEATED, Report, nam
 
 
 class DoubtfulStream:
-    """One stream, up to the next gap in the journal. With ``overlaps``, the database may
-    have the changes already."""
+    """One stream, up to the next gap in the journal. With ``overlaps``, the database
+    may have the changes already."""
 
     def __init__(
         self, stream: Stream, data: Dataset, report: Report, *, overlaps: bool

@@ -1,0 +1,27 @@
+"""Each test gets its own copies of the sample stores."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.storage.repair.samples import make_samples
+
+
+@pytest.fixture(scope="session")
+def samples(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    root = tmp_path_factory.mktemp("samples")
+    make_samples(root)
+    return root
+
+
+@pytest.fixture
+def stopped(samples: Path, tmp_path: Path) -> Path:
+    return shutil.copytree(samples / "stopped", tmp_path / "data")
+
+
+@pytest.fixture
+def killed(samples: Path, tmp_path: Path) -> Path:
+    return shutil.copytree(samples / "killed", tmp_path / "data")
