@@ -60,6 +60,8 @@ _DAMAGED = (
     lmdb.PageNotFoundError,
     lmdb.BadTxnError,
     lmdb.CursorFullError,
+    lmdb.PageFullError,
+    lmdb.IncompatibleError,
 )
 
 
@@ -471,8 +473,10 @@ class CheckpointFile:
                     rows.commit()
         except Exception as exc:
             failure = WriteFailed(f"cannot write {self._file}: {describe_error(exc)}")
-            if isinstance(exc, _DAMAGED):
-                failure = WriteFailed(str(self._damaged(str(exc))))
+            # py-lmdb reports some damage as the cause of a SystemError.
+            cause = exc.__cause__ if isinstance(exc, SystemError) else exc
+            if isinstance(cause, _DAMAGED):
+                failure = WriteFailed(str(self._damaged(str(cause))))
                 failure.next_step = ""
             elif lacks_memory(exc):
                 failure.next_step = ""

@@ -1,17 +1,20 @@
 """Check the structure of the LMDB file before LMDB relies on it.
 
 Records have checksums, but LMDB's pages have none. Damage there can hide records, crash
-the process, or make a checkpoint overwrite pages that are in use. The check does not
-read the pages that hold only payloads, which are most of a large file.
+the process, or make a checkpoint overwrite pages that are in use. A small file is
+checked in full. In a large one that would slow the start, so the check skips the pages
+that hold only payloads, and leaves the single records to their checksums.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection
-from itertools import pairwise
-from operator import itemgetter
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator
+from itertools import starmap
+from operator import lt
 from pathlib import Path
+from struct import Struct
 from typing import Final
 
 from felixresp.storage.base import Corrupt
@@ -24,20 +27,24 @@ from felixresp.storage.local.lmdb_pages import (
     NO_PAGE,
     NODE_HEAD,
     NUMBER,
+    OVERFLOW,
     PAGE_HEAD,
     BadPage,
     Meta,
     Pages,
     Tree,
-    parse_node,
     parse_page,
 )
 from felixresp.storage.local.lmdb_rollback import is_save_point
 from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES, STATE
 
 _KEY_FLAGS, _INTEGER_KEYS = 0x7E, 0x08  # A tree's flags that decide on its layout.
-_FLAGS_AT: Final = 4  # In a record's header.
+_SMALL: Final = 50_000  # Pages and records that are checked in a tenth of a second.
+_OVERFLOW_HEAD: Final = Struct("=Q2xHI")  # Fields: number, flags, count of pages.
 _ABOVE_ALL: Final = b"\xff" * 512  # Longer than any key.
+
+# A page's number, and the range of keys that its parent gives it.
+_Place = tuple[int, bytes, bytes]
 
 
 class _Fault(Exception):
@@ -54,15 +61,17 @@ def check_structure(database: Path, names: Collection[str], *, whole: bool) -> N
     with database.open("rb") as file:
         pages = Pages(file.fileno())
         metas = pages.metas()
-        if not all(meta.is_valid for meta in metas):
+        if not any(meta.is_valid for meta in metas):
             return  # LMDB refuses it, unless it is empty or has another layout.
         meta = max(metas, key=lambda each: each.commit)
         try:
+            if not all(each.is_valid for each in metas):
+                raise BadPage(int(metas[0].is_valid))
             tables = _tables(database, pages, meta)
             _check_metas(pages, meta, tables)
             _check_names(tables, names)
             if whole:
-                _Walk(pages, meta).check(tables)
+                _Walk(pages, meta, tables).check()
         except BadPage as bad:
             raise _refusal(database, pages, meta, f"at page {bad}") from None
         except _Fault as fault:
@@ -134,15 +143,19 @@ def _check_names(tables: Collection[bytes], names: Collection[str]) -> None:
 class _Walk:
     """Checks that each tree is in order and whole, and that no page has two uses."""
 
-    def __init__(self, pages: Pages, meta: Meta) -> None:
+    def __init__(self, pages: Pages, meta: Meta, tables: dict[bytes, Tree]) -> None:
         self._pages = pages
+        self._tables = tables
+        self._is_small = sum(t.pages + t.entries for t in tables.values()) <= _SMALL
         self._meta = meta
         written = pages.size_bytes // pages.page_bytes
         self._used = bytearray(min(written, meta.last_page + 1))
+        # Here a key with a damaged size may reach past the file, and crash LMDB.
+        self._near_end = written - 1 - 2**16 // pages.page_bytes
 
-    def check(self, tables: dict[bytes, Tree]) -> None:
+    def check(self) -> None:
         self._use(0, META_PAGES)
-        for name, tree in {b"": self._meta.main, **tables}.items():
+        for name, tree in {b"": self._meta.main, **self._tables}.items():
             self._check_tree(name.decode("latin-1"), tree)
         self._check_free_list()
 
@@ -152,6 +165,20 @@ class _Walk:
             raise BadPage(first)
         used[first:end] = b"\1" * count
 
+    def _use_each(self, numbers: Iterable[int]) -> None:
+        used, end = self._used, len(self._used)
+        for number in numbers:
+            if number >= end or used[number]:
+                raise BadPage(number)
+            used[number] = 1
+
+    def _check_overflow(self, first: int, count: int) -> None:
+        """Note a large record's pages. LMDB frees those that their header names."""
+        own, flags, stated = _OVERFLOW_HEAD.unpack_from(self._pages.page(first))
+        if own != first or flags != OVERFLOW or stated < count:
+            raise BadPage(first)
+        self._use(first, stated)
+
     def _check_tree(self, name: str, tree: Tree) -> None:
         if (
             tree.flags
@@ -160,27 +187,64 @@ class _Walk:
         ):
             msg = f"in the header of the table {name!r}"
             raise _Fault(msg)
-        found = 0
-        # Each page with its depth, and the range of keys that its parent gives it.
-        stack = [(tree.root, 1, b"", _ABOVE_ALL)] if tree.depth else []
-        while stack:
-            number, depth, low, high = stack.pop()
-            self._use(number)
-            if depth < tree.depth:
-                flags, nodes = parse_page(self._pages.page(number), number)
-                keys = [low, *(node.key for node in nodes[1:]), high]
-                for node, (first, end) in zip(nodes, pairwise(keys), strict=True):
-                    if flags != BRANCH or first >= end:
-                        raise BadPage(number)
-                    stack.append((node.child, depth + 1, first, end))
-            elif name != SLICES or high is _ABOVE_ALL:  # New slices follow the last.
-                found += self._check_leaf(name, number, low, high)
-        if found != tree.entries and name != SLICES:
+        if not tree.depth:
+            leaves: Iterable[_Place] = ()
+        else:
+            leaves = self._leaves((tree.root, b"", _ABOVE_ALL), tree.depth)
+        if self._is_small:
+            found = sum(starmap(self._check_leaf, leaves))
+        elif name == SLICES:
+            for last in deque(leaves, maxlen=1):  # New slices are numbered after it.
+                self._check_leaf(*last)
+            return
+        else:
+            # No load verifies the keys of payloads.
+            scans = name == PAYLOADS or tree.overflow_pages > 0
+            found = sum(self._skim_leaf(leaf, scans=scans) for leaf in leaves)
+        if found != tree.entries:
             msg = f"the table {name!r} has {found} records instead of {tree.entries}"
             raise _Fault(msg)
 
-    def _check_leaf(self, name: str, number: int, low: bytes, high: bytes) -> int:
-        """Check a leaf and note its overflow pages; return its number of records."""
+    def _leaves(self, place: _Place, depth: int) -> Iterator[_Place]:
+        """Check the branches of a subtree, and yield its leaves."""
+        number, low, high = place
+        self._use(number)
+        if depth == 1:
+            yield place
+            return
+        flags, nodes = parse_page(self._pages.page(number), number)
+        keys = [low, *[node.key for node in nodes[1:]], high]
+        if flags != BRANCH or not _is_ascending(keys):
+            raise BadPage(number)
+        children = [node.child for node in nodes]
+        places = zip(children, keys, keys[1:], strict=False)
+        if depth == 2:
+            self._use_each(children)
+            yield from places
+        else:
+            for child in places:
+                yield from self._leaves(child, depth - 1)
+
+    def _check_leaf(self, number: int, low: bytes, high: bytes) -> int:
+        """Check all of a leaf and its overflow pages; return its number of records."""
+        page = self._pages.page(number)
+        flags, nodes = parse_page(page, number)
+        keys = [node.key for node in nodes]
+        if flags != LEAF or keys[0] < low or not _is_ascending([*keys, high]):
+            raise BadPage(number)
+        for node in nodes:
+            if node.flags == BIG:
+                overflow = self._pages.overflow(page, node)
+                self._check_overflow(overflow.start, len(overflow))
+            elif node.flags and node.key not in self._tables:
+                raise BadPage(number)
+        return len(nodes)
+
+    def _skim_leaf(self, place: _Place, *, scans: bool) -> int:
+        """Check a leaf's header and outer keys; return its number of records."""
+        number, low, high = place
+        if number >= self._near_end:
+            return self._check_leaf(*place)
         page = self._pages.page(number)
         own, flags, lower, upper = PAGE_HEAD.unpack_from(page)
         if (
@@ -191,40 +255,33 @@ class _Walk:
         ):
             raise BadPage(number)
         offsets = memoryview(page)[PAGE_HEAD.size : lower].cast("H").tolist()
-        places = sorted(offsets)
-        if places[0] != upper or places[-1] + NODE_HEAD.size > len(page):
+        distinct = set(offsets)
+        if min(distinct) != upper or max(distinct) + NODE_HEAD.size > len(page):
             raise BadPage(number)
-        # Loading verifies the other tables' keys and sizes, with each checksum.
-        if name in (PAYLOADS, SLICES) or (name and _has_flags(page, offsets)):
-            keys = self._check_records(number, page, offsets)
-        else:
-            keys = [parse_node(page, at).key for at in (offsets[0], offsets[-1])]
-        if not low <= keys[0] <= keys[-1] < high or len(set(offsets)) < len(offsets):
+        if not low <= _key(page, offsets[0]) <= _key(page, offsets[-1]) < high:
             raise BadPage(number)
-        return len(offsets)
+        if scans:
+            self._scan_leaf(number, page, offsets)
+        return len(distinct)
 
-    def _check_records(
-        self, number: int, page: bytes, offsets: list[int]
-    ) -> list[bytes]:
-        """Check each record of a leaf, and return their keys. This is parse_page() for
-        millions of records."""
-        keys, ends, last = [], [], b""
-        unpack, page_bytes = NODE_HEAD.unpack_from, len(page)
+    def _scan_leaf(self, number: int, page: bytes, offsets: list[int]) -> None:
+        """Check the order of a leaf's keys, and note its overflow pages."""
+        found, page_bytes, last = [], len(page), b""
+        unpack, head_bytes = NODE_HEAD.unpack_from, NODE_HEAD.size
         for at in offsets:
             size, flags, key_bytes = unpack(page, at)
-            data_at = at + NODE_HEAD.size + key_bytes
-            key = page[data_at - key_bytes : data_at]
-            end = data_at + (NUMBER.size if flags else size)
-            if flags > BIG or key <= last or end > page_bytes:
+            data_at = at + head_bytes + key_bytes
+            if (key := page[at + head_bytes : data_at]) <= last:
                 raise BadPage(number)
+            last = key
             if flags:
+                if flags != BIG or data_at + NUMBER.size > page_bytes:
+                    raise BadPage(number)
                 (first,) = NUMBER.unpack_from(page, data_at)
-                self._use(first, -((PAGE_HEAD.size + size) // -page_bytes))
-            keys.append(last := key)
-            ends.append(end + end % 2)
-        if sorted(ends) != [*sorted(offsets)[1:], page_bytes]:
-            raise BadPage(number)
-        return keys
+                found.append(first)
+                if more := (PAGE_HEAD.size + size - 1) // page_bytes:
+                    self._use(first + 1, more)
+        self._use_each(found)
 
     def _check_free_list(self) -> None:
         pages, meta, commit = self._pages, self._meta, -1
@@ -232,7 +289,7 @@ class _Walk:
             self._use(number)
             for node in nodes:
                 if overflow := pages.overflow(page, node):
-                    self._use(overflow.start, len(overflow))
+                    self._check_overflow(overflow.start, len(overflow))
                 before, commit = commit, int.from_bytes(node.key, sys.byteorder)
                 if len(node.key) != NUMBER.size or not before < commit <= meta.commit:
                     raise BadPage(number)
@@ -249,7 +306,10 @@ class _Walk:
             raise BadPage(len(used))
 
 
-def _has_flags(page: bytes, offsets: list[int]) -> bool:
-    """Whether a record of a leaf has flags, as a large one has, without a loop."""
-    pick = itemgetter(offsets[0], *offsets)  # With two, it always returns a tuple.
-    return any(pick(page[_FLAGS_AT:])) or any(pick(page[_FLAGS_AT + 1 :]))
+def _key(page: bytes, at: int) -> bytes:
+    start = at + NODE_HEAD.size
+    return page[start : start + NODE_HEAD.unpack_from(page, at)[2]]
+
+
+def _is_ascending(keys: list[bytes]) -> bool:
+    return all(map(lt, keys, keys[1:]))
