@@ -12,7 +12,7 @@ import sys
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator
 from itertools import starmap
-from operator import lt
+from operator import itemgetter, lt
 from pathlib import Path
 from struct import Struct
 from typing import Final
@@ -41,6 +41,7 @@ from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES, STATE
 _KEY_FLAGS, _INTEGER_KEYS = 0x7E, 0x08  # A tree's flags that decide on its layout.
 _SMALL: Final = 50_000  # Pages and records that are checked in a tenth of a second.
 _OVERFLOW_HEAD: Final = Struct("=Q2xHI")  # Fields: number, flags, count of pages.
+_FLAGS_AT: Final = 4 if sys.byteorder == "little" else 5  # In a record's header.
 _ABOVE_ALL: Final = b"\xff" * 512  # Longer than any key.
 
 # A page's number, and the range of keys that its parent gives it.
@@ -150,8 +151,6 @@ class _Walk:
         self._meta = meta
         written = pages.size_bytes // pages.page_bytes
         self._used = bytearray(min(written, meta.last_page + 1))
-        # Here a key with a damaged size may reach past the file, and crash LMDB.
-        self._near_end = written - 1 - 2**16 // pages.page_bytes
 
     def check(self) -> None:
         self._use(0, META_PAGES)
@@ -191,16 +190,14 @@ class _Walk:
             leaves: Iterable[_Place] = ()
         else:
             leaves = self._leaves((tree.root, b"", _ABOVE_ALL), tree.depth)
-        if self._is_small:
+        if self._is_small or tree is self._meta.main:
             found = sum(starmap(self._check_leaf, leaves))
         elif name == SLICES:
             for last in deque(leaves, maxlen=1):  # New slices are numbered after it.
                 self._check_leaf(*last)
             return
         else:
-            # No load verifies the keys of payloads.
-            scans = name == PAYLOADS or tree.overflow_pages > 0
-            found = sum(self._skim_leaf(leaf, scans=scans) for leaf in leaves)
+            found = sum(self._skim_leaf(name, *leaf) for leaf in leaves)
         if found != tree.entries:
             msg = f"the table {name!r} has {found} records instead of {tree.entries}"
             raise _Fault(msg)
@@ -240,11 +237,8 @@ class _Walk:
                 raise BadPage(number)
         return len(nodes)
 
-    def _skim_leaf(self, place: _Place, *, scans: bool) -> int:
+    def _skim_leaf(self, name: str, number: int, low: bytes, high: bytes) -> int:
         """Check a leaf's header and outer keys; return its number of records."""
-        number, low, high = place
-        if number >= self._near_end:
-            return self._check_leaf(*place)
         page = self._pages.page(number)
         own, flags, lower, upper = PAGE_HEAD.unpack_from(page)
         if (
@@ -260,7 +254,8 @@ class _Walk:
             raise BadPage(number)
         if not low <= _key(page, offsets[0]) <= _key(page, offsets[-1]) < high:
             raise BadPage(number)
-        if scans:
+        # Loading verifies the keys of the other tables.
+        if name == PAYLOADS or _has_flags(page, offsets):
             self._scan_leaf(number, page, offsets)
         return len(distinct)
 
@@ -304,6 +299,12 @@ class _Walk:
                 raise _Fault(msg)
         if len(used) + len(unwritten) <= meta.last_page:
             raise BadPage(len(used))
+
+
+def _has_flags(page: bytes, offsets: list[int]) -> bool:
+    """Whether a record of a leaf has flags, as a large one has."""
+    pick = itemgetter(offsets[0], *offsets)  # With two, it always returns a tuple.
+    return any(pick(page[_FLAGS_AT:]))
 
 
 def _key(page: bytes, at: int) -> bytes:
