@@ -149,6 +149,7 @@ class CheckpointFile:
         self._name_is_durable = False
         with suppress(OSError):
             remove_copies(self._file, self._disk)
+        self._refusal = ""  # The damage for which the file could not be opened again.
         self._is_checked = False  # Clients would wait for a second check of all trees.
         self._open_file()
         self._is_checked = True
@@ -177,7 +178,12 @@ class CheckpointFile:
 
     def _check_and_open(self) -> None:
         _preallocate_lock(self._path)
-        check_structure(self._file, _NAMES, whole=not self._is_checked)
+        try:
+            check_structure(self._file, _NAMES, whole=not self._is_checked)
+        except Corrupt as damage:
+            self._refusal = with_repair(str(damage), self._directory)
+            raise
+        self._refusal = ""
         self._env = _open_environment(self._path)
 
     def _roll_back(self) -> None:
@@ -461,6 +467,8 @@ class CheckpointFile:
     @contextmanager
     def _writer(self, pause: Pause) -> Iterator[RowWriter]:
         """Write all of the block's records, or none. Raises WriteFailed."""
+        if self._refusal:
+            raise WriteFailed(self._refusal)
         try:
             with self._writing:
                 if not self._name_is_durable:

@@ -91,13 +91,13 @@ def read_map(directory: Path) -> MapFile:
         shards = [Shard(*map(int, row)) for row in found["shards"]]  # type: ignore[arg-type]
     except (OSError, ValueError, LookupError, TypeError) as error:
         msg = f"cannot read {path}: {error}; put the file back or restore a backup"
-        raise Corrupt(msg) from None
+        raise Corrupt(advice.with_repair(msg, directory)) from None
     ranges = sorted((shard.first_slot, shard.last_slot + 1) for shard in shards)
     starts, ends = [first for first, _ in ranges], [end for _, end in ranges]
     ids = sorted(shard.id for shard in shards)
     if [*starts, SLOT_COUNT] != [0, *ends] or ids != list(range(len(shards))):
         msg = f"{path} does not give each slot one shard; put the file back"
-        raise Corrupt(msg)
+        raise Corrupt(advice.with_repair(msg, directory))
     return MapFile(shards, str(found.get("store", "")), str(found.get("pending", "")))
 
 
@@ -130,7 +130,7 @@ def check_unmapped(directory: Path) -> None:
         is_barred = barrier.is_file() and barrier.read_bytes() == _BARRIER.encode()
         if is_barred or (not has_own_data(directory) and used_folders(directory)):
             msg = f"{directory / MAP_FILE} is missing; put the file back"
-            raise Misplaced(msg)
+            raise Misplaced(advice.with_repair(msg, directory))
 
 
 def check_folder(directory: Path, found: MapFile, shard: Shard) -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+from operator import ne
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from felixresp.storage.base import Misplaced
 from felixresp.storage.formats.frames import segment_numbers
+from felixresp.storage.local.damage.advice import with_repair
 from felixresp.storage.local.disk import Disk
 from felixresp.storage.local.lmdb_file import database_path
 from felixresp.system.files import fsync
@@ -36,7 +38,7 @@ def read_identity(folder: Path) -> Identity | None:
         return None
     except (OSError, ValueError, LookupError, TypeError) as error:
         msg = f"cannot read {path}: {error}; put the file back or restore a backup"
-        raise Misplaced(msg) from None
+        raise Misplaced(with_repair(msg, folder)) from None
 
 
 def write_identity(folder: Path, identity: Identity) -> None:
@@ -101,6 +103,9 @@ def require_identity(folder: Path, expected: Identity, map_path: Path) -> None:
         )
     else:
         return
+    # No other store has nearly the same random ID.
+    if found and sum(map(ne, found.store, expected.store)) == 1:
+        msg = with_repair(msg, folder)
     raise Misplaced(msg)
 
 
