@@ -33,14 +33,14 @@ def mariadb() -> Iterator[int]:
 
 
 @contextmanager
-def pgbouncer(postgres_port: int) -> Iterator[int]:
-    """Its port. Each transaction gets another of its connections to PostgreSQL."""
+def pgbouncer(postgres_port: int, pool_mode: str = "transaction") -> Iterator[int]:
+    """Its port. Each transaction or session gets another connection to PostgreSQL."""
     with tempfile.TemporaryDirectory() as name:
         port, settings = free_port(), Path(name, "pgbouncer.ini")
         settings.write_text(
             f"[databases]\n* = host={HOST} port={postgres_port} user=postgres\n"
             f"[pgbouncer]\nlisten_addr = {HOST}\nlisten_port = {port}\n"
-            "unix_socket_dir =\nauth_type = any\npool_mode = transaction\n"
+            f"unix_socket_dir =\nauth_type = any\npool_mode = {pool_mode}\n"
             "server_round_robin = 1\nserver_login_retry = 0.2\n"
         )
         user = []

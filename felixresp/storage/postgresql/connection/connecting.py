@@ -77,6 +77,8 @@ _UNSAFE = {
         f"set {_STANDBYS}",
     ),
 }
+_POOLER = "is a connection pooler, which may give each statement another server"
+_POOLER_REMEDY = "give the address of the server behind it"
 _SETTINGS = """
 select name, current_setting(name) from unnest($1::text[]) as name
 union all select 'pid', pg_backend_pid()::text
@@ -156,6 +158,13 @@ class Address:
                 tries -= 1
                 if not tries:
                     raise
+            except asyncpg.ProtocolViolationError as error:
+                if "unsupported startup parameter" not in str(error).lower():
+                    raise
+                # PgBouncer refuses our session's settings, so check() never sees it.
+                # This error ends a start, while a running server tries again.
+                msg = f"it {_POOLER}; {_POOLER_REMEDY}"
+                raise ConnectionRefusedError(msg) from None
             except OSError:  # An untrusted certificate is a ValueError too.
                 raise
             except ValueError as error:
@@ -182,8 +191,7 @@ class Address:
             why = f"is older than PostgreSQL {_VERSION_MIN}"
             raise self._refuse(why, "upgrade it")
         if int(found["pid"]) != link.backend_pid:
-            why = "is a connection pooler, which may give each statement another server"
-            raise self._refuse(why, "give the address of the server behind it")
+            raise self._refuse(_POOLER, _POOLER_REMEDY)
         if found["transaction_read_only"] == "on":
             why = "takes no writes: it is a standby, or set to be read-only"
             raise self._refuse(why, "give the address of the primary")
