@@ -27,7 +27,10 @@ from felixresp.engine.errors import NotResident
 from felixresp.engine.evictable import Evictable
 from felixresp.engine.groups.consumers.prefetch import update_all_deadlines
 from felixresp.engine.groups.lanes.carry_over import CarriedLimits
-from felixresp.engine.groups.stored.recovery import store_times_again
+from felixresp.engine.groups.stored.recovery import (
+    store_times_again,
+    store_windows_again,
+)
 from felixresp.engine.ids import format_id
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, Slice
@@ -288,7 +291,10 @@ class Dataset:
         """If the system clock was set, store times by what it shows now."""
         ledger, ahead_ms = self.keyspace.ledger, self._clock.wall_ahead_ms()
         if abs(ahead_ms - ledger.wall_ahead_ms) > JUMP_MS:
-            ledger.wall_ahead_ms, now_ms = ahead_ms, self._clock.now_ms()
+            now_ms = self._clock.now_ms()
+            for stream in self.keyspace.streams():
+                store_windows_again(stream, ahead_ms - ledger.wall_ahead_ms, now_ms)
+            ledger.wall_ahead_ms = ahead_ms
             for stream in self.keyspace.streams():
                 store_times_again(stream, now_ms)
             self.take_changes(now_ms)

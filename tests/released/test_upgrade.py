@@ -24,6 +24,7 @@ from tests.crash.load import Client, Load, read_final
 from tests.crash.report import Report
 from tests.crash.shards.clients import PlainClient
 from tests.shards.nodes import Node, key_in, owners
+from tests.support import quotas
 from tests.support.needs import require
 from tests.support.postgresql import ALONE, execute, query, store_flags
 from tests.support.repository import ROOT
@@ -305,3 +306,13 @@ def test_a_release_without_shards_refuses_several_shards(old, database, tmp_path
         ServerProcess.start(tmp_path, wrapper=old)
     with pytest.raises(DidNotStart, match="format version 3 is unknown"):
         ServerProcess.start(tmp_path, *store_flags(database), wrapper=old)
+
+
+@pytest.mark.parametrize("end", [ServerProcess.terminate, ServerProcess.kill])
+def test_the_last_release_opens_data_with_the_windows_of_rates(last, tmp_path, end):
+    with ServerProcess.start(tmp_path) as new:
+        quotas.create(new.port)
+        assert quotas.work(new.port) == [5, 5]
+        end(new)
+    with ServerProcess.start(tmp_path, wrapper=last) as released:
+        assert quotas.work(released.port) == [5, 5]  # It keeps no windows.

@@ -199,6 +199,34 @@ class Lapsed:
 
 
 @dataclass(slots=True)
+class Refunded:
+    """A delivery that was never started no longer counts for a rate."""
+    target: Group
+    key: bytes
+    at_ms: int  # When it was charged.
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = False
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 23  # Written as a Lapsed; see window_codec.py.
+    event: ClassVar[bytes] = b""
+
+
+@dataclass(slots=True)
+class WindowsShifted:
+    """The system clock was set, so the stored times of the rates are off by so much."""
+    target: Group
+    by_ms: int  # 0 if it was set while no server ran.
+    now_ms: int  # No time is later than this afterwards.
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = False
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 23  # Written as a Lapsed; see window_codec.py.
+    event: ClassVar[bytes] = b""
+
+
+@dataclass(slots=True)
 class HandedBack:
     """Claims were released: the entries await redelivery, now or after a delay."""
     target: Group

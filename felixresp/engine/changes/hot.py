@@ -283,3 +283,31 @@ class Taken:
     def __init__(self, target: Group, masks: dict[EntryID, int]) -> None:
         self.target = target
         self.masks = masks  # Bits by the first ID of their node.
+
+
+class Charged:
+    """Deliveries count for a rate: ``count`` for each of the keys."""
+
+    __slots__ = ("at_ms", "count", "keys", "slot_ms", "target", "window_ms")
+    DURABLE: ClassVar[bool] = True
+    MUST_WAIT: ClassVar[bool] = False
+    WAKES: ClassVar[bool] = False
+    WATCHED: ClassVar[bool] = False
+    KIND: ClassVar[int] = 23  # Written as a Lapsed; see window_codec.py.
+    event: ClassVar[bytes] = b""
+
+    def __init__(
+        self,
+        target: Group,
+        keys: list[bytes],
+        count: int,
+        at_ms: int,
+        window_ms: int,
+        slot_ms: int,
+    ) -> None:
+        self.target = target
+        self.keys = keys
+        self.count = count
+        self.at_ms = at_ms
+        self.window_ms = window_ms
+        self.slot_ms = slot_ms

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from felixresp.engine.changes import (
     Change,
+    Charged,
     Claimed,
     Configured,
     ConsumerCreated,
@@ -31,9 +32,11 @@ from felixresp.engine.changes import (
     ReadAhead,
     Ready,
     Redriven,
+    Refunded,
     Sought,
     Taken,
     Tally,
+    WindowsShifted,
 )
 from felixresp.engine.groups.consumers.handouts import SUSPEND, HandOut
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID, set_each
@@ -403,6 +406,27 @@ def _make_unowned(group: Group, ids: Iterable[EntryID]) -> None:
     group.hold(ids)
 
 
+def apply_charged(group: Group, change: Charged) -> None:
+    group.touch()
+    for key in change.keys:
+        windows = group.ensure_windows().of(key)
+        windows.slide(change.at_ms - change.window_ms)  # A standby runs no timers.
+        windows.charge(key, change.count, change.at_ms, change.slot_ms)
+
+
+def apply_refunded(group: Group, change: Refunded) -> None:
+    group.touch()
+    group.ensure_windows().of(change.key).refund(change.key, change.at_ms)
+
+
+def apply_windows_shifted(group: Group, change: WindowsShifted) -> None:
+    group.touch()
+    for windows in group.ensure_windows().both:
+        if change.by_ms:
+            windows.shift(change.by_ms)
+        windows.clamp(change.now_ms)
+
+
 def _volatile(_group: Group, _change: Change) -> None:
     """Nothing to apply."""
 
@@ -430,6 +454,9 @@ GROUP_CHANGES: dict[type[Change], Callable[[Group, Any], object]] = {
     Discarded: apply_discarded,
     ConsumerCreated: apply_consumer_created,
     ConsumerDeleted: apply_consumer_deleted,
+    Charged: apply_charged,
+    Refunded: apply_refunded,
+    WindowsShifted: apply_windows_shifted,
     Ready: _volatile,
 }
 # fmt: on

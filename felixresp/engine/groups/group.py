@@ -43,6 +43,7 @@ from felixresp.engine.groups.lanes.passed_over import (
     PassedOver,
 )
 from felixresp.engine.groups.lanes.sorted_ids import SortedIDs
+from felixresp.engine.groups.lanes.windows import GroupWindows, Windows
 from felixresp.engine.groups.modes import AUTO, LEASE, MODES, settings_for
 from felixresp.engine.groups.stats.activity import Activity
 from felixresp.engine.groups.stored.dirty import DirtyRecords
@@ -129,7 +130,8 @@ class Group:
         "sweep_ms",
         "tallies",
         "used",
-        "vanished"
+        "vanished",
+        "windows"
     )  # fmt: skip
 
     def __init__(self, stream: Stream, number: int, name: bytes) -> None:  # noqa: PLR0915 - the fields
@@ -169,6 +171,7 @@ class Group:
         # After a crash, acks up to here settle entries whose delivery was lost.
         self.recovered_tail: EntryID = 0
         self.limits: DeliveryLimits | None = None  # Only if its settings have any.
+        self.windows: GroupWindows | None = None  # Only if it has had a rate.
         self.deadlines: list[tuple[int, int, HandOut]] = []
         self.delays: list[tuple[int, EntryID]] = []
         # Disconnected members, in the order in which their grace periods end.
@@ -508,7 +511,13 @@ class Group:
         """The group is gone, but stays in memory until a full garbage collection."""
         if self.limits is not None:
             self.limits.drop_lanes()
-            self.limits.key_rate.configure("none")
+            self.limits.key_rate.windows = Windows()
+        self.windows = None
+
+    def ensure_windows(self) -> GroupWindows:
+        if self.windows is None:
+            self.windows = GroupWindows()
+        return self.windows
 
     def add_skips(self, id_: EntryID, count: int) -> None:
         """Add to the number of entries skipped directly below a pending entry."""

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from felixresp.engine.groups.consumers.handouts import Attempt
     from felixresp.engine.groups.dlq.dead_letters import DeadLetter
     from felixresp.engine.groups.group import Group
+    from felixresp.engine.groups.lanes.windows import Window
     from felixresp.engine.groups.stored.dirty import SnapshotReader
     from felixresp.engine.scheduling.schedule import PageReader
     from felixresp.engine.streams.producers import History, Tracked
@@ -94,6 +95,14 @@ class PendingRecord(NamedTuple):
     history: Sequence[Attempt]
 
 
+class WindowsSnapshot(NamedTuple):
+    """The windows of a group's rates that changed, by key."""
+
+    rate: dict[bytes, Window]
+    key_rate: dict[bytes, Window]
+    wall_ahead_ms: int  # A later jump of the clock is in the journal.
+
+
 @dataclass(slots=True)
 class GroupSnapshot:
     """A group's record, and the small records that changed."""
@@ -125,6 +134,7 @@ class GroupSnapshot:
     dropped_dead: list[EntryID] = field(default_factory=list)
     histories: dict[EntryID, Sequence[Attempt]] = field(default_factory=dict)
     rest: SnapshotReader | None = None  # Fills in the rest of the five fields above.
+    windows: WindowsSnapshot | None = None
 
 
 @dataclass(slots=True)

@@ -38,13 +38,14 @@ from felixresp.engine.streams.snapshots import (
     ProducersSnapshot,
     ScheduleSnapshot,
     StreamSnapshot,
+    WindowsSnapshot,
 )
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.streams.unique import UniqueValues
 from felixresp.engine.unconfirmed_pops import PopsSnapshot
 from felixresp.storage.base import Corrupt, Unreadable
 from felixresp.storage.checkpoint.value_rows import load_values
-from felixresp.storage.formats import records, schedule_codec
+from felixresp.storage.formats import records, schedule_codec, window_codec
 from felixresp.storage.formats.frames import refuse_unknown
 from felixresp.storage.formats.pop_codec import decode_pop, encode_pop
 from felixresp.storage.formats.records import ValueSnapshot
@@ -58,7 +59,7 @@ from felixresp.storage.formats.stored_times import (
 )
 
 _EVICTED_TABLES = ("consumers", "pending", "dead")  # What an evicted group reloads.
-_GROUP_TABLES = (*_EVICTED_TABLES, "masks")
+_GROUP_TABLES = (*_EVICTED_TABLES, "masks", "windows")
 _COLLECTION_TABLES = ("deltas", "chunks")
 _STREAM_TABLES = (
     "nodes",
@@ -193,6 +194,7 @@ def load(reader: Reader, keyspace: Keyspace) -> None:
         _load_schedules(reader, streams)
         _load_unique(reader, streams)
         groups = _load_groups(reader, streams)
+        _load_windows(reader, groups, -keyspace.ledger.wall_ahead_ms)
         _fill_groups(reader, groups, b"", -keyspace.ledger.wall_ahead_ms)
     except (struct.error, BadPayload, LookupError, TypeError, ValueError) as exc:
         raise records.damaged(reader.place, reader.key) from exc
@@ -319,6 +321,13 @@ def _load_groups(reader: Reader, streams: dict[bytes, Stream]) -> dict[bytes, Gr
         if (owner := groups.get(key[:16])) is not None:
             restore_mask(owner, *records.decode_mask(key[16:], data))
     return groups
+
+
+def _load_windows(reader: Reader, groups: dict[bytes, Group], by_ms: int) -> None:
+    for key, data in reader.rows("windows"):
+        if (group := groups.get(key[:16])) is not None:
+            name, items = window_codec.decode_window(data[1:], by_ms)
+            group.ensure_windows().of(name).load(name, items)
 
 
 def _fill_groups(
@@ -492,6 +501,18 @@ def _write_producers(writer: Writer, of: Stream, producers: ProducersSnapshot) -
         writer.put("iids", key, records.encode_iid(shift_tracked(tracked, by_ms)))
 
 
+def _write_windows(writer: Writer, prefix: bytes, windows: WindowsSnapshot) -> None:
+    for changed in (windows.rate, windows.key_rate):
+        names = {window_codec.window_key(name): name for name in changed}
+        for key in _in_order(names):
+            name = names[key]
+            if items := changed[name].items:
+                data = window_codec.encode_window(name, items, windows.wall_ahead_ms)
+                writer.put("windows", prefix + key, records.encode_row(data))
+            else:
+                writer.delete("windows", prefix + key)
+
+
 def _write_group(writer: Writer, stream: int, group: GroupSnapshot) -> None:
     number, by_ms = group.number, group.group.ledger.wall_ahead_ms
     writer.put("groups", records.group_key(stream, number), records.encode_group(group))
@@ -507,6 +528,8 @@ def _write_group(writer: Writer, stream: int, group: GroupSnapshot) -> None:
             writer.put("masks", key, records.encode_mask(bits))
         else:
             writer.delete("masks", key)
+    if group.windows is not None:
+        _write_windows(writer, records.group_key(stream, number), group.windows)
     for id_ in _in_order(group.dropped_pending):
         writer.delete("pending", records.entry_key(stream, number, id_))
     for id_ in _in_order(group.pending):

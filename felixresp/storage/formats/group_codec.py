@@ -9,6 +9,7 @@ from typing import Final
 from felixresp.build_info import COMPILED
 from felixresp.engine.changes import (
     Change,
+    Charged,
     Claimed,
     Configured,
     ConsumerCreated,
@@ -27,9 +28,11 @@ from felixresp.engine.changes import (
     Passed,
     ReadAhead,
     Redriven,
+    Refunded,
     Sought,
     Taken,
     Tally,
+    WindowsShifted,
 )
 from felixresp.engine.groups.consumers.handouts import Consumer
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter, intern_reason
@@ -50,6 +53,7 @@ from felixresp.storage.formats.fields import (
     write_ids,
     write_target,
 )
+from felixresp.storage.formats.window_codec import decode_change, encode_change
 
 if COMPILED:
     from felixresp import native
@@ -396,11 +400,19 @@ def _write_lapsed(c: Lapsed) -> bytes:
     return b"".join((head, pack_ids(c.ids), c.how))
 
 
+def _write_as_lapsed(c: Charged | Refunded | WindowsShifted) -> bytes:
+    text = encode_change(c)
+    return _LAPSED.pack(Lapsed.KIND, c.target.number, 0, len(text), 0) + text
+
+
 def _read_lapsed(targets: Targets, data: bytes, at: int) -> tuple[Change, int]:
     _, number, now_ms, length, count = _LAPSED.unpack_from(data, at)
     ids, at = unpack_ids(data, at + _LAPSED.size, count)
     how = data[at : at + length]
-    return Lapsed(targets.groups[number], tuple(ids), now_ms, how), at + length
+    group = targets.groups[number]
+    if not ids and (of_windows := decode_change(group, how)) is not None:
+        return of_windows, at + length
+    return Lapsed(group, tuple(ids), now_ms, how), at + length
 
 
 # Fields: kind, group, now, lengths of how and reason, and numbers of untils and
@@ -523,6 +535,9 @@ GROUP_FORMATS: Formats = {
     Claimed: (_write_claimed, _read_claimed),
     Extended: (_write_extended, _read_extended),
     Lapsed: (_write_lapsed, _read_lapsed),
+    Charged: (_write_as_lapsed, _read_lapsed),
+    Refunded: (_write_as_lapsed, _read_lapsed),
+    WindowsShifted: (_write_as_lapsed, _read_lapsed),
     HandedBack: (_write_handed_back, _read_handed_back),
     Finished: (write_finished, _read_finished),
     Forced: (write_ids, _read_forced),

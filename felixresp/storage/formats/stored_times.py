@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from felixresp.engine.changes import (
     Change,
+    Charged,
     Claimed,
     Configured,
     Delivered,
@@ -21,10 +22,12 @@ from felixresp.engine.changes import (
     HandedBack,
     Lapsed,
     ProducersSet,
+    Refunded,
     Remembered,
     Restored,
     Sought,
     Tally,
+    WindowsShifted,
 )
 from felixresp.engine.groups.consumers.handouts import Attempt
 from felixresp.engine.groups.dlq.dead_letters import DeadLetter
@@ -124,8 +127,16 @@ def _handed_back(c: HandedBack, by_ms: int) -> Change:
     return replace(c, untils=untils, tallies=tallies, now_ms=shift(c.now_ms, by_ms))
 
 
-def _timed(c: Lapsed | Sought | Restored, by_ms: int) -> Change:
+def _timed(c: Lapsed | Sought | Restored | WindowsShifted, by_ms: int) -> Change:
     return replace(c, now_ms=shift(c.now_ms, by_ms))
+
+
+def _charged(c: Charged, by_ms: int) -> Change:
+    return Charged(c.target, c.keys, c.count, c.at_ms + by_ms, c.window_ms, c.slot_ms)
+
+
+def _refunded(c: Refunded, by_ms: int) -> Change:
+    return replace(c, at_ms=c.at_ms + by_ms)
 
 
 def _configured(c: Configured, by_ms: int) -> Change:
@@ -152,8 +163,11 @@ _SHIFTED: Final[dict[type[Change], Callable[[Any, int], Change]]] = {
     HandedBack: _handed_back,
     Lapsed: _timed,
     Sought: _timed,
+    WindowsShifted: _timed,
     Restored: _timed,
     Configured: _configured,
+    Charged: _charged,
+    Refunded: _refunded,
     Died: _died,
     Remembered: _remembered,
     ProducersSet: _producers_set,

@@ -12,6 +12,7 @@ from felixresp.clock import SystemClock
 from felixresp.config import Settings
 from felixresp.storage.local.store import JournalStore
 from tests.server.running import RunningServer
+from tests.support import quotas
 from tests.support.wire import named
 
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
@@ -126,3 +127,19 @@ def test_a_clock_set_back_while_the_server_is_down_prolongs_nothing(tmp_path, en
 
     with start(tmp_path / end) as running:
         expect_deadlines(running.connect())
+
+
+@pytest.mark.parametrize("hours", [-48, 48])
+@pytest.mark.parametrize("end", ["stopped", "crashed"])
+@pytest.mark.parametrize(("down_hours", "left"), [(23, 2), (25, 5)])
+def test_a_daily_quota_lasts_a_day(tmp_path, hours, end, down_hours, left):
+    with start(tmp_path / "stopped", hours) as running:
+        quotas.create(running.port)
+        quotas.work(running.port, 2)
+        running.connect().call("SAVE")
+        correct(running)
+        quotas.work(running.port, 1)
+        crash_copy(running, tmp_path)
+
+    with start(tmp_path / end, down_hours) as running:
+        assert quotas.work(running.port) == [left, left]

@@ -216,7 +216,7 @@ class Group:
             self.count_failure(now_ms)
 
     def restart(self) -> None:
-        self.handed, self.failures, self.probe_ms = [], 0, None
+        self.failures, self.probe_ms = 0, None
         self.refundable, self.probe = {}, None
 
 

@@ -49,7 +49,7 @@ BUGS = (
     (
         "an entry that is given back uses up the rate",
         "groups/lanes/limits.py",
-        "self.rate.refund(at_ms, now_ms)",
+        "self._refund(self.rate, WHOLE_GROUP, at_ms)",
         "pass",
     ),
     (
@@ -68,8 +68,8 @@ BUGS = (
     (
         "a rate's window is too short",
         "groups/lanes/rate_limits.py",
-        "self._window.drop_until(now_ms - self.window_ms)",
-        "self._window.drop_until(now_ms - self.window_ms + 150)",
+        "self.windows.slide(now_ms - self.window_ms)",
+        "self.windows.slide(now_ms - self.window_ms + 150)",
     ),
     (
         "probes without a pause",

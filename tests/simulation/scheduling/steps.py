@@ -430,6 +430,8 @@ def copy_stream(world: World) -> None:
     """COPY takes the state along as DUMP and RESTORE do."""
     same(Promise.SAME_REPLY, world.call("COPY", KEY, "copy"), 1)
     world.call("RENAME", "copy", KEY)
+    for group in world.model.groups.values():
+        group.handed = []
     _begin_anew(world, claims_kept=False)
 
 

@@ -22,7 +22,7 @@ select part, key from felixresp.record as r
 where partition = 0 and part not in ('state', 'scripts', 'transit', 'values') and (
     not exists (select from felixresp.record
         where part = 'values' and key = substring(r.key for 8))
-    or part in ('consumers', 'pending', 'dead', 'masks') and not exists (
+    or part in ('consumers', 'pending', 'dead', 'masks', 'windows') and not exists (
         select from felixresp.record
         where part = 'groups' and key = substring(r.key for 16))
     or part = 'payloads' and not exists (select from felixresp.record

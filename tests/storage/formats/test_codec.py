@@ -179,7 +179,16 @@ FIELDS: dict[type[Change], dict[str, st.SearchStrategy[Any]]] = {
     },
     changes.Redriven: {"ids": id_tuples},
     changes.Discarded: {"ids": id_tuples},
-    changes.Lapsed: {"ids": id_tuples, "now_ms": times, "how": texts},
+    changes.Lapsed: {"ids": id_tuples.filter(bool), "now_ms": times, "how": texts},
+    changes.Charged: {
+        "keys": st.lists(texts, max_size=5),
+        "count": counts,
+        "at_ms": times,
+        "window_ms": st.integers(1, 86_400_000),
+        "slot_ms": st.integers(1, 86_400_000),
+    },
+    changes.Refunded: {"key": texts, "at_ms": times},
+    changes.WindowsShifted: {"by_ms": times, "now_ms": times},
     changes.HandedBack: {
         "untils": st.dictionaries(ids, times, max_size=5),
         "tallies": tallied,
@@ -282,7 +291,8 @@ def test_every_durable_change_has_a_form_and_a_number_of_its_own() -> None:
     numbers = {kind.KIND for kind in DURABLE}
 
     assert set(FIELDS) == set(DURABLE) == set(FORMATS) - {changes.Flushed}
-    assert len(numbers) == len(DURABLE)
+    as_lapsed = {changes.Charged, changes.Refunded, changes.WindowsShifted}
+    assert len(numbers) == len(set(DURABLE) - as_lapsed)
     assert {kind.KIND for kind in EVERY} - numbers == {0}
 
 

@@ -165,6 +165,7 @@ class Choice:
             if not self._no_ack:
                 lane.in_flight += 1
             if lanes.key_rate.count and lane.key:
+                self._group.touch()
                 lanes.key_rate.charge(lane.key, self._now_ms)
             lanes.unlink(lane)
         else:
@@ -190,6 +191,10 @@ class Choice:
             lanes.unlink(lane)
             lanes.link(lane, step.ring, step.before, step.after)
             lanes.place(lane)
+
+    def given_keys(self) -> list[bytes]:
+        """Return the key of each chosen entry that has one."""
+        return [s.lane.key for s in self._steps if s.is_given and s.lane.key]
 
     def commit(self) -> None:
         """Make the choice final, or undo it and raise NotResident."""

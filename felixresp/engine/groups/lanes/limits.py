@@ -1,7 +1,8 @@
 """What decides when a group's entries go out: lanes, rates, the breaker, an age limit.
 
-Only a group with one of these settings has such limits. Nothing here is stored. The
-lanes are built by lookahead.py, and planning.py applies the limits to a poll.
+Only a group with one of these settings has such limits. Only the rates' windows are
+stored. The lanes are built by lookahead.py, and planning.py applies the limits to a
+poll.
 """
 
 from __future__ import annotations
@@ -10,9 +11,11 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final
 
 from felixresp.config import Settings
+from felixresp.engine.changes import Charged, Refunded
 from felixresp.engine.due import NEVER
 from felixresp.engine.groups.lanes.lanes import DroppedLanes, Lanes
-from felixresp.engine.groups.lanes.rate_limits import Breaker, KeyRate, Rate
+from felixresp.engine.groups.lanes.rate_limits import Breaker, KeyRate, Rate, RateLimit
+from felixresp.engine.groups.lanes.windows import WHOLE_GROUP
 from felixresp.engine.groups.stats.limit_warnings import warn_lookahead
 from felixresp.engine.ids import MAX_ID, MIN_ID, EntryID
 
@@ -76,18 +79,34 @@ class DeliveryLimits:
         self.priority_field = priority.encode("utf-8", "surrogateescape")
         self.has_lanes = bool(key or priority)
         key_rate = settings.group_key_rate if key else "none"
-        self.rate.configure(settings.group_rate)
-        self.key_rate.configure(key_rate)
+        self._configure_rates(settings.group_rate, key_rate)
         self.breaker.configure(settings.group_breaker)
         if not self.breaker.count:
             self.close_breaker()
-        if (settings.group_rate, key_rate) != self._rates:
-            self._rates = settings.group_rate, key_rate
-            self._charged_ms.clear()
         shape = key, priority, settings.group_key_max_in_flight, key_rate
         if shape != self._shape:
             self._shape = shape
             self.drop_lanes()
+
+    def _configure_rates(self, rate: str, key_rate: str) -> None:
+        """Set the rates. Only one that is turned off loses its windows."""
+        if (rate, key_rate) == self._rates:
+            return
+        self._rates = rate, key_rate
+        self._charged_ms.clear()
+        self._configure_rate(self.rate, rate)
+        self._configure_rate(self.key_rate, key_rate)
+        if self.rate.count:
+            self.rate.windows = self.group.ensure_windows().rate
+        if self.key_rate.count:
+            self.key_rate.windows = self.group.ensure_windows().key_rate
+
+    def _configure_rate(self, limit: RateLimit, text: str) -> None:
+        was_on = limit.count > 0
+        limit.configure(text)
+        if was_on and not limit.count:
+            self.group.touch()
+            limit.windows.clear()
 
     # --- lanes and their memory
 
@@ -197,18 +216,23 @@ class DeliveryLimits:
 
     def refund(self, ids: Sequence[EntryID]) -> None:
         """Take claimed entries that were never started out of the limits in time."""
-        lanes, now_ms = self.lanes, self.now_ms
+        lanes = self.lanes
         for id_ in ids:
             at_ms = self._charged_ms.pop(id_, None)
             if at_ms is None:
                 continue
-            self.rate.refund(at_ms, now_ms)
+            self._refund(self.rate, WHOLE_GROUP, at_ms)
             self.breaker.refund(id_)
             if lanes is not None and (lane := lanes.flying[id_]).key:
-                self.key_rate.refund(lane.key, at_ms, now_ms)
+                self._refund(self.key_rate, lane.key, at_ms)
                 lanes.place(lane)
             if self.group.starved:
                 self.group.ready()
+
+    def _refund(self, limit: RateLimit, key: bytes, at_ms: int) -> None:
+        self.group.touch()
+        if limit.refund(key, at_ms, self.now_ms):
+            self.group.ledger.changes.append(Refunded(self.group, key, at_ms))
 
     def return_turns(self, ids: Sequence[EntryID]) -> None:
         """Let the keys of entries that were given back go next. Otherwise a worker that
@@ -260,6 +284,7 @@ class DeliveryLimits:
         left = SLICES_MAX * max(self.group.ledger.lookahead_slice, 100)
         while left and key_rate.next_ms <= now_ms:
             left -= 1
+            self.group.touch()  # The next checkpoint deletes an empty window.
             key = key_rate.slide_next(now_ms)
             if lanes is not None and (lane := lanes.by_key.get(key)) is not None:
                 lanes.place(lane)
@@ -271,12 +296,22 @@ class DeliveryLimits:
     def charge(self, count: int) -> None:
         """Count what a poll handed out."""
         if self.rate.count:
+            self.group.touch()
             self.rate.charge(count, self.now_ms)
+            self.journal_charge(self.rate, [WHOLE_GROUP], count)
         if self.breaker.is_open:
             self.breaker.since_ms = self.now_ms
             self.breaker.probe = 0  # Until note_claims(); NOACK has none.
         if self.waits_for_keys() or not self.rate.capacity:
             self.limited_ms = self.now_ms
+
+    def journal_charge(self, limit: RateLimit, keys: list[bytes], count: int) -> None:
+        """Record that each of the keys was just charged so many hand-outs."""
+        if keys:
+            group = self.group
+            group.ledger.changes.append(
+                Charged(group, keys, count, self.now_ms, limit.window_ms, limit.slot_ms)
+            )
 
     def note_claims(self, owed: list[EntryID], new: list[EntryID]) -> None:
         """Remember the entries of the last charge, once they are claimed."""

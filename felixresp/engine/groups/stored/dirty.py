@@ -21,6 +21,7 @@ from felixresp.engine.streams.snapshots import (
     Claim,
     GroupSnapshot,
     PendingRecord,
+    WindowsSnapshot,
 )
 
 if TYPE_CHECKING:
@@ -97,6 +98,9 @@ class DirtyRecords:
                 self.note(consumer)
         self.deleted += unstored.dropped_consumers
         self.masks = {**unstored.masks, **self.masks}
+        if group.windows is not None and unstored.windows is not None:
+            group.windows.rate.take_back(unstored.windows.rate)
+            group.windows.key_rate.take_back(unstored.windows.key_rate)
 
     def snapshot(self, group: Group) -> GroupSnapshot:
         """Take a snapshot of the group. If many records changed, some remain to be
@@ -126,6 +130,12 @@ class DirtyRecords:
             dropped_pending=tuple(self.gone),
             masks=self.masks,
         )
+        if group.windows is not None:
+            snapshot.windows = WindowsSnapshot(
+                group.windows.rate.snapshot(),
+                group.windows.key_rate.snapshot(),
+                group.ledger.wall_ahead_ms,
+            )
         if self.pending or self.handouts or self.dead:
             reading = SnapshotReader(group, self, snapshot)
             if reading.read_some(_EAGER_RECORDS) == _EAGER_RECORDS:

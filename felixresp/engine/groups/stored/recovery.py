@@ -12,7 +12,7 @@ up for a whole period.
 
 from __future__ import annotations
 
-from felixresp.engine.changes import Extended, HandedBack, Lapsed
+from felixresp.engine.changes import Extended, HandedBack, Lapsed, WindowsShifted
 from felixresp.engine.groups.claims import extend_to, still_claimed
 from felixresp.engine.groups.consumers.handouts import HandOut
 from felixresp.engine.groups.consumers.learning import has_default_timeout
@@ -40,8 +40,26 @@ def resume_group(group: Group, now_ms: int, *, crashed: bool) -> None:
         group.recovered_tail = group.stream.last_id
     if group.pending:  # Most groups of many have none, and clients wait meanwhile.
         _resume_pending(group, now_ms, claims_survive=claims_survive)
+    _resume_windows(group, now_ms)
     begin_sweeps(group, now_ms)
     plan_sweep(group, now_ms)
+
+
+def _resume_windows(group: Group, now_ms: int) -> None:
+    """Fit the rates' windows to this server's clock and settings."""
+    if group.windows is None:
+        return
+    limits = group.limits
+    rates = [] if limits is None else [limits.rate, limits.key_rate]
+    in_force = [rate.windows for rate in rates if rate.count]
+    for windows in group.windows.both:
+        if windows.by_key and windows not in in_force:
+            group.touch()
+            windows.clear()
+        elif windows.latest_ms > now_ms:
+            group.record(WindowsShifted(group, 0, now_ms))
+    if limits is not None and limits.key_rate.windows.by_key:
+        group.arm_at(max(limits.key_rate.last_ms, now_ms))  # That frees them.
 
 
 def _resume_pending(group: Group, now_ms: int, *, claims_survive: bool) -> None:
@@ -145,6 +163,17 @@ def count_down_grace(ledger: Ledger, now_ms: int) -> None:
         budget -= len(ids)
         if budget <= 0:
             return
+
+
+def store_windows_again(stream: Stream, by_ms: int, now_ms: int) -> None:
+    """Have the rates' stored windows follow a jump of the system clock. Call it before
+    ``wall_ahead_ms`` changes, which a running checkpoint must not see."""
+    for group in stream.groups.values():
+        if group.windows is not None:
+            group.touch()
+            for windows in group.windows.both:
+                windows.store_all()
+            stream.ledger.changes.append(WindowsShifted(group, by_ms, now_ms))
 
 
 def store_times_again(stream: Stream, now_ms: int) -> None:
