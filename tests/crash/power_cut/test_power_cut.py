@@ -1,0 +1,33 @@
+"""A sample of power cuts for each load, and the proof that a missing sync is found."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.crash.power_cut.loads import LOADS
+from tests.crash.power_cut.recording import Recording
+from tests.crash.power_cut.run import sample, violations
+from tests.support.needs import needs
+
+pytestmark = [pytest.mark.slow, needs("ptrace")]
+CUTS = 14
+
+
+@pytest.mark.parametrize("load", LOADS)
+def test_a_power_cut_leaves_what_was_acknowledged(load, tmp_path) -> None:
+    recording = Recording(load, tmp_path, seed=0)
+    cases = sample(recording, CUTS, seed=0)
+
+    assert len(cases) == CUTS
+    assert list(violations(recording, cases, keep=tmp_path / "wrong")) == []
+
+
+def test_dropped_syncs_are_noticed(tmp_path) -> None:
+    recording = Recording("queues", tmp_path, seed=0)
+    cases = sample(recording, 600, seed=0, only="jobs.*journal")
+    cases = [case for case in cases if case.fate == "nothing"]
+
+    # The server cannot know that these are lost, so only the comparison finds it.
+    assert any("elements" in line for line in violations(recording, cases, "journal-"))
+    for dropped in ("data.mdb", "lmdb$", "data$"):
+        assert any(violations(recording, cases, dropped)), dropped
