@@ -59,6 +59,21 @@ def test_a_backup_and_a_split_directory_have_the_windows(tmp_path) -> None:
         assert [quotas.work(node.port, key=key) for key in KEYS] == [[2, 2]] * 2
 
 
+def test_a_repair_keeps_the_windows(tmp_path) -> None:
+    with ServerProcess.start(tmp_path) as server:
+        quotas.create(server.port)
+        quotas.work(server.port, 2)
+        server.terminate()
+    with ServerProcess.start(tmp_path) as server:
+        quotas.work(server.port, 1)
+    with (tmp_path / "lmdb/data.mdb").open("r+b") as file:
+        file.write(bytes(8192))  # Without these pages, records are told by their shape.
+    tool("repair", tmp_path, "--yes")
+
+    with ServerProcess.start(tmp_path) as server:
+        assert quotas.work(server.port) == [2, 2]
+
+
 def test_both_halves_of_a_split_in_postgresql_have_them(database, tmp_path) -> None:
     keys = key_in(0, 4), key_in(2, 4)
     with Node(tmp_path, store=database) as node:

@@ -50,6 +50,7 @@ _STREAM_LOSSES = {
     "iids": "idempotent IDs",
     "consumers": "consumers",
     "groups": "groups",
+    "windows": "the deliveries that count for rates",
 }
 _STORE_LOSSES = {
     "scripts": "the unreadable scripts and function libraries",

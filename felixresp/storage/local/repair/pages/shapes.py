@@ -11,7 +11,7 @@ from felixresp.engine.collections.list_chunks import CHUNK_ELEMENTS
 from felixresp.engine.collections.list_value import CHUNK_RECORD
 from felixresp.engine.collections.words import unpack_edit
 from felixresp.engine.errors import BadPayload
-from felixresp.storage.formats import records, schedule_codec
+from felixresp.storage.formats import records, schedule_codec, window_codec
 from felixresp.storage.formats.pop_codec import POP_RECORD
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES
@@ -42,6 +42,11 @@ def is_value(_key: bytes, data: bytes) -> bool:
 def is_slice(key: bytes, data: bytes) -> bool:
     """Slices have no checksum of their own."""
     return len(key) == 8 and not any(key[:2]) and any(key) and key[7] < 4 and bool(data)
+
+
+def _is_window(key: bytes, data: bytes) -> bool:
+    name, _ = window_codec.decode_window(data[1:], 0)
+    return window_codec.window_key(name) == key[16:]
 
 
 def _is_pop(_key: bytes, data: bytes) -> bool:
@@ -109,6 +114,7 @@ _SHAPES: dict[str, tuple[tuple[int, ...], Callable[[bytes, bytes], bool]]] = {
     "nodes": ((24,), _is_node),
     "schedule": ((24,), _is_page),
     "consumers": ((24,), _is_any),
+    "windows": ((32,), _is_window),
     "dead": ((32,), lambda key, data: data[2:18] == key[16:]),
     "pending": ((32,), _is_pending),
     "masks": ((32,), _is_any),

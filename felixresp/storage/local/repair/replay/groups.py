@@ -110,6 +110,8 @@ class DoubtfulGroups:
                         change, passed=self._data.count_until(group.stream, change.head)
                     )
                 )
+            case c.Charged() | c.WindowsShifted():  # A refund's charge may be lost.
+                apply(change)
             case c.Configured() | c.GroupDestroyed():
                 apply(change)
 
