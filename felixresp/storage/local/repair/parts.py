@@ -55,6 +55,7 @@ _STREAM_LOSSES = {
     "iids": "idempotent IDs",
     "consumers": "consumers",
     "groups": "groups",
+    "windows": "the deliveries that count for rates",
 }
 _STORE_LOSSES = {
     "scripts": "the unreadable scripts and function libraries",

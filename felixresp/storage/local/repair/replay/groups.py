@@ -111,6 +111,8 @@ class DoubtfulGroups:
                 )
             case c.ConsumerCreated() if change.consumer.name not in group.consumers:
                 apply(change)
+            case c.Charged() | c.WindowsShifted():  # A refund's charge may be lost.
+                apply(change)
             case c.Configured() | c.GroupDestroyed():
                 apply(change)
             case _:
