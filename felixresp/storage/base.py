@@ -211,6 +211,10 @@ class Store(Protocol):
         """
         ...
 
+    def takes_deletions(self) -> bool:
+        """Tell whether an exhausted store has space for DEL, XTRIM and the like."""
+        ...
+
     def write_error(self) -> str:
         """Return why the store is not writable, for the log; empty if it is."""
         ...

@@ -20,6 +20,7 @@ from felixresp.storage.local.shards.shard_file import (
     read_map,
     shard_directory,
 )
+from felixresp.storage.local.shards.shared_disk import SharedDisk
 from felixresp.storage.local.store import JournalStore
 from felixresp.storage.survey import StoredMap
 from felixresp.system.extras import install_hint
@@ -53,7 +54,8 @@ def choose_store(settings: Settings, shard: Shard | None = None) -> Checkpointed
     """Return the unopened store for ``store``, or else ``dir``; with ``shard``, that
     shard's. Raises StoreError."""
     if not settings.store:
-        return JournalStore(_folder(settings, shard), settings)
+        folder = _folder(settings, shard)
+        return JournalStore(folder, settings, shared=_shared_disk(settings, shard))
     address = postgresql_address(settings)
     from felixresp.storage.postgresql.store import PostgresStore  # noqa: PLC0415
 
@@ -94,6 +96,13 @@ def _folder(settings: Settings, shard: Shard | None) -> Path:
     if has_map(directory):
         check_folder(directory, found, shard)
     return shard_directory(directory, shard.id)
+
+
+def _shared_disk(settings: Settings, shard: Shard | None) -> SharedDisk | None:
+    directory = _directory(settings)
+    if shard is None or not has_map(directory):
+        return None
+    return SharedDisk(directory, shard.id, len(read_map(directory).shards))
 
 
 def _directory(settings: Settings) -> Path:

@@ -6,9 +6,10 @@ for it, and a wrapper would cost as much as encoding a frame.
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, cast
@@ -20,6 +21,7 @@ if IS_POSIX:
 
 _FULL_FSYNC: Final[int] = getattr(fcntl, "F_FULLFSYNC", 0) if IS_POSIX else 0
 _UNSUPPORTED: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
+_PUNCH_HOLE: Final = 0x03  # FALLOC_FL_PUNCH_HOLE, with FALLOC_FL_KEEP_SIZE.
 DONTNEED: Final[int] = getattr(os, "POSIX_FADV_DONTNEED", 0)
 
 
@@ -62,6 +64,17 @@ def allocate(file: int, offset: int, length: int) -> None:
     while size < end:
         size += os.write(file, bytes(min(end - size, 2**20)))
     os.lseek(file, position, os.SEEK_SET)
+
+
+def punch_holes(file: int, ranges: Iterable[tuple[int, int]]) -> None:
+    """Free the disk space of each (offset, length), which then reads as zeros."""
+    library = ctypes.CDLL(None, use_errno=True)
+    call = getattr(library, "fallocate64", None) or getattr(library, "fallocate", None)
+    if call is None:  # Only Linux has it.
+        raise OSError(errno.ENOTSUP, os.strerror(errno.ENOTSUP))
+    for offset, length in ranges:
+        if call(file, _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)):
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
 def lock(file: int, *, wait: bool = False) -> None:

@@ -106,6 +106,9 @@ class MemoryStore:
     def exhausted(self) -> bool:
         return False
 
+    def takes_deletions(self) -> bool:
+        return False
+
     def write_error(self) -> str:
         return ""
 

@@ -21,6 +21,7 @@ import pytest
 from conformance import servers
 
 PID_NAMESPACE = "unshare", "--map-root-user", "--pid", "--fork", "--kill-child"
+MOUNT_NAMESPACE = "unshare", "--map-root-user", "--mount"
 NODE_MODULES = "/usr/share/nodejs"  # Debian's.
 REFERENCE_REDIS = f"redis-server {servers.AUTHORITY}"
 
@@ -84,6 +85,10 @@ _OTHERS: dict[str, tuple[Callable[[], object], str]] = {
     "user namespaces": (
         lambda: _succeeds(*PID_NAMESPACE, "true"),
         "apt-get install util-linux, and in Docker pass --privileged",
+    ),
+    "tmpfs mounts": (
+        lambda: _succeeds(*MOUNT_NAMESPACE, "mount", "-t", "tmpfs", "none", "/tmp"),
+        "apt-get install util-linux mount, and in Docker pass --privileged",
     ),
     "network namespaces": (
         _can_make_network_namespace,

@@ -81,7 +81,11 @@ async def grow(
 def _open(folder: Path) -> tuple[JournalStore, Keyspace]:
     settings = Settings(dir=str(folder))
     store, keys = JournalStore(folder, settings), Keyspace(settings)
-    store.open(keys)  # Ends with a checkpoint, so the records have everything.
+    store.open(keys)
+    if store.journal_bytes:  # No checkpoint fitted, so the records lack changes.
+        store.discard()
+        msg = f"cannot write in {folder}; free some space and try again"
+        raise StoreError(msg)
     return store, keys
 
 

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.storage.base import Statistics, StoreError
 from felixresp.storage.checkpoint.checkpoint import Checkpoint, Image
+from felixresp.storage.checkpoint.image import WriteFailed
 from felixresp.storage.formats.records import State
 from felixresp.system.liveness import may_block
 
@@ -59,6 +60,14 @@ class Journal(Protocol):
         """Whether space is low; a checkpoint frees some."""
         ...
 
+    def has_room(self, size_bytes: int) -> bool:
+        """Tell whether a checkpoint may write so much more, out of any reserve."""
+        ...
+
+    def make_room(self) -> bool:
+        """Free space for a checkpoint that did not fit; return whether to retry now."""
+        ...
+
     def mark(self, *, clean: bool) -> State:
         """Return the state at the current position; ``clean`` for a shutdown."""
         ...
@@ -83,19 +92,6 @@ class Limits(Protocol):
 
     @property
     def journal_max_bytes(self) -> int: ...
-
-
-def write_now(keyspace: Keyspace, image: Image, state: State) -> bool:
-    """Write a checkpoint in recovery; return True if garbage remains for the next one.
-
-    Raises WriteFailed.
-    """
-    checkpoint = Checkpoint(keyspace, image, state)
-    checkpoint.finish()
-    if checkpoint.failure is not None:
-        raise checkpoint.failure
-    checkpoint.free_nodes()
-    return checkpoint.garbage_left
 
 
 class Checkpointer:
@@ -131,9 +127,22 @@ class Checkpointer:
         self._garbage_left = False
         self._compacted_bytes = 0  # Copied in the background since the last snapshot.
 
-    def start(self, state: State) -> None:
-        """Write the first checkpoint, of the recovered state. Raises WriteFailed."""
-        self._garbage_left = write_now(self._keyspace, self._image, state)
+    def write_now(self, state: State) -> bool:
+        """Write a checkpoint in recovery; return False if there is no space for it.
+
+        Raises WriteFailed, or StoreError.
+        """
+        checkpoint = Checkpoint(self._keyspace, self._image, state, self._dropped)
+        checkpoint.finish()
+        if checkpoint.failure is None:
+            checkpoint.free_nodes()
+            self._garbage_left, self._dropped = checkpoint.garbage_left, ()
+            return True
+        if not checkpoint.failure.lacks_space:
+            raise checkpoint.failure
+        self._dropped = checkpoint.give_back()
+        self._image.renew()
+        return False
 
     def inherit(self, dropped: Sequence[tuple[int, bool]]) -> None:
         """Have the next checkpoint delete these values too; see ``Checkpoint``."""
@@ -215,7 +224,9 @@ class Checkpointer:
     def _wait(self, now_ms: int, *, all_submitted: bool) -> int | None:
         """While no checkpoint is running, start one if it is due."""
         low_on_space = self._journal.low_on_space
-        if not (low_on_space or self.failing or self.due) and self._compact():
+        # A compaction is how a large collection frees the space of deleted members.
+        has_room = not low_on_space or self._journal.has_room(_COMPACTED_BYTES)
+        if has_room and not (self.failing or self.due) and self._compact():
             return 0
         unstored = self.tail_bytes or self._compacted_bytes
         if not (unstored or self._garbage_left or self._requested):
@@ -275,9 +286,13 @@ class Checkpointer:
     def save(self, *, clean: bool = False) -> bool:
         """Checkpoint the current state synchronously; return whether it succeeded."""
         self.finish()  # The running one has an older state.
-        self.begin(clean=clean)
-        self.finish()
-        return not self.failing
+        self._requested = True
+        while self._requested:
+            self.begin(clean=clean)
+            self.finish()
+            if self._retry_ms is not None:
+                return False
+        return True
 
     def begin(self, *, clean: bool = False) -> None:
         """Start a checkpoint. The engine's state must match the journal's end."""
@@ -308,7 +323,7 @@ class Checkpointer:
         self._checkpoint = self._due_ms = None
         self._statistics.checkpoint_began_ms = -1
         if checkpoint.failure is not None:
-            self._fail(checkpoint)
+            self._fail(checkpoint.failure)
             return
         self.failing = ""
         self._late_ms = None
@@ -319,10 +334,13 @@ class Checkpointer:
         self._journal.forget(checkpoint.state)
         self._journal.recheck_space()
 
-    def _fail(self, checkpoint: Checkpoint) -> None:
-        """Record a failed checkpoint and schedule a retry."""
-        self.failing = str(checkpoint.failure)
-        self._requested, self._retry_ms = True, self._now_ms + _RETRY_MS
+    def _fail(self, failure: WriteFailed) -> None:
+        """Schedule a retry. Record the failure, unless the retry has more space."""
+        self._requested = True
         with suppress(StoreError):  # If so, the retry fails too and reports why.
             self._image.renew()
-            self._journal.recheck_space()
+        if failure.lacks_space and self._journal.make_room():
+            return
+        self.failing = str(failure)
+        self._retry_ms = self._now_ms + _RETRY_MS
+        self._journal.recheck_space()

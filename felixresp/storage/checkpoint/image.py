@@ -101,6 +101,7 @@ class WriteFailed(Exception):
     """
 
     next_step = "free some space and start again"  # Empty if the message has one.
+    lacks_space = False  # More disk space may help.
 
 
 class Writer(Protocol):

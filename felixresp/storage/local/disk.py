@@ -44,6 +44,9 @@ class Disk:
     def truncate(self, file: int, size_bytes: int) -> None:
         os.ftruncate(file, size_bytes)
 
+    def allocate(self, file: int, offset: int, length: int) -> None:
+        files.allocate(file, offset, length)
+
     def free_bytes(self, directory: Path) -> int:
         """Return the disk space available to this user; 0 if the directory is gone."""
         try:
@@ -86,8 +89,7 @@ class Lock:
             _make_directory(directory, disk)
             self._file = os.open(directory / _LOCK, os.O_RDWR | os.O_CREAT, 0o644)
             files.lock(self._file)
-            os.ftruncate(self._file, 0)
-            os.pwrite(self._file, b"%d\n" % os.getpid(), 0)
+            self._write_pid()
         except BlockingIOError:
             pid = os.pread(self._file, 32, 0).decode(errors="replace").strip()
             self.release()
@@ -100,6 +102,14 @@ class Lock:
             self.release()
             msg = f"cannot write in {directory}: {exc.strerror}; pass another --dir"
             raise StoreError(msg) from None
+
+    def _write_pid(self) -> None:
+        """Overwrite in place, as a full disk may not give a freed block back."""
+        try:
+            os.ftruncate(self._file, os.pwrite(self._file, b"%d\n" % os.getpid(), 0))
+        except OSError as error:
+            if not is_full(error):
+                raise
 
     def release(self) -> None:
         if self._file >= 0:

@@ -1,8 +1,9 @@
 """Track free disk space, and budget the journal's share of it.
 
-A checkpoint writes the journal's data a second time. So the journal gets only a
-fraction of the space, and new data is refused while the next checkpoint still fits:
-deletions must be checkpointed too before their space can be reused.
+A checkpoint writes the journal's data a second time, and copies each page that it
+changes. Deletions free their space only after that. So new data is refused while the
+next checkpoint still fits whatever is deleted: that space is the reserve. The journal
+gets a fraction of the rest.
 """
 
 from __future__ import annotations
@@ -12,11 +13,14 @@ from typing import Final
 
 from felixresp.config import MiB, Settings
 from felixresp.storage.local.disk import Disk
+from felixresp.storage.local.shards.shared_disk import SharedDisk
 
 _SEGMENT_PART: Final = 32  # A segment takes at most 1/32 of the free space.
-_DUE_PART: Final = 8  # A checkpoint is due when the journal reaches 1/8 of it.
+# A checkpoint is due when the journal reaches 1/16 of it: two spare segments hold that.
+_DUE_PART: Final = 16
 _MAX_PART: Final = 4  # Writes are throttled when the journal reaches 1/4 of it.
-_RESERVED_BYTES: Final = 4 * MiB  # Reserved, so that deletions can always be stored.
+_GARBAGE_PART: Final = 4  # Deletions that can wait may copy pages for 1/4 of it.
+_MARGIN_BYTES: Final = 4 * MiB  # The reserve of an empty store.
 _COPIES: Final = 2  # Worst-case size in the database, relative to the journal.
 CHECK_INTERVAL_BYTES: Final = MiB  # Minimum journal growth between two checks.
 
@@ -24,17 +28,36 @@ CHECK_INTERVAL_BYTES: Final = MiB  # Minimum journal growth between two checks.
 class DiskSpace:
     """Free space, as of the last ``check``."""
 
-    def __init__(self, directory: Path, disk: Disk, settings: Settings) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        disk: Disk,
+        settings: Settings,
+        shared: SharedDisk | None = None,
+    ) -> None:
         self.is_low = False  # New data is refused.
         self.database_bytes = 0  # Free pages inside the database file.
+        self.copied_bytes = (
+            0  # The pages that a checkpoint of deletions copies at most.
+        )
+        self.others_bytes = 0  # Reserved by the other shards on this disk.
+        self._needed_bytes = 0  # With less, space is low.
         self._burst_bytes = 0  # Recent excess growth between checks; it decays.
         self._directory = directory
         self._disk = disk
         self._settings = settings
-        self.bytes = disk.free_bytes(directory)
+        self._shared = shared
+        self._shards = shared.shards if shared is not None else 1
+        self.bytes = self._share_bytes = self.segment_bytes = 0
+        self.size_segments()
+
+    def size_segments(self) -> None:
+        """Choose the size of segments by the space that is free at the start."""
+        self.bytes = self._disk.free_bytes(self._directory)
+        self._share_bytes = self.bytes // self._shards
         # Whole MiB, because segments are zeroed a MiB at a time.
-        part = max(self.bytes // _SEGMENT_PART // MiB, 1) * MiB
-        self.segment_bytes = min(settings.journal_segment_bytes, part)
+        part = max(self._share_bytes // _SEGMENT_PART // MiB, 1) * MiB
+        self.segment_bytes = min(self._settings.journal_segment_bytes, part)
 
     def check(self, tail_bytes: int, grown_bytes: int) -> None:
         """Measure the free space and update ``is_low``.
@@ -45,22 +68,44 @@ class DiskSpace:
         """
         burst_bytes = self._burst_bytes * 15 // 16
         self._burst_bytes = max(grown_bytes - CHECK_INTERVAL_BYTES, burst_bytes)
-        self.bytes = self._disk.free_bytes(self._directory) + self.database_bytes
-        needed = _COPIES * (tail_bytes + self._burst_bytes) + _RESERVED_BYTES
+        needed = _COPIES * (tail_bytes + self._burst_bytes)
+        needed += self.copied_bytes + _MARGIN_BYTES
         needed += self._burst_bytes  # The burst goes to the journal first.
+        if self._shared is not None:
+            outside_bytes = max(needed - self.database_bytes, MiB)
+            self.others_bytes = self._shared.reserve(self._directory, outside_bytes)
+        self.bytes = self._available_bytes() + self.database_bytes
+        self._share_bytes = max(
+            (self.bytes - self.copied_bytes) // self._shards, _MARGIN_BYTES
+        )
         if self.is_low:  # Hysteresis, or the log would repeat at the threshold.
-            needed += _RESERVED_BYTES
+            needed += _MARGIN_BYTES
+        self._needed_bytes = needed
         self.is_low = self.bytes < needed
+
+    def _available_bytes(self) -> int:
+        """Measure the free space outside the database that no other shard reserves."""
+        return max(self._disk.free_bytes(self._directory) - self.others_bytes, 0)
 
     def has(self, size_bytes: int) -> bool:
         """Tell whether the journal may preallocate ``size_bytes``."""
-        return self._disk.free_bytes(self._directory) >= size_bytes + _RESERVED_BYTES
+        return self._available_bytes() >= size_bytes + _MARGIN_BYTES
+
+    def others_lack_space(self) -> bool:
+        """Tell whether another shard may be refusing data, or lack its segments."""
+        wanted_bytes = 2 * (self.segment_bytes + _MARGIN_BYTES)
+        return self.others_bytes > 0 and not self.has(wanted_bytes)
 
     def lacks_for_copy(self, size_bytes: int) -> int:
         """The bytes that a copy of the database lacks, if it is to leave room for the
         journal. A small copy needs little: it is done before the journal has grown."""
-        room_bytes = min(size_bytes, 2 * self.segment_bytes + _RESERVED_BYTES)
-        return max(size_bytes + room_bytes - self._disk.free_bytes(self._directory), 0)
+        room_bytes = min(size_bytes, 2 * self.segment_bytes + _MARGIN_BYTES)
+        return max(size_bytes + room_bytes - self._available_bytes(), 0)
+
+    @property
+    def garbage_bytes(self) -> int:
+        """The space that a checkpoint may take for deletions that can wait."""
+        return self.bytes // _GARBAGE_PART
 
     @property
     def checkpoint_seconds(self) -> int:
@@ -69,14 +114,15 @@ class DiskSpace:
     @property
     def checkpoint_bytes(self) -> int:
         """The journal size at which a checkpoint is due."""
-        return min(self._settings.checkpoint_bytes, self.bytes // _DUE_PART)
+        return min(self._settings.checkpoint_bytes, self._share_bytes // _DUE_PART)
 
     @property
     def journal_max_bytes(self) -> int:
-        return min(self._settings.journal_max_bytes, self.bytes // _MAX_PART)
+        return min(self._settings.journal_max_bytes, self._share_bytes // _MAX_PART)
 
     def describe(self) -> str:
         return (
-            f"{self._directory} has room for {self.bytes // MiB} MiB, which are kept to"
-            " store deletions"
+            f"{self._directory} has room for {self.bytes // MiB} MiB, and needs"
+            f" {self._needed_bytes // MiB + 1} MiB to store deletions; delete entries,"
+            " keys or other files"
         )

@@ -27,7 +27,7 @@ from felixresp.storage.checkpoint import image
 from felixresp.storage.checkpoint.image import Reader, Rows, WriteFailed, open_record
 from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
-from felixresp.storage.local import lmdb_chunks
+from felixresp.storage.local import lmdb_chunks, lmdb_space
 from felixresp.storage.local.disk import Disk, is_full
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
 from felixresp.storage.local.lmdb_rollback import is_save_point, roll_back
@@ -124,6 +124,7 @@ class CheckpointFile:
         self._writing = Lock()
         # Space is low: the next checkpoint needs the pages that this one frees.
         self.is_tight = False
+        self.garbage_bytes = _MAP_BYTES  # Its space for deletions that can wait.
         self.written_bytes = 0  # The records that the last checkpoint put.
         # Open long-running readers, such as backups.
         self._readers = 0
@@ -192,7 +193,7 @@ class CheckpointFile:
             with suppress(lmdb.Error, OSError):
                 self._env.sync(True)  # LMDB rolled back, but without an fsync.
                 os.truncate(self._file, self._full_bytes)
-                self._release_freed_pages()
+                self._reuse_freed_pages()
 
     def reopen(self) -> None:
         """Reopen LMDB to release the memory of all pages that it wrote or read.
@@ -231,7 +232,7 @@ class CheckpointFile:
             finally:
                 self._open_file()
 
-    def _release_freed_pages(self) -> None:
+    def _reuse_freed_pages(self) -> None:
         """Commit a no-op: LMDB reuses freed pages only two transactions later."""
         with self._env.begin(write=True, db=self._dbs["state"]) as txn:
             if (state := txn.get(STATE)) is not None:
@@ -289,15 +290,32 @@ class CheckpointFile:
     def used_bytes(self) -> int:
         """The size of the pages that hold records; that of the file if unknown."""
         try:
-            with self._begin() as txn:
-                parts = [txn.stat(db) for db in self._dbs.values()]
+            tables = self._statistics()
         except (lmdb.Error, StoreError):
             return self.size_bytes
-        return sum(
-            part["psize"] * part[kind]
-            for part in parts
-            for kind in ("branch_pages", "leaf_pages", "overflow_pages")
-        )
+        return sum(map(lmdb_space.used_bytes, tables.values()))
+
+    @property
+    def copied_bytes(self) -> int:
+        """The most space that a checkpoint of deletions takes; 0 if unknown."""
+        try:
+            return lmdb_space.copied_bytes(self._statistics())
+        except (lmdb.Error, StoreError):
+            return 0
+
+    def _statistics(self) -> dict[str, Any]:
+        with self._begin() as txn:
+            return {name: txn.stat(db) for name, db in self._dbs.items()}
+
+    def release_free_pages(self) -> bool:
+        """Give their space to the file system, if it can take it. Returns False if a
+        reader may still need them."""
+        with self._writing, suppress(lmdb.Error, OSError):
+            if not self._is_open or lmdb_space.has_readers(self._env):
+                return False
+            self._env.sync(True)  # The commit before the last one uses some of them.
+            lmdb_space.punch_free_pages(self._file)
+        return True
 
     @property
     def free_bytes(self) -> int:
@@ -425,7 +443,9 @@ class CheckpointFile:
                     self._disk.sync_directory(self._file.parent)
                     self._name_is_durable = True
                 with closing(
-                    RowWriter(self._env, self._dbs, self._file, pause)
+                    RowWriter(
+                        self._env, self._dbs, self._file, pause, self.garbage_bytes
+                    )
                 ) as rows:
                     yield rows
                     rows.commit()
@@ -435,9 +455,11 @@ class CheckpointFile:
                 failure.next_step = "restore a backup"
             elif lacks_memory(exc):
                 failure.next_step = ""
+            else:  # LMDB reports a partial write as an I/O error.
+                failure.lacks_space = isinstance(exc, (lmdb.Error, OSError))
             raise failure from exc
         with suppress(lmdb.Error, OSError):
             if self.is_tight:
                 with self._writing:
-                    self._release_freed_pages()
+                    self._reuse_freed_pages()
             pad_file(self._file, self._full_bytes)

@@ -9,3 +9,5 @@ ENGINE: Final = 0
 STATE: Final = b"state"  # The name of a table, and the key of its one record.
 PAYLOADS: Final = "payloads"
 SLICES: Final = "slices"  # A payload may continue here.
+# Under this number, which no payload has, it lists the slices that are to be deleted.
+DEFERRED: Final = bytes(7)

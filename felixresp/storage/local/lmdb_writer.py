@@ -2,6 +2,10 @@
 
 It is one transaction, or if it is large, several that are rolled back together: see
 lmdb_rollback.py.
+
+A deletion takes disk space before it frees any: LMDB copies the page, and lists the
+freed pages. Garbage and the slices of deleted payloads are never read again, so they
+are deleted only as far as ``garbage_bytes`` allows, and the rest by later checkpoints.
 """
 
 from __future__ import annotations
@@ -17,12 +21,17 @@ from felixresp.storage.checkpoint import image
 from felixresp.storage.formats import records
 from felixresp.storage.local import lmdb_chunks
 from felixresp.storage.local.lmdb_rollback import is_save_point, save_point
-from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES, STATE
+from felixresp.storage.local.lmdb_space import FREE_LIST_PART
+from felixresp.storage.local.lmdb_tables import DEFERRED, PAYLOADS, SLICES, STATE
 
 _BATCH = 64  # Records written between pauses.
 _DIRTY_BYTES = 16 * MiB  # Changed pages that LMDB may keep in memory, by estimate.
 _CHANGE_BYTES = 128  # What a put or delete adds to them, besides its data.
 _GARBAGE_MAX = 20_000  # Garbage records deleted per checkpoint.
+_GARBAGE_PAGES_MIN = 4  # Even the tightest checkpoint makes progress.
+_SWEPT_BYTES_MAX = 128 * MiB  # A sweep is one transaction.
+_SLICE_KEY_BYTES = 8
+_DEFERRED_MAX = 240  # Keys in a list of deferred slices: two lists fill a page.
 
 Pause = Callable[[], None]
 
@@ -36,6 +45,7 @@ class RowWriter:
         dbs: dict[str, lmdb._Database],
         file: Path,
         pause: Pause,
+        garbage_bytes: int,
     ) -> None:
         self.put_bytes = 0
         self._env = env
@@ -44,6 +54,8 @@ class RowWriter:
         self._pause = pause
         self._page_bytes: int = env.stat()["psize"]
         self._changes = 0
+        self._garbage_bytes = max(garbage_bytes, _GARBAGE_PAGES_MIN * self._page_bytes)
+        self._deferred: list[bytes] = []  # Keys of slices that are not listed yet.
         # From the first commit on: keeps the last complete checkpoint's pages.
         self._before: lmdb.Transaction[bytes] | None = None
         self._begin()
@@ -114,8 +126,23 @@ class RowWriter:
             cursor.put(key, data)
 
     def _delete_slices(self, key: bytes, payload: bytes) -> None:
-        for number in lmdb_chunks.keys_of(key, payload):
-            self._txn.delete(number, b"", self._dbs[SLICES])
+        for slice_key in lmdb_chunks.keys_of(key, payload):
+            self._delete_slice(slice_key)
+
+    def _delete_slice(self, key: bytes) -> None:
+        if self._garbage_bytes > 0:
+            self._garbage_bytes -= self._page_bytes
+            self._txn.delete(key, b"", self._dbs[SLICES])
+        elif self._slices.set_key(key):  # The number of a missing one may be reused.
+            self._deferred.append(key)
+            if len(self._deferred) == _DEFERRED_MAX:
+                self._list_deferred()
+
+    def _list_deferred(self) -> None:
+        if self._deferred:
+            key = DEFERRED + self._deferred[0]
+            self._slices.put(key, records.seal(key, b"".join(self._deferred)))
+            self._deferred.clear()
 
     def delete(self, name: str, key: bytes) -> None:
         self._make_room(name, key, 0)
@@ -131,13 +158,33 @@ class RowWriter:
 
     def sweep(self) -> bool:
         """Delete a batch of garbage; return True if more remains."""
+        self._garbage_bytes = min(self._garbage_bytes, _SWEPT_BYTES_MAX)
+        remains = self._sweep_prefixes()
+        while self._garbage_bytes > 0 and self._has_deferred():
+            self._sweep_deferred()
+        self._list_deferred()
+        return remains or self._has_deferred()
+
+    def _has_deferred(self) -> bool:
+        return self._slices.first() and self._slices.key().startswith(DEFERRED)
+
+    def _sweep_deferred(self) -> None:
+        """Delete the list at the cursor, with its slices."""
+        key, data = self._slices.item()
+        self._slices.delete()
+        if records.checksum_ok(key, data):  # Or it might name slices that are in use.
+            for at in range(0, len(data) - records.CHECK_BYTES, _SLICE_KEY_BYTES):
+                self._delete_slice(data[at : at + _SLICE_KEY_BYTES])
+                self._count()
+
+    def _sweep_prefixes(self) -> bool:
         left = _GARBAGE_MAX
         with self._txn.cursor(self._dbs["garbage"]) as garbage:
             while garbage.first():
                 prefix = bytes(garbage.key())
                 for name in image.names_under(prefix):
                     left -= self._sweep_one(name, prefix, left)
-                    if left <= 0:
+                    if left <= 0 or self._garbage_bytes <= 0:
                         return True
                 garbage.delete()
         return False
@@ -145,15 +192,20 @@ class RowWriter:
     def _sweep_one(self, name: str, prefix: bytes, limit: int) -> int:
         deleted = 0
         with self._txn.cursor(self._dbs[name]) as cursor:
-            found = cursor.set_range(prefix)
-            while found and deleted < limit and bytes(cursor.key()).startswith(prefix):
+            cursor.set_range(prefix)
+            # delete() advances the cursor; its key is empty at the end.
+            while deleted < limit and cursor.key().startswith(prefix):
+                if self._garbage_bytes <= 0:
+                    break
+                key, data = cursor.item()
                 if name == PAYLOADS:
-                    self._delete_slices(*cursor.item())
+                    self._delete_slices(key, data)
                 cursor.delete()
+                self._garbage_bytes -= len(data) // FREE_LIST_PART
                 deleted += 1
                 self._count()
-                # delete() advanced the cursor; its key is empty at the end.
-                found = bool(cursor.key())
+        if deleted:  # Only the pages at the ends of the range are left, as copies.
+            self._garbage_bytes -= self._page_bytes
         return deleted
 
     def _count(self) -> None:

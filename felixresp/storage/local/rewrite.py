@@ -84,8 +84,9 @@ class Rewriter:
     def measure(self) -> None:
         """Count the file's free pages, after it has changed."""
         database = self._database
-        free_bytes = self._space.database_bytes = database.free_bytes
-        spare_bytes = 2 * free_bytes - database.size_bytes - _SLACK_BYTES
+        self._space.database_bytes = database.free_bytes
+        self._space.copied_bytes = database.copied_bytes
+        spare_bytes = database.size_bytes - 2 * database.used_bytes - _SLACK_BYTES
         self._too_large = spare_bytes > 0
         # A steady load needs room for its last two checkpoints besides the records.
         if spare_bytes <= 2 * database.written_bytes:

@@ -44,6 +44,9 @@ class SmallDisk(Disk):
             raise OSError(errno.ENOSPC, "No space left on device")
         return super().pwrite(file, data, offset)
 
+    def allocate(self, file: int, offset: int, length: int) -> None:
+        self.write(file, bytes(length), offset)
+
 
 def on_disk(tmp_path: Path, size_bytes: int) -> tuple[JournalHarness, SmallDisk]:
     """With default settings."""

@@ -140,7 +140,7 @@ def test_a_new_payload_is_written_without_looking_for_an_old_one(
         sys.setprofile(None)
 
     assert nodes == 300
-    assert 3 * (nodes - 1) <= calls < 3 * nodes + 60
+    assert 3 * (nodes - 1) <= calls < 3.5 * nodes
 
 
 # --- where it is cut

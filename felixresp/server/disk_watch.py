@@ -1,0 +1,50 @@
+"""Tell commands and the log whether the store has space for writes, and why not."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from felixresp.commands.context import StoreSpace
+from felixresp.log import log_line
+from felixresp.storage.base import Store
+from felixresp.system.out_of_memory import NO_MEMORY
+
+_REASON_MS: Final = 1000  # How often to ask the store for its reason.
+_REASONS_MAX: Final = 100
+_FIGURES: Final = re.compile(r"\d+")
+
+
+class DiskWatch:
+    def __init__(self, space: StoreSpace) -> None:
+        self._space = space
+        self._reason_due_ms = 0
+        self._logged: set[str] = set()  # Since writes are refused; without figures.
+
+    def note_full(self, store: Store, now_ms: int) -> None:
+        """Refuse writes, and log each reason once."""
+        space, exhausted = self._space, store.exhausted()
+        has_changed = not space.full or exhausted != space.exhausted
+        space.full, space.exhausted = True, exhausted
+        space.only_deletions = exhausted and store.takes_deletions()
+        if has_changed or now_ms >= self._reason_due_ms:
+            self._reason_due_ms = now_ms + _REASON_MS
+            reason = store.write_error()
+            space.lacks_memory = NO_MEMORY in reason
+            if self._is_new(reason):
+                log_line(f"{reason}: commands that add data are refused", "error")
+            if exhausted and self._is_new("exhausted"):
+                log_line("the journal is full: polls and acks are refused too", "error")
+
+    def note_room(self) -> None:
+        space = self._space
+        space.full = space.lacks_memory = space.only_deletions = False
+        self._logged.clear()
+        log_line("there is room again: commands that add data are taken", "info")
+
+    def _is_new(self, reason: str) -> bool:
+        kind = _FIGURES.sub("", reason)
+        if kind in self._logged or len(self._logged) >= _REASONS_MAX:
+            return False
+        self._logged.add(kind)
+        return True

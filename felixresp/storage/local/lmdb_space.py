@@ -1,0 +1,69 @@
+"""The disk space that the LMDB file uses, needs for deletions, and can give back."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import lmdb
+
+from felixresp.storage.local.lmdb_pages import META_PAGES, BadPage, Pages
+from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES
+from felixresp.system.files import punch_holes
+
+# LMDB lists a freed page in 8 bytes, and may write that list more than once.
+FREE_LIST_PART: Final = 128
+_DEFERRED_BYTES: Final = 16  # A slice's key in a list, whose page may be half empty.
+
+Table = Mapping[str, int]  # LMDB's statistics.
+
+
+def used_bytes(table: Table) -> int:
+    pages = table["branch_pages"] + table["leaf_pages"] + table["overflow_pages"]
+    return pages * table["psize"]
+
+
+def copied_bytes(tables: Mapping[str, Table]) -> int:
+    """Return the most space that a checkpoint of deletions takes.
+
+    It may copy every page, except those that hold the bulk of a backlog: a payload is
+    freed whole, and its slices can wait.
+    """
+    total = sum(map(used_bytes, tables.values()))
+    payloads, slices = tables[PAYLOADS], tables[SLICES]
+    backlog = payloads["overflow_pages"] * payloads["psize"] + used_bytes(slices)
+    lists = total // FREE_LIST_PART + slices["entries"] * _DEFERRED_BYTES
+    return total - backlog + lists
+
+
+def has_readers(env: lmdb.Environment) -> bool:
+    """Tell whether any process has a read transaction open."""
+    env.reader_check()
+    return any(line.split()[-1].isdigit() for line in env.readers().splitlines())
+
+
+def punch_free_pages(database: Path) -> None:
+    """Turn the free pages into holes, unless their list is in doubt. Raises OSError."""
+    with database.open("r+b") as file, suppress(BadPage):
+        pages = Pages(file.fileno())
+        size = pages.page_bytes
+        runs = (run.span() for run in re.finditer(b"\1+", _free_map(pages)))
+        holes = ((first * size, (end - first) * size) for first, end in runs)
+        punch_holes(file.fileno(), holes)
+
+
+def _free_map(pages: Pages) -> bytearray:
+    """Return a byte for each page, which is 1 if it is free. Raises BadPage."""
+    metas = pages.metas()
+    if not all(meta.is_valid for meta in metas):
+        raise BadPage(0)
+    meta = max(metas, key=lambda meta: meta.commit)
+    is_free = bytearray(meta.last_page + 1)
+    for number in pages.free_pages(meta):
+        if not META_PAGES <= number <= meta.last_page or is_free[number]:
+            raise BadPage(number)
+        is_free[number] = 1
+    return is_free

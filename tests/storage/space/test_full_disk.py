@@ -1,0 +1,218 @@
+"""On a real disk that is full, a server starts, and deleting makes it take jobs."""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import closing
+from itertools import count
+
+import pytest
+
+from tests.shards.nodes import Node, key_in
+from tests.storage.space.tmpfs import Tmpfs
+from tests.support.server_process import FELIXRESP, ServerProcess
+from tests.support.waiting import until
+from tests.support.wire import Refused, Wire
+
+pytestmark = pytest.mark.slow
+
+DISK_BYTES = 100 * 2**20
+JOB = bytes(range(250)) * 400
+RESULTS = [f"result:{n}" for n in range(16_000)]
+
+
+@pytest.fixture
+def disk(tmp_path):
+    with closing(Tmpfs(tmp_path / "disk", DISK_BYTES >> 20)) as disk:
+        yield disk
+
+
+def start(disk):
+    flags = "--checkpoint-seconds", "3600"
+    return ServerProcess.start(disk.path / "data", *flags, wrapper=disk.wrapper)
+
+
+def is_taken(wire, *command):
+    try:
+        wire.call(*command)
+    except Refused as error:
+        if "MISCONF" not in str(error):
+            raise
+        return False
+    return True
+
+
+def fill(wire, command):
+    """Send ``command(number)`` until no checkpoint makes room; return how often."""
+    for number in count():
+        for _ in range(4):
+            if is_taken(wire, *command(number)):
+                break
+            wire.call("SAVE")
+        else:
+            return number
+    raise AssertionError
+
+
+def fill_stream(wire, key="jobs"):
+    return fill(wire, lambda _: ("XADD", key, "*", "job", JOB))
+
+
+def enqueue(wire, jobs, key="jobs"):
+    for _ in range(jobs):
+        until(lambda: is_taken(wire, "XADD", key, "*", "job", JOB))
+
+
+def store_results(wire, prefix=""):
+    for first in range(0, len(RESULTS), 1000):
+        keys = RESULTS[first : first + 1000]
+        wire.call("MSET", *[word for key in keys for word in (prefix + key, JOB[:900])])
+
+
+def check_results(wire):
+    """Every third has been deleted."""
+    expected = [JOB[:900] if n % 3 else None for n in range(len(RESULTS))]
+    assert wire.call("MGET", *RESULTS) == expected
+
+
+def failed_checkpoints(server):
+    return [line for line in server.lines if "cannot write" in line]
+
+
+@pytest.mark.parametrize("delete", [("DEL", "jobs"), ("XTRIM", "jobs", "MAXLEN", 0)])
+def test_deletions_on_every_page_fit_into_the_reserve(disk, delete):
+    with start(disk) as server, Wire(server.port) as wire:
+        store_results(wire)
+        jobs = fill_stream(wire)
+
+        wire.call("DEL", *RESULTS[::3])
+        wire.call("SAVE")
+        wire.call(*delete)
+
+        enqueue(wire, jobs // 2)
+    assert failed_checkpoints(server) == []
+    with start(disk) as server, Wire(server.port) as wire:
+        check_results(wire)
+        stored = [fields for _, fields in wire.call("XRANGE", "jobs", "-", "+")]
+        assert stored == [[b"job", JOB]] * (jobs // 2)
+
+
+def test_a_backlog_may_take_most_of_the_disk(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        assert fill_stream(wire) * len(JOB) > 0.7 * DISK_BYTES
+
+
+def test_deleting_most_of_a_large_hash_makes_room(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        fields = fill(wire, lambda n: ("HSET", "payloads", n, JOB[:20_000]))
+
+        wire.call("HDEL", "payloads", *[n for n in range(fields) if n % 5])
+
+        enqueue(wire, 300)
+        assert wire.call("HLEN", "payloads") == len(range(0, fields, 5))
+
+
+def test_a_checkpoint_takes_the_spare_segments_if_another_program_has_the_rest(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        store_results(wire)
+        enqueue(wire, 400)
+        wire.call("SAVE")
+        disk.fill()
+
+        wire.call("DEL", "jobs", *RESULTS[:4500:3])
+        wire.call("SAVE")
+
+        enqueue(wire, 200)
+        assert wire.call("EXISTS", *RESULTS) == len(RESULTS) - 1500
+
+
+def make_checkpoints_fail(disk, wire):
+    """Another program takes the reserve, and then every page changes."""
+    store_results(wire)
+    wire.call("XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM")
+    enqueue(wire, 400)
+    wire.call("SAVE")
+    disk.fill()
+    wire.call("DEL", *RESULTS[::3])
+
+
+def ack_next(wire):
+    read = "XREADGROUP", "GROUP", "workers", "w", "COUNT", 1, "STREAMS", "jobs", ">"
+    [[_, [[id_, fields]]]] = wire.call(*read)
+    assert fields == [b"job", JOB]
+    assert wire.call("XACKDEL", "jobs", "workers", "IDS", 1, id_) == [1]
+
+
+def test_it_starts_again_and_again_without_a_checkpoint_and_workers_drain(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        make_checkpoints_fail(disk, wire)
+
+    for left in (400, 390, 380):
+        disk.fill()
+        with start(disk) as server, Wire(server.port) as wire:
+            assert not is_taken(wire, "XADD", "jobs", "*", "job", "new")
+            assert wire.call("XLEN", "jobs") == left
+            for _ in range(10):
+                ack_next(wire)
+            if left == 390:
+                assert server.terminate() == 0
+        assert "delete entries, keys or other files" in failed_checkpoints(server)[0]
+
+    with start(disk) as server, Wire(server.port) as wire:
+        disk.free()
+        enqueue(wire, 1)
+        check_results(wire)
+        assert wire.call("XLEN", "jobs") == 371
+
+
+def test_a_full_journal_still_takes_the_deletion_that_ends_it(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        names = ["a" * 20_000, "b" * 20_000]
+        wire.call("SET", names[0], "v")
+        make_checkpoints_fail(disk, wire)
+        while is_taken(wire, "RENAME", *names):
+            names.reverse()
+        until(lambda: failed_checkpoints(server))
+
+        wire.call("DEL", "jobs", *RESULTS)
+
+        enqueue(wire, 100)
+        assert wire.call("GET", names[0]) == b"v"
+    assert any("the journal is full" in line for line in server.lines)
+
+
+def test_a_split_does_not_copy_a_checkpoint_that_lacks_the_journal(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        make_checkpoints_fail(disk, wire)
+
+    grow = *disk.wrapper, *FELIXRESP, "shards", "grow", disk.path / "data", "--to", "2"
+    done = subprocess.run(grow, capture_output=True, text=True, check=False)
+
+    assert "free some space and try again" in done.stderr
+    with start(disk) as server, Wire(server.port) as wire:
+        check_results(wire)
+
+
+def test_shards_keep_each_others_reserve_and_get_each_others_space(disk):
+    first, second = key_in(0, 2), key_in(1, 2)
+    with (
+        Node(disk.path / "data", 2, wrapper=disk.wrapper) as node,
+        Wire(node.server.port) as wire,
+    ):
+        store_results(wire, f"{{{first}}}")
+        jobs = fill_stream(wire, second)
+
+        wire.call("DEL", *[f"{{{first}}}{key}" for key in RESULTS[::3]])
+        wire.call("SAVE")
+        wire.call("XTRIM", second, "MAXLEN", jobs // 2)  # Too little for a rewrite.
+
+        enqueue(wire, jobs // 4, first)
+        stored = [fields for _, fields in wire.call("XRANGE", second, "-", "+")]
+        assert stored == [[b"job", JOB]] * (jobs // 2)
+    assert failed_checkpoints(node.server) == []
+    disk.fill()
+    with (
+        Node(disk.path / "data", 2, wrapper=disk.wrapper) as node,
+        Wire(node.server.port) as wire,
+    ):
+        assert wire.call("XLEN", first) == jobs // 4
