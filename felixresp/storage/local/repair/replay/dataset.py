@@ -15,7 +15,7 @@ from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.engine.streams.nodes import Node, View
 from felixresp.engine.streams.stream import Stream
 from felixresp.engine.value import Value
-from felixresp.storage.checkpoint.checkpointer import write_now
+from felixresp.storage.checkpoint.checkpoint import Checkpoint
 from felixresp.storage.formats.frames import Position
 from felixresp.storage.formats.records import State
 from felixresp.storage.local.lmdb_file import CheckpointFile
@@ -87,4 +87,8 @@ class Dataset:
         state = State(
             Position(1, 0, 0), self.keyspace.ledger.next_number, 0, clean=True
         )
-        write_now(self.keyspace, self._database, state)
+        checkpoint = Checkpoint(self.keyspace, self._database, state)
+        checkpoint.finish()
+        if checkpoint.failure is not None:
+            raise checkpoint.failure
+        checkpoint.free_nodes()
