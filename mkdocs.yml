@@ -42,6 +42,7 @@ nav:
       - operate/task-statistics.md
       - operate/monitoring.md
       - operate/backup.md
+      - operate/repair.md
       - operate/security.md
       - operate/acl.md
       - operate/high-availability.md

@@ -1,4 +1,4 @@
-"""A store with jobs in every state, ways to damage it, and what a server finds in it."""
+"""A store with jobs in every state, ways to damage it, and what a server finds."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ def test_a_url_is_refused_without_its_password():
 
 
 @pytest.mark.parametrize(
-    "name", sorted(str(p.relative_to(HERE)) for p in HERE.glob("*/*.tar.*"))
+    "name", sorted(str(p.relative_to(HERE)) for p in HERE.glob("*/*.t*gz"))
 )
 def test_what_any_release_left_is_intact(tmp_path, name):
     unpack(HERE / name, tmp_path)
@@ -87,6 +87,17 @@ def test_what_any_release_left_is_intact(tmp_path, name):
 
     assert repair(tmp_path) == ""
     assert data_of(tmp_path) == before
+
+
+@pytest.mark.parametrize("table", ["meta", "state"])
+def test_a_store_that_was_killed_in_a_large_checkpoint(tmp_path, table):
+    (directory := tmp_path / "data").mkdir()
+    unpack(HERE / "0.4.0/killed-in-checkpoint.tgz", directory)
+    before, layout = contents(directory), Layout(directory)
+    layout.zero(layout.pages[table][0])
+
+    assert repair(directory)
+    assert contents(directory) == before
 
 
 def test_a_directory_in_use_is_refused(stopped):

@@ -9,7 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from felixresp.storage.formats import records
 from felixresp.storage.local.lmdb_file import database_path
+from felixresp.storage.local.lmdb_tables import DEFERRED, SLICES
+from felixresp.storage.local.repair.tables import Tables
 from tests.storage.repair.samples import (
     Contents,
     Layout,
@@ -67,6 +70,21 @@ def test_pages_without_records_cost_nothing(stopped, before, table, count):
 
     assert "damaged: data.mdb" in report
     assert after == before
+
+
+def test_both_meta_pages_and_a_branch_cost_nothing(stopped, before):
+    layout = Layout(stopped)
+    layout.zero(0, 1, layout.pages["values"][0])
+
+    assert repaired(stopped, before)[1] == before
+
+
+def test_deferred_slices_are_no_damage(stopped):
+    key = DEFERRED + records.stream_key(2**30)
+    with Tables(database_path(stopped), 0) as tables:
+        tables.put(SLICES, key, key[len(DEFERRED) :])
+
+    assert repair(stopped) == ""
 
 
 def test_a_lost_page_header_costs_nothing(stopped, layout, before):

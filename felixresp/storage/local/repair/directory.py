@@ -92,8 +92,9 @@ def _prepare(repair: FolderRepair) -> None:
         raise StoreError(msg) from None
     except (Corrupt, *MISFITS) as error:
         msg = (
-            f"{repair.folder} has records with right checksums that contradict each other"
-            f" ({error.__cause__ or error!r}); restore a backup, and report this as a bug"
+            f"{repair.folder} has records with right checksums that contradict each"
+            f" other ({error.__cause__ or error!r}); restore a backup, and report this"
+            " as a bug"
         )
         raise StoreError(msg) from error
 
@@ -106,11 +107,12 @@ def _locked(folder: Path) -> Iterator[None]:
     try:
         lock = Lock(folder, Disk())
     except Locked:
-        msg = f"{folder} is in use by process {lock_holder(folder) or 'unknown'}; stop it first"
+        pid = lock_holder(folder) or "unknown"
+        msg = f"{folder} is in use by process {pid}; stop it first"
         raise Locked(msg) from None
     except StoreError as error:
         why = str(error).partition("; ")[0]
-        msg = f"{why}; run as the server's user or as root, or repair a copy of the directory"
+        msg = f"{why}; run as the server's user or as root, or repair a copy"
         raise StoreError(msg) from None
     try:
         if before is None:

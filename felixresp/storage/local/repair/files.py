@@ -42,8 +42,8 @@ def require_space(scratch: Path, data_bytes: int) -> None:
     if (free := Disk().free_bytes(scratch)) < needed:
         msg = (
             f"a repair needs about {needed // MiB + 1} MiB for its copy, and"
-            f" {scratch.parent} has {free // MiB} MiB free; free some space, or copy the"
-            " directory to a larger disk and repair it there"
+            f" {scratch.parent} has {free // MiB} MiB free; free some space, or copy"
+            " the directory to a larger disk and repair it there"
         )
         raise StoreError(msg)
 

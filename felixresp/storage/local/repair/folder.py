@@ -210,5 +210,5 @@ def _report_lost_state(report: Report, *, has_keys: bool) -> None:
         report.add(DAMAGED, "data.mdb is missing, or has nothing readable")
         report.add(
             DROPPED,
-            "all that only data.mdb had; if the file exists elsewhere, put it back instead",
+            "all that only data.mdb had; if you have the file, put it back instead",
         )

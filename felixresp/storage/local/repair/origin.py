@@ -43,7 +43,7 @@ def refuse_foreign(folder: Path, commit: Commit) -> None:
         for _, _, nodes in commit.pages.walk(commit.meta.main):
             names = {node.key for node in nodes} or names
     if names > _OURS:
-        msg = f"{path} has tables that this felixresp does not know; use the release that wrote it"
+        msg = f"{path} has unknown tables; use the release that wrote it"
         raise StoreError(msg)
     if len(names & _OURS) > len(names) // 2 and (len(names) > 2 or commit.tables):
         return

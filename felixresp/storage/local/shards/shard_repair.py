@@ -96,7 +96,7 @@ def _mend_map(
     ):
         msg = (
             f"{path} cannot be rebuilt, as no {IDENTITY_FILE} agrees with the folders"
-            " that are there; put the file or the missing folders back, or restore a backup"
+            " that are there; put it or the missing folders back, or restore a backup"
         )
         raise Misplaced(msg)
     return rebuilt, {path: text}

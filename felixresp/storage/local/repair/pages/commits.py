@@ -233,7 +233,9 @@ def _search(pages: Pages, known: Commit) -> Commit | None:
             for main in [main for main in mains if not is_free[main.root]]:
                 found = Commit(pages, Meta(free, main, 0, commit, is_valid=True))
                 found.meta = found.meta._replace(last_page=found.counted_pages() - 1)
-                if commit >= max(known.free or [0]) and found.is_whole():
+                # With nothing else to go by, it need only account for the file's size.
+                fits = not known.tables and found.counted_pages() == pages.count
+                if commit >= max(known.free or [0]) and (fits or found.is_whole()):
                     return found
     return None
 

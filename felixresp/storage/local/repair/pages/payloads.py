@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from zlib import crc32
 
 from felixresp.engine.collections.list_chunks import CHUNK_ELEMENTS
+from felixresp.engine.payload.packing import ID_BYTES
 from felixresp.engine.streams.nodes import INDEX_BYTES
 from felixresp.storage.formats.records import CHECK_BYTES, CRC_RESIDUE
 from felixresp.storage.local import lmdb_chunks
@@ -63,14 +64,17 @@ def find_payloads(
         for key in tables.under(name)
         if tables.key_from(PAYLOADS, key) != key
     }
+    # A node's index begins with its first ID, which is cheaper than a checksum's key.
+    firsts = {key[8:][::-1] for key in wanted.values()}
     for data in _unused_data(pages, unused, tables) if wanted else ():
         progress("payloads searched")
-        for end in (node_bytes(data, entry_count(data)), _chunk_bytes(data)):
-            if data.startswith(b"\r\n", end - 2):
-                sealed = data[: end + CHECK_BYTES]
-                key = wanted.get(unwind(crc32(sealed) ^ CRC_RESIDUE, len(sealed)))
-                if key and end > len(tables.get(PAYLOADS, key)):  # A node only grows.
-                    tables.put(PAYLOADS, key, data[:end])
+        is_node = data[1 : 1 + ID_BYTES] in firsts
+        end = node_bytes(data, entry_count(data)) if is_node else _chunk_bytes(data)
+        if data.startswith(b"\r\n", end - 2):
+            sealed = data[: end + CHECK_BYTES]
+            key = wanted.get(unwind(crc32(sealed) ^ CRC_RESIDUE, len(sealed)))
+            if key and end > len(tables.get(PAYLOADS, key)):  # A node only grows.
+                tables.put(PAYLOADS, key, data[:end])
 
 
 def _unused_data(
@@ -81,13 +85,24 @@ def _unused_data(
         if (own, flags) == (number, OVERFLOW) and number + count <= pages.count:
             data = pages.read(number * pages.page_bytes, count * pages.page_bytes)
             yield tables.joined(data[OVERFLOW_HEAD.size :])
-    used = {
-        first
-        for key in tables.under(PAYLOADS)
-        for first in lmdb_chunks.keys_of(key, tables.raw(PAYLOADS, key))[:1]
-    }
-    for key in tables.under(SLICES):
-        if key[-1] == 0 and key not in used:
+    for key in _unused_slices(tables):
+        if key[-1] == 0:
             yield b"".join(
                 tables.raw(SLICES, own) for own in tables.under(SLICES, key[:-1])
             )
+
+
+def drop_unused_slices(tables: Tables) -> None:
+    """Delete the slices of no payload, and the lists of deferred ones. A list that
+    names a lost slice would delete the next one with that number."""
+    for key in _unused_slices(tables):
+        tables.delete(SLICES, key)
+
+
+def _unused_slices(tables: Tables) -> Iterator[bytes]:
+    used = {
+        own[:-1]
+        for key in tables.under(PAYLOADS)
+        for own in lmdb_chunks.keys_of(key, tables.raw(PAYLOADS, key))
+    }
+    return (key for key in tables.under(SLICES) if key[:-1] not in used)

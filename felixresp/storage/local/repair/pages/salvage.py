@@ -29,7 +29,10 @@ from felixresp.storage.local.lmdb_rollback import is_save_point
 from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES
 from felixresp.storage.local.repair.pages.commits import Commit, nodes_of, overflow_of
 from felixresp.storage.local.repair.pages.leaves import LeafReader, Row
-from felixresp.storage.local.repair.pages.payloads import find_payloads
+from felixresp.storage.local.repair.pages.payloads import (
+    drop_unused_slices,
+    find_payloads,
+)
 from felixresp.storage.local.repair.pages.shapes import table_of
 from felixresp.storage.local.repair.report import DAMAGED, Progress, Report
 from felixresp.storage.local.repair.tables import NAMES, Tables
@@ -127,6 +130,8 @@ class Salvage:
             numbers = range(self._pages.count)
             unused = (n for n in numbers if not (self._is_read[n] or self._is_free[n]))
             find_payloads(self._pages, unused, self.tables, self._progress)
+        if not self._report.is_empty:
+            drop_unused_slices(self.tables)
 
     def _leaves(self, tree: Tree) -> Iterator[tuple[int, Span, int]]:
         """Yield each page of a tree that is no sound branch, its keys and its depth."""

@@ -14,7 +14,7 @@ from felixresp.engine.errors import BadPayload
 from felixresp.storage.formats import records, schedule_codec, window_codec
 from felixresp.storage.formats.pop_codec import POP_RECORD
 from felixresp.storage.local import lmdb_chunks
-from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES
+from felixresp.storage.local.lmdb_tables import DEFERRED, PAYLOADS, SLICES
 
 # What decoding or applying raises for data that does not fit.
 MISFITS = (
@@ -40,7 +40,9 @@ def is_value(_key: bytes, data: bytes) -> bool:
 
 
 def is_slice(key: bytes, data: bytes) -> bool:
-    """Slices have no checksum of their own."""
+    """Slices have no checksum of their own; a list of deferred ones has."""
+    if key.startswith(DEFERRED):
+        return records.checksum_ok(key, data)
     return len(key) == 8 and not any(key[:2]) and any(key) and key[7] < 4 and bool(data)
 
 
@@ -103,7 +105,7 @@ _SHAPES: dict[str, tuple[tuple[int, ...], Callable[[bytes, bytes], bool]]] = {
     "transit": ((8,), _is_pop),
     "values": ((8,), is_value),
     "producers": ((8,), _is_any),
-    SLICES: ((8,), is_slice),
+    SLICES: ((8, len(DEFERRED) + 8), is_slice),
     "iids": ((16,), _is_iid),
     "deltas": ((16,), _is_delta),
     "groups": ((16,), _is_any),

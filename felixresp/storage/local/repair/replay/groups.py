@@ -76,7 +76,7 @@ class DoubtfulGroups:
             self._repeat(group, first, min(last, group.head))
         self._move(group, group.head)
 
-    def apply(self, group: Group, change: c.Change) -> None:
+    def apply(self, group: Group, change: c.Change) -> None:  # noqa: PLR0912 - by kind
         """Apply what a change says for sure."""
         apply, listed = self._data.apply, group.dead_letters.listed
         match change:

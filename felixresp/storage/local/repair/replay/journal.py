@@ -100,8 +100,8 @@ class Journal:
             unless = "" if self._state else ", unless data.mdb has them"
             self._report.add(
                 DROPPED,
-                f"the commits {self.seq} to {seq - 1} of the journal{unless}; which keys"
-                " they changed is unknown",
+                f"the commits {self.seq} to {seq - 1} of the journal{unless}; which"
+                " keys they changed is unknown",
             )
         self.seq = seq
 
