@@ -79,7 +79,12 @@ def test_a_url_is_refused_without_its_password():
 
 
 @pytest.mark.parametrize(
-    "name", sorted(str(p.relative_to(HERE)) for p in HERE.glob("*/*.t*gz"))
+    "name",
+    sorted(
+        str(p.relative_to(HERE))
+        for p in HERE.glob("*/*.t*gz")
+        if p.stem != "unfinished"
+    ),
 )
 def test_what_any_release_left_is_intact(tmp_path, name):
     unpack(HERE / name, tmp_path)

@@ -61,7 +61,7 @@ def _record(cls: type[Value], db: int, key: bytes, body: bytes) -> bytes:
 
 
 class Owners:
-    """Mends ``values``, ``groups`` and ``garbage``."""
+    """Mends ``values`` and ``groups``."""
 
     def __init__(self, salvage: Salvage, shard: Shard, report: Report) -> None:
         self.rebuilt: set[bytes] = set()  # Values with such a record, or such a group.
@@ -85,8 +85,10 @@ class Owners:
                     continue
                 if self._salvage.may_lack(table, key) or self._is_short(table):
                     lost.add(key)
-                else:  # Only their mark as garbage is lost.
-                    tables.put("garbage", key, bytes([RECORD_VERSION]))
+                    continue
+                # Their mark as garbage is lost, or the journal creates their owner.
+                for own in tables.under(name, key):
+                    tables.delete(name, own)
         return lost
 
     def _is_short(self, table: str) -> bool:

@@ -79,40 +79,39 @@ class DoubtfulStream:
         self.follows_gap = False
 
     def _append(self, change: c.Appended) -> None:
-        stream = self._stream
-        if change.id > stream.last_id:
-            self._note_gap(change.id)
-            # Never into a node from before the doubt: a later Lost means that alone.
-            opens = (
-                change.opens
-                or not stream.nodes
-                or stream.nodes[-1].last != self._last_entry
-            )
-            self._data.apply(
-                c.Appended(stream, change.id, change.entry, change.size, opens)
-            )
-            self._last_entry = change.id
-        else:
-            self._append_late(change.entry)
-
-    def _append_late(self, entry: bytes) -> None:
-        """Give a new ID to an entry whose own is too low, as after a lost XSETID."""
-        stream = self._stream
-        if not self._overlaps:
-            self._data.run(lambda: stream.append_next(0, decode_fields(entry)))
-            self._report.add(REPEATED, f"{name_value(stream)}: an entry has a new ID")
+        nodes, id_, entry = self._stream.nodes, change.id, change.entry
+        top = nodes[-1].last if nodes else 0
+        # Never into a node from before the doubt: a later Lost means that alone.
+        opens = change.opens or not nodes or top != self._last_entry
+        if self._add(
+            c.Appended(self._stream, id_, entry, change.size, opens), id_, top
+        ):
+            self._last_entry = id_
 
     def _schedule(self, change: c.Scheduled) -> None:
-        stream = self._stream
-        if change.ticket <= stream.last_id:
-            self._append_late(change.entry)
-            return
-        self._note_gap(change.ticket)
+        pages = self._stream.schedule.pages if self._stream.schedule else []
+        top = pages[-1].node.last if pages else 0
         # Entries leave by position, which is right only in a node without a gap.
-        pages = stream.schedule.pages if stream.schedule else []
-        opens = change.opens or not pages or pages[-1].node.last != self._last_ticket
-        self._data.apply(replace(change, opens=opens))
-        self._last_ticket = change.ticket
+        opens = change.opens or not pages or top != self._last_ticket
+        if self._add(replace(change, opens=opens), change.ticket, top):
+            self._last_ticket = change.ticket
+
+    def _add(
+        self, change: c.Appended | c.Scheduled, id_: EntryID, top: EntryID
+    ) -> bool:
+        """Add an entry after the nodes that end at ``top``; tell if it keeps its ID."""
+        stream, last_id = self._stream, self._stream.last_id
+        # An incomplete checkpoint has the stream's last ID, but not all its nodes.
+        if id_ > (top if self._overlaps else last_id):
+            self._note_gap(id_)
+            self._data.apply(change)
+            if id_ < last_id:
+                self.raise_last_id(last_id)
+            return True
+        if not self._overlaps:  # Its ID is too low, as after a lost XSETID.
+            self._data.run(lambda: stream.append_next(0, decode_fields(change.entry)))
+            self._report.add(REPEATED, f"{name_value(stream)}: an entry has a new ID")
+        return False
 
     def _unschedule(self, change: c.Unscheduled) -> None:
         stream, positions = self._stream, b""
