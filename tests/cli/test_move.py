@@ -64,7 +64,7 @@ def test_keys_that_were_deleted_in_the_target_take_no_new_ones_along(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Both have the same numbers, and the old records take several checkpoints."""
-    for module in ("local.lmdb_file", "postgresql.checkpoint.record_table"):
+    for module in ("local.lmdb_writer", "postgresql.checkpoint.record_table"):
         monkeypatch.setattr(f"felixresp.storage.{module}._GARBAGE_MAX", 3)
     url = request.getfixturevalue("database") if store == "database" else ""
     flags = store_flags(url) if url else ()
