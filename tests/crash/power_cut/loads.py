@@ -92,6 +92,7 @@ def rewrite(session: Session) -> None:
     """Replace the database by its copy, under writes."""
     with session.server():
         _fill(session, 30_000)
+        add_large_strings(session, 5)  # A small file is not rewritten.
         session.begin("rewrite")
         file = session.data / _DATABASE
         old = file.stat().st_ino

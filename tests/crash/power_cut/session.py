@@ -104,7 +104,12 @@ class Session:
             start(data or self.data, *flags, shards=shards) as server,
             Wire(server.port) as self.client,
         ):
-            yield server
+            try:
+                yield server
+            except Exception as error:
+                process = server.server if isinstance(server, Node) else server
+                error.add_note("\n".join(["The server's log:", *process.lines]))
+                raise
             if isinstance(server, Node):
                 self._freeze(server.server.pid)
                 for child in server.children().values():
