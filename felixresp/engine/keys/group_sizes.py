@@ -16,7 +16,8 @@ from felixresp.engine.groups.group import Group
 from felixresp.engine.value import ID_BYTES, INT_BYTES, SLOT_BYTES, TEXT_BYTES
 
 _GROUP_BYTES: Final = 4000
-_GATE_BYTES: Final = 1200
+_GATE_BYTES: Final = 1400
+_WINDOWS_BYTES: Final = 800
 _LANES_BYTES: Final = 1500
 _LANE_BYTES: Final = 350  # One that has only pending entries.
 _MASK_BYTES: Final = 200
@@ -154,10 +155,11 @@ def _limits_bytes(group: Group) -> int:
     if limits is None:
         return 0
     limits.count_memory()
+    size = _GATE_BYTES + (0 if group.windows is None else _WINDOWS_BYTES)
     if not limits.has_lanes:
-        return _GATE_BYTES
+        return size
     # The timer builds the lanes without a change, so they count before they exist.
-    size = _GATE_BYTES + _LANES_BYTES + len(group.pending) * SLOT_BYTES
+    size += _LANES_BYTES + len(group.pending) * SLOT_BYTES
     lanes = limits.lanes
     if lanes is None:
         return size
