@@ -4,6 +4,9 @@ services:
     restart: unless-stopped
     environment:
       FELIX_REQUIREPASS: ${FELIX_REQUIREPASS:?choose a password}
+      # Needs up to 3 GB of memory. See docs/operate/operations.md.
+      FELIX_MAXMEMORY: 1gb
+      FELIX_MAXMEMORY_EXPIRE_RESULTS: "yes"
     ports:
       - 127.0.0.1:6379:6379
     volumes:

@@ -112,6 +112,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full: commands that add data are refused"
           description: "Trim streams, or remove other files."
+      - alert: MemoryFull
+        expr: felixresp_memory_full > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is above maxmemory: commands that add data are refused"
+          description: "felixresp queues shows what takes the memory, and what helps."
       - alert: EntriesLost
         expr: increase(felixresp_unreadable_entries_total[1h]) > 0
         labels: {severity: critical}

@@ -53,6 +53,10 @@ spec:
           # The default number of routers follows the machine's cores, not the pod's.
           args: [--shards=8, --routers=1, --redirect-port=7000]
           env:
+            # For each shard. While a node is away, the others hold all eight.
+            - {name: FELIX_CACHE_MAX_BYTES, value: 64mb}
+            - {name: FELIX_MAXMEMORY, value: 128mb}
+            - {name: FELIX_MAXMEMORY_EXPIRE_RESULTS, value: "yes"}
             - name: FELIX_NODE_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
@@ -68,7 +72,7 @@ spec:
           ports:
             - {name: redis, containerPort: 6379}
           resources:
-            requests: {cpu: "3", memory: 2Gi}
+            requests: {cpu: "3", memory: 4Gi}
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}

@@ -37,6 +37,9 @@ spec:
           env:
             # The volume's root may hold lost+found.
             - {name: FELIX_DIR, value: /data/felixresp}
+            # A quarter of the memory below: the cache and checkpoints need room too.
+            - {name: FELIX_MAXMEMORY, value: 256mb}
+            - {name: FELIX_MAXMEMORY_EXPIRE_RESULTS, value: "yes"}
             - name: FELIX_REQUIREPASS
               valueFrom:
                 secretKeyRef: {name: felixresp, key: password}

@@ -14,6 +14,7 @@ from celery.signals import worker_ready
 from kombu.utils.imports import symbol_by_name
 
 from felixresp.celery.pools import patch_pool
+from felixresp.celery.shortages import watch_server
 from felixresp.worker.failures import Failure, reason_of
 
 _log = logging.getLogger("felixresp.celery")
@@ -52,6 +53,7 @@ def prepare_worker(sender: Any, **_: object) -> None:
         if connection.transport.driver_name != "felixresp":
             return
     worker_ready.connect(patch_pool)
+    worker_ready.connect(watch_server)
     tasks = sender.app.tasks
     for task in tasks.values():
         task.Request = _explaining(symbol_by_name(task.Request))

@@ -53,6 +53,11 @@ class Client:
         self._connection: socket.socket | None = None
         self.ask_all([])
 
+    @property
+    def signed_in_url(self) -> ServerUrl:
+        """The URL with the password in use, wherever that has come from."""
+        return replace(self.url, password=self._password or "")
+
     def ask(self, *args: Arg) -> Any:
         """Send one command and return its reply. Raises ReplyError."""
         return checked(self.ask_all([args]))[0]

@@ -10,6 +10,7 @@ from heapq import merge
 
 from felixresp.client.overview import Group, ListQueue, Overview, Stream
 from felixresp.client.queues import affected, as_group
+from felixresp.client.reports.shortage_advice import Advice
 from felixresp.client.reports.task_stats import NO_TASKS, Tasks
 from felixresp.display.escaping import printable, shell_quoted
 from felixresp.display.formatting import age, counted, number, rate, timestamp
@@ -198,8 +199,14 @@ def failures(dead_letters: int, retrying: int) -> str:
     return " and ".join(counted(count, noun) for count, noun in counts if count)
 
 
-def headline(overview: Overview, tasks: Tasks = NO_TASKS) -> str:
-    """Summarize how many queues need attention, or else how many tasks fail."""
+def headline(
+    overview: Overview, tasks: Tasks = NO_TASKS, full: Sequence[Advice] = ()
+) -> str:
+    """Name the worst: a full server, queues that need attention, or failing tasks."""
+    return "The server refuses writes" if full else _queues_headline(overview, tasks)
+
+
+def _queues_headline(overview: Overview, tasks: Tasks) -> str:
     lists, look = overview.lists, overview.needing_attention
     count, queues = overview.count, counted_streams(overview)
     if lists.unconsumed:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from felixresp.commands.backpressure import is_near
 from felixresp.commands.context import StoreSpace
+from felixresp.commands.early_expiry import is_memory_full
 from felixresp.config import Settings
 from felixresp.engine.keys.keyspace import Keyspace
 from felixresp.log import log_line
@@ -16,7 +17,7 @@ def watch_memory(space: StoreSpace, keyspace: Keyspace, settings: Settings) -> N
     if not space.full:
         space.written_bytes = 0
     if limit and footprint.exceeds(limit):
-        if not space.logged_maxmemory:
+        if not space.logged_maxmemory and is_memory_full(keyspace):
             space.logged_maxmemory = True
             log_line("maxmemory is reached: commands that add data fail", "error")
         return

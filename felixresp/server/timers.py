@@ -16,6 +16,7 @@ from felixresp.engine.rates import next_minute
 from felixresp.log import log_exception, log_line
 from felixresp.server.effects import end_pause
 from felixresp.server.heap_trimmer import HeapTrimmer
+from felixresp.server.result_sweeper import ResultSweeper
 from felixresp.server.scheduler import Scheduler
 from felixresp.server.turn import Turn
 from felixresp.storage.base import NoAnswer
@@ -49,6 +50,7 @@ class Timers:
         self._eviction_ms = started_ms + _EVICTION_MS
         self._rate_sampler = RateSampler()
         self._scheduler = Scheduler(server)
+        self._results = ResultSweeper(server)
         self._sample_ms = next_minute(started_ms)
         self._maintenance_ms = started_ms
         dataset = server.dataset
@@ -110,6 +112,8 @@ class Timers:
         if not dataset.store.saving:
             self._maintenance_ms = min(self._maintenance_ms, self._heap.check(now_ms))
         self._flush_group_log(now_ms)
+        if server.settings.maxmemory and self._results.run():
+            self._maintenance_ms = now_ms
         self._scheduler.run()
 
     def _flush_group_log(self, now_ms: int) -> None:

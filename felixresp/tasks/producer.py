@@ -109,7 +109,12 @@ def _send(
         if needs_fields:
             commands = [("MULTI",), name_fields(stream), *commands, ("EXEC",)]
         runs.append((needs_fields, commands))
-    replies = iter(pool.send([command for _, run in runs for command in run]))
+    # A result that was asked for does not expire early. Without its own, a job that
+    # finishes at once would pass for a duplicate, and be added again.
+    unique = [result_key(stream, one.id) for one in messages if one.unique]
+    asks: list[Command] = [("MGET", *unique)] if unique else []
+    sent = pool.send(asks + [command for _, run in runs for command in run])
+    replies = iter(sent[len(asks) :])
     added: list[Any] = []
     for needs_fields, commands in runs:
         own = list(islice(replies, len(commands)))

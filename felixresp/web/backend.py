@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import cache, partial
 from ssl import SSLContext
 from typing import Any
@@ -27,6 +28,8 @@ from redis.exceptions import (
 from felixresp.client.connection import Arg
 from felixresp.client.errors import ReplyError
 from felixresp.client.overview import lacks_lists
+from felixresp.client.reports.shortage_advice import Advice, advise
+from felixresp.client.reports.shortages import ask_shortages
 from felixresp.client.round_trips import Command, RoundTrips, T, arun_trips
 from felixresp.client.text_replies import as_bytes, as_text
 from felixresp.client.url import ServerUrl
@@ -117,6 +120,7 @@ class Backend:
             "socket_connect_timeout": _CONNECT_S,
             "socket_timeout": None,  # Each request has its own timeout.
         }
+        self._url = replace(ServerUrl.parse(url), user=user, password=password)
         self._connections = [_Connection(options) for _ in range(_POOL_SIZE)]
         self._idle: asyncio.LifoQueue[_Connection] = asyncio.LifoQueue()
         for connection in self._connections:
@@ -145,6 +149,10 @@ class Backend:
             return await arun_trips(trips, send)
         except _TryAgain as error:
             raise Unreachable(str(error)) from None
+
+    async def shortages(self) -> list[Advice]:
+        """Return advice if the server's memory or disk is full."""
+        return advise(await self.run(ask_shortages()), self._url)
 
     async def _send(self, request: _Request, timeout_s: float) -> Any:
         try:

@@ -37,6 +37,10 @@ _GAUGES: Sequence[_Spec] = (
     ("blocked_clients", "blocked_clients", 1, "Clients in a blocking read."),
     ("max_clients", "maxclients", 1, "Limit on connected clients."),
     ("memory_bytes", "used_memory", 1, "Memory of the server's process."),
+    ("counted_memory_bytes", "used_memory_counted", 1, "What maxmemory limits."),
+    ("result_memory_bytes", "used_memory_results", 1, "Results of tasks and Celery."),
+    ("max_memory_bytes", "maxmemory", 1, "maxmemory; 0 for no limit."),
+    ("memory_full", "maxmemory_reached", 1, "Servers or shards above maxmemory."),
     ("system_memory_bytes", "total_system_memory", 1, "Memory of the machine."),
     ("cache_bytes", "cached_nodes_bytes", 1, "Size of the evictable entry cache."),
     ("journal_bytes", "aof_current_size", 1, "Journal since the last checkpoint."),
@@ -64,6 +68,7 @@ _COUNTERS: Sequence[_Spec] = (
     ("skipped_entries", "entries_skipped", 1, "Entries that were deleted unfinished."),
     ("expired_entries", "entries_expired", 1, "Entries that max-age-ms finished."),
     ("expired_dead_letters", "dead_letters_expired", 1, "Removed by discard-old."),
+    ("results_expired_early", "results_expired_early", 1, "Removed at maxmemory."),
     ("unreadable_entries", "unreadable_entries", 1, "Entries lost on a damaged disk."),
 )
 # Label values, and the INFO fields behind them.

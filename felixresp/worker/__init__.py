@@ -29,6 +29,7 @@ from felixresp.worker.consumer import (
 from felixresp.worker.failures import ExceptionTypes, warn
 from felixresp.worker.handlers import Handlers
 from felixresp.worker.polling import Poller
+from felixresp.worker.shortages import log_shortages
 from felixresp.worker.signals import independent_children, on_stop_signal
 
 __all__ = ["Job", "Worker", "partition_for", "partition_keys"]
@@ -181,9 +182,11 @@ class Worker:
 
     async def _serve(self, handlers: Handlers) -> None:
         client = Client(self._url, lambda: self._stopping)
+        watch = asyncio.create_task(log_shortages(client, self._url, warn))
         await asyncio.gather(
             *(_Queue(self, client, handlers, one).run() for one in self._registrations)
         )
+        watch.cancel()
         handlers.close()
         await client.close()
         errors, self._errors = self._errors, []

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from felixresp.client.round_trips import fields_of
-from felixresp.worker.client import POLL_S, Client, Command, ResponseError
+from felixresp.worker.client import POLL_S, Client, Command, ResponseError, is_full
 
 Entry = list[Any]  # An element of XPOLL's reply: ID, fields and the claim.
 
@@ -72,7 +72,7 @@ class Consumer:
             if not self.is_set_up:
                 await self.join()
             *created, entries = await (send or self._send)(commands)
-            self.is_set_up = not any(created)
+            self.is_set_up = not any(one and not is_full(one) for one in created)
             if isinstance(entries, ResponseError):
                 raise entries
         except ResponseError as error:

@@ -92,8 +92,9 @@ def test_a_worker_starts_on_a_full_server_and_drains_it(shop, server):
         with pytest.raises(OperationalError, match="maxmemory"):
             shop.send("note", "refused", queue=queue)
 
-    shop.worker(result_backend=server.url)  # It refuses the failure too.
+    worker = shop.worker(result_backend=server.url)  # It refuses the failure too.
     shop.until_idle()
+    until(lambda: f"-p {server.port} CONFIG SET maxmemory 1mb`" in worker.log)
     shop.client.config_set("maxmemory", 0)
     shop.send("note", "later", queue="new")
 

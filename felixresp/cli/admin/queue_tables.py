@@ -9,6 +9,7 @@ from felixresp.cli.admin.tasks import outage_lines
 from felixresp.cli.output.table import Column
 from felixresp.cli.output.terminal import BOLD, GREY, RED, Terminal
 from felixresp.client.overview import Group, ListQueue, Lists, Overview, Stream
+from felixresp.client.reports.shortage_advice import Advice
 from felixresp.client.reports.task_stats import Tasks
 from felixresp.display.diagnosis import (
     Finding,
@@ -34,13 +35,15 @@ def lines(
     overview: Overview,
     found: Sequence[Finding],
     tasks: Tasks,
+    full: Sequence[Advice],
     *,
     is_all: bool,
 ) -> Iterator[str]:
     """Yield the headline, the findings and the table. ``is_all``: --all was given."""
     as_of = f"{timestamp(overview.now, overview.now)} UTC"
-    title = terminal.paint(headline(overview, tasks), BOLD)
+    title = terminal.paint(headline(overview, tasks, full), BOLD)
     yield f"{title}  {terminal.paint(as_of, GREY)}"
+    yield from shortage_lines(terminal, full)
     if found:
         yield ""
         for one in found:
@@ -60,6 +63,15 @@ def lines(
         yield from _showing(
             len(overview.lists.rows), overview.lists.count, is_all=is_all
         )
+
+
+def shortage_lines(terminal: Terminal, full: Sequence[Advice]) -> Iterator[str]:
+    for one in full:
+        yield ""
+        yield terminal.paint(f"{_BAD} {one.title}", RED)
+        yield from terminal.paragraph(one.text)
+        for why, command in one.commands:
+            yield f"{why}: {command}"
 
 
 def _showing(shown: int, total: int, *, is_all: bool) -> Iterator[str]:

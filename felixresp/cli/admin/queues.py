@@ -20,6 +20,8 @@ from felixresp.client.errors import FatalError, ReplyError
 from felixresp.client.overview import ListQueue, Overview, Stream
 from felixresp.client.queues import ask_queues
 from felixresp.client.queues.reasons import find_cause
+from felixresp.client.reports.shortage_advice import advise
+from felixresp.client.reports.shortages import ask_shortages
 from felixresp.client.reports.task_stats import NO_TASKS, Tasks
 from felixresp.display.diagnosis import BADGES, Finding, finding, findings
 from felixresp.display.escaping import printable, truncate
@@ -32,8 +34,8 @@ examples:
   felixresp queues --watch
   felixresp queues --match 'mail*' --sort waiting --json
 
-Exits with status 0 if no queue needs attention, 3 if one does,
-and 1 if the server is unreachable or refuses the request.
+Exits with status 0 if no queue needs attention, 3 if one does or if memory or
+disk is full, and 1 if the server is unreachable or refuses the request.
 """
 _EXIT_NEEDS_ATTENTION = 3
 _NO_GROUP = "no-group"  # Task queues among these are nogroup, the others idle.
@@ -166,15 +168,20 @@ class _View:
         args = self._args
         overview = self._select(lambda *words: self._server.run(ask_queues(*words)))
         self._last_ms = overview.now
-        self.status = _EXIT_NEEDS_ATTENTION if overview.needing_attention else 0
+        shortages = self._server.run(ask_shortages())
+        full = advise(shortages, self._server.signed_in_url)
+        self.status = _EXIT_NEEDS_ATTENTION if overview.needing_attention or full else 0
         tasks = NO_TASKS if args.match or args.state else failed_tasks(self._server)
         if args.json:
-            return [self._json(overview, tasks)]
+            return [self._json(overview, tasks, full=shortages, advice=full)]
         if args.match and not overview.streams and not overview.lists.count:
-            return [f"No queue matches {printable(os.fsencode(args.match))}"]
+            nothing = f"No queue matches {printable(os.fsencode(args.match))}"
+            return [nothing, *queue_tables.shortage_lines(self.terminal, full)]
         found = [self._with_reason(one, overview.now) for one in findings(overview)]
         return list(
-            queue_tables.lines(self.terminal, overview, found, tasks, is_all=args.all)
+            queue_tables.lines(
+                self.terminal, overview, found, tasks, full, is_all=args.all
+            )
         )
 
     @property
@@ -184,13 +191,15 @@ class _View:
             return _FINDINGS_MAX
         return min(_FINDINGS_MAX, max(1, self.terminal.lines // _LINES_PER_FINDING))
 
-    def _json(self, queues: Overview, tasks: Tasks) -> str:
+    def _json(self, queues: Overview, tasks: Tasks, **more: object) -> str:
         """The released keys are about streams, so queues have a key of their own."""
         streams = self._select(partial(ask_overview, self._server))
         streams = replace(streams, queues=queues.count, retrying=queues.retrying)
         names = "states", "matching", "rows", "worst"
         by_queue = {name: getattr(queues, name) for name in names}
-        return json_line(streams, by_queue=by_queue, failing_tasks=tasks.failing)
+        return json_line(
+            streams, by_queue=by_queue, failing_tasks=tasks.failing, **more
+        )
 
     def _select(self, ask: _Ask) -> Overview:
         overview = self._ask(ask)

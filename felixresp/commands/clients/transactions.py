@@ -7,7 +7,11 @@ blocks inside it, and cold data is loaded synchronously.
 from __future__ import annotations
 
 from felixresp.commands.args import Args
-from felixresp.commands.backpressure import check_transaction, is_low_on_space
+from felixresp.commands.backpressure import (
+    check_transaction,
+    is_low_on_space,
+    make_room,
+)
 from felixresp.commands.clients.exec_loop import run_queued
 from felixresp.commands.context import Answer, Context
 from felixresp.commands.error_texts import CommandError, exec_abort
@@ -36,6 +40,10 @@ def exec_(ctx: Context, _args: Args) -> Answer:
     queued, failed = client.queued, client.queue_failed
     if queued is None:
         raise CommandError(_EXEC_WITHOUT_MULTI)
+    is_low = is_low_on_space(ctx)
+    # First, as a result may be watched. Reads also run while clients are paused.
+    if is_low and any(command.writes for command, _ in queued):
+        is_low = not make_room(ctx)
     touched = any(
         ctx.keyspace.version(db, key) != seen
         for (db, key), seen in client.watched.items()
@@ -45,8 +53,8 @@ def exec_(ctx: Context, _args: Args) -> Answer:
         raise CommandError(_EXEC_ABORT)
     if touched:
         return NIL_ARRAY
-    ctx.space.low_at_exec = is_low_on_space(ctx)
-    if ctx.space.low_at_exec:
+    ctx.space.low_at_exec = is_low
+    if is_low:
         try:
             check_transaction(ctx, queued)
         except CommandError as exc:

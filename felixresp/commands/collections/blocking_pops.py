@@ -9,7 +9,7 @@ from math import ceil
 from typing import Final
 
 from felixresp.commands.args import INT64_MAX, integer
-from felixresp.commands.backpressure import is_low_on_space
+from felixresp.commands.backpressure import holds_back_jobs
 from felixresp.commands.context import Block, Context
 from felixresp.commands.error_texts import (
     SYNTAX,
@@ -72,9 +72,7 @@ def wait(
     # The clock is cut to whole ms, so one more makes sure that the time has passed.
     block = Block(keys, ctx.now_ms + timeout_ms + 1 if timeout_ms else None)
     block.pops = cls
-    if is_low_on_space(
-        ctx
-    ):  # Room can come from anywhere, also from outside the server.
+    if holds_back_jobs(ctx):  # Room can come from anywhere, even outside the server.
         block.retry_ms = ctx.now_ms + _ROOM_CHECK_MS
     return block
 

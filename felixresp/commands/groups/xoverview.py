@@ -19,6 +19,7 @@ from felixresp.commands.glob import Match, matcher, only_match
 from felixresp.commands.groups.held_by import held_by
 from felixresp.commands.groups.paging import read_count, read_skip
 from felixresp.commands.groups.top_k import TopK
+from felixresp.commands.groups.xoverview_full import shortages
 from felixresp.commands.groups.xoverview_lists import (
     ListRow,
     keys_in_use,
@@ -89,6 +90,7 @@ class Options:
     hour: bool = False
     lists: bool = False
     by_queue: bool = False
+    full: bool = False
     figures: bool = False
     rows_of: list[bytes] | None = None
 
@@ -99,11 +101,17 @@ class Options:
             self.lists = True
         elif option == b"BYQUEUE":
             self.by_queue = True
+        elif option == b"FULL":
+            self.full = True
         elif option == FIGURES:
             self.figures = True
         elif option == ROWS_OF:
             self.rows_of = args.rest()
-        elif option == b"MATCH":
+        else:
+            self._read_selection(option, args)
+
+    def _read_selection(self, option: bytes, args: Args) -> None:
+        if option == b"MATCH":
             pattern = args.bytes()
             self.matches, self.key = matcher(pattern), only_match(pattern)
         elif option == b"STATE":
@@ -229,6 +237,8 @@ class _Overview:
         reply[b"scheduled"] = self._sums.scheduled
         if options.lists:
             reply[b"lists"] = yield from self._show_lists()
+        if options.full:
+            reply[b"full"] = shortages(self._ctx)
         if options.figures:
             reply[b"figures"] = b"\n".join(self._figures)
         return Map(tuple(reply.items()))
@@ -461,7 +471,7 @@ class _Overview:
 
 ROWS: tuple[Row, ...] = (
     Row("XOVERVIEW [MATCH pattern] [STATE state] [SORT column] [SKIP count]"
-        " [COUNT count] [WORST count] [HOUR] [LISTS] [BYQUEUE]",
+        " [COUNT count] [WORST count] [HOUR] [LISTS] [BYQUEUE] [FULL]",
         xoverview, -1, "readonly @stream @consume", None,
         "stream", "0.2.0",
         "O(N) where N is the number of streams and groups; with LISTS, of keys",

@@ -147,7 +147,11 @@ def get(ctx: Context, args: Args) -> Reply:
 
 def mget(ctx: Context, args: Args) -> Reply:
     keyspace, db = ctx.keyspace, ctx.client.db
-    values = (keyspace.count_read(keyspace.use(db, key)) for key in args.rest())
+    keys = args.rest()
+    values = [keyspace.count_read(keyspace.use(db, key)) for key in keys]
+    if ctx.settings.maxmemory_expire_results == "yes":
+        for key, found in zip(keys, values, strict=True):
+            ctx.space.early_expiry.note_read(key, found is not None, ctx.now_ms)
     return [value.data if isinstance(value, String) else None for value in values]
 
 

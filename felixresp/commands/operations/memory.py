@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from felixresp.commands.args import Args
 from felixresp.commands.context import Context
+from felixresp.commands.early_expiry import is_memory_full
 from felixresp.commands.error_texts import SYNTAX, CommandError
 from felixresp.commands.help import help_row
 from felixresp.commands.row import Row, container, one_key
@@ -96,7 +97,7 @@ def doctor(ctx: Context, _args: Args) -> Reply:
     used, peak = info["used_memory"], info["used_memory_peak"]
     system, clients = info["total_system_memory"], info["mem_clients_normal"]
     lines = []
-    if 0 < ctx.settings.maxmemory < ctx.keyspace.data_bytes:
+    if is_memory_full(ctx.keyspace):
         lines.append(
             f"The data takes {_mib(ctx.keyspace.data_bytes)}, more than maxmemory:"
             " commands that add data are refused. Delete keys, or raise maxmemory."

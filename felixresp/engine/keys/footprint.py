@@ -59,7 +59,12 @@ class Footprint:
         takes half of the usable memory: the process may need twice what is counted."""
         limit = self._ledger.settings.maxmemory
         threshold = limit - limit // 8 if limit else self.usable_bytes // 2
+        if limit and self._ledger.settings.maxmemory_expire_results == "yes":
+            threshold += self.result_bytes()  # They make room when it is needed.
         return threshold > 0 and self.exceeds(threshold)
+
+    def result_bytes(self) -> int:
+        return sum([database.results.size_bytes for database in self._databases])
 
     def _counted_bytes(self) -> int:
         size, scripts = self.keys_bytes + self._ledger.lookahead_bytes, self._scripts

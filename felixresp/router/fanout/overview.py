@@ -94,6 +94,9 @@ class _Overview:
             elif name == b"worst":
                 order = _stream_order(b"state")
                 merged[name] = yield from self._page(answers, (name,), order)
+            elif name == b"full":
+                rows = [row for value in values for row in replies.items(value)]
+                merged[name] = replies.array(rows)
             elif name == b"lists":
                 merged[name] = yield from self._lists(answers, values)
             else:

@@ -21,6 +21,7 @@ from felixresp.tasks.worker.reconcile_loop import ReconcileLoop
 from felixresp.worker.client import Client, ResponseError
 from felixresp.worker.consumer import Entry, consumer_name
 from felixresp.worker.polling import Poller
+from felixresp.worker.shortages import log_shortages
 
 if TYPE_CHECKING:
     from felixresp.tasks.worker.metrics import Metrics
@@ -140,7 +141,9 @@ class Supervisor:
         log.info(text, self._name, ", ".join(app.queues), *sizes)
         loops: dict[str, ReconcileLoop] = {}
         async with asyncio.TaskGroup() as tasks:
-            polls, background = [], []
+            polls = []
+            watch = log_shortages(client, app.url, log.warning)
+            background = [tasks.create_task(watch)]
 
             def serve(name: str, stream: str) -> None:
                 if stream in self._claims or self.is_stopping:

@@ -22,4 +22,5 @@ async def list_queue(visit: Visit) -> Page | Message:
     except ReplyError as error:
         refusal = str(error)
     context = {"row": row, "elements": elements, "refusal": refusal}
-    return Page("list.html", context, found.now)
+    full = await server.shortages()
+    return Page("list.html", context | {"full": full}, found.now)

@@ -11,6 +11,7 @@ from felixresp.client.overview import Overview, exactly
 from felixresp.client.queues import affected, ask_queues
 from felixresp.client.queues.groups import as_description, describe_each
 from felixresp.client.queues.reasons import find_cause
+from felixresp.client.reports.shortage_advice import Advice
 from felixresp.client.reports.task_stats import NO_TASKS, Tasks
 from felixresp.display.diagnosis import Finding, NextStep, findings, headline, sentence
 from felixresp.display.explanations import pattern_line
@@ -55,6 +56,7 @@ async def overview(visit: Visit) -> Page:
     arguments += [] if search or state_filter or skip else ["WORST", _FINDINGS]
     found = await visit.session.server.run(ask_queues(*arguments))
     tasks = NO_TASKS if search or state_filter or skip else await failed_tasks(visit)
+    full = await visit.session.server.shortages()
     # One pager turns the pages of both tables.
     lists = {"": found.lists.count, "look": found.lists.unconsumed}.get(state_filter, 0)
     total = max(found.matching, lists)
@@ -62,9 +64,11 @@ async def overview(visit: Visit) -> Page:
         "overview.html",
         {
             "found": found,
-            "alarm": found.lists.unconsumed
+            "full": full,
+            "alarm": full
+            or found.lists.unconsumed
             or any(map(found.states.get, _ALARM_STATES)),
-            "headline": _headline(found, tasks, search),
+            "headline": _headline(found, tasks, full, search),
             "failing": tasks.failing,
             "findings": await _findings(visit, found),
             "lists": found.lists.in_state(state_filter),
@@ -81,10 +85,10 @@ async def overview(visit: Visit) -> Page:
     )
 
 
-def _headline(found: Overview, tasks: Tasks, search: str) -> str:
+def _headline(found: Overview, tasks: Tasks, full: list[Advice], search: str) -> str:
     if search and not found.streams and not found.lists.count:
         return f"No queue has “{search}” in its name"
-    return headline(found, tasks)
+    return headline(found, tasks, full)
 
 
 def containing(text: str) -> bytes:

@@ -51,6 +51,7 @@ async def queue(visit: Visit) -> Page | Message:
         "whole": queue_of(key),
         "lead": _lead(stream, now),
         "outages": (await failed_tasks(visit, key)).outages,
+        "full": await visit.session.server.shortages(),
         "group": None,
         "others": [group for group in stream.groups if group.name != name],
         "more": await _unlisted_groups(visit, stream, name),

@@ -330,7 +330,8 @@ def test_a_backlog_drains_only_while_its_results_fit(driver):
 def finish_and_take(driver):
     """As BullMQ: one script stores a result and hands out the next job."""
     store = "redis.call('set', 'r' .. redis.call('incr', 'n'), string.rep('x', 32768))"
-    return evaluate(driver, f"redis.call('lrem', 'active', 1, 'a') {store}")
+    take = "return redis.call('rpoplpush', 'wait', 'active')"
+    return evaluate(driver, f"redis.call('lrem', 'active', 1, 'a') {store} {take}")
 
 
 @pytest.mark.parametrize("reports_progress", [False, True])
@@ -406,3 +407,69 @@ def test_a_script_drains_lists_that_have_taken_most_of_the_reserve(driver):
     assert not is_refused(evaluate(driver, take))
     accepted_kib(driver, "RPUSH %s %s")
     assert is_refused(evaluate(driver, take))
+
+
+@pytest.mark.usefixtures("full")
+@pytest.mark.parametrize(
+    ("pop", "line"),
+    [
+        ("ZPOPMIN none", "ZADD due 1 a"),
+        ("ZPOPMIN due", "ZADD due 1 x 2 y"),
+        ("ZPOPMIN due", f"ZADD due 1 {'x' * 200}"),
+        ("ZPOPMIN due", f"XADD s * job {'x' * 200}"),
+    ],
+)
+def test_no_more_is_written_than_was_popped(driver, pop, line):
+    driver.run(pop)
+    assert is_refused(run(driver, line))
+
+
+def test_large_jobs_that_were_popped_together_all_move(driver, fill):
+    job = "x" * 50 * KiB
+    run(driver, f"ZADD due 0 a{job} 0 b{job}")
+    driver.run("ZPOPMIN due 2")
+    fill()
+
+    refused = [is_refused(run(driver, f"XADD s * job {job}")) for _ in range(3)]
+    assert refused == [False, False, True]
+
+
+@pytest.mark.usefixtures("full")
+def test_a_worker_without_a_reserve_is_refused_only_scripts_that_take_jobs(driver):
+    evaluate(driver, TAKE)
+    evaluate(driver, PROGRESS)
+    use_up_reserve(driver)
+    read = "local job = redis.call('zrange', 'due', 0, 0)[1] "
+    trim = "redis.call('zremrangebyscore', 'due', 0, 1) "
+    unlock = "redis.call('get', 'lock') redis.call('del', 'lock') "
+
+    for text in (unlock, TAKE, trim + read, read + unlock, trim + PROGRESS):
+        assert not is_refused(evaluate(driver, text)), text
+    for text in (read + TAKE, read + trim, unlock + 'redis.call("RPOP", "jobs")'):
+        assert is_refused(evaluate(driver, text)), text
+
+
+@pytest.mark.usefixtures("full")
+def test_a_rate_limiter_does_not_get_the_reserve(driver):
+    evaluate(driver, "redis.call('zremrangebyscore', 'due', 0, 1)")
+    assert is_refused(transaction(driver, "HSET session a 1"))
+
+
+@pytest.mark.parametrize("protects", ["yes", "no"])
+def test_a_script_that_has_written_finishes_beyond_the_reserve(driver, protects):
+    driver.run(f"CONFIG SET maxmemory 100kb maxmemory-protect-jobs {protects}")
+    text = """
+        redis.call('setrange', 'large', 3000000, 'x')
+        redis.call('rpush', 'q', 'a', 'b')
+        return redis.call('blmovem', 'q', 'to', 'LEFT', 'LEFT', 0, 'COUNT', 2, 'BULK')
+    """
+    assert evaluate(driver, text) == [b"a", b"b"]
+
+
+@pytest.mark.usefixtures("full")
+def test_unprotected_jobs_are_popped_and_have_no_reserve(driver):
+    driver.run("CONFIG SET maxmemory-protect-jobs no")
+
+    assert driver.show("BLPOP jobs 0") == ["jobs", "a"]
+    assert is_refused(run(driver, "LPUSH jobs a"))
+    assert use_up_reserve(driver) == 0

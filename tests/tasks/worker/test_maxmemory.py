@@ -61,3 +61,24 @@ def test_refused_results_hold_up_no_other_queue(start, client, server):
 
     assert worker.pids("other")
     assert client.xpending("default", "workers")["pending"] == 2
+
+
+def test_a_stopped_queue_is_explained_and_drains_once_results_expire(
+    start, client, server
+):
+    sample.app.url = server.url
+    *_, awaited = [sample.add.enqueue(number, 1) for number in range(20)]
+    client.config_set("maxmemory", 1)
+    try:
+        client.set("{q}:result:1", '{"status":"FAILED"' + " " * 2**21 + "}", ex=600)
+        worker = start()
+        until(lambda: "CONFIG SET maxmemory-expire-results yes`" in worker.log)
+        assert client.xlen("default") == 20
+
+        awaited.refresh()
+        client.config_set("maxmemory-expire-results", "yes")
+
+        assert awaited.result(WAIT_S) == 20
+        until(lambda: client.xlen("default") == 0)
+    finally:
+        client.config_set("maxmemory", 0, "maxmemory-expire-results", "no")

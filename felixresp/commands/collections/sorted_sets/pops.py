@@ -20,6 +20,7 @@ from felixresp.commands.row import Row, key_range, keys_counted, one_key
 from felixresp.engine.collections.deltas import PUT, REMOVE
 from felixresp.engine.collections.ranking import Pairs
 from felixresp.engine.collections.sorted_set import SortedSet, put_words
+from felixresp.engine.streams.nodes import total_bytes
 from felixresp.protocol.reply import NIL_ARRAY, Reply
 
 
@@ -43,6 +44,9 @@ def _pop_from_key(ctx: Context, args: Args, highest: bool) -> Reply:
     if value is None or not count:
         return []
     pairs = _pop(ctx, value, highest, count)
+    if not (highest or ctx.in_script):  # See backpressure._moves_popped().
+        ctx.client.popped_members = len(pairs.members)
+        ctx.client.popped_bytes = total_bytes(pairs.members)
     return with_scores(ctx, pairs) if counted else flat(pairs)
 
 

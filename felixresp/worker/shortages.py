@@ -1,0 +1,59 @@
+"""Log that the server's memory or disk is full.
+
+Workers ask now and then: it may be only producers or handlers that are refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+from typing import Any
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.reports.shortage_advice import advise
+from felixresp.client.reports.shortages import ASK_FULL, read_shortages
+from felixresp.client.url import ServerUrl
+from felixresp.worker.client import Client, RedisError, is_transient
+
+FIRST_CHECK_S = 2.0
+_CHECK_S = 5.0
+_REFUSED_S = 3600.0  # The server is older, or the user lacks XOVERVIEW.
+_REPEAT_S = 300.0
+
+
+class ShortageLog:
+    def __init__(self, url: ServerUrl, log: Callable[[str], None]) -> None:
+        self._url = url
+        self._log = log
+        self._logged_at = -math.inf
+
+    def note(self, reply: Any) -> float:
+        """Log a reply to ASK_FULL, and return the seconds until the next check."""
+        if isinstance(reply, Exception):
+            return _CHECK_S if is_transient(reply) else _REFUSED_S
+        if time.monotonic() < self._logged_at + _REPEAT_S:
+            return _CHECK_S
+        try:
+            shortages = read_shortages(reply)
+        except ReplyError:
+            return _REFUSED_S
+        for one in advise(shortages, self._url):
+            self._logged_at = time.monotonic()
+            commands = " ".join(f"{why}: `{line}`." for why, line in one.commands)
+            self._log(f"the server has no room. {one.title}. {one.text} {commands}")
+        return _CHECK_S
+
+
+async def log_shortages(client: Client, url: str, log: Callable[[str], None]) -> None:
+    """Check the server until cancelled."""
+    shortages, pause_s = ShortageLog(ServerUrl.parse(url), log), FIRST_CHECK_S
+    task = asyncio.current_task()
+    while task and not task.cancelling():  # redis-py may swallow a cancellation.
+        await asyncio.sleep(pause_s)
+        try:
+            (reply,) = await client.send_once([ASK_FULL])
+        except (RedisError, OSError) as error:
+            reply = error
+        pause_s = shortages.note(reply)

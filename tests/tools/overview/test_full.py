@@ -1,0 +1,120 @@
+"""The tools say that memory or disk is full, and their commands help."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import subprocess
+
+import pytest
+
+from felixresp.client.errors import ReplyError
+from felixresp.client.reports.shortage_advice import advise
+from felixresp.client.reports.shortages import ask_shortages
+from felixresp.client.round_trips import run_trips
+from felixresp.client.url import ServerUrl
+from felixresp.config import Settings
+from tests.server.running import RunningServer
+from tests.support.memory_store import MemoryStore
+from tests.support.needs import needs
+from tests.support.server_process import ServerProcess
+from tests.support.waiting import WAIT_S, until
+from tests.tools.overview.conftest import Tools
+from tests.web.reader import Reader
+
+RESULT = json.dumps({"status": "SUCCESSFUL", "return_value": "x" * 50_000})
+
+
+@pytest.fixture
+def server(request, tmp_path):
+    with ServerProcess.start(tmp_path, *getattr(request, "param", ())) as process:
+        yield process
+
+
+@pytest.fixture
+def full(tools):
+    tools.ask("XGROUP CREATE mail g 0 MKSTREAM")
+    for number in range(50):
+        tools.redis.set(f"{{mail}}:result:{number}", RESULT, ex=600)
+    tools.ask("CONFIG SET maxmemory 2mb")
+    return tools
+
+
+@pytest.mark.parametrize(
+    ("server", "title"),
+    [
+        ((), "Memory is full"),
+        pytest.param(
+            ("--shards=2",), "Memory is full in shard", marks=pytest.mark.slow
+        ),
+    ],
+    indirect=["server"],
+)
+def test_a_viewer_is_told_what_takes_the_memory(full, title):
+    assert full.metrics()["memory_full"] == 1
+    texts = [full.page("/queue?key=mail").text]
+    full.restrict("~* +xoverview +ping +select +client|setinfo")
+    texts += full.call("queues", 3), full.call("queues --match x", 3)
+
+    for text in (*texts, full.page("/").text):
+        assert title in text
+        assert "takes 2.4 MiB, and maxmemory is 2.0 MiB: 99% task results." in text
+        assert "CONFIG SET maxmemory-expire-results yes" in text
+        assert not re.search("queue is healthy|LOOK|--user", text)
+    (found,) = json.loads(full.call("queues --json", 3))["full"]
+    assert (found["cause"], found["maxmemory"]) == ("maxmemory", 2**21)
+    assert 2_500_000 < found["used_by"]["results"] < found["used"]
+
+
+@needs("redis-cli")
+@pytest.mark.parametrize("choice", [0, 1])
+def test_each_command_helps_as_it_is_printed(full, choice):
+    full.restrict("~* +@all")
+    (advice,) = json.loads(full.call("queues --json", 3))["advice"]
+
+    words = shlex.split(advice["commands"][choice][1])
+    subprocess.run(words, input=b"LOOK\n", check=True, timeout=WAIT_S)
+
+    assert "--user" in words
+    assert "1 queue is healthy" in full.call("queues")
+    assert full.ask("XADD mail * a 1")
+
+
+@pytest.mark.slow
+def test_early_expiry_is_counted_logged_and_durable(full, server, tmp_path):
+    full.ask("CONFIG SET maxmemory-expire-results yes")
+
+    until(lambda: "10 results have expired early" in "".join(server.lines))
+    assert full.metrics()["results_expired_early_total"] == 10
+    kept = set(full.redis.keys())
+    server.kill()
+    with ServerProcess.start(tmp_path, port=server.port):
+        assert set(full.redis.keys()) == kept
+
+
+def test_a_full_disk_is_told(capsys):
+    store = MemoryStore(Settings())
+    with (
+        RunningServer(store) as running,
+        Reader(f"redis://127.0.0.1:{running.port}") as reader,
+    ):
+        store.writable = lambda: False
+        running.until(lambda server: server.check_disk_space() or server.space.full)
+        tools = Tools(running.port, reader, capsys)
+
+        for text in (tools.call("queues", 3), tools.page("/").text):
+            assert "The disk is full" in text
+
+
+def test_an_older_server_is_asked_for_info_and_offered_no_newer_setting():
+    info = "shards:2\r\nmaxmemory:4194304\r\nused_memory_counted:6000000\r\n"
+    replies = {"XOVERVIEW": ReplyError("ERR syntax error"), "INFO": info}
+
+    found = run_trips(ask_shortages(), lambda sent: [replies[sent[0][0]]])
+
+    (advice,) = advise(found, ServerUrl.parse("unix:///run/a%20b"))
+    assert [line for _, line in advice.commands] == [
+        "redis-cli -s '/run/a b' CONFIG SET maxmemory 5mb",
+        "redis-cli -s '/run/a b' --memkeys",
+    ]
