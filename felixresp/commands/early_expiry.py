@@ -14,7 +14,7 @@ from felixresp.engine.keys.keyspace import EXPIRED_EARLY, Keyspace
 from felixresp.engine.keys.results import CELERY_RESULT, is_result_key
 from felixresp.engine.strings.string_value import String
 
-_LOOKS_MAX: Final = 250  # In one call.
+_LOOKS_MAX: Final = 100  # In one call.
 _LOOK_BYTES: Final = 16 * 1024  # Searching this much of a value counts as a look.
 # A little more than necessary is freed, so that most writes find room.
 _HEADROOM_SHARE: Final = 64

@@ -13,7 +13,7 @@ from felixresp.cli.admin.entry import show_entry, show_ticket
 from felixresp.cli.admin.invocation import describe, perform
 from felixresp.cli.admin.list_details import show_list
 from felixresp.cli.admin.overview_request import ask_overview
-from felixresp.cli.admin.queue_tables import group_lines
+from felixresp.cli.admin.queue_tables import group_lines, shortage_lines
 from felixresp.cli.admin.stream_details import (
     partition_lines,
     setting_lines,
@@ -38,6 +38,8 @@ from felixresp.client.queues.groups import (
 )
 from felixresp.client.queues.reasons import count_retries, retry_sample
 from felixresp.client.queues.schedules import Schedules, read_schedules
+from felixresp.client.reports.shortage_advice import advise
+from felixresp.client.reports.shortages import ask_shortages
 from felixresp.display.diagnosis import finding, worst_group
 from felixresp.display.escaping import printable, shell_quoted, wrapped
 from felixresp.display.explanations import (
@@ -157,6 +159,9 @@ def _run(server: Client, args: Namespace) -> int:
         if args.group is not None:
             rows = [row for row in rows if row.group == os.fsencode(args.group)]
         for line in outage_lines(Terminal(), rows, now):
+            print(line)
+        full = advise(server.run(ask_shortages()), server.signed_in_url)
+        for line in shortage_lines(Terminal(), full):
             print(line)
     return 0
 

@@ -46,12 +46,13 @@ async def queue(visit: Visit) -> Page | Message:
         return Message(404, f"No queue {printable(key)}", text)
     first = stream.groups[0].name if stream.groups else None
     name = visit.name("group") or first
+    full = await visit.session.server.shortages()
     context = {
         "stream": stream,
         "whole": queue_of(key),
-        "lead": _lead(stream, now),
+        "lead": _lead(stream, now, is_full=bool(full)),
         "outages": (await failed_tasks(visit, key)).outages,
-        "full": await visit.session.server.shortages(),
+        "full": full,
         "group": None,
         "others": [group for group in stream.groups if group.name != name],
         "more": await _unlisted_groups(visit, stream, name),
@@ -113,7 +114,7 @@ async def _unlisted_groups(
     return [name for row in rows if (name := named(row)["name"]) not in listed]
 
 
-def _lead(stream: Stream, now: int) -> str:
+def _lead(stream: Stream, now: int, *, is_full: bool) -> str:
     """Summarize the queue's groups, starting with the worst."""
     if stream.state == "nogroup":
         return sentence(stream, worst_group(stream), now)
@@ -122,7 +123,7 @@ def _lead(stream: Stream, now: int) -> str:
     worst, others = stream.groups[0], stream.group_count - 1
     has_failures = stream.dead_letters or stream.retrying
     if not needs_attention(worst, stream):
-        healthy = "" if has_failures else _healthy(stream.group_count)
+        healthy = "" if has_failures or is_full else _healthy(stream.group_count)
         return f"{sentence(stream, worst, now)} {healthy}".strip()
     since = f" since {timestamp(worst.since, now)}" if worst.since else ""
     state = f"{group_badge(stream, worst).label}{since}"

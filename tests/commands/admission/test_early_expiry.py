@@ -121,13 +121,13 @@ def test_each_write_expires_only_a_slice_and_is_accepted(driver):
     assert driver.run("SET a 1") == OK
     assert evaluate(driver, "return redis.call('incr', 'a')") == 2
     assert transaction(driver, "INCR a") == [3]
-    assert driver.run("DBSIZE") == 1001
+    assert 1500 < driver.run("DBSIZE") < 1800
 
 
 def test_keys_that_must_stay_are_looked_at_once(driver):
-    for number in range(400):
+    for number in range(150):
         store(driver, f"celery-task-meta-{number}", celery("STARTED"))
-    driver.run("CONFIG SET maxmemory 100kb")
+    driver.run("CONFIG SET maxmemory 50kb")
 
     for is_left in (True, False, False):
         assert is_refused(driver.run("SET a 1"))

@@ -46,7 +46,7 @@ def test_settings_are_found_by_pattern(driver: Driver) -> None:
 
 
 def test_facts_are_shown_like_settings_and_cannot_be_set(driver: Driver) -> None:
-    assert driver.run("CONFIG GET appendonly SAVE maxmemory*") == Map(
+    assert driver.run("CONFIG GET appendonly SAVE maxm*y") == Map(
         (
             (b"maxmemory", b"0"),
             (b"appendonly", b"yes"),

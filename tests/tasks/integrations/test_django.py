@@ -335,6 +335,19 @@ def test_above_maxmemory_a_job_runs_with_or_without_a_reserve(
     assert (sent[-1], result.status) == (("task_finished", "SUCCESSFUL"), status)
 
 
+def test_only_finished_records_expire_early(worker, client):
+    finished = add.enqueue(1)
+    worker.run_until_empty()
+    waiting = add.enqueue(2)
+
+    client.config_set("maxmemory", 1, "maxmemory-expire-results", "yes")
+    client.delete("nothing")  # A write has results expire.
+    client.config_set("maxmemory", 0, "maxmemory-expire-results", "no")
+
+    assert client.keys(f"*{finished.id}*") == []
+    assert add.get_result(waiting.id).status == "READY"
+
+
 def test_jobs_of_one_key_keep_their_order_through_a_retry(worker):
     first = flaky.using(key=7).using(priority=1).enqueue(1)
     second = add.using(key="7").enqueue(1)

@@ -3,6 +3,7 @@
 import pytest
 
 from felixresp.config import Settings
+from felixresp.tasks import producer
 from tests.server.running import RunningServer
 from tests.support.memory_store import MemoryStore
 from tests.support.waiting import WAIT_S, until
@@ -82,3 +83,43 @@ def test_a_stopped_queue_is_explained_and_drains_once_results_expire(
         until(lambda: client.xlen("default") == 0)
     finally:
         client.config_set("maxmemory", 0, "maxmemory-expire-results", "no")
+
+
+def test_a_unique_job_that_ends_at_once_is_not_added_again(
+    start, client, server, monkeypatch
+):
+    def adopt_late(*args):
+        monkeypatch.undo()
+        until(lambda: client.xlen("default") == 0)
+        client.config_set("maxmemory", 1)
+        client.delete("nothing")  # A write has results expire.
+        client.config_set("maxmemory", 0)
+        return producer.adopt_original_ids(*args)
+
+    sample.app.url = server.url
+    start()
+    monkeypatch.setattr(producer, "adopt_original_ids", adopt_late)
+    client.config_set("maxmemory-expire-results", "yes")
+    try:
+        sample.add.using(unique="once").enqueue(1, 2)
+    finally:
+        client.config_set("maxmemory-expire-results", "no")
+
+    assert client.xinfo_stream("default")["entries-added"] == 1
+
+
+def test_without_protection_a_running_worker_still_takes_jobs(start, client, server):
+    sample.app.url = server.url
+    worker = start()
+    sample.add.enqueue(1, 2).result(WAIT_S)
+    client.execute_command("XGROUP PAUSE default workers")
+    job = sample.add.enqueue(3, 4)
+    client.config_set("maxmemory", 1, "maxmemory-protect-jobs", "no")
+    try:
+        until(lambda: "Memory is full" in worker.log)
+        client.execute_command("XGROUP RESUME default workers")
+        until(lambda: "finished jobs hold up default" in worker.log)
+    finally:
+        client.config_set("maxmemory", 0, "maxmemory-protect-jobs", "yes")
+
+    assert job.result(WAIT_S) == 7

@@ -9,6 +9,7 @@ import subprocess
 
 import pytest
 
+from conformance.servers import shard_flags
 from felixresp.client.errors import ReplyError
 from felixresp.client.reports.shortage_advice import advise
 from felixresp.client.reports.shortages import ask_shortages
@@ -28,7 +29,8 @@ RESULT = json.dumps({"status": "SUCCESSFUL", "return_value": "x" * 50_000})
 
 @pytest.fixture
 def server(request, tmp_path):
-    with ServerProcess.start(tmp_path, *getattr(request, "param", ())) as process:
+    flags = shard_flags() if getattr(request, "param", False) else ()
+    with ServerProcess.start(tmp_path, *flags) as process:
         yield process
 
 
@@ -44,16 +46,14 @@ def full(tools):
 @pytest.mark.parametrize(
     ("server", "title"),
     [
-        ((), "Memory is full"),
-        pytest.param(
-            ("--shards=2",), "Memory is full in shard", marks=pytest.mark.slow
-        ),
+        (False, "Memory is full"),
+        pytest.param(True, "Memory is full in shard", marks=pytest.mark.slow),
     ],
     indirect=["server"],
 )
 def test_a_viewer_is_told_what_takes_the_memory(full, title):
     assert full.metrics()["memory_full"] == 1
-    texts = [full.page("/queue?key=mail").text]
+    texts = [full.page("/queue?key=mail").text, full.call("explain mail")]
     full.restrict("~* +xoverview +ping +select +client|setinfo")
     texts += full.call("queues", 3), full.call("queues --match x", 3)
 
@@ -61,7 +61,7 @@ def test_a_viewer_is_told_what_takes_the_memory(full, title):
         assert title in text
         assert "takes 2.4 MiB, and maxmemory is 2.0 MiB: 99% task results." in text
         assert "CONFIG SET maxmemory-expire-results yes" in text
-        assert not re.search("queue is healthy|LOOK|--user", text)
+        assert not re.search("healthy|LOOK|--user", text)
     (found,) = json.loads(full.call("queues --json", 3))["full"]
     assert (found["cause"], found["maxmemory"]) == ("maxmemory", 2**21)
     assert 2_500_000 < found["used_by"]["results"] < found["used"]
