@@ -98,12 +98,19 @@ def _leave_lock(folder: Path) -> None:
             path.unlink()
 
 
+def _create(file: Path, disk: Disk) -> None:
+    """Create an empty database atomically, which LMDB does not. From then on, the file
+    selects the engine."""
+    new = file.with_name("creating")
+    disk.remove(new)
+    with lmdb.open(str(new), subdir=False, lock=False, lib_version=ENGINE) as env:
+        env.sync(True)
+    disk.rename(new, file)
+
+
 def _open_environment(folder: Path) -> lmdb.Environment:
     """Open LMDB with the largest map, or with half of a limited address space."""
-    file = folder / "data.mdb"
-    # An existing file selects the engine that wrote it.
-    engine = None if file.exists() and file.stat().st_size else ENGINE
-    open_map = partial(lmdb.open, str(folder), max_dbs=len(_NAMES), lib_version=engine)
+    open_map = partial(lmdb.open, str(folder), max_dbs=len(_NAMES))
     map_bytes = _MAP_BYTES
     while True:
         try:
@@ -185,6 +192,8 @@ class CheckpointFile:
             self._refusal = with_repair(str(damage), self._directory)
             raise
         self._refusal = ""
+        if not self._file.exists():
+            _create(self._file, self._disk)
         self._env = _open_environment(self._path)
 
     def _roll_back(self) -> None:

@@ -30,13 +30,14 @@ def copied_bytes(tables: Mapping[str, Table]) -> int:
     """Return the most space that a checkpoint of deletions takes.
 
     It may copy every page, except those that hold the bulk of a backlog: a payload is
-    freed whole, and its slices can wait.
+    freed whole, and its slices can wait. The members that leave a large set or sorted
+    set are written to the journal as well.
     """
     total = sum(map(used_bytes, tables.values()))
     payloads, slices = tables[PAYLOADS], tables[SLICES]
     backlog = payloads["overflow_pages"] * payloads["psize"] + used_bytes(slices)
     lists = total // FREE_LIST_PART + slices["entries"] * _DEFERRED_BYTES
-    return total - backlog + lists
+    return total - backlog + lists + used_bytes(tables["deltas"])
 
 
 def has_readers(env: lmdb.Environment) -> bool:

@@ -38,8 +38,7 @@ def load(function: Load) -> Load:
 @load
 def appends(session: Session) -> None:
     """Write through several segments and checkpoints, also frames above a segment."""
-    # LMDB does not create its file atomically. Nothing is acknowledged by then.
-    session.begin("first start", refusal=Refusal.ALLOWED)
+    session.begin("first start")
     for phase in ("appends", "appends after a kill"):
         with session.server("--checkpoint-bytes=600kb"):
             session.begin(phase)

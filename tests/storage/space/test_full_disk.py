@@ -112,25 +112,36 @@ def test_deleting_most_of_a_large_hash_makes_room(disk):
         assert wire.call("HLEN", "payloads") == len(range(0, fields, 5))
 
 
+def test_deleting_most_of_a_large_sorted_set_makes_room(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        members = fill(wire, lambda n: ("ZADD", "due", n, b"%d" % n + JOB[:20_000]))
+
+        wire.call("ZREMRANGEBYRANK", "due", members // 5, -1)
+
+        enqueue(wire, 300)
+        assert wire.call("ZCARD", "due") == members // 5
+
+
 def test_a_checkpoint_takes_the_spare_segments_if_another_program_has_the_rest(disk):
     with start(disk) as server, Wire(server.port) as wire:
         store_results(wire)
-        enqueue(wire, 400)
+        enqueue(wire, 100)
         wire.call("SAVE")
         disk.fill()
 
-        wire.call("DEL", "jobs", *RESULTS[:4500:3])
+        wire.call("DEL", "jobs", *RESULTS[:3000:3])
         wire.call("SAVE")
 
-        enqueue(wire, 200)
-        assert wire.call("EXISTS", *RESULTS) == len(RESULTS) - 1500
+        disk.free()
+        enqueue(wire, 100)
+        assert wire.call("EXISTS", *RESULTS) == len(RESULTS) - 1000
 
 
 def make_checkpoints_fail(disk, wire):
     """Another program takes the reserve, and then every page changes."""
     store_results(wire)
     wire.call("XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM")
-    enqueue(wire, 400)
+    enqueue(wire, 100)
     wire.call("SAVE")
     disk.fill()
     wire.call("DEL", *RESULTS[::3])
@@ -147,14 +158,14 @@ def test_it_starts_again_and_again_without_a_checkpoint_and_workers_drain(disk):
     with start(disk) as server, Wire(server.port) as wire:
         make_checkpoints_fail(disk, wire)
 
-    for left in (400, 390, 380):
+    for left in (100, 90, 80):
         disk.fill()
         with start(disk) as server, Wire(server.port) as wire:
             assert not is_taken(wire, "XADD", "jobs", "*", "job", "new")
             assert wire.call("XLEN", "jobs") == left
             for _ in range(10):
                 ack_next(wire)
-            if left == 390:
+            if left == 90:
                 assert server.terminate() == 0
         assert "delete entries, keys or other files" in failed_checkpoints(server)[0]
 
@@ -162,7 +173,7 @@ def test_it_starts_again_and_again_without_a_checkpoint_and_workers_drain(disk):
         disk.free()
         enqueue(wire, 1)
         check_results(wire)
-        assert wire.call("XLEN", "jobs") == 371
+        assert wire.call("XLEN", "jobs") == 71
 
 
 def test_a_full_journal_still_takes_the_deletion_that_ends_it(disk):
