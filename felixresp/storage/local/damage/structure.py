@@ -181,6 +181,7 @@ class _Walk:
     def _check_tree(self, name: str, tree: Tree) -> None:
         if (
             tree.flags
+            or tree.page_bytes
             or tree.depth > DEPTH_MAX
             or (tree.root == NO_PAGE) != (tree.depth == 0)
         ):
