@@ -21,7 +21,10 @@ from felixresp.storage.local.disk_space import DiskSpace
 from felixresp.storage.local.lmdb_file import CheckpointFile
 from felixresp.storage.local.segments import JournalWriter, Preallocator
 
-_KEPT_BYTES: Final = 64 * 1024  # The journal does not lend its last space.
+# What the journal does not lend, so that workers have it after a kill; and what it keeps
+# once they are refused anyway.
+_KEPT_BYTES: Final = MiB // 2
+_LAST_BYTES: Final = 32 * 1024
 # The last quarter of a segment is kept for deletions, and half of that for claim
 # expiries and the like.
 _FOR_DELETIONS: Final = 1 / 4
@@ -50,12 +53,13 @@ class FullDisk:
         """Free all unused space for a checkpoint; return False if it had it already."""
         if self._is_lending:
             return False
+        kept_bytes = _KEPT_BYTES if self.find_room(for_deletions=False) else _LAST_BYTES
         self._is_lending = self._preallocator.paused = True
         self._lent_bytes = self._preallocator.ready * self._space.segment_bytes
         with suppress(OSError):
             while self._preallocator.release_space():
                 pass
-            self._lent_bytes += self._writer.shrink(_KEPT_BYTES)
+            self._lent_bytes += self._writer.shrink(kept_bytes)
         self.release_pages()  # A large value cannot use free pages that are scattered.
         return True
 

@@ -429,8 +429,9 @@ class Full(Disk):
 class Failing(Disk):
     """One call fails once ``failing`` is set."""
 
-    def __init__(self, call: str) -> None:
+    def __init__(self, call: str, code: int = errno.EIO) -> None:
         self.failing = False
+        self._code = code
         self._call = call
 
     def pwrite(self, file: int, data: bytes, offset: int) -> int:
@@ -443,7 +444,7 @@ class Failing(Disk):
 
     def _fail(self, call: str) -> None:
         if self.failing and call == self._call:
-            raise OSError(errno.EIO, "Input/output error")
+            raise OSError(self._code, os.strerror(self._code))
 
 
 def wait_until(condition: Callable[[], bool], harness: JournalHarness) -> None:
@@ -474,6 +475,23 @@ def test_a_failed_commit_ends_it_all(call: str, tmp_path: Path) -> None:
     found = harness._start()
     assert not found.clean
     assert harness.describe()["keys"].keys() == before["keys"].keys()
+    harness.store.close()
+
+
+def test_an_fsync_that_lacks_space_is_not_taken_for_a_full_disk(tmp_path: Path) -> None:
+    """The next append syncs a frame that has only begun."""
+    disk = Failing("sync", errno.ENOSPC)
+    harness = JournalHarness(tmp_path / "data", small(), disk)
+    harness.open()
+    harness.append()
+    assert harness.store.begin(Batch(harness.keyspace.take()))
+    harness.append()
+    disk.failing = True
+
+    with pytest.raises(OSError, match="fsync failed: No space"):
+        harness.commit()
+
+    assert harness.durable == []
     harness.store.close()
 
 

@@ -94,6 +94,33 @@ def test_what_is_trimmed_gives_its_slices_back(tmp_path: Path) -> None:
     harness.store.close()
 
 
+def test_scattered_slices_are_deleted_as_space_allows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    harness = JournalHarness(tmp_path, Settings(checkpoint_bytes=2**30))
+    harness.open()
+    for _ in range(300):
+        fill(harness, [2100])
+        fill(harness, [2100], b"kept")
+        harness.commit()
+        assert harness.store.checkpoint(wait=True)
+    monkeypatch.setattr(harness.store._disk, "free_bytes", lambda _: 0)
+    harness.store.recheck_space()
+    size_bytes = harness.store.image.size_bytes
+
+    harness.trim(0)
+    harness.commit()
+    assert harness.store.checkpoint(wait=True)
+
+    assert harness.store.image.size_bytes < 1.1 * size_bytes
+    before = harness.describe()
+    monkeypatch.undo()
+    harness.crash()
+    assert entries(harness.store.image, "slices") == 3 * 299
+    assert harness.describe() == before
+    harness.store.close()
+
+
 def test_a_node_that_takes_entries_again_leaves_no_slices_behind(
     harness: JournalHarness,
 ) -> None:

@@ -196,7 +196,7 @@ def test_a_split_does_not_copy_a_checkpoint_that_lacks_the_journal(disk):
     with start(disk) as server, Wire(server.port) as wire:
         make_checkpoints_fail(disk, wire)
 
-    grow = *disk.wrapper, *FELIXRESP, "shards", "grow", disk.path / "data", "--to", "2"
+    grow = *disk.wrapper, *FELIXRESP, "shards", "grow", disk.path / "data", "2"
     done = subprocess.run(grow, capture_output=True, text=True, check=False)
 
     assert "free some space and try again" in done.stderr
