@@ -31,6 +31,8 @@ class DiskWatch:
             self._reason_due_ms = now_ms + _REASON_MS
             reason = store.write_error()
             space.lacks_memory = NO_MEMORY in reason
+            if store.has_reserve():  # Finished jobs have freed what they wrote.
+                space.written_bytes = space.least_bytes = 0
             if self._is_new(reason):
                 log_line(f"{reason}: commands that add data are refused", "error")
             if exhausted and self._is_new("exhausted"):

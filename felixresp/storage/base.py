@@ -215,6 +215,10 @@ class Store(Protocol):
         """Tell whether an exhausted store has space for DEL, XTRIM and the like."""
         ...
 
+    def has_reserve(self) -> bool:
+        """Tell whether a store that refuses new data has room for running jobs."""
+        ...
+
     def write_error(self) -> str:
         """Return why the store is not writable, for the log; empty if it is."""
         ...

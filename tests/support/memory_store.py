@@ -109,6 +109,9 @@ class MemoryStore:
     def takes_deletions(self) -> bool:
         return False
 
+    def has_reserve(self) -> bool:
+        return False
+
     def write_error(self) -> str:
         return ""
 

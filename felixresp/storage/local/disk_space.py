@@ -36,6 +36,7 @@ class DiskSpace:
         shared: SharedDisk | None = None,
     ) -> None:
         self.is_low = False  # New data is refused.
+        self.has_reserve = False  # It is refused only until there is some more room.
         self.database_bytes = 0  # Free pages inside the database file.
         self.copied_bytes = (
             0  # The pages that a checkpoint of deletions copies at most.
@@ -53,7 +54,7 @@ class DiskSpace:
 
     def size_segments(self) -> None:
         """Choose the size of segments by the space that is free at the start."""
-        self.bytes = self._disk.free_bytes(self._directory)
+        self.bytes = self.free_bytes()
         self._share_bytes = self.bytes // self._shards
         # Whole MiB, because segments are zeroed a MiB at a time.
         part = max(self._share_bytes // _SEGMENT_PART // MiB, 1) * MiB
@@ -78,14 +79,18 @@ class DiskSpace:
         self._share_bytes = max(
             (self.bytes - self.copied_bytes) // self._shards, _MARGIN_BYTES
         )
+        self.has_reserve = self.is_low and self.bytes >= needed
         if self.is_low:  # Hysteresis, or the log would repeat at the threshold.
             needed += _MARGIN_BYTES
         self._needed_bytes = needed
         self.is_low = self.bytes < needed
 
+    def free_bytes(self) -> int:
+        return self._disk.free_bytes(self._directory)
+
     def _available_bytes(self) -> int:
         """Measure the free space outside the database that no other shard reserves."""
-        return max(self._disk.free_bytes(self._directory) - self.others_bytes, 0)
+        return max(self.free_bytes() - self.others_bytes, 0)
 
     def has(self, size_bytes: int) -> bool:
         """Tell whether the journal may preallocate ``size_bytes``."""

@@ -4,7 +4,7 @@ The journal has preallocated segments, and the database has free pages. Neither 
 the other's, and no shard can use another's, until they go back to the file system. That
 happens only when it must, as a program that is filling the disk takes its share.
 
-1. A checkpoint that does not fit borrows all unused space, and is retried at once.
+1. A checkpoint that does not fit borrows the unused space, and is retried at once.
 2. If it still fails, the journal takes space back, so that workers can go on deleting.
    Each later attempt borrows it again.
 3. Once one succeeds, the freed space is inside the database. It is released when the
@@ -21,14 +21,13 @@ from felixresp.storage.local.disk_space import DiskSpace
 from felixresp.storage.local.lmdb_file import CheckpointFile
 from felixresp.storage.local.segments import JournalWriter, Preallocator
 
-# What the journal does not lend, so that workers have it after a kill; and what it keeps
-# once they are refused anyway.
-_KEPT_BYTES: Final = MiB // 2
-_LAST_BYTES: Final = 32 * 1024
-# The last quarter of a segment is kept for deletions, and half of that for claim
-# expiries and the like.
-_FOR_DELETIONS: Final = 1 / 4
-_FOR_EXPIRIES: Final = 1 / 8
+# The journal does not lend half a segment, as it may never get that back. With only a
+# quarter left it takes nothing but deletions, and lends all that those do not need.
+_KEPT_PART: Final = 2
+_EXHAUSTED_PART: Final = 4
+_LAST_BYTES: Final = 64 * 1024  # Half of it is for claim expiries and the like.
+# A quarter of what was lent stays free, for the checkpoint after a large deletion.
+_WITHHELD_PART: Final = 4
 
 
 class FullDisk:
@@ -44,23 +43,25 @@ class FullDisk:
         self._preallocator = preallocator
         self._writer = writer
         self._is_lending = False
-        self._lent_bytes = 0
+        self._withheld_bytes = 0  # Free space that the journal does not take back.
         self._unreleased_bytes = 0  # What the last release left of the unused space.
 
     # --- checkpoints
 
     def lend(self) -> bool:
-        """Free all unused space for a checkpoint; return False if it had it already."""
+        """Free the unused space for a checkpoint; return False if it had it already."""
         if self._is_lending:
             return False
-        kept_bytes = _KEPT_BYTES if self.find_room(for_deletions=False) else _LAST_BYTES
+        is_first = not self._preallocator.paused
         self._is_lending = self._preallocator.paused = True
-        self._lent_bytes = self._preallocator.ready * self._space.segment_bytes
         with suppress(OSError):
             while self._preallocator.release_space():
                 pass
-            self._lent_bytes += self._writer.shrink(kept_bytes)
+            kept_bytes = self._space.segment_bytes // _KEPT_PART
+            self._writer.shrink(kept_bytes if self.find_room() else _LAST_BYTES)
         self.release_pages()  # A large value cannot use free pages that are scattered.
+        if is_first:
+            self._withheld_bytes = self._space.free_bytes() // _WITHHELD_PART
         return True
 
     def before_checkpoint(self) -> None:
@@ -74,12 +75,14 @@ class FullDisk:
         )
 
     def after_checkpoint(self, *, failed: bool) -> None:
-        if self._is_lending and failed:
+        if not self._is_lending:
+            return
+        self._is_lending, self._preallocator.paused = False, failed
+        if failed:
             self.release_pages()
-        if self._is_lending:
-            self._writer.extend(self._space.segment_bytes)
-            self._preallocator.paused = failed
-            self._is_lending, self._lent_bytes = False, 0
+        else:
+            self._withheld_bytes = 0
+        self._writer.extend(min(self._space.segment_bytes, self._room_bytes()))
 
     # --- the journal
 
@@ -89,15 +92,27 @@ class FullDisk:
         is_stuck = preallocator.failure is not None or preallocator.paused
         return is_stuck and not preallocator.ready
 
-    def find_room(self, *, for_deletions: bool) -> bool:
+    def find_room(self) -> bool:
         """Extend the last segment if needed; tell whether the journal takes writes."""
         if not self._lacks_segment:
             return True
-        share = _FOR_EXPIRIES if for_deletions else _FOR_DELETIONS
-        least_bytes = share * self._space.segment_bytes - self._lent_bytes
-        if self._writer.remaining_bytes < least_bytes and not self._is_lending:
-            self._writer.extend(self._space.segment_bytes)
-        return self._writer.remaining_bytes >= least_bytes
+        writer, segment_bytes = self._writer, self._space.segment_bytes
+        least_bytes = segment_bytes // _EXHAUSTED_PART
+        if writer.remaining_bytes < least_bytes:
+            room_bytes = self._room_bytes()
+            if room_bytes >= least_bytes + _LAST_BYTES:  # Less is of no use.
+                writer.extend(min(segment_bytes // _KEPT_PART, room_bytes))
+        return writer.remaining_bytes >= least_bytes
+
+    def _room_bytes(self) -> int:
+        """The space that the journal has, or may take."""
+        free_bytes = self._space.free_bytes() - self._withheld_bytes
+        return max(self._writer.remaining_bytes, 0) + free_bytes
+
+    def find_room_for_deletions(self) -> bool:
+        if self._writer.remaining_bytes < _LAST_BYTES // 2:
+            self._writer.extend(_LAST_BYTES)
+        return self._writer.remaining_bytes >= _LAST_BYTES // 2
 
     # --- the database's free pages
 

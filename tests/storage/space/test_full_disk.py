@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import subprocess
-from contextlib import closing
+from contextlib import closing, contextmanager
+from functools import partial
 from itertools import count
 
 import pytest
@@ -27,9 +28,16 @@ def disk(tmp_path):
         yield disk
 
 
+@contextmanager
 def start(disk):
     flags = "--checkpoint-seconds", "3600"
-    return ServerProcess.start(disk.path / "data", *flags, wrapper=disk.wrapper)
+    with ServerProcess.start(
+        disk.path / "data", *flags, wrapper=disk.wrapper
+    ) as server:
+        try:
+            yield server
+        finally:
+            print(*server.lines, sep="\n")  # pytest shows it after a failure.
 
 
 def is_taken(wire, *command):
@@ -100,6 +108,24 @@ def test_deletions_on_every_page_fit_into_the_reserve(disk, delete):
 def test_a_backlog_may_take_most_of_the_disk(disk):
     with start(disk) as server, Wire(server.port) as wire:
         assert fill_stream(wire) * len(JOB) > 0.7 * DISK_BYTES
+
+
+def test_workers_drain_a_backlog_that_is_in_many_lists(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        fill(wire, lambda n: ("RPUSH", f"queue:{n % 200}", *[JOB[:5000]] * 10))
+
+        assert wire.call("BLPOP", "queue:0", 20) == [b"queue:0", JOB[:5000]]
+
+
+def test_jobs_that_free_more_than_their_results_take_go_on(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        wire.call("XGROUP", "CREATE", "jobs", "workers", "0", "MKSTREAM")
+        fill_stream(wire)
+
+        for number in range(80):
+            ack_next(wire)
+            result = "SET", f"{{jobs}}:result:{number}", JOB[:20_000], "EX", 3600
+            until(partial(is_taken, wire, *result))
 
 
 def test_deleting_most_of_a_large_hash_makes_room(disk):
