@@ -42,7 +42,7 @@ class DiskSpace:
             0  # The pages that a checkpoint of deletions copies at most.
         )
         self.others_bytes = 0  # Reserved by the other shards on this disk.
-        self._needed_bytes = 0  # With less, space is low.
+        self.needed_bytes = 0  # With less, space is low.
         self._burst_bytes = 0  # Recent excess growth between checks; it decays.
         self._directory = directory
         self._disk = disk
@@ -82,7 +82,7 @@ class DiskSpace:
         self.has_reserve = self.is_low and self.bytes >= needed
         if self.is_low:  # Hysteresis, or the log would repeat at the threshold.
             needed += _MARGIN_BYTES
-        self._needed_bytes = needed
+        self.needed_bytes = needed
         self.is_low = self.bytes < needed
 
     def free_bytes(self) -> int:
@@ -128,6 +128,6 @@ class DiskSpace:
     def describe(self) -> str:
         return (
             f"{self._directory} has room for {self.bytes // MiB} MiB, and needs"
-            f" {self._needed_bytes // MiB + 1} MiB to store deletions; delete entries,"
+            f" {self.needed_bytes // MiB + 1} MiB to store deletions; delete entries,"
             " keys or other files"
         )
