@@ -26,6 +26,7 @@ TREE: Final = Struct("=IHHQQQQQ")
 # Fields: magic, version, free list, main table, last page and commit.
 _META: Final = Struct("=II16x48s48sQQ")
 MAGIC, _VERSION = 0xBEEFC0DE, 1
+_KEY_FLAGS, _INTEGER_KEYS = 0x7E, 0x08  # A tree's flags that decide on its layout.
 PAGE_SIZES: Final = (4096, 8192, 16384, 32768)
 
 
@@ -54,6 +55,11 @@ class Meta(NamedTuple):
     last_page: int
     commit: int
     is_valid: bool  # Whether LMDB accepts it. There is no checksum.
+
+    @property
+    def has_integer_keys(self) -> bool:
+        """As the free list must. Its other flags say how the file was created."""
+        return self.free.flags & _KEY_FLAGS == _INTEGER_KEYS
 
 
 class Node(NamedTuple):

@@ -38,7 +38,6 @@ from felixresp.storage.local.lmdb_pages import (
 from felixresp.storage.local.lmdb_rollback import is_save_point
 from felixresp.storage.local.lmdb_tables import PAYLOADS, SLICES, STATE
 
-_KEY_FLAGS, _INTEGER_KEYS = 0x7E, 0x08  # A tree's flags that decide on its layout.
 _SMALL: Final = 50_000  # Pages and records that are checked in a tenth of a second.
 _OVERFLOW_HEAD: Final = Struct("=Q2xHI")  # Fields: number, flags, count of pages.
 _FLAGS_AT: Final = 4 if sys.byteorder == "little" else 5  # In a record's header.
@@ -118,7 +117,7 @@ def _check_metas(pages: Pages, newer: Meta, tables: dict[bytes, Tree]) -> None:
         metas[at] != newer
         or newer.free.page_bytes != pages.page_bytes
         or metas[0].free.page_bytes != pages.page_bytes
-        or newer.free.flags & _KEY_FLAGS != _INTEGER_KEYS
+        or not newer.has_integer_keys
     ):
         raise BadPage(metas.index(newer))
     if metas[1 - at].commit >= newer.commit - 1:

@@ -106,7 +106,8 @@ class Commit:
         trees = [meta.main, *self.tables.values()]
         if (
             any(tree.flags for tree in trees)
-            or meta.free[:2] != (self.pages.page_bytes, _INTEGER_KEYS)
+            or meta.free.page_bytes != self.pages.page_bytes
+            or not meta.has_integer_keys
             or meta.last_page != self.counted_pages() - 1
             or meta.last_page >= self.pages.count + sum(map(len, self.free.values()))
             or list(self.free) != sorted(self.free)
