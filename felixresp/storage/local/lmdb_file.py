@@ -30,6 +30,7 @@ from felixresp.storage.formats import records
 from felixresp.storage.formats.records import State, ValueSnapshot
 from felixresp.storage.local import lmdb_chunks, lmdb_space
 from felixresp.storage.local.damage.advice import advise_repair, with_repair
+from felixresp.storage.local.damage.crash_report import CrashReport
 from felixresp.storage.local.damage.structure import check_structure, damaged, not_ours
 from felixresp.storage.local.disk import Disk, is_full
 from felixresp.storage.local.lmdb_copy import Copy, freed_later, remove_copies
@@ -161,6 +162,8 @@ class CheckpointFile:
         self._is_checked = False  # Clients would wait for a second check of all trees.
         self._open_file()
         self._is_checked = True
+        self._crash_report = CrashReport(self._file)
+        self._crash_report.begin()
 
     def _open_file(self) -> None:
         """Open LMDB, and roll back a checkpoint that was not completed."""
@@ -356,6 +359,7 @@ class CheckpointFile:
 
     def close(self) -> None:
         self._env.close()
+        self._crash_report.end()
 
     @contextmanager
     def reporting_damage(self) -> Iterator[None]:

@@ -3,7 +3,8 @@
 Records have checksums, but LMDB's pages have none. Damage there can hide records, crash
 the process, or make a checkpoint overwrite pages that are in use. A small file is
 checked in full. In a large one that would slow the start, so the check skips the pages
-that hold only payloads, and leaves the single records to their checksums.
+that hold only payloads, and leaves the single records to their checksums. After a
+crash it skips nothing: see crash_report.py.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from struct import Struct
 from typing import Final
 
 from felixresp.storage.base import Corrupt
+from felixresp.storage.local.damage.crash_report import CrashReport
 from felixresp.storage.local.lmdb_pages import (
     BIG,
     BRANCH,
@@ -71,7 +73,9 @@ def check_structure(database: Path, names: Collection[str], *, whole: bool) -> N
             _check_metas(pages, meta, tables)
             _check_names(tables, names)
             if whole:
-                _Walk(pages, meta, tables).check()
+                size = sum(tree.pages + tree.entries for tree in tables.values())
+                in_full = size <= _SMALL or CrashReport(database).has_crash
+                _Walk(pages, meta, tables, in_full=in_full).check()
         except BadPage as bad:
             raise _refusal(database, pages, meta, f"at page {bad}") from None
         except _Fault as fault:
@@ -143,10 +147,12 @@ def _check_names(tables: Collection[bytes], names: Collection[str]) -> None:
 class _Walk:
     """Checks that each tree is in order and whole, and that no page has two uses."""
 
-    def __init__(self, pages: Pages, meta: Meta, tables: dict[bytes, Tree]) -> None:
+    def __init__(
+        self, pages: Pages, meta: Meta, tables: dict[bytes, Tree], *, in_full: bool
+    ) -> None:
         self._pages = pages
         self._tables = tables
-        self._is_small = sum(t.pages + t.entries for t in tables.values()) <= _SMALL
+        self._in_full = in_full
         self._meta = meta
         written = pages.size_bytes // pages.page_bytes
         self._used = bytearray(min(written, meta.last_page + 1))
@@ -190,7 +196,7 @@ class _Walk:
             leaves: Iterable[_Place] = ()
         else:
             leaves = self._leaves((tree.root, b"", _ABOVE_ALL), tree.depth)
-        if self._is_small or tree is self._meta.main:
+        if self._in_full or tree is self._meta.main:
             found = sum(starmap(self._check_leaf, leaves))
         elif name == SLICES:
             for last in deque(leaves, maxlen=1):  # New slices are numbered after it.
