@@ -87,6 +87,31 @@ def checkpoint(session: Session) -> None:
 
 
 @load
+def full_disk(session: Session) -> None:
+    """Start while the database cannot grow, and delete until a checkpoint fits."""
+    with session.server():
+        add_large_strings(session, 5)
+        session.client.call("SAVE")
+        keys = [f"string:late:{number}" for number in range(60)]
+        for key in keys:
+            add_value(session, key, session.dice.randbytes(40_000))
+    limit = (session.data / _DATABASE).stat().st_size + 200_000
+    for some in (keys[:10], keys[10:]):
+        session.begin("start without a checkpoint")
+        with session.server(wrapper=("prlimit", f"--fsize={limit}")):
+            assert not _is_writable(session)
+            session.begin("deletions")
+            for key in some:
+                session.write(key, (), "DEL", key)
+            if key == keys[-1]:
+                until(lambda: _is_writable(session))
+
+
+def _is_writable(session: Session) -> bool:
+    return b"aof_last_write_status:ok" in session.client.call("INFO", "persistence")
+
+
+@load
 def rewrite(session: Session) -> None:
     """Replace the database by its copy, under writes."""
     with session.server():

@@ -42,12 +42,14 @@ class Promise(NamedTuple):
     refusal: Refusal
 
 
-def start(data: Path, *flags: str, shards: bool = False) -> ServerProcess | Node:
+def start(
+    data: Path, *flags: str, shards: bool = False, wrapper: Sequence[str] = ()
+) -> ServerProcess | Node:
     """Start a server with small segments. Raises DidNotStart."""
     flags = "--journal-segment-bytes=1mb", *flags
     if shards or (data / "shards.json").exists():
         return _start_node(data, flags)
-    return ServerProcess.start(data, *flags)
+    return ServerProcess.start(data, *flags, wrapper=wrapper)
 
 
 def _start_node(data: Path, flags: Sequence[str]) -> Node:
@@ -97,11 +99,15 @@ class Session:
 
     @contextmanager
     def server(
-        self, *flags: str, data: Path | None = None, shards: bool = False
+        self,
+        *flags: str,
+        data: Path | None = None,
+        shards: bool = False,
+        wrapper: Sequence[str] = (),
     ) -> Iterator[ServerProcess | Node]:
         """Run a server with ``self.client`` connected, and kill it at the end."""
         with (
-            start(data or self.data, *flags, shards=shards) as server,
+            start(data or self.data, *flags, shards=shards, wrapper=wrapper) as server,
             Wire(server.port) as self.client,
         ):
             try:

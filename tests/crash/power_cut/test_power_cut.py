@@ -9,7 +9,7 @@ from tests.crash.power_cut.recording import Recording
 from tests.crash.power_cut.run import sample, violations
 from tests.support.needs import needs
 
-pytestmark = [pytest.mark.slow, needs("ptrace")]
+pytestmark = [pytest.mark.slow, needs("ptrace", "prlimit")]
 CUTS = 14
 
 
