@@ -4,7 +4,8 @@ The journal has preallocated segments, and the database has free pages. Neither 
 the other's, and no shard can use another's, until they go back to the file system. That
 happens only when it must, as a program that is filling the disk takes its share.
 
-1. A checkpoint that does not fit borrows the unused space, and is retried at once.
+1. A checkpoint that does not fit borrows the unused space. If another program may be
+   filling the disk, a probe comes first: a little space must stay free until the retry.
 2. If it still fails, the journal takes space back, so that workers can go on deleting.
    Each later attempt borrows it again.
 3. Once one succeeds, the freed space is inside the database. It is released when the
@@ -28,6 +29,7 @@ _EXHAUSTED_PART: Final = 4
 _LAST_BYTES: Final = 64 * 1024  # Half of it is for claim expiries and the like.
 # A quarter of what was lent stays free, for the checkpoint after a large deletion.
 _WITHHELD_PART: Final = 4
+_PROBE_BYTES: Final = 256 * 1024
 
 
 class FullDisk:
@@ -43,10 +45,33 @@ class FullDisk:
         self._preallocator = preallocator
         self._writer = writer
         self._is_lending = False
+        self.failures = 0  # Checkpoints in a row that did not fit.
+        self._probed_bytes = 0  # The free space after the last of them.
         self._withheld_bytes = 0  # Free space that the journal does not take back.
         self._unreleased_bytes = 0  # What the last release left of the unused space.
 
     # --- checkpoints
+
+    def make_room(self) -> bool:
+        """After a checkpoint that did not fit: return whether to retry it at once."""
+        self.failures += 1
+        space = self._space
+        if space.is_low and self._preallocator.ready:
+            self._probe()
+            return False
+        # With much free space it may be a quota, or an I/O error that must be logged.
+        is_explained = space.free_bytes() < space.needed_bytes
+        return self.lend() and is_explained
+
+    def _probe(self) -> None:
+        is_due = self.failures.bit_count() == 1  # Back off, as each may be lost.
+        if is_due and self._space.free_bytes() < _PROBE_BYTES:
+            with suppress(OSError):
+                self._preallocator.shorten_last(_PROBE_BYTES)
+        self._probed_bytes = max(self._space.free_bytes(), _PROBE_BYTES)
+
+    def _stays_free(self) -> bool:
+        return self._space.free_bytes() >= self._probed_bytes - _PROBE_BYTES // 2
 
     def lend(self) -> bool:
         """Free the unused space for a checkpoint; return False if it had it already."""
@@ -65,7 +90,7 @@ class FullDisk:
         return True
 
     def before_checkpoint(self) -> None:
-        if self._preallocator.paused:  # The last one did not fit.
+        if self._preallocator.paused or (self.failures and self._stays_free()):
             self.lend()
         if self._lacks_segment:
             self._writer.leave_grown_segment(self._space.segment_bytes)
@@ -75,6 +100,8 @@ class FullDisk:
         )
 
     def after_checkpoint(self, *, failed: bool) -> None:
+        if not failed:
+            self.failures = 0
         if not self._is_lending:
             return
         self._is_lending, self._preallocator.paused = False, failed

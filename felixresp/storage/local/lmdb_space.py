@@ -27,7 +27,7 @@ def used_bytes(table: Table) -> int:
 
 
 def copied_bytes(tables: Mapping[str, Table]) -> int:
-    """Return the most space that a checkpoint of deletions takes.
+    """Return the space that a checkpoint of deletions takes.
 
     It may copy every page, except those that hold the bulk of a backlog: a payload is
     freed whole, and its slices can wait. The members that leave a large set or sorted
@@ -37,7 +37,9 @@ def copied_bytes(tables: Mapping[str, Table]) -> int:
     payloads, slices = tables[PAYLOADS], tables[SLICES]
     backlog = payloads["overflow_pages"] * payloads["psize"] + used_bytes(slices)
     lists = total // FREE_LIST_PART + slices["entries"] * _DEFERRED_BYTES
-    return total - backlog + lists + used_bytes(tables["deltas"])
+    # A large value is written again only if a part of it is deleted, which is rare.
+    large = tables["values"]["overflow_pages"] * tables["values"]["psize"]
+    return total - backlog - large * 3 // 4 + lists + used_bytes(tables["deltas"])
 
 
 def has_readers(env: lmdb.Environment) -> bool:

@@ -202,6 +202,21 @@ def test_it_starts_again_and_again_without_a_checkpoint_and_workers_drain(disk):
         assert wire.call("XLEN", "jobs") == 71
 
 
+def test_a_program_that_goes_on_filling_the_disk_does_not_get_the_journal(disk):
+    with start(disk) as server, Wire(server.port) as wire:
+        names = ["a" * 10_000, "b" * 10_000]
+        wire.call("SET", names[0], "v")
+        make_checkpoints_fail(disk, wire)
+        wire.call("BGSAVE", "SCHEDULE")
+        until(lambda: disk.fill() or failed_checkpoints(server))
+
+        for _ in range(100):  # More than a segment.
+            disk.fill()
+            wire.call("RENAME", *names)
+            names.reverse()
+            ack_next(wire)
+
+
 def test_a_full_journal_still_takes_the_deletion_that_ends_it(disk):
     with start(disk) as server, Wire(server.port) as wire:
         names = ["a" * 20_000, "b" * 20_000]
