@@ -29,6 +29,7 @@ from felixresp.storage.local.repair.report import (
     DAMAGED,
     DROPPED,
     REBUILT,
+    RENAME_IT,
     Report,
     name_key,
     quote,
@@ -192,6 +193,7 @@ class Owners:
             how = "has lost its name and settings"
             if is_value(key, hint := earlier or self._salvage.remains.get(key, b"")):
                 how += f"; it may be {describe(hint)}"
+            how += RENAME_IT
         record = _record(cls, *place, body)
         self._tables.put("values", key, record)
         self._places.add(place)
@@ -251,7 +253,10 @@ class Owners:
         else:
             name = substitute_name(int.from_bytes(key[_VALUE_BYTES:], "big"))
             record = records.encode_group(Group(self._blank, 0, name).snapshot())
-            how = "has lost its name and settings, and begins again"
+            how = (
+                "has lost its name and settings; XGROUP CREATE the real group at the"
+                " ID 0, and then XGROUP DESTROY this one"
+            )
         tables.put("groups", key, record)
         self.rebuilt.add(stream)
         owner = describe(tables.get("values", stream))

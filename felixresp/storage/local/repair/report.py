@@ -16,6 +16,7 @@ DAMAGED = "damaged"  # A fault in a file. By itself it costs no data.
 DROPPED = "dropped"
 REBUILT = "rebuilt"
 REPEATED = "repeated"
+RENAME_IT = "; no worker reads it, so RENAME it before workers and producers start"
 _NAME_BYTES_MAX = 500
 
 

@@ -37,6 +37,7 @@ from felixresp.storage.local.repair.report import (
     DAMAGED,
     DROPPED,
     REBUILT,
+    RENAME_IT,
     REPEATED,
     Report,
     name_key,
@@ -154,7 +155,7 @@ class LenientReplay:
     # --- names
 
     def _substitute(self, value: Value, why: str) -> bytes:
-        self._substitutes[value] = why
+        self._substitutes[value] = why + RENAME_IT
         keyspace = self._keyspace
         return substitute_key(
             value.number, self._shard, lambda key: keyspace.get(0, key) is not None
