@@ -96,7 +96,7 @@ class FullDisk:
             self._writer.leave_grown_segment(self._space.segment_bytes)
         self._database.is_tight = self._space.is_low or self._is_lending
         self._database.garbage_bytes = (
-            0 if self._is_lending else self._space.garbage_bytes
+            0 if self._is_lending or self.failures else self._space.garbage_bytes
         )
 
     def after_checkpoint(self, *, failed: bool) -> None:
