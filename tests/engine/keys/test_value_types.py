@@ -18,7 +18,8 @@ def leaves(cls):
     return [leaf for sub in cls.__subclasses__() for leaf in leaves(sub)] or [cls]
 
 
-each_type = pytest.mark.parametrize("cls", leaves(Value))
+# Sorted, as the order of subclasses differs between the processes of a test run.
+each_type = pytest.mark.parametrize("cls", sorted(leaves(Value), key=str))
 
 
 @each_type
