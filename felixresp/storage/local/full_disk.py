@@ -27,7 +27,8 @@ from felixresp.storage.local.segments import JournalWriter, Preallocator
 _KEPT_PART: Final = 2
 _EXHAUSTED_PART: Final = 4
 _LAST_BYTES: Final = 64 * 1024  # Half of it is for claim expiries and the like.
-# A quarter of what was lent stays free, for the checkpoint after a large deletion.
+# A quarter of what was lent stays free, and at least 1 MiB, for the checkpoint after a
+# large deletion.
 _WITHHELD_PART: Final = 4
 _PROBE_BYTES: Final = 256 * 1024
 
@@ -86,7 +87,7 @@ class FullDisk:
             self._writer.shrink(kept_bytes if self.find_room() else _LAST_BYTES)
         self.release_pages()  # A large value cannot use free pages that are scattered.
         if is_first:
-            self._withheld_bytes = self._space.free_bytes() // _WITHHELD_PART
+            self._withheld_bytes = max(self._space.free_bytes() // _WITHHELD_PART, MiB)
         return True
 
     def before_checkpoint(self) -> None:
@@ -121,10 +122,12 @@ class FullDisk:
 
     def find_room(self) -> bool:
         """Extend the last segment if needed; tell whether the journal takes writes."""
-        if not self._lacks_segment:
-            return True
         writer, segment_bytes = self._writer, self._space.segment_bytes
         least_bytes = segment_bytes // _EXHAUSTED_PART
+        if self.failures and self._preallocator.ready == 1:  # It is yet to be lent.
+            return writer.remaining_bytes >= least_bytes
+        if not self._lacks_segment:
+            return True
         if writer.remaining_bytes < least_bytes:
             room_bytes = self._room_bytes()
             if room_bytes >= least_bytes + _LAST_BYTES:  # Less is of no use.
@@ -133,10 +136,12 @@ class FullDisk:
 
     def _room_bytes(self) -> int:
         """The space that the journal has, or may take."""
-        free_bytes = self._space.free_bytes() - self._withheld_bytes
+        free_bytes = max(self._space.free_bytes() - self._withheld_bytes, 0)
         return max(self._writer.remaining_bytes, 0) + free_bytes
 
     def find_room_for_deletions(self) -> bool:
+        if self._preallocator.ready:
+            return True
         if self._writer.remaining_bytes < _LAST_BYTES // 2:
             self._writer.extend(_LAST_BYTES)
         return self._writer.remaining_bytes >= _LAST_BYTES // 2

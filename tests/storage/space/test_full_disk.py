@@ -204,7 +204,7 @@ def test_it_starts_again_and_again_without_a_checkpoint_and_workers_drain(disk):
 
 def test_a_program_that_goes_on_filling_the_disk_does_not_get_the_journal(disk):
     with start(disk) as server, Wire(server.port) as wire:
-        names = ["a" * 10_000, "b" * 10_000]
+        names = ["a" * 5000, "b" * 5000]
         wire.call("SET", names[0], "v")
         make_checkpoints_fail(disk, wire)
         wire.call("BGSAVE", "SCHEDULE")
